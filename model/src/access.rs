@@ -10,7 +10,8 @@ use crate::{Time, network::Network};
 /// The maximum number of rules in one whitelist.
 pub const MAX_RULES: usize = 50;
 
-/// The maximum number of whitelists. All whitelists in use are part of the route table.
+/// The maximum number of whitelists. It bounds the size of the route table, which contains all
+/// whitelists in use.
 pub const MAX_WHITELISTS: usize = 1_000;
 
 /// The maximum value of a rate, burst or in-flight limit. A larger value is probably a typo.

@@ -147,8 +147,8 @@ fn masked(address: IpAddr, bits: u8) -> IpAddr {
     }
 }
 
-/// Parses the whitelist of a manifest. `None` allows all clients. Invalid entries, which are
-/// rejected when the release is loaded, allow no client.
+/// Parses the whitelist of a manifest. Returns `None`, which allows all clients, if it is empty.
+/// Invalid entries, which are rejected when the release is loaded, are skipped.
 pub(crate) fn whitelist(texts: &[String]) -> Option<Vec<Network>> {
     let networks = texts.iter().filter_map(|text| text.parse().ok());
     (!texts.is_empty()).then(|| networks.collect())

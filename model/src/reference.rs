@@ -1,10 +1,12 @@
 //! Resolves the names that users type against the committed state.
 //!
-//! The forms of a release reference are disjoint: an id (`R` and uppercase letters), lowercase hex,
-//! `active`, `previous`, or the name of a loaded release in its environment (`8ef9d2f-2`).
+//! A build is named after its short commit hash (its git name), and can have several releases. The
+//! forms of a release reference are disjoint: an id (`R` and uppercase letters), a git name,
+//! `active`, `previous`, or the name of a loaded release in its environment. That name is the git
+//! name, with a suffix if it was already taken (`8ef9d2f-2`).
 //!
-//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
-//! Names must then be resolved exactly as in that version.
+//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0
+//! (format level 1). Names must then be resolved exactly as in that version.
 
 use std::cmp::Reverse;
 
@@ -136,7 +138,8 @@ pub fn loaded(
     }
 }
 
-/// Returns an unambiguous reference to a loaded release, for commands in hints.
+/// Returns a reference to a loaded release, for commands in hints: its id, or at format level 1 its
+/// name, which can be ambiguous.
 pub(crate) fn unambiguous_reference<'a>(state: &State, loaded: &'a Loaded) -> &'a str {
     match state.has_format_level_2() {
         true => loaded.release.as_str(),
@@ -293,8 +296,9 @@ fn only_release_of(
     }
 }
 
-/// Resolves `reference` to the newest usable build. A whole name takes precedence over a prefix. A
-/// prefix of two different commits is ambiguous.
+/// Resolves a build id, a name or a prefix of a name to the newest complete build, or to the newest
+/// build if none is complete. A whole name takes precedence over a prefix. A prefix of two
+/// different commits is ambiguous.
 pub fn build<'a>(
     state: &'a State,
     app: &'a AppName,

@@ -10,6 +10,7 @@ use crate::{
 };
 
 pub const MAX_KEYS: usize = 1_000;
+/// The maximum number of environments that one key lists.
 pub const MAX_ENVIRONMENTS: usize = 100;
 
 /// The name of an environment's SSH endpoint, and the first label of its host name.
@@ -30,15 +31,15 @@ pub struct SshKey {
     /// May push with Git.
     #[wire(5)]
     pub push: bool,
-    /// The allowed environments; `None` allows all. A destroyed environment is removed, so the set
-    /// can become empty.
+    /// The allowed environments; `None` allows all. A destroyed environment is removed from the
+    /// set, and an empty set allows none.
     #[wire(flatten, with = environment_scope)]
     pub environments: Option<BTreeSet<EnvironmentKey>>,
     #[wire(8)]
     pub created: Time,
 }
 
-/// Field 6 is set for all environments. Otherwise, field 7 lists them.
+/// Field 6 is true if all environments are allowed. Otherwise, field 7 lists the allowed ones.
 mod environment_scope {
     use fleet_wire::{Field, Fields, Result, Writer};
 
@@ -80,7 +81,8 @@ impl SshKey {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Destination {
     pub environment: EnvironmentKey,
-    /// A service, frontend or job. Empty: the default service.
+    /// A service, a frontend, or a job (a process that runs once, as for `fleet run`). Empty: the
+    /// default service.
     pub target: String,
 }
 

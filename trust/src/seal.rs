@@ -138,7 +138,8 @@ mod tests {
         );
     }
 
-    /// A different result would change the SSH host key of every cluster.
+    /// The SSH host key is a derived secret, so a different result would change it in every
+    /// cluster.
     #[test]
     fn derived_secrets_are_stable() {
         assert_eq!(

@@ -103,6 +103,7 @@ async fn show(session: &mut Session, name: String) -> Result {
         (true, Some(order)) => Err(Failure::failed(format!(
             "certificate {name} is not issued yet: {order}"
         ))),
+        // Only the built-in certificate `self-signed` can have neither a chain nor an order.
         (true, None) => Err(
             Failure::failed(format!("certificate {name} is not created yet"))
                 .hint("the cluster creates it a few seconds after it has elected its first leader"),

@@ -9,8 +9,8 @@ use super::attempt::{AttemptError, FailedAttempts, with_deadline};
 use super::{Connection, MAX_BACKOFF, MIN_BACKOFF, Method};
 use crate::failure::{Failure, Result};
 
-/// How long after its last message the client keeps trying to reopen a broken stream. This covers
-/// an election and the restart of a node's control plane.
+/// How long after a stream's last message the client keeps trying to reopen it. This covers an
+/// election and the restart of a node's control plane.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Whether to keep reading a stream.
@@ -26,7 +26,8 @@ impl Connection {
     /// A broken stream is reopened with `request`, which `receive` updates to the resume position.
     ///
     /// # Errors
-    /// A final error of the server, or exit code 6 after [`RECONNECT_TIMEOUT`] or `--timeout`.
+    /// An error of `receive`, a server error that is not retryable, or a timeout (exit code 6)
+    /// after [`RECONNECT_TIMEOUT`] or `--timeout`.
     pub(crate) async fn follow<C, Q: Clone, A, T>(
         &self,
         method: impl Method<C, Q, Streaming<A>>,

@@ -1,4 +1,5 @@
-//! Command lines and their canonical forms.
+//! Command lines and their canonical forms, into which they are rewritten before clap parses them.
+//! Anchor Fleet and Convox are other platforms whose commands fleet accepts.
 
 use super::{SyntaxError, canonical};
 
@@ -22,6 +23,7 @@ fn canonical_form(line: &str) -> String {
     }
 }
 
+/// Checks rows of the form `typed => canonical`. A result that begins with `!` is an error message.
 #[track_caller]
 fn check(table: &str) {
     let mut mismatches = Vec::new();
@@ -171,7 +173,6 @@ fn unavailable_commands_are_reported_as_such() {
         "env sectionio prod --clear",
         "env promote prod",
         "env rename qa staging",
-        "release create",
         "database deadlocks prod",
         "log delete --environment prod",
         "report usage",
@@ -187,7 +188,7 @@ fn unavailable_commands_are_reported_as_such() {
         "update",
         "apps params",
     ];
-    for line in unavailable.iter().filter(|line| **line != "release create") {
+    for line in unavailable {
         let actual = canonical(&words(line));
         assert!(
             matches!(actual, Err(SyntaxError::NotAvailable { .. })),

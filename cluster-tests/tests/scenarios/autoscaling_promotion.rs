@@ -10,9 +10,11 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::scaling::{self, CountSampler, MANIFEST, MIN, RPS, autoscaling_state};
 use fleet_cluster_tests::wait;
 
+/// In requests per second.
 const LOW_RATE: u32 = 20;
-/// More than the autoscaling target of two frontends, but within their capacity, so that no
-/// requests queue at the frontends that are being stopped.
+/// More requests per second than the autoscaling target (`RPS` per frontend) allows for two
+/// frontends, but within their capacity, so that no requests queue at the frontends that are being
+/// stopped.
 const HIGH_RATE: u32 = 250;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -23,6 +25,7 @@ async fn a_release_goes_live_while_the_count_grows() -> Result<()> {
     // Shortens the time for which the new release is watched for failures to 3 s.
     let guard = ["env", "guard", "prod", "3", "-a", app::APP];
     cli.ok(&guard).await?;
+    // Changing a variable creates the release that is promoted below.
     cli.ok(&["env", "set", "TURN=two", "-a", app::APP]).await?;
 
     let counts = CountSampler::watch(cluster.apis()?);

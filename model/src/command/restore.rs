@@ -1,5 +1,9 @@
 //! Begins, advances and ends restores. A restore loads items, each of which is the data of one
-//! resource or volume in a snapshot. The stage of an item is its progress.
+//! resource (a database or cache) or volume in a snapshot. The stage of an item is its progress.
+//! Items are loaded into temporary volumes, and the user's SQL scripts run on that data.
+//!
+//! A clone is a new environment that gets its first data from a snapshot. To verify a snapshot is
+//! to load it and discard the result.
 
 mod node;
 mod stage;
@@ -66,7 +70,8 @@ pub(super) fn verify(state: &mut State, snapshot: &Snapshot) -> Result<(), Rejec
 }
 
 /// Deletes the snapshot that was taken for a clone. The clone's restore must have ended. If another
-/// restore reads the snapshot, it is kept as an ordinary snapshot.
+/// restore reads the snapshot, it is kept as an ordinary snapshot. If it is also unverified, its
+/// verification begins, and it is deleted if that is not possible.
 pub(super) fn delete_clone_snapshot(state: &mut State, clone: &EnvironmentKey) {
     let environment = state.environments.get_mut(clone);
     let id = environment.and_then(|e| e.cloning.as_mut()?.own_snapshot.take());
@@ -117,7 +122,9 @@ fn advance(state: &mut State, id: RestoreId) {
     }
 }
 
-/// Ends a restore whose items are all loaded, unless one of them must be loaded again.
+/// Ends a restore whose items are all loaded. It fails if an item may no longer replace the current
+/// data. An item is first loaded again if a deploy has changed the password or version of its
+/// resource.
 fn finish(state: &mut State, mut restore: Restore) {
     let (id, key) = (restore.id, restore.environment.clone());
     let mut loaded = restore.items.iter().filter(|i| i.stage != Stage::Done);
@@ -148,7 +155,8 @@ fn change_current(
     }
 }
 
-/// Ends a restore. Without a failure, the loaded volumes replace those of the environment.
+/// Ends a restore. Without a failure, the loaded volumes replace those of the environment. A
+/// verification only records its result in the snapshot.
 pub(super) fn end(state: &mut State, id: RestoreId, failure: Option<String>) {
     let Some(mut restore) = state.restores.remove(&id) else {
         return;
@@ -185,7 +193,8 @@ pub(super) fn cancel(state: &mut State, key: &EnvironmentKey, reason: &str) -> b
         .is_some()
 }
 
-/// Removes the restores of an environment that is being removed, and detaches its snapshots.
+/// Removes the restores of an environment that is being removed. Its snapshots are kept and marked
+/// as orphaned.
 pub(super) fn forget_environment(state: &mut State, key: &EnvironmentKey) {
     for restore in state.restores.clone().values() {
         if restore.environment == *key {

@@ -103,6 +103,7 @@ pub(super) fn scale(
     Ok(Detail::Done)
 }
 
+/// An agent service runs one frontend on each eligible node, so it has no count or bounds.
 fn refuse_count_for_agent(
     loaded: &Loaded,
     service: &ServiceName,
@@ -201,7 +202,8 @@ fn event_message(service: &ServiceName, scale: &Scale) -> String {
     message
 }
 
-/// Replaces all frontends placed before now, one at a time.
+/// Marks the current frontends of the active release for replacement, one at a time: those of
+/// `service`, or of all services.
 pub(super) fn restart(
     state: &mut State,
     key: &EnvironmentKey,

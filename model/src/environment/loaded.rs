@@ -1,4 +1,6 @@
 //! Releases that are loaded into an environment.
+//!
+//! In comments, `scale` alone means the overrides that were set with `fleet scale`.
 
 use std::sync::Arc;
 
@@ -28,6 +30,7 @@ pub struct Loaded {
     pub name: String,
     #[wire(4)]
     pub status: LoadedStatus,
+    /// When it was loaded.
     #[wire(5)]
     pub loaded: Time,
     #[wire(6)]
@@ -50,7 +53,8 @@ pub struct Loaded {
     /// For each restarted service: frontends placed before this time must be replaced.
     #[wire(13)]
     pub restarts: OrdMap<ServiceName, Time>,
-    /// `None` if the manifest has no release command, or it has succeeded.
+    /// The state of the release command, which must succeed before frontends start, such as a
+    /// database migration. `None` if the manifest has none, or it has succeeded.
     #[wire(2400)]
     pub release_step: Option<ReleaseStep>,
     /// The scaling history of each service.
@@ -64,7 +68,8 @@ pub struct Loaded {
 /// The state of a release command that has not succeeded.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum ReleaseStep {
-    /// This job runs it.
+    /// The id of the job (a process that runs once) that runs the command. Jobs and frontends share
+    /// one id type.
     #[wire(1)]
     Running(FrontendId),
     #[wire(2)]
@@ -133,7 +138,7 @@ pub struct Slot {
     pub last_failure: Option<Failure>,
 }
 
-/// The last failure of a frontend in a slot, or of the process of a resource.
+/// The last failure of a frontend in a slot, or of the process of a resource (a database or cache).
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Failure {
     #[wire(1)]
@@ -289,7 +294,7 @@ impl Loaded {
         min < max && spec.is_some_and(|service| !service.agent)
     }
 
-    /// Whether the service uses the environment's bounds because its manifest has no `scale`.
+    /// Whether the service uses the environment's bounds because its manifest has no `scale` key.
     #[must_use]
     pub fn scaled_by_environment(&self, service: &ServiceName) -> bool {
         self.manifest

@@ -1,4 +1,5 @@
-//! How full disks affect a plan.
+//! Adds full disks to the reasons for waiting that a plan (the leader's next commands) reports to
+//! users.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +12,7 @@ use crate::{
     time::Millis,
 };
 
-/// How often a plan is repeated while a disk is full, because no event wakes the planner when space
-/// is freed.
+/// How often the planner runs while a disk is full, because no event wakes it when space is freed.
 const RECHECK: Millis = Millis::seconds(5);
 
 pub(super) fn any_worker_full(state: &State, full_disks: &BTreeSet<NodeId>) -> bool {
@@ -20,7 +20,8 @@ pub(super) fn any_worker_full(state: &State, full_disks: &BTreeSet<NodeId>) -> b
     nodes.any(|node| node.has(Role::Worker))
 }
 
-/// Adds one reason for each environment, and one for builds, whose progress needs disk space.
+/// If any disk is full, adds [`Reason::DiskFull`] once for each environment that waits for
+/// something that needs disk space, and once for such waits without an environment (builds).
 pub(super) fn report(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Draft) {
     let nodes: Vec<_> = full_disks
         .iter()

@@ -1,4 +1,4 @@
-//! Fires the timers that are due.
+//! Fires the timers that are due. A timer runs a command on a schedule, and each run is a job.
 
 use super::{Draft, Observations};
 use crate::{
@@ -6,7 +6,8 @@ use crate::{
 };
 
 pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft) {
-    // Until this time, a new leader may lack the report that a job has ended.
+    // Until this time, a new leader may lack the report that a job has ended. A timer that forbids
+    // concurrent runs therefore waits, instead of skipping a run because of that job.
     let reports_complete_at = observations.since.plus(LOST_AFTER);
     for key in state.timers.keys() {
         for timer in timer::active(state, key) {
@@ -21,6 +22,7 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
             {
                 draft.wake(reports_complete_at);
             } else {
+                // The scheduled times from `first` to `last` are due. Only `last` runs.
                 draft.commands.push(Command::Timer(TimerCommand::Fire {
                     environment: key.clone(),
                     name: timer.name.clone(),

@@ -1,4 +1,4 @@
-//! The values that a service receives for a resource.
+//! The connection details that a service receives for a resource (a database or cache).
 
 use super::{Resource, engine::Engine};
 use crate::manifest::Credential;
@@ -48,8 +48,8 @@ impl Credentials {
         }
     }
 
-    /// Returns the URL for display. It is built from the parts, because the options of an external
-    /// URL can contain a password too.
+    /// Returns the URL for display, with the password masked. The options are omitted, because
+    /// those of a URL that the user has supplied can contain a password too.
     #[must_use]
     pub fn masked_url(&self) -> String {
         let Some((scheme, rest)) = self.url.split_once("://") else {
@@ -94,7 +94,8 @@ impl Resource {
         self.credentials(&format!("{}:{}", self.service_name(), self.definition.port))
     }
 
-    /// Returns the credentials for a process in the network of a node, once it has an address.
+    /// Returns the credentials for a process that uses the host's network. Returns `None` until the
+    /// resource has an address.
     #[must_use]
     pub fn credentials_by_address(&self) -> Option<Credentials> {
         Some(self.credentials(self.address.as_ref()?))

@@ -1,4 +1,5 @@
-//! Generates restores, recoveries and backup commands.
+//! Generates commands that back up a cluster, restore it from a backup, or recover it from one
+//! surviving control node. Each restore or recovery increases the epoch of the Raft log.
 
 use fleet_model::{
     Command, Time,

@@ -51,8 +51,8 @@ fn the_samples_of_a_hundred_thousand_frontends_fit_in_200_mib() {
         });
     }
     let mut signals = Signals::new(Time(0));
-    // This is the maximum size: windows allocate all buckets at once, and the histogram uses its
-    // last bucket.
+    // A few samples already reach the maximum size: a sliding window allocates all its buckets at
+    // once, and the latency below is in the last bucket (127) of the histogram.
     for second in (10..40).step_by(9) {
         let now = Time(1_000_000 + second * 1000);
         let usage: Vec<FrontendUsage> = (1_000..1_000 + FRONTENDS)
@@ -128,7 +128,7 @@ fn the_last_decisions_are_kept_and_holds_are_recorded_once() {
     );
     assert!(
         history.should_record(&hold_at(62_000, Hold::Steady)),
-        "the obstacle is gone"
+        "a steady count is recorded after another kind of hold"
     );
     assert!(
         history.should_record(&decision(2_000, 3, Cause::Grew)),

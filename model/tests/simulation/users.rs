@@ -44,6 +44,7 @@ impl World {
         }
     }
 
+    /// Sends one random command, in one call out of 60 on average.
     pub fn simulate_users(&mut self) {
         if !self.random.one_in(60) {
             return;
@@ -202,6 +203,7 @@ impl World {
         if let Some(waiting) = self.waiting.first() {
             return Some(format!("{} (since {:?})", waiting.reason, waiting.since));
         }
+        // The lease is a worker's liveness status according to its heartbeats.
         if let Some(node) = state.nodes.values().find(|node| node.lease != Lease::Ready) {
             return Some(format!("{node:?}"));
         }
@@ -252,6 +254,7 @@ impl World {
     }
 }
 
+/// Returns the command that creates a build. `number` determines its digest and its services.
 fn build(name: &str, number: u64) -> Command {
     let job = Service {
         port: None,

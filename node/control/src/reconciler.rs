@@ -6,6 +6,7 @@
 //!
 //! The planner (`plan`) is a pure function that returns the commands that move the cluster towards
 //! the desired state. Observations are the reports of workers and ingresses in the leader's memory.
+//! Cluster time is the clock that timestamps Raft entries; it follows the wall clock.
 
 use std::{sync::Arc, time::Duration};
 
@@ -100,7 +101,8 @@ async fn plan_continuously(context: &Context) {
     }
 }
 
-/// Runs the autoscaler on new measurements until it returns commands. `state` must be current.
+/// Runs the autoscaler on new measurements until it returns commands. The caller must cancel this
+/// future when the state changes, because `state` is not read again.
 async fn autoscale(context: &Context, state: &State) -> Vec<Command> {
     loop {
         // Sleeps first, because the previous plan has just used the measurements.
@@ -130,6 +132,7 @@ async fn commit_all(context: &Context, commands: &[Command]) -> usize {
     effective
 }
 
+/// Publishes what the plan is waiting for, if that has changed.
 fn publish(context: &Context, waiting: Vec<Waiting>) {
     context.waiting.send_if_modified(|before| {
         let changed = **before != waiting;

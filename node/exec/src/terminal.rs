@@ -8,7 +8,7 @@ use rustix::{
     termios::{self, InputModes, OptionalActions, Winsize},
 };
 
-/// A new terminal of the node.
+/// A pseudo-terminal that is allocated on the host, not in a container.
 pub struct Pty {
     pub master: OwnedFd,
     pub slave: OwnedFd,
@@ -22,7 +22,7 @@ impl Pty {
         let master = pty::openpt(flags)?;
         pty::unlockpt(&master)?;
         resize(&master, size)?;
-        // Backspace then erases a whole character.
+        // With `IUTF8`, backspace erases a whole multi-byte character.
         let mut modes = termios::tcgetattr(&master)?;
         modes.input_modes |= InputModes::IUTF8;
         termios::tcsetattr(&master, OptionalActions::Now, &modes)?;

@@ -106,8 +106,8 @@ fn explain(error: &serde_saphyr::Error) -> ManifestError {
             breach: BudgetBreach::Documents { .. },
             ..
         } => "a second document begins, but a manifest must be a single document".to_owned(),
-        // The parser reports the alias limit at the position of the alias. Nothing else can fail
-        // there, because the aliased value was already accepted at its definition.
+        // `AliasError` is any failure while an alias is expanded. Only the limit can cause it,
+        // because the aliased value was already accepted at its definition.
         Error::AliasError { .. }
         | Error::AliasReplayLimitExceeded { .. }
         | Error::Budget { .. } => {

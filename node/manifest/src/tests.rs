@@ -22,6 +22,7 @@ use fleet_model::{
 
 use super::*;
 
+/// Parses a manifest and returns its service `www`.
 fn www(text: &str) -> Service {
     let manifest = parse(text).unwrap_or_else(|error| panic!("{text}\n{error}"));
     assert_eq!(manifest.text, text);
@@ -227,6 +228,7 @@ fn short_forms_are_expanded() {
     assert_eq!(www_with("scale: {cpu: 256, memory: 512}").scale, None);
     let both_syntaxes = "scale: {targets: {cpu: 70}, autoscale: {cpu: {threshold: 70}}}";
     assert_eq!(www_with(both_syntaxes).targets.cpu_percent, Some(70));
+    // `requests` is per minute, and `rps` is rounded down.
     let per_minute = www_with("scale: {targets: {requests: 3599}}").targets;
     assert_eq!((per_minute.rps, per_minute.any()), (Some(59), true));
     let cooldown = www_with("scale: {autoscale: {cooldownPeriod: 60}}").targets;

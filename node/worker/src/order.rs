@@ -1,4 +1,5 @@
-//! Decodes orders: the messages in which the leader sends this worker its assignments.
+//! Decodes orders: the messages in which the leader sends this worker its assignments. An
+//! assignment describes one frontend and whether it should run.
 
 use bytes::Bytes;
 use fleet_model::{assignment::Assignment, ids::FrontendId};
@@ -39,10 +40,11 @@ pub(crate) enum Change {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum DecodedAssignment {
     Valid(Box<Assignment>),
-    /// An invalid assignment. It must be reported as failed, because the leader waits for its
-    /// status.
+    /// It must be reported as failed, because the leader waits for its status.
     Invalid {
         id: FrontendId,
+        /// Counts the frontends that have had this one's position in the service, such as `web`
+        /// number 2. A status report includes it.
         incarnation: u32,
         reason: String,
     },
@@ -58,7 +60,7 @@ struct Header {
 }
 
 impl DecodedAssignment {
-    /// Fails only if `bytes` is not a protobuf message.
+    /// Fails only if not even the [`Header`] can be decoded.
     pub(crate) fn decode(bytes: &[u8]) -> fleet_wire::Result<Self> {
         let Header { id, incarnation } = Header::decode(bytes)?;
         let decoded = Assignment::decode(bytes).map_err(ValidationError::from);

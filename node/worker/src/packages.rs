@@ -1,5 +1,5 @@
-//! Finds the versions of the database packages of this node. The paths are those of Debian and
-//! Ubuntu, which the scripts that run the database engines use too.
+//! Finds the versions of the database servers that are installed on this node as OS packages. The
+//! paths are those of Debian and Ubuntu, which fleet's scripts for running these servers use too.
 
 use std::{
     fs,
@@ -9,8 +9,9 @@ use std::{
 
 use fleet_model::resource::engine::Engine;
 
-/// Returns the installed versions as the detail of [`Engine::packages_capability`], or what to
-/// install.
+/// Returns the installed versions, separated by commas, which the node reports under
+/// [`Engine::packages_capability`]. The error tells the user what to install, or that the engine
+/// needs an image.
 pub(super) fn versions(engine: Engine) -> Result<String, String> {
     let (found, packages) = match engine {
         Engine::Postgres => (postgres("plpgsql"), "postgresql and libnss-wrapper"),
@@ -26,7 +27,8 @@ pub(super) fn versions(engine: Engine) -> Result<String, String> {
     found.ok_or_else(|| format!("install {packages}"))
 }
 
-/// Returns the major versions of PostgreSQL for which `extension` is installed.
+/// Returns the major versions of PostgreSQL for which `extension` is installed. Returns `None` if
+/// there are none, or if libnss-wrapper is missing.
 fn postgres(extension: &str) -> Option<String> {
     directories("/usr/lib").find(|path| path.join("libnss_wrapper.so").exists())?;
     let majors = directories("/usr/lib/postgresql").filter_map(|path| {

@@ -1,7 +1,7 @@
 //! Health checks of frontends over the network.
 //!
-//! A check always goes to the address that the ingress uses. It follows no redirects, reads at most
-//! 64 KiB of the body and ends within its timeout. [`Health`] and [`Streak`] evaluate the results.
+//! A check follows no redirects, stops reading the body after 64 KiB and ends within its timeout.
+//! [`Health`] and [`Streak`] evaluate the results.
 
 mod health;
 mod streak;
@@ -41,7 +41,8 @@ pub(crate) async fn probe(check: &HealthCheck, address: &str, host: &str) -> Res
         match check.kind {
             // `Uptime` means that the frontend has no check.
             CheckKind::Uptime => Ok(()),
-            // For a command check, only the port is tested here. The runtime executes the command.
+            // For a command check, only the port is tested here, if the frontend has one. The
+            // command is executed separately.
             CheckKind::Command if address.is_empty() => Ok(()),
             CheckKind::Tcp | CheckKind::Command => connect(address).await.map(drop),
             CheckKind::Http => get(open(check, address).await?, host, &check.path).await,

@@ -11,8 +11,12 @@
 //! time until which singletons (frontends that must never run twice) may run. If the disk is full,
 //! health checks and reports continue too, and new frontends fail.
 //!
+//! The executor performs actions through the runtime, which is a client of the supervisor. The
+//! supervisor is the parent of the frontends, and outlives the agent (this process). A session is
+//! one connection to the leader.
+//!
 //! Invariants:
-//! - Each frontend has at most one executor call in flight (a check may overlap a stop).
+//! - Each frontend has at most one executor call in flight (a health check may overlap a stop).
 //! - A frontend is not started while a process with its id may be running.
 //! - No frontend is stopped because the control plane is unreachable. Only the supervisor stops
 //!   singletons, when their lease expires.
@@ -66,6 +70,7 @@ pub(crate) struct WorkerConfig {
 pub(crate) struct Reconciler {
     orders: mpsc::Sender<(Order, oneshot::Sender<Result<(), StaleOrder>>)>,
     lookups: mpsc::Sender<Lookup>,
+    /// The end of the singleton lease, as last confirmed by the leader.
     confirmed: Arc<watch::Sender<BootTime>>,
     view: watch::Receiver<View>,
 }
@@ -104,8 +109,8 @@ const WRITE_RETRY: Duration = Duration::from_secs(1);
 const ORPHAN_GRACE: Duration = Duration::from_secs(30);
 
 impl Reconciler {
-    /// Reads the ledger, adopts running frontends and starts the event loop. Waits until the
-    /// runtime is available.
+    /// Reads the ledger, takes over the frontends that are still running and starts the event loop.
+    /// Waits until the runtime is available.
     pub(crate) async fn start<E: Executor>(
         config: WorkerConfig,
         ledger: Ledger,
@@ -170,7 +175,7 @@ impl Reconciler {
         Ok(response.await.map_err(|_| ApplyError::Ended)??)
     }
 
-    /// Extends the singleton lease after control has confirmed this node. Call it only after
+    /// Extends the singleton lease after the leader has confirmed it. Call it only after
     /// [`apply`](Self::apply) has returned for all earlier orders.
     pub(crate) fn extend_lease(&self, until: BootTime) {
         self.confirmed.send_replace(until);
@@ -233,7 +238,7 @@ struct EventLoop<E> {
     /// Orders that are acknowledged after the next attempt to write the state.
     unacknowledged: Vec<Reply>,
     publish: watch::Sender<View>,
-    /// The time of the next garbage collection of artefacts.
+    /// When the cached code (artefacts) that no frontend uses is next deleted.
     next_gc_at: Instant,
     /// Reports the lease renewals that the runtime has accepted.
     renewal_sender: mpsc::Sender<BootTime>,
@@ -339,8 +344,8 @@ impl<E: Executor> EventLoop<E> {
     async fn step(&mut self) -> Option<Instant> {
         let now = clock::now();
         for (id, action) in self.state.plan(now) {
-            // The init step also needs the ports and the links (the resources and services that the
-            // frontend reaches by host name).
+            // The init command, which runs before the main process, also needs the ports and the
+            // links (the databases and services that the frontend reaches by host name).
             if matches!(action, Action::Init | Action::Start)
                 && let Err(reason) = self.prepare_network(id)
             {

@@ -23,7 +23,8 @@ pub(super) struct GitServer {
 }
 
 impl GitServer {
-    /// Starts the server, which runs until the test ends.
+    /// Starts the server, which runs until the test ends. `deploy_key` is the authorised public
+    /// key.
     pub(super) async fn start(repository: PathBuf, deploy_key: &str) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let key = KeyPair::from_seed(&[1; 32]);

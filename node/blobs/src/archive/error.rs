@@ -116,6 +116,7 @@ fn at_entry(entry: Option<&str>) -> String {
         .unwrap_or_default()
 }
 
+/// Names the entry at which a limit was exceeded.
 fn with_entry(entry: Option<&str>) -> String {
     entry
         .map(|entry| format!(" with entry {entry:?}"))

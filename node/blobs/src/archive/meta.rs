@@ -1,4 +1,5 @@
-//! The records that extend the following entry: GNU long names and `pax` headers.
+//! Extensions: tar entries that hold metadata of the following entry, namely GNU long names and
+//! `pax` headers.
 
 use super::{
     Refusal,
@@ -34,7 +35,8 @@ impl PendingExtensions {
             Kind::PaxGlobal if !self.is_empty() => {
                 Err("a global pax record separates an entry from its extension")
             }
-            // A global record may only be a comment, such as the commit id that git writes.
+            // A global record must not affect how entries are read. Other keys, such as the comment
+            // with the commit id that git writes, are ignored.
             Kind::PaxGlobal => records(body, |key, _| match key {
                 b"path" | b"linkpath" | b"size" => Err("a global pax record sets a name or a size"),
                 _ if key.starts_with(b"GNU.sparse.") => {

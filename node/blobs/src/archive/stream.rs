@@ -57,7 +57,8 @@ impl<'a> Stream<'a> {
         Ok(body)
     }
 
-    /// Refuses a body that cannot fit the limit before any of it is read.
+    /// Refuses a body of `size` bytes, before any of it is read, if the archive would then exceed
+    /// `max_unpacked_bytes`.
     pub(super) fn check_size(&self, size: u64) -> Result<(), Error> {
         match self.unpacked().checked_add(size) {
             Some(end) if end <= self.limits.max_unpacked_bytes => Ok(()),

@@ -3,6 +3,7 @@
 /// The length of the shortest secret that is masked. Masking shorter ones would damage the log, and
 /// the surrounding text would reveal them.
 const MIN_SECRET: usize = 4;
+/// An unfinished line is emitted in parts when it exceeds about this many bytes.
 const MAX_LINE: usize = 16 << 10;
 
 pub(super) struct Lines<'a> {
@@ -41,6 +42,8 @@ impl<'a> Lines<'a> {
         }
     }
 
+    /// Masks and emits the pending bytes. The last `keep` bytes stay pending, except those of a
+    /// secret that begins before them.
     fn flush(&mut self, keep: usize, mut emit: impl FnMut(&str)) {
         let mut line = Vec::new();
         let mut rest = &self.pending[..];

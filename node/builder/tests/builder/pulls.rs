@@ -1,4 +1,7 @@
 //! Pulls from registries: logins, mirrors, resumed downloads and errors.
+//!
+//! A job is the input of one pull. `pinned` is the image's reference with its digest.
+//! `Node::configure` sets the password of the user `ann` and the mirrors of a registry.
 
 use std::sync::mpsc;
 

@@ -1,4 +1,5 @@
-//! `fleet.v1.Variables`.
+//! `fleet.v1.Variables`: the environment variables of apps. Each change creates a release from an
+//! existing one, its base. The value of a masked variable is hidden on a terminal.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -47,6 +48,7 @@ impl Variables for Api {
             .into_iter()
             .flat_map(|active| differing(&active.variables, variables))
             .collect();
+        // The value of a variable in the active release.
         let running = |name: &&Arc<str>| {
             let value = active?.variables.get(*name)?;
             Some((name.to_string(), value.to_string()))

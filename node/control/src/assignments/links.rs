@@ -1,9 +1,10 @@
 //! Tracks the links that were sent to a worker, so that an assignment (the message that tells a
 //! worker to run a frontend or job) is sent again when its links change.
 //!
-//! A link lets a container reach another service or a resource by host name. Its targets are the
-//! addresses that connections are relayed to. `LinkGroup` identifies the frontends, or the jobs, of
-//! one service on one node, which all have the same links.
+//! A link lets a container reach another service or a resource (a database or cache) by host name.
+//! Its targets are the addresses that connections are relayed to. `LinkGroup` identifies the
+//! frontends, or the jobs (processes that run once), of one service of a release on one node, which
+//! all have the same links.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,12 +18,12 @@ use fleet_model::{
 
 /// The links that a worker has last received.
 #[derive(Debug, Default)]
-pub(super) struct SentLinks(BTreeMap<LinkGroup, ClientLinks>);
+pub(super) struct SentLinks(BTreeMap<LinkGroup, GroupLinks>);
 
 #[derive(Debug)]
-struct ClientLinks {
-    /// The route version at which the environment's routes last changed. The links are computed
-    /// again only when this version changes.
+struct GroupLinks {
+    /// The version of the route table in which the environment's routes last changed. The links are
+    /// computed again only when this version changes.
     route_version: Option<u64>,
     links: Vec<Link>,
     /// Whether the last update has changed `links`.
@@ -36,20 +37,20 @@ impl SentLinks {
         let frontends = state.frontends_on(node).map(|frontend| frontend.id);
         let all = frontends.chain(state.jobs.active_on(node).map(|job| job.id));
         all.filter(|id| {
-            let Some(clients) = clients(state, *id) else {
+            let Some(group) = link_group(state, *id) else {
                 return false;
             };
-            let sent = self.0.entry(clients).or_insert_with_key(|clients| {
-                let version = state.route_changes.get(&clients.release.environment);
+            let sent = self.0.entry(group).or_insert_with_key(|group| {
+                let version = state.route_changes.get(&group.release.environment);
                 let route_version = version.copied();
-                let (changed, links) = match before.remove(clients) {
+                let (changed, links) = match before.remove(group) {
                     Some(sent) if sent.route_version == route_version => (false, sent.links),
                     sent => {
                         let links = links(state, *id);
                         (sent.is_some_and(|sent| sent.links != links), links)
                     }
                 };
-                ClientLinks {
+                GroupLinks {
                     route_version,
                     links,
                     changed,
@@ -62,12 +63,12 @@ impl SentLinks {
 
     /// Returns the links of a frontend or job, as of the last update.
     pub(super) fn of(&self, state: &State, id: FrontendId) -> Vec<Link> {
-        let sent = clients(state, id).and_then(|clients| self.0.get(&clients));
+        let sent = link_group(state, id).and_then(|group| self.0.get(&group));
         sent.map(|sent| sent.links.clone()).unwrap_or_default()
     }
 }
 
-fn clients(state: &State, id: FrontendId) -> Option<LinkGroup> {
+fn link_group(state: &State, id: FrontendId) -> Option<LinkGroup> {
     Some(match state.frontends.get(&id) {
         Some(frontend) => LinkGroup {
             release: frontend.loaded.clone(),
@@ -88,8 +89,8 @@ fn clients(state: &State, id: FrontendId) -> Option<LinkGroup> {
 }
 
 fn links(state: &State, id: FrontendId) -> Vec<Link> {
-    let links = clients(state, id).and_then(|clients| {
-        let (build, manifest, variables) = match state.loaded.get(&clients.release) {
+    let links = link_group(state, id).and_then(|group| {
+        let (build, manifest, variables) = match state.loaded.get(&group.release) {
             Some(loaded) => {
                 let build = state.builds.get(&loaded.build)?;
                 (build, loaded.manifest.clone(), &loaded.variables)
@@ -101,15 +102,15 @@ fn links(state: &State, id: FrontendId) -> Vec<Link> {
             }
         };
         let release = Dependencies {
-            environment: &clients.release.environment,
+            environment: &group.release.environment,
             manifest: &manifest,
             variables,
         };
-        let mut links = match build.has_own_network(&clients.service) {
-            true => release.links(state, &clients.service),
+        let mut links = match build.has_own_network(&group.service) {
+            true => release.links(state, &group.service),
             false => Vec::new(),
         };
-        links.extend(clients.links(state, build, &manifest));
+        links.extend(group.links(state, build, &manifest));
         Some(links)
     });
     links.unwrap_or_default()

@@ -1,8 +1,10 @@
 //! Tests `fleet exec` commands, built-in tools and jobs with real `fleetd session` processes, with
 //! and without containers.
 //!
-//! A session connects a client to the input and output of one command or job. The built-in tools
-//! implement `fleet cp` and `fleet proxy`. A plain process is a frontend without a container.
+//! A job is a process that runs once, as for `fleet run`. A session connects a client to the input
+//! and output of one command or job. The built-in tools, such as `pack`, implement `fleet cp` and
+//! `fleet proxy`. A plain process is a frontend without a container. The supervisor is the parent
+//! of all these processes, and outlives the agent (the main `fleetd` process).
 
 #[path = "sessions/tools.rs"]
 mod tools;
@@ -96,6 +98,7 @@ impl Frontend<'_> {
         self.open(&new_session(Mode::Start(command))).await.unwrap()
     }
 
+    /// Runs `command`, and expects the exit `code` and an output that contains `text`.
     async fn check(&self, command: SessionCommand, code: u32, text: &str) {
         self.start(command).await.finish(code, text).await;
     }
@@ -147,6 +150,7 @@ impl Client {
         self.send(Request::Close(SessionMarker {})).await;
     }
 
+    /// Checks the size, resizing, echo and Ctrl-C of a session that runs `TERMINAL_SCRIPT`.
     async fn check_terminal(mut self) {
         self.expect("30 100\r\n").await;
         self.send(Request::Resize(TerminalSize { rows: 7, ..SIZE }))

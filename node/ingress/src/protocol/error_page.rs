@@ -5,7 +5,8 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 
 use super::headers::is_grpc;
 
-/// The value of the `Allow` header. All other methods except CONNECT and TRACE are forwarded too.
+/// The value of the `Allow` header in the response to CONNECT and TRACE. It lists only the common
+/// methods, although the ingress forwards all except those two.
 const ALLOWED_METHODS: &str = "GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS";
 
 /// Why the ingress responds instead of an upstream. Most variants contain the requested host.
@@ -90,9 +91,10 @@ impl Reason<'_> {
         }
     }
 
-    /// Returns the gRPC status. Retryable errors are UNAVAILABLE and timeouts are
-    /// DEADLINE_EXCEEDED. The rest follows gRPC's mapping of HTTP statuses. Returns `None` for
-    /// responses that concern the HTTP connection rather than the call.
+    /// Returns the gRPC status. An unavailable or failing upstream is UNAVAILABLE, an exceeded
+    /// limit is RESOURCE_EXHAUSTED, and timeouts are DEADLINE_EXCEEDED. The rest is based on gRPC's
+    /// mapping of HTTP statuses. Returns `None` for responses that concern the HTTP connection
+    /// rather than the call.
     fn grpc_status(self) -> Option<HeaderValue> {
         const DEADLINE_EXCEEDED: &str = "4";
         const PERMISSION_DENIED: &str = "7";

@@ -6,9 +6,9 @@
 //! and useful traffic earns more credit than it costs: requests, and body bytes in either
 //! direction. Credit also accrues slowly over time.
 //!
-//! Replies to the server's frames are free: WINDOW_UPDATE and PING after a response chunk, and
-//! RST_STREAM after a response head. Chunks are counted as the upstream sent them, so a client that
-//! opens its window byte by byte gains nothing.
+//! Replies to the server's frames are free: WINDOW_UPDATE and PING after a response head or chunk,
+//! and RST_STREAM after a response head. Chunks are counted as the upstream sent them, so a client
+//! that opens its window byte by byte earns no additional free replies.
 //!
 //! Only frame headers are parsed. Payloads are skipped.
 
@@ -106,7 +106,8 @@ impl FrameBudget {
     /// Scans the next bytes from the client. `written` is the number of bytes sent to it since the
     /// last call.
     ///
-    /// An error always points at a frame boundary, so that other frames can be inserted there.
+    /// An error always points at a frame boundary, so that [`goaway_trigger`] can be inserted
+    /// there.
     pub(crate) fn scan(
         &mut self,
         bytes: &[u8],
@@ -196,9 +197,10 @@ impl FrameBudget {
     }
 }
 
-/// Returns frames that make h2 close the connection with GOAWAY and ENHANCE_YOUR_CALM: an endless
-/// header block on an unused stream. With a 64 KiB header limit, h2 accepts 5 continuations. More
-/// are harmless, because it stops reading after the error.
+/// Returns frames to pass to h2 as if the client had sent them. They make it close the connection
+/// with GOAWAY and ENHANCE_YOUR_CALM, because they are an endless header block on an unused stream.
+/// With a 64 KiB header limit, h2 accepts 5 continuations. More are harmless, because it stops
+/// reading after the error.
 pub(crate) fn goaway_trigger() -> Vec<u8> {
     const UNUSED_STREAM_ID: u32 = 0x7fff_ffff;
     const CONTINUATIONS: usize = 16;

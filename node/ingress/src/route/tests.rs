@@ -1,7 +1,7 @@
 //! Validation of route tables, and their stored form.
 //!
-//! In the messages, `generation` is the route version, a `Backend` is an upstream, and `Admitted`
-//! is an allowlist.
+//! In the protobuf messages, `generation` is the version of the route table, a `Backend` is an
+//! upstream, a pool holds the upstreams of one service, and `Admitted` is an allowlist.
 
 use fleet_proto::internal as wire;
 
@@ -92,6 +92,7 @@ fn equivalent_spellings_are_stored_in_canonical_form() {
     let routes = &mut other.environments[0];
     routes.hosts[0].host = "WWW.prod.shop.test.".to_owned();
     routes.admitted.as_mut().unwrap().networks[1] = "192.0.2.7".to_owned();
+    // 2000 is the default, which is stored as 0. A burst without a rate limits nothing.
     routes.settings.as_mut().unwrap().hold_ms = 2_000;
     routes.requests = Some(wire::RouteLimit {
         burst: 5,
@@ -180,7 +181,8 @@ fn a_delta_is_validated_together_with_the_current_table() {
     assert_eq!(router.to_message(), Some(table()));
 }
 
-/// Bounds the network traffic that reports cause in a large cluster.
+/// Each ingress reports the load of its upstreams to the leader. This bounds the resulting network
+/// traffic in a large cluster.
 #[test]
 fn the_load_report_of_an_upstream_takes_at_most_64_bytes() {
     use prost::Message as _;

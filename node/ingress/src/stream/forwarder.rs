@@ -67,6 +67,7 @@ impl Forwarder {
         ))
     }
 
+    /// Chooses an upstream that is not in `tried`.
     pub(super) fn select(&self, client: IpAddr, tried: &[UpstreamId]) -> Selection<ConnectionPool> {
         self.proxy.router.acquire_port(&PortRequest {
             port: self.port,
@@ -77,6 +78,7 @@ impl Forwarder {
         })
     }
 
+    /// Records the outcome of an attempt to reach the upstream of `guard`.
     pub(super) fn record(&self, guard: &RequestGuard, outcome: Outcome) {
         if outcome == Outcome::Failed {
             self.stats.connect_errors.increment();
@@ -85,8 +87,9 @@ impl Forwarder {
         guard.upstream.attempt_ended(outcome, now_ms);
     }
 
-    /// Waits until new connections of `client` have not been able to reach the upstream for
-    /// `drain_timeout`, or until the process is in `closing_phase`.
+    /// Completes when an open connection or flow must be closed: `drain_timeout` after the route
+    /// table has stopped routing `client` to the upstream of `guard`, or when the shutdown of this
+    /// process reaches `closing_phase`.
     pub(super) async fn expired(
         &self,
         client: IpAddr,

@@ -38,8 +38,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Clone, Debug)]
 pub struct BalancerOptions {
     pub address: IpAddr,
-    /// The ports that the node needs itself, with the names of their settings. Without this check,
-    /// a balancer could take such a port while the process that uses it restarts.
+    /// The ports that the node needs itself, with the names of their settings. Balancers may not
+    /// use them, because a balancer could take such a port while the process that uses it restarts.
     pub reserved_tcp: Vec<(RangeInclusive<u32>, &'static str)>,
     pub reserved_udp: Vec<(RangeInclusive<u32>, &'static str)>,
     /// The limit for TCP connections, and separately for UDP flows. One port can have half of it.
@@ -55,7 +55,7 @@ impl From<&Settings> for BalancerOptions {
             (Some(settings.http_listen), 1, "http_listen"),
             (settings.https_listen, 1, "https_listen"),
             (settings.ssh_listen, 1, "ssh_listen"),
-            // Control serves its metrics on the next port.
+            // Two ports, because the control process serves its metrics on the next one.
             (settings.metrics_listen, 2, "metrics_listen"),
         ];
         let listeners = listeners
@@ -79,7 +79,7 @@ impl From<&Settings> for BalancerOptions {
 
 pub(crate) struct BalancerListeners {
     options: BalancerOptions,
-    /// The directory of the socket for [`takeover`].
+    /// The directory of the Unix socket over which the listening sockets are passed to a successor.
     directory: PathBuf,
     proxy: Arc<Proxy>,
     server: Arc<Server>,

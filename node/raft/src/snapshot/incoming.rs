@@ -90,7 +90,7 @@ impl Incoming {
 impl Drop for Incoming {
     fn drop(&mut self) {
         if self.file.is_some() {
-            // Best effort: leftovers are removed at the next start.
+            // Best effort: leftovers are removed when the process next starts.
             let _ = std::fs::remove_file(&self.path);
         }
     }

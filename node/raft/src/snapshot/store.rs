@@ -118,7 +118,8 @@ impl SnapshotDir {
         let temporary = self.temporary_path("build");
         let written = self.write_to(&temporary, meta, view);
         if written.is_err() {
-            // The file may have filled the disk. If this fails, the next start removes it.
+            // The file may have filled the disk. If removing it fails, `Self::open` removes it
+            // after a restart.
             let _ = fs::remove_file(&temporary);
         }
         written?;
@@ -173,7 +174,7 @@ impl SnapshotDir {
         codec::header_from_proto(header).map_err(|error| SnapshotError::Damaged(error.to_string()))
     }
 
-    /// A name for an unfinished file. Such files are removed at the next start.
+    /// A name for an unfinished file. [`Self::open`] removes such files after a restart.
     pub(super) fn temporary_path(&self, purpose: &str) -> PathBuf {
         use std::sync::atomic::{AtomicU64, Ordering};
         static NEXT: AtomicU64 = AtomicU64::new(0);
@@ -195,7 +196,7 @@ impl SnapshotDir {
             .as_ref()
             .is_some_and(|(current_meta, _)| current_meta.last_log_id > meta.last_log_id);
         if current_is_newer {
-            // A slow build finished after a newer snapshot was installed, so it is obsolete.
+            // A newer snapshot was installed while this one was being written.
             fs::remove_file(&path)?;
             return Ok(file);
         }
@@ -209,6 +210,7 @@ impl SnapshotDir {
     }
 
     /// Returns the newest intact snapshot of the sorted `names`, and removes the older ones.
+    /// Damaged newer ones are handled as described at [`Self::open`].
     fn keep_newest_intact(
         &self,
         mut names: Vec<PathBuf>,

@@ -34,12 +34,15 @@ pub(in super::super) fn probe(hierarchy: &Result<Hierarchy, CgroupError>) -> Cap
         own_uids: root
             && maps_every_uid(&fs::read_to_string("/proc/self/uid_map").unwrap_or_default()),
         user_namespaces: sys::may_create_user_namespace(),
+        // Adoption: a restarted supervisor takes over processes that are not its children.
         exit_status_after_adoption: sys::keeps_exit_status(),
         port_redirect: hierarchy.as_ref().is_ok_and(|hierarchy| {
             port_redirect::probe(hierarchy, sys::landlock_abi())
-                .inspect_err(|error| tracing::info!(%error, "fixed ports are not supported"))
+                .inspect_err(|error| tracing::info!(%error, "port redirects are not supported"))
                 .is_ok()
         }),
+        // This version can record which volumes and GPUs a process uses. It needs no kernel
+        // feature.
         claims: true,
         cgroup_problem: hierarchy
             .as_ref()

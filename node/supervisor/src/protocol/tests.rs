@@ -1,5 +1,5 @@
-//! Tests that the encoding does not change. The expected bytes were produced by prost from the
-//! `.proto` file of the previous version.
+//! Tests that the encoding of the supervisor's messages and files does not change. The expected
+//! bytes were produced by prost from the `.proto` file that an earlier version of fleet used.
 #![allow(clippy::unwrap_used)]
 
 use std::fmt::Debug;

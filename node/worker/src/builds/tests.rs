@@ -1,3 +1,8 @@
+//! Tests builds on a worker, with a fake runtime.
+//!
+//! An order is the leader's request for one attempt at a build. Its commands (the steps) are pairs
+//! of a directory and a line. The line `hang` never ends, and `vanish` ends once without an exit
+//! status. The artefact is the archive that the build produces.
 #![allow(clippy::unwrap_used)]
 
 use std::{fs, sync::Arc, sync::atomic::Ordering, time::Duration};
@@ -120,7 +125,7 @@ async fn a_restarted_agent_continues_the_build() {
 }
 
 #[tokio::test]
-async fn an_untouched_source_is_unpacked_again() {
+async fn the_source_is_unpacked_again_if_no_step_has_started() {
     let node = Node::new();
     let leftover = node.dir.path().join("builds").join(key(1).to_string());
     fs::create_dir_all(leftover.join("tree")).unwrap();

@@ -1,6 +1,7 @@
-//! The input of a session process (`fleetd session`), which runs one `fleet exec` command or job.
-//! Settings and variables are passed in its environment, which the supervisor does not write to
-//! disk.
+//! The input of a session process (`fleetd session`), which runs one `fleet exec` command or one
+//! job (a process that runs once, as for `fleet run`). Settings and variables are passed in its
+//! environment, because the supervisor, which starts the process, writes the rest of a process spec
+//! to disk.
 
 use std::{
     env,
@@ -24,6 +25,7 @@ const APP_PREFIX: &str = "FLEET_SESSION_ENV_";
 
 pub(super) struct Config {
     pub(super) data_dir: PathBuf,
+    /// The id of the session process.
     pub(super) id: ProcessId,
     pub(super) kind: Kind,
     pub(super) terminal: Option<TerminalSize>,
@@ -53,10 +55,12 @@ struct Settings {
     kind: Kind,
     /// Rows and columns.
     terminal: Option<(u32, u32)>,
+    /// The id of the frontend or job.
     frontend: String,
     cwd: PathBuf,
     user: Option<User>,
     sandbox: Sandbox,
+    /// The limit on the number of processes.
     pids: Option<u32>,
 }
 

@@ -1,4 +1,8 @@
 //! Turns a [`Launch`] into a process of the supervisor.
+//!
+//! The supervisor is the parent of the node's long-running processes. A launch is either the main
+//! process of a frontend or job (a command that runs once), or a step: its init command or a hook.
+//! A plain process has no container. A claim records that a process uses a volume or a GPU.
 
 use fleet_container::gpu::Gpu;
 use fleet_model::assignment::{Mount, MountSource};
@@ -26,15 +30,15 @@ impl Runtime {
         }
         let _choosing = self.choosing_gpus.lock().await;
         let gpus = self.choose_gpus(launch).await?;
-        self.start(self.process(launch, &gpus)?).await
+        self.start(self.process_spec(launch, &gpus)?).await
     }
 
     /// Creates the directories of a process and allocates its user. Starts nothing.
     pub fn prepare(&self, launch: &Launch) -> Result<ProcessSpec, RuntimeError> {
-        self.process(launch, &[])
+        self.process_spec(launch, &[])
     }
 
-    fn process(&self, launch: &Launch, gpus: &[Gpu]) -> Result<ProcessSpec, RuntimeError> {
+    fn process_spec(&self, launch: &Launch, gpus: &[Gpu]) -> Result<ProcessSpec, RuntimeError> {
         let assignment = &launch.assignment;
         let id = assignment.id;
         let name = launch
@@ -49,8 +53,8 @@ impl Runtime {
                 process.port_redirects = ports::redirects(launch, command);
                 process
             }
-            // Without a cgroup, a container would outlive its `fleetd keep` process if that is
-            // killed.
+            // Without a cgroup, a container would outlive `fleetd keep`, the process that runs it,
+            // if that is killed.
             Some(_) if self.capabilities.cgroups == Cgroups::None => {
                 let problem = &self.capabilities.cgroup_problem;
                 return Err(RuntimeError::Permanent(format!(
@@ -73,7 +77,8 @@ impl Runtime {
         Ok(process)
     }
 
-    /// Checks that the node allows what a frontend requests, and creates the sources of its mounts.
+    /// Checks that the node allows the privileged mode and host paths that a frontend requests, and
+    /// creates the sources of its mounts.
     pub(super) async fn create_mounts(&self, launch: &Launch) -> Result<(), RuntimeError> {
         let assignment = &launch.assignment;
         let is_host = |mount: &Mount| matches!(mount.source, MountSource::Host(_));

@@ -19,7 +19,8 @@ use crate::{
     context::Context,
 };
 
-/// Signs a certificate and commits its key.
+/// Signs a certificate for `key`, and records the key's digest and the expiry in the replicated
+/// state.
 pub(super) async fn issue(
     context: &Context,
     state: &State,

@@ -1,4 +1,6 @@
 //! Issues a certificate from the cluster's CA when a host is first requested.
+//!
+//! The CA's own certificate is self-signed, which gives these certificates their name.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};

@@ -1,6 +1,10 @@
 //! Tests the event loop from the first order to the removal of a frontend. An order is a message
 //! from the leader, its fence is the leader's Raft term and index, and the ledger is the worker's
 //! state file.
+//!
+//! `run(id)` is the assignment to run a frontend, and `full(index, …)` is an order of term 3 that
+//! lists all assignments. The fake node has the ports 20000 to 20003, and a pid is 1000 plus the
+//! frontend's id.
 
 use std::time::Duration;
 
@@ -25,7 +29,7 @@ async fn a_frontend_becomes_healthy_stops_and_is_forgotten() {
     let healthy = wait_for_phase(&reconciler, 5, Phase::Healthy).await;
     assert_eq!(
         healthy.address, "127.0.0.1:20001",
-        "the search starts at offset 5 modulo 4"
+        "the search for a free port starts at the frontend id (5) modulo the number of ports (4)"
     );
     assert_eq!((healthy.pid, healthy.based_on_index), (Some(1005), 10));
 
@@ -265,6 +269,7 @@ async fn frontends_are_stopped_while_the_ledger_cannot_be_written() {
     wait_for_phase(&reconciler, 3, Phase::Healthy).await;
 }
 
+/// Artefacts are the cached code of releases. Collecting deletes the unused ones.
 #[tokio::test]
 async fn artefacts_are_collected_after_the_first_order() {
     let node = Node::new();

@@ -28,8 +28,8 @@ pub(crate) async fn wait(session: &mut Session, target: WaitTarget) -> Result<Pr
     follow(session, target, Style::Waiting).await
 }
 
-/// Waits for the end of a promotion. With `verbose` it prints the time, subject and text of every
-/// step. Otherwise it prints a [`Summary`].
+/// Waits for the end of a promotion (a rolling update to a release). With `verbose` it prints the
+/// time, subject and text of every step. Otherwise it prints a [`Summary`].
 ///
 /// # Errors
 /// As for [`wait`]. Ctrl-C, a lost connection and `--timeout` end the wait with exit code 6, and
@@ -62,7 +62,7 @@ pub(crate) async fn rollout(
 }
 
 /// Waits for a goal such as a build, and prints its log. Without `verbose` it shows only the last
-/// line, below the current task.
+/// line, below the current task (a status line such as `Building...`).
 ///
 /// # Errors
 /// As [`wait`].

@@ -1,7 +1,8 @@
 //! One node: a data directory, ports and a daemon.
 //!
 //! The harness starts only the *agent*, the main process of `fleetd`. The agent starts the
-//! *supervisor*, which is the parent of the control process, the ingress and the frontends.
+//! *supervisor*, which is the parent of the control process (Raft member and API server), the
+//! ingress and the frontends.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -28,7 +29,8 @@ pub struct Node {
     /// The data directory. The harness finds the node's processes by this path.
     pub dir: PathBuf,
     pub ports: PortBlock,
-    /// Initially the range of `ports`. A change takes effect at the next start.
+    /// The ports that the node assigns to frontends; initially `ports.frontends()`. A change takes
+    /// effect at the next start.
     pub frontend_ports: RangeInclusive<u16>,
     pub frontend_uids: RangeInclusive<u32>,
     /// Recorded at each start, because the cgroups of a stopped node cannot be found through its
@@ -38,7 +40,7 @@ pub struct Node {
     lan_host: Option<LanHost>,
     /// A configuration file, in addition to the flags that the harness sets.
     config: Option<PathBuf>,
-    /// If set, the ingress serves HTTP on the spare port and no HTTPS.
+    /// If set, the ingress serves HTTP on `ports.spare()`, and no HTTPS.
     ports_moved: bool,
     api_ip: Option<IpAddr>,
     binaries: Binaries,
@@ -120,6 +122,7 @@ impl Node {
         self.in_namespace(self.ports.ssh())
     }
 
+    /// Replaces the IP address with that of the node's network namespace, if it has one.
     fn in_namespace(&self, local: SocketAddr) -> SocketAddr {
         match &self.lan_host {
             Some(lan_host) => SocketAddr::from((lan_host.address, local.port())),
@@ -132,8 +135,8 @@ impl Node {
         self.dir.join("run/agent.sock")
     }
 
-    /// Starts the agent, which starts or adopts the other processes, and waits until it accepts
-    /// connections.
+    /// Starts the agent and waits until it accepts connections. The agent starts those of the
+    /// node's other processes that are not still running.
     pub async fn start(&mut self) -> Result<()> {
         self.spawn()?;
         let socket = self.socket();

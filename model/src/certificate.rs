@@ -1,7 +1,8 @@
 //! The TLS certificates and session ticket keys of the ingress. The API parses certificates; the
 //! model only compares times and names.
 //!
-//! All private keys are encrypted with the cluster key, as in [`crate::trust`].
+//! All private keys are encrypted with the cluster key, a secret that all control nodes share; see
+//! [`crate::trust`].
 
 use std::sync::Arc;
 
@@ -75,7 +76,7 @@ pub struct IssuedCertificate {
 /// The TLS state that ingresses need in addition to certificates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Tls {
-    /// The route version of the last change of a certificate or ticket key.
+    /// The version of the route table that last changed a certificate or ticket key.
     #[wire(1)]
     pub route_version: u64,
     #[wire(flatten)]

@@ -101,7 +101,8 @@ impl Credentials {
         self.server.clone()
     }
 
-    /// Returns the trusted authority that signed a certificate.
+    /// Returns the trusted authority that signed a certificate, or `None` if there is none or the
+    /// certificate is not valid now.
     pub(crate) fn signed_by(&self, certificate: &CertificateDer<'_>) -> Option<Fingerprint> {
         issuer_of(certificate, &self.authorities, SystemTime::now()).map(Fingerprint::of)
     }

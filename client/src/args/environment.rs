@@ -26,6 +26,7 @@ pub enum EnvironmentVerb {
         /// Delete the data of its resources and volumes without a final snapshot
         #[arg(long)]
         no_snapshot: bool,
+        // Accepted and ignored.
         #[arg(long, hide = true)]
         delete_logs: bool,
     },
@@ -89,6 +90,7 @@ pub struct CreateArgs {
     pub protected: bool,
     #[command(flatten)]
     pub clone: CloneOptions,
+    // `--ha` and `--size` are refused (see `unsupported`); `--no-ha` is accepted and ignored.
     #[arg(long, hide = true)]
     pub ha: bool,
     #[arg(long, hide = true)]
@@ -120,6 +122,7 @@ pub struct CloneOptions {
     #[arg(long, value_name = "SNAPSHOT")]
     pub snapshot: Option<String>,
     /// Take the volumes from this snapshot
+    // Despite its name, this applies to all volumes, as does `--no-nfs-snapshot`.
     #[arg(long, value_name = "SNAPSHOT")]
     pub nfs_snapshot: Option<String>,
     /// Do not copy the settings and variables of the snapshot's environment
@@ -131,6 +134,7 @@ pub struct CloneOptions {
     /// Copy no volumes
     #[arg(long, conflicts_with = "nfs_snapshot")]
     pub no_nfs_snapshot: bool,
+    // These are the SQL scripts that `fleet config sql` stores. They run on the copied databases.
     /// Run only these scripts of fleet config sql
     #[arg(long, value_name = "SCRIPT", value_delimiter = ',')]
     pub sql_scripts: Vec<String>,
@@ -214,6 +218,7 @@ pub struct SetArgs {
 /// The options of all commands that change variables.
 #[derive(Debug, Args)]
 pub struct ChangeOptions {
+    // A change of variables creates a release. To promote it is to deploy it.
     /// Promote the new release
     #[arg(short, long)]
     pub promote: bool,
@@ -223,6 +228,7 @@ pub struct ChangeOptions {
     /// Print only the id of the release; other output goes to standard error
     #[arg(long)]
     pub id: bool,
+    // Pending changes are earlier changes of variables that have not been deployed yet.
     /// Base the change on this release instead of the active one and the pending changes
     #[arg(long, value_name = "RELEASE")]
     pub release: Option<String>,

@@ -33,6 +33,7 @@ pub(super) async fn run(session: &mut Session, options: EventArgs) -> Result {
 }
 
 /// Returns the newest `limit` events, oldest first, and the Raft log index at which they were read.
+/// With `stale`, the connected node responds without contacting the leader.
 async fn newest(
     connection: &Connection,
     filter: &EventFilter,

@@ -1,8 +1,9 @@
 //! Rewrites a command that starts with `env` to `envs` (environments) or `vars` (variables).
 //!
-//! The first positional is tried as a variable verb, as an environment verb and as a name, in that
-//! order. A verb that needs an environment takes it from its arguments or from `-e`. A missing
-//! argument is an error, so that `env load 8ef9d2f` cannot change the default environment.
+//! The first positional is tried as a variable verb, as an environment verb and as an environment's
+//! name, in that order. A verb that needs an environment takes it from its arguments or from `-e`.
+//! Without either it is an error, so that `env load 8ef9d2f` does not act on the default
+//! environment by accident.
 
 use super::error::{SyntaxError, redact_value};
 use super::flags::GlobalFlags;
@@ -94,7 +95,8 @@ fn name_first(line: Line, flags: &mut GlobalFlags) -> Result<Vec<String>, Syntax
     }
 }
 
-/// Puts verb, environment and the rest in canonical order.
+/// Returns `envs VERB [SUBVERB] ENV ...`, the order that clap parses. `name` is the environment if
+/// the user gave it before the verb.
 fn environments(
     verb: &Verb,
     mut line: Line,
@@ -159,7 +161,8 @@ fn missing_subverb(verb: &Verb, words: Vec<&str>, line: Line) -> Result<Vec<Stri
     }
 }
 
-/// Inserts the environment of `-e` after the verb, unless it is already there.
+/// Inserts `flag`, the value of `-e`, after the verb, unless it is already there. Fails if the line
+/// names another environment.
 fn insert_environment_flag(verb: &Verb, line: Line, flag: &str) -> Result<Line, SyntaxError> {
     match line.first() {
         Some(first) if first == flag => Ok(line),

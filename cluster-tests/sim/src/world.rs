@@ -1,14 +1,15 @@
 //! Simulates a service under load: ingresses, frontends, and an autoscaler that sets their number.
 //!
-//! Requests arrive as a Poisson process with the rate of the trace, each at one of three ingresses
-//! chosen at random. Like fleet's ingress, it picks two ready frontends at random and uses the one
-//! to which it has fewer requests in flight (M. Mitzenmacher, "The power of two choices in
-//! randomized load balancing", 2001). A full frontend refuses a request, and the request is not
-//! retried. The arrival times and the work of the requests are the same for every autoscaler.
+//! Requests arrive as a Poisson process with the rate that the trace gives for each second, each at
+//! one of three ingresses chosen at random. Like fleet's ingress, a simulated one picks two ready
+//! frontends at random and uses the one to which it has fewer requests in flight (M. Mitzenmacher,
+//! "The power of two choices in randomized load balancing", 2001). A full frontend refuses a
+//! request, and the request is not retried. The arrival times and the work of the requests are the
+//! same for every autoscaler.
 //!
 //! Every frontend is sampled once per second. The autoscaler receives the sample one second later,
-//! which is longer than the network and a commit take. A frontend is billed from its creation until
-//! its last request has completed.
+//! which is longer than the network and a Raft commit take. A frontend counts towards the cost of a
+//! run from its creation until its last request has completed.
 
 mod member;
 mod sampling;
@@ -35,7 +36,7 @@ const HEAVY_WORK: f64 = 0.160;
 /// The latency goal in seconds.
 pub const LATENCY_GOAL: f64 = 0.250;
 
-/// The bounds of the count, for every autoscaler.
+/// The bounds of the number of frontends, for every autoscaler.
 pub const MIN: u32 = 2;
 pub const MAX: u32 = 40;
 
@@ -64,14 +65,17 @@ struct World<'a> {
     trace: &'a Trace,
     requests: Random,
     balancing: Random,
+    /// The frontends, including those that are starting or stopping.
     members: Vec<Member>,
     /// The indices of the ready `members`.
     ready: Vec<usize>,
     sampler: Sampler,
-    /// The samples and reports of the previous second, which the autoscaler receives next.
+    /// The frontends' samples and the ingresses' traffic reports of the previous second, which the
+    /// autoscaler receives next.
     in_transit: (Vec<Sample>, Vec<Report>),
     desired: u32,
     next_id: u32,
+    /// The results so far.
     run: Run,
 }
 
@@ -233,7 +237,7 @@ impl<'a> World<'a> {
     }
 }
 
-/// Records a completed request in the minute of its arrival.
+/// Counts a request that missed `LATENCY_GOAL` as slow, in the minute of its arrival.
 fn record_completion(run: &mut Run, end: Completion) {
     if end.ended - end.arrived > LATENCY_GOAL {
         let minute: &mut Minute = run.minute(end.arrived);

@@ -1,6 +1,6 @@
-//! A whitelist blocks and allows an environment repeatedly, under load on keep-alive connections.
-//! From the acknowledgement of a change until the next command, every response reflects that
-//! change. An ingress that restarts without a control plane keeps its whitelist.
+//! A whitelist blocks and allows the clients of an environment repeatedly, under load on keep-alive
+//! connections. From the return of a change with `--wait` until the next command, every response
+//! reflects that change. An ingress that restarts without a control plane keeps its whitelist.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -71,7 +71,7 @@ struct Response {
     status: u16,
 }
 
-/// The time from the acknowledgement of a change to the next command, and the expected status.
+/// The time from the return of a change with `--wait` to the next command, and the expected status.
 struct Period {
     from: Instant,
     to: Instant,

@@ -12,10 +12,12 @@ use fleet_cluster_tests::scaling::{
 };
 use fleet_cluster_tests::wait;
 
+/// In requests per second, like `RPS`, the autoscaler's target for one frontend.
 const LOW_RATE: u32 = 20;
 const HIGH_RATE: u32 = 400;
 
-/// The scale-down window is at most one minute, and the cooldown is ten seconds.
+/// The autoscaler considers at most one minute of load before it scales down, and waits ten seconds
+/// between changes.
 const SCALE_DOWN_DEADLINE: Duration = Duration::from_secs(180);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -99,6 +101,7 @@ async fn the_count_follows_the_load() -> Result<()> {
         .iter()
         .find(|count| count.at > load_raised_at && count.desired > MIN);
     let reaction = first_scale_up.context("no sample shows a scale-up")?.at - load_raised_at;
+    // The desired counts in order, without repetitions.
     let steps = scaling::steps(&samples);
     eprintln!(
         "{steps:?}; scaled up after {reaction:.1?}, {ready} ready after {took:.1?}, then 95 % \

@@ -119,6 +119,7 @@ async fn transfer(address: SocketAddr) -> Result<()> {
             write.write_all(&block).await?;
         }
         write.shutdown().await?;
+        // The frontend appends its version, `one`, to the echo.
         anyhow::Ok(crc32c::crc32c_append(checksum, b"one"))
     };
     let receive = async {

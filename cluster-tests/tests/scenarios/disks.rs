@@ -33,8 +33,8 @@ async fn builds_are_deleted_with_their_releases() -> Result<()> {
         cli.ok(&["build"]).await?;
     }
     let objects = cluster.nodes[0].dir.join("blobs/objects");
-    // Makes the blobs old enough to be removed together with their deleted builds, but too new for
-    // the periodic garbage collection.
+    // Makes the builds' files (blobs) old enough to be removed together with their deleted builds,
+    // but too new for the periodic garbage collection. The cluster keeps the newest 20 builds.
     let earlier = SystemTime::now() - Duration::from_secs(600);
     for object in fs::read_dir(&objects)? {
         File::open(object?.path())?.set_modified(earlier)?;
@@ -73,7 +73,8 @@ async fn fill_and_free(cluster: &Cluster, shop: &mut Shop) -> Result<()> {
     let node = &cluster.nodes[leader];
     let survivors = [node.process(Role::Supervisor)?, node.process(Role::Agent)?];
     let mut fillers = vec![fill_until_ballast_is_released(node).await?, fill(node)?];
-    // Also fills the supervisor's log file, whose last page still has free space.
+    // Also fills the log file of the supervisor (the parent of the node's frontends, control
+    // process and ingress), whose last page still has free space.
     append_until_full(
         &File::options()
             .append(true)

@@ -17,6 +17,7 @@ async fn the_frontend_is_replaced_once_and_no_request_fails() -> Result<()> {
     let api = cluster.api(0)?;
     wait::until("a third frontend", async || {
         let running = cluster.frontends().len();
+        // What the environment still waits for, such as a frontend that is not healthy yet.
         let waiting = api.environment(app::APP, "prod").await?.waiting;
         // Three frontends of `www` and one of `admin`.
         ensure!(running == 4 && waiting.is_empty(), "{running}, {waiting:?}");

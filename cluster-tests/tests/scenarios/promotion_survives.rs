@@ -1,6 +1,7 @@
-//! The leader's control process, an agent or the command line is killed at five points of a
-//! promotion (a rolling update). The promotion completes, the number of frontends stays within the
-//! deployment bounds, and no request fails. Repeating the command shows the rest of the promotion.
+//! The leader's control process (its Raft member), an agent (the main process of `fleetd`) or the
+//! `fleet` command is killed at five points of a promotion (a rolling update). The promotion
+//! completes, enough frontends stay healthy, not too many exist at once, and no request fails.
+//! Repeating the command shows the rest of the promotion.
 //!
 //! The tests shorten the *guard period* to 3 s. It is the last step of a promotion, in which fleet
 //! watches the new release and rolls back if it fails.
@@ -25,6 +26,7 @@ const KILL_POINTS: [&str; 5] = [
     " No longer gets requests",
 ];
 
+/// The desired number of frontends.
 const COUNT: usize = 4;
 
 #[derive(Clone, Copy, Debug)]
@@ -97,6 +99,7 @@ async fn promote_and_kill(
     victim: Victim,
     point: &str,
 ) -> Result<()> {
+    // Changing any variable creates a new release to promote.
     let variable = format!("TURN={victim:?}-{}", point.trim().replace(' ', "-"));
     cli.ok(&["env", "set", &variable, "-a", app::APP]).await?;
 
@@ -128,7 +131,7 @@ async fn promote_and_kill(
     cluster.wait_until_ready().await?;
     let samples = sampler.stop().await?;
     let (healthy, total) = sampler::extremes(&samples)?;
-    // The default deployment bounds are 50 % and 200 %.
+    // By default, 50 % of the desired number stay healthy, and at most 200 % exist.
     ensure!(
         healthy >= COUNT / 2,
         "only {healthy} frontends were healthy"

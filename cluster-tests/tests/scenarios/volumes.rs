@@ -9,6 +9,8 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::repository::Repository;
 use fleet_cluster_tests::wait;
 
+/// `FLEET_MOUNT_<PATH>` holds the actual location of a mount. Each starting frontend appends the
+/// greeting to the file `starts`, so each deploy adds it twice.
 const MANIFEST: &str = r#"
 configs: [{id: greeting, value: hello}]
 services:

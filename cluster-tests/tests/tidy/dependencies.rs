@@ -3,7 +3,8 @@
 use crate::Violation;
 use crate::source::{SourceFile, Workspace};
 
-/// The only dependencies that these crates may have.
+/// The only dependencies that the crates in these directories may have, apart from dev- and
+/// build-dependencies.
 const ALLOWED: [(&str, &[&str]); 3] = [
     (
         "model",
@@ -13,7 +14,7 @@ const ALLOWED: [(&str, &[&str]); 3] = [
     ("proto", &["prost", "prost-types", "tonic", "tonic-prost"]),
 ];
 
-/// The crates that implement the processes of a node.
+/// The crates that implement the processes of a node, and their storage engine.
 const DAEMON: &[&str] = &[
     "fleetd",
     "fleet-agent",

@@ -46,7 +46,7 @@ pub struct BuildReport {
 /// How a build step ended.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum BuildStepResult {
-    /// It produced a new archive.
+    /// It produced a new archive of the app's files, which replaces the uploaded source archive.
     #[wire(6)]
     Artefact {
         #[wire(1)]
@@ -204,6 +204,7 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
 }
 
 /// Returns the images and layers of a build after `reported` has replaced its pending images.
+/// `replica` is the node that stores the new `layers`.
 fn with_images(
     state: &State,
     build: &Build,
@@ -251,6 +252,8 @@ fn pending_step_of<'a>(
         .ok_or_else(|| Rejection::stale(format_args!("build {id}")))
 }
 
+/// Applies `edit`, which also gets the current time, updates the build's revision, and records
+/// `message` as an event.
 fn change(
     state: &mut State,
     id: &BuildId,

@@ -1,4 +1,8 @@
 //! Adds, replaces and removes certificates, and assigns them to environments.
+//!
+//! The route version is the version of the route table that ingresses receive. A certificate stores
+//! the route version of its last change, so a command with another `expected_route_version` is
+//! stale.
 
 pub(super) mod acme;
 
@@ -34,7 +38,8 @@ pub enum Change {
         #[wire(2)]
         name: Arc<str>,
     },
-    /// Sets whether HTTP is redirected to HTTPS, unless the certificate is self-signed.
+    /// Sets whether HTTP is redirected to HTTPS. Hosts that get the self-signed certificate are
+    /// never redirected.
     #[wire(7)]
     Redirect {
         #[wire(1)]
@@ -53,7 +58,8 @@ pub enum Change {
         #[wire(3)]
         expected_route_version: u64,
     },
-    /// From the leader: the next session ticket key, encrypted ("sealed") with the cluster key.
+    /// From the leader: the next TLS session ticket key, encrypted ("sealed") with the secret key
+    /// that all control nodes share (the cluster key).
     #[wire(4)]
     Ticket {
         #[wire(1)]
@@ -62,7 +68,8 @@ pub enum Change {
         #[wire(2)]
         expected_newest_key_id: u64,
     },
-    /// From the planner: a certificate expires soon.
+    /// From the planner, the leader's loop that proposes commands: a certificate expires within
+    /// `days` days.
     #[wire(5)]
     Warn {
         #[wire(1)]
@@ -144,6 +151,7 @@ fn add(state: &mut State, new: NewCertificate, actor: &Arc<str>) -> Result<Detai
 }
 
 /// Checks the limit on certificates, and that an existing one is overwritten only with `replace`.
+/// `flags` are the options of `fleet cert add` that the hint suggests.
 pub(super) fn check_can_add(
     state: &State,
     name: &str,
@@ -207,6 +215,8 @@ pub(super) fn check_name(kind: &str, name: &str) -> Result<(), Rejection> {
     ))
 }
 
+/// Checks the size and the host names and, without `force`, the validity period. In the messages,
+/// the "certificate block" is the leaf, and the "chain block" holds the intermediate certificates.
 pub(super) fn check_content(
     state: &State,
     issued: &IssuedCertificate,
@@ -414,8 +424,8 @@ fn warn(
     Ok(Detail::Done)
 }
 
-/// Resets the generated keys after a restore, because they may be encrypted with a lost cluster
-/// key. Uploaded certificates stay.
+/// Resets the generated keys after the cluster was restored from a backup, because they may be
+/// encrypted with a lost cluster key. Uploaded certificates stay.
 pub(super) fn reset_after_restore(state: &mut State) {
     acme::reset_after_restore(state);
     state.tls.tickets.keys.clear();

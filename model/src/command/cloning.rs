@@ -1,4 +1,8 @@
 //! Creates clones of environments, and moves them through their phases.
+//!
+//! A clone is a new environment that starts with the settings, variables and data of another one
+//! (the source) or of a snapshot. It waits until its snapshots are complete, restores them, and
+//! runs SQL scripts on the data. A snapshot has one part for each database (resource) and volume.
 
 mod scripts;
 
@@ -156,7 +160,7 @@ fn parts(snapshot: &Snapshot, filter: &Filter) -> Result<Vec<Item>, Rejection> {
     Ok(items)
 }
 
-/// From the planner: a phase has ended.
+/// Moves a clone to its next phase. The leader proposes this when the current phase has ended.
 pub(super) fn advance(state: &mut State, key: &EnvironmentKey) -> Result<Detail, Rejection> {
     let environment = state.environments.get(key);
     let next_transition =
@@ -173,7 +177,8 @@ pub(super) fn advance(state: &mut State, key: &EnvironmentKey) -> Result<Detail,
         Transition::Complete => {
             restore::delete_clone_snapshot(state, key);
             set_cloning(state, key, None);
-            // Clear the records of writes that a restore has lost: a new clone has had no writes.
+            // The restore records show that later writes were lost. Clear them, because a new clone
+            // has had no writes.
             snapshot::lifecycle::history(state, key).restored.clear();
             settings::record(
                 state,

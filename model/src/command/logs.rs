@@ -18,8 +18,10 @@ use crate::{
 pub struct LogChange {
     #[wire(flatten)]
     pub environment: EnvironmentKey,
+    /// How long logs are kept.
     #[wire(3)]
     pub keep: Option<Millis>,
+    /// The maximum size on each node, in bytes after compression.
     #[wire(4)]
     pub size: Option<u64>,
     /// `Some(None)` turns forwarding off.
@@ -27,6 +29,7 @@ pub struct LogChange {
     pub syslog: Option<Option<Collector>>,
     #[wire(6, with = with::wrapped)]
     pub otlp: Option<Option<Collector>>,
+    /// Marks the lines that this release has written so far as deleted.
     #[wire(7)]
     pub delete_release: Option<ReleaseId>,
 }
@@ -52,7 +55,8 @@ pub(super) fn change(
         ("OTLP", &mut logs.otlp, change.otlp),
     ] {
         let Some(new) = new else { continue };
-        // Keep `since`, so that lines that are queued for a mistyped URL go to the corrected one.
+        // Keep `since`, the time at which forwarding began. Nodes store their forwarding position
+        // under it, so lines that are queued for a mistyped URL go to the corrected one.
         let since = current.as_ref().map_or(state.now, |old| old.since);
         *current = new.map(|new| Collector { since, ..new });
         let status = if current.is_some() {
@@ -76,6 +80,8 @@ pub(super) fn change(
     Ok(Detail::Done)
 }
 
+/// Marks the release's lines before `now` as deleted. If too many releases have such a mark, the
+/// oldest mark is dropped.
 fn delete(logs: &mut LogSettings, release: ReleaseId, now: Time) {
     let deleted = &mut logs.deleted_until;
     deleted.remove(&release);

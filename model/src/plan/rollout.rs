@@ -1,7 +1,9 @@
-//! Plans the steps of activations: warm up, switch, wait for confirmation, and drain.
+//! Plans the steps of activations: wait until all new frontends are healthy (warm up), switch, wait
+//! until the ingresses confirm the new version of the route table, and drain.
 //!
 //! An activation switches all traffic at once to a release whose frontends already run. The module
-//! `promotion` plans rolling updates.
+//! `promotion` plans rolling updates. A rollout is either of the two. `draft` is the plan that is
+//! being built: commands, reasons for waiting, and the time at which to plan again.
 
 use super::{
     Draft, Observations,
@@ -100,6 +102,8 @@ fn switching(
     ingresses: &Ingresses<'_>,
     draft: &mut Draft,
 ) -> Option<Advance> {
+    // A silent ingress has stopped reporting. The rollout continues without it, but the old
+    // frontends keep running (`held`), because it may still send requests to them.
     let silent = ingresses.silent_unconfirmed(route_version);
     if !silent.is_empty() {
         let held = outgoing_frontend_count(state, rollout);

@@ -1,8 +1,10 @@
-//! Formats decisions for events, `log view` and `env autoscaling describe`.
+//! Formats the autoscaler's decisions for events, `fleet log view` and `fleet env autoscaling
+//! describe`.
 //!
-//! `apply` stores [`Decision::line`] in events, so that text is part of the state hash.
+//! The Raft state machine stores [`Decision::line`] in events, so that text must be the same on all
+//! replicas, which compare hashes of their states.
 //!
-//! A [`Hold`] is a reason to leave the count unchanged.
+//! A [`Hold`] is a reason to leave the count (the number of frontends) unchanged.
 
 use std::fmt;
 
@@ -44,6 +46,8 @@ impl fmt::Display for Decision {
 }
 
 impl Decision {
+    /// With the policy `Target`, `value` is the sum over all frontends, and `limit` is the target
+    /// for one. With `Step`, `value` is their mean, and `limit` is a threshold.
     fn reading(&self, f: &mut fmt::Formatter<'_>, reading: &Reading) -> fmt::Result {
         let Reading {
             signal,

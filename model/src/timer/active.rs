@@ -1,4 +1,7 @@
 //! The timers of the active release of an environment, and their jobs.
+//!
+//! A timer is a command that the manifest schedules, like a cron entry. A job is one process of a
+//! run of that command.
 
 use super::TimerState;
 use crate::{
@@ -16,11 +19,12 @@ pub struct ActiveTimer<'a> {
     pub name: &'a TimerName,
     pub spec: &'a Timer,
     pub state: &'a TimerState,
+    /// The active release, as loaded in the environment.
     pub loaded: &'a Loaded,
 }
 
 impl ActiveTimer<'_> {
-    /// The first scheduled time that has not run.
+    /// The first scheduled time that has not been processed. It may be in the past.
     #[must_use]
     pub fn next(&self) -> Option<Time> {
         self.spec.schedule.after(self.state.cursor)
@@ -81,7 +85,8 @@ pub(crate) fn running<'a>(
     jobs.filter(move |job| job.timer() == Some(name))
 }
 
-/// Whether `job` must not start yet, because the run that it replaces is still stopping.
+/// Whether `job` must not start yet, because its timer forbids overlapping runs (`singleton`) and a
+/// job of that timer is still stopping.
 pub(crate) fn waits_for_replaced(state: &State, job: &Job) -> bool {
     let name = job.timer().filter(|_| job.spec.options.singleton);
     name.is_some_and(|name| {

@@ -88,8 +88,8 @@ fn the_maximum_timestamp_does_not_overflow() {
 fn the_id_of_the_first_node_is_never_reused() {
     let mut checked = CheckedState::new();
     let chosen = Command::RegisterNode(registration(1, Some(3)));
-    // A node's id is the index of its log entry. The log is at index 1, so a later node could also
-    // get the id 3.
+    // The first node chooses its id, here 3. Every later node's id is the index of its log entry.
+    // The log is at index 1, so a later node could also get the id 3.
     let result = checked.commit(Time(1), chosen);
     assert!(result.is_err(), "{result:?}");
     for number in 2..5 {
@@ -113,6 +113,7 @@ fn a_placement_on_a_node_that_was_lost_since_the_plan_is_stale() {
         reference: "037205f".to_owned(),
     };
     checked.commit(Time(2), command).unwrap();
+    // The lease is the node's liveness status.
     let ready = checked.lease_change(NodeId(1), Lease::New, Lease::Ready);
     checked.commit(Time(3), ready).unwrap();
     let observations = fleet_model::plan::Observations {

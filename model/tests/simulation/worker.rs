@@ -1,4 +1,5 @@
-//! A simulated worker. Its record of processes survives reboots, like the state file of a real one.
+//! A simulated worker, the part of a node that runs frontends. Its record of processes survives
+//! reboots, like the state file of a real one.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +20,7 @@ use crate::common::Random;
 #[derive(Debug)]
 pub struct Worker {
     pub node: NodeId,
+    /// The connection to the leader.
     pub session: Option<Session>,
     /// The assigned frontends and their state.
     assigned: BTreeMap<FrontendId, Process>,
@@ -31,6 +33,7 @@ struct Process {
     phase: Phase,
     /// When it finishes starting or stopping.
     transition_at: Time,
+    /// It fails at the end of its start instead of becoming healthy.
     fails: bool,
 }
 
@@ -56,6 +59,7 @@ impl Worker {
             let process = self.assigned.get_mut(id);
             match (assignment.desired, process) {
                 (Desired::Run, None) => self.start(*id, assignment.fails, now, random),
+                // A withdrawn frontend is out of the route table, but runs until it is stopped.
                 (Desired::Run | Desired::Withdrawn { .. }, Some(_)) => {}
                 (_, None) => {
                     let never_started = Process {

@@ -1,6 +1,7 @@
 //! Keeps the managed processes (the control process and the ingress) running with the current
 //! settings and binary. The control process is the node's Raft member and API server. The
-//! supervisor, `fleetd hold`, is their parent process.
+//! supervisor, `fleetd hold`, is their parent process. This code runs in the agent, the main
+//! process of `fleetd`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -284,6 +285,8 @@ impl ManagedProcesses {
         Ok(spec)
     }
 
+    /// `id` is the supervisor's name for the process, `process` is the subcommand of `fleetd`, and
+    /// `grace` is the time between SIGTERM and SIGKILL.
     fn spec(
         &self,
         node: &Node,

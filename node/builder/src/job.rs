@@ -1,4 +1,4 @@
-//! The input of one build or pull.
+//! The input of one job of the image builder: a Dockerfile build, or a pull from a registry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -32,6 +32,7 @@ pub struct Dockerfile {
     pub context: PathBuf,
     pub file: PathBuf,
     pub args: BTreeMap<String, String>,
+    /// The values for `RUN --mount=type=secret`, by id.
     pub secrets: BTreeMap<String, String>,
     pub target: Option<String>,
     pub no_cache: bool,
@@ -51,7 +52,8 @@ pub struct Registry {
 }
 
 impl Job {
-    /// The settings for `server`, which need not be configured.
+    /// Returns the settings for `server`, or the defaults if it has none. A loopback server is
+    /// always `insecure`.
     pub(crate) fn registry(&self, server: &str) -> Registry {
         let mut configured = self.registries.iter();
         let found = configured.find(|registry| registry.server.eq_ignore_ascii_case(server));

@@ -34,7 +34,7 @@ impl From<SignError> for tonic::Status {
     }
 }
 
-/// Signs a node certificate with the current signing CA.
+/// Signs a node certificate. While the CA is being rotated, the state has two and selects one.
 pub(super) fn sign(
     context: &Context,
     state: &State,
@@ -73,7 +73,8 @@ pub(super) fn generate(
     Ok((new, authority.fingerprint()))
 }
 
-/// Returns the number and fingerprint of each trusted CA.
+/// Returns the number (the Raft log index at which it was added) and fingerprint of each trusted
+/// CA.
 pub(super) fn fingerprints(state: &State) -> impl Iterator<Item = (u64, Fingerprint)> {
     state.trust.authorities.iter().map(|(number, authority)| {
         let certificate = CertificateDer::from(&*authority.certificate);

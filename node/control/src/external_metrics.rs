@@ -1,4 +1,6 @@
-//! Reads the external metrics of autoscaled services on the leader (`scale.targets.external`).
+//! Reads the external metrics of autoscaled services on the leader. An external metric
+//! (`scale.targets.external` in the manifest) is a number that a URL returns or that a command
+//! prints in a frontend.
 
 use std::{
     collections::BTreeMap,
@@ -89,6 +91,7 @@ impl Reader {
     }
 }
 
+/// `round` counts the readings, so that the healthy frontends take turns.
 async fn read(
     context: &Arc<Context>,
     key: &ServiceKey,

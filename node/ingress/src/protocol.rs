@@ -13,5 +13,5 @@ pub(crate) mod target;
 pub(crate) mod websocket;
 pub(crate) mod x_forwarded_for;
 
-/// The path of the health check. It is answered before routing, for any host or none.
+/// The path of the ingress's own health check. It is answered before routing, for any host or none.
 pub(crate) const HEALTH_PATH: &str = "/.well-known/fleet/ready";

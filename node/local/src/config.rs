@@ -1,8 +1,9 @@
 //! A node's settings (flags, environment, file) and its local state (identity, peers).
 //!
-//! The agent resolves [`Settings`] once and passes them to the node's other processes as one file,
-//! so that all see the same values regardless of their environment. [`Node`] combines the settings
-//! and the identity. This module does not use the network.
+//! The agent, the main process of `fleetd`, resolves [`Settings`] once and passes them to the
+//! node's other processes as one file, so that all see the same values regardless of their
+//! environment. [`Node`] combines the settings and the identity. This module does not use the
+//! network.
 
 mod access_log;
 mod containers;
@@ -43,7 +44,8 @@ use fleet_model::node::Role;
 
 use crate::trust::{Trust, TrustError};
 
-/// A node that belongs to a cluster. The control process and the ingress need this value to start.
+/// A node that belongs to a cluster. The control process (Raft member and API server) and the
+/// ingress need this value to start.
 #[derive(Clone, Debug)]
 pub struct Node {
     pub settings: Settings,
@@ -65,8 +67,8 @@ pub enum NodeError {
 }
 
 impl Node {
-    /// Reads the identity and the certificate from the data directory. The registered name and
-    /// roles override those in the settings.
+    /// Reads the identity and the certificate from the data directory. The name and roles in the
+    /// identity override those in the settings.
     pub fn load(mut settings: Settings) -> Result<Self, NodeError> {
         let paths = settings.paths();
         let identity = Identity::read(&paths)?.ok_or(NodeError::Uninitialised)?;

@@ -1,4 +1,4 @@
-//! Tests of the store, with real files and fixed timestamps.
+//! Tests of the log store, with real files and fixed timestamps.
 
 mod buffering;
 mod reading;
@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::*;
 
+/// In microseconds.
 const SECOND: u64 = 1_000_000;
 /// 2020-09-13T12:26:40Z.
 const START: u64 = 1_600_000_000 * SECOND;
@@ -30,6 +31,8 @@ fn web_log_name() -> LogName {
     WEB.log_name().unwrap()
 }
 
+/// Matches every line of `WEB`. `created_ms`, the creation time of the environment, must be equal,
+/// because a filter excludes earlier environments with the same name.
 fn match_all() -> Filter {
     Filter {
         created_ms: WEB.created_ms,
@@ -37,6 +40,7 @@ fn match_all() -> Filter {
     }
 }
 
+/// Returns a line on standard output, `second` seconds after `START`.
 fn record<'a>(source: &'a str, second: u64, text: &'a str) -> Record<'a> {
     Record {
         time_us: START + second * SECOND,
@@ -82,6 +86,7 @@ struct Fixture {
     dir: tempfile::TempDir,
     store: Store,
     writer: Writer,
+    /// The free disk space that is reported to the writer.
     space: Space,
 }
 

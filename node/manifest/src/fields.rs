@@ -1,4 +1,5 @@
-//! Typed access to a validated mapping.
+//! Typed access to a validated YAML mapping of the manifest. A getter returns `None` if the key is
+//! missing, or if its value is null or has another type.
 
 use fleet_model::time::Millis;
 

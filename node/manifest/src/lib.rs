@@ -45,7 +45,8 @@ const MAX_WARNINGS: usize = 50;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Dialect {
     Fleet,
-    /// Unknown keys are warnings, and `health.grace` extends the start deadline.
+    /// Unknown keys are warnings, and `health.grace` extends the time that a frontend has to become
+    /// healthy.
     Convox,
 }
 
@@ -100,7 +101,8 @@ pub fn parse(text: &str) -> Result<Manifest, ManifestError> {
     first.map_or(Ok(report.manifest), Err)
 }
 
-/// Reads as much as possible of the manifest at `path`. Only a YAML syntax error stops it.
+/// Reads as much as possible of `text`, the content of the manifest at `path`. Only an error in the
+/// YAML itself (syntax, limits or merge keys) stops it.
 #[must_use]
 pub fn report(path: &str, text: &str) -> Report {
     // Only the exact path `convox.yml` selects the Convox rules. Every other path is read as a
@@ -137,6 +139,7 @@ fn report_on_this_thread(text: &str, dialect: Dialect) -> Report {
     }
     let mut report = Report::default();
     normalise::normalise(&mut root, dialect, &mut report);
+    // Numeric keys whose value contains `${NAME}` cannot be checked yet, so they are set aside.
     let mut numbers = templates::extract(&mut root, dialect);
     report.errors = check::check(&root);
     if !report.errors.is_empty() {

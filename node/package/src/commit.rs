@@ -17,6 +17,7 @@ use crate::error::Error;
 
 pub(super) struct CommitTree<'a> {
     commit: &'a Commit,
+    /// The commit time, which serves as the modification time of all files.
     time: u64,
     /// The outputs of `git archive`, which hold the content of the listed entries. The first is the
     /// commit, and the others are the targets of followed links.
@@ -32,7 +33,8 @@ impl<'a> CommitTree<'a> {
         })
     }
 
-    /// Lists the commit, or the tree object that the link at `prefix` leads to.
+    /// Lists the commit, or with `tree` the Git tree object that the symbolic link at `prefix`
+    /// leads to. A link is followed only if a build context or Dockerfile is at or below it.
     fn export(
         &mut self,
         prefix: &Path,

@@ -2,8 +2,9 @@
 
 use super::{Fault, Handle, divergence, repair};
 
-/// Enables elections unless a repair is unfinished, and waits for such a repair to finish. Then
-/// compares this replica's state with those of the voters until consensus stops.
+/// Starts the task. If this node rebuilt a damaged log and may still lack entries (a repair), the
+/// task reports a fault, which keeps the node from standing for election, until its log is recent
+/// enough. Then it compares this replica's state with those of the voters until Raft stops.
 pub(super) fn start(handle: &Handle) {
     let handle = handle.clone();
     let repair = handle.core().repair.clone();

@@ -1,4 +1,5 @@
-//! Variables of the fake node.
+//! The API for an app's environment variables, as implemented by the fake node that the CLI tests
+//! talk to. It records each call and returns fixed data, plus what the test has put in `script`.
 
 use fleet_proto::v1::*;
 use tonic::{Request, Response};

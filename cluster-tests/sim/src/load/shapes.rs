@@ -1,5 +1,6 @@
-//! The shape of each load trace. The seed generates the noise and shifts the times at which the
-//! load changes, so that no autoscaler always sees a change just before its next decision.
+//! The shape of each load trace, which gives the request rate for every second of a simulation. The
+//! seed generates the noise and shifts the times at which the load changes, so that no autoscaler
+//! always sees a change just before its next decision.
 
 use super::{Fault, FaultPeriod, QUICK_STARTUP, SLOW_STARTUP, Trace};
 use crate::random::{Random, Stream};
@@ -118,7 +119,8 @@ pub(super) fn on_off(seed: u64) -> Trace {
     )
 }
 
-/// Waves with steps, served by frontends that take a minute to start and are busy meanwhile.
+/// The load rises in two steps and falls in one. Frontends take a minute to start, and use their
+/// full CPU meanwhile.
 pub(super) fn slow_starters(seed: u64) -> Trace {
     let mut noise = Noise::new(seed, 6, 0.06);
     let shift = noise.offset(60);
@@ -137,7 +139,7 @@ pub(super) fn slow_starters(seed: u64) -> Trace {
     }
 }
 
-/// Waves of twenty minutes while samples are missing, repeated or invalid.
+/// Waves of twenty minutes while the frontends' metric samples are missing, repeated or invalid.
 pub(super) fn faulty_samples(seed: u64) -> Trace {
     let mut noise = Noise::new(seed, 7, 0.05);
     let shift = noise.offset(120);
@@ -155,7 +157,7 @@ pub(super) fn faulty_samples(seed: u64) -> Trace {
     };
     let faults = vec![
         // Half of the samples are missing for a whole wave. Then all are missing at the peak of a
-        // wave, and stale for two minutes of a rise.
+        // wave, and stale (repeated) for two minutes near its end.
         fault_period(1200, 2400, 50, Fault::Missing),
         fault_period(2900, 3200, 100, Fault::Missing),
         fault_period(3360, 3480, 100, Fault::Stale),
@@ -174,7 +176,7 @@ pub(super) fn faulty_samples(seed: u64) -> Trace {
     }
 }
 
-/// `id` is an arbitrary number that differs between traces; see [`Trace::id`].
+/// `id` is an arbitrary number that gives each trace its own random requests; see [`Trace::id`].
 fn trace(id: u64, name: &'static str, title: &'static str, seed: u64, rate: Vec<f64>) -> Trace {
     Trace {
         name,
@@ -205,6 +207,7 @@ fn ramp_fraction(second: u32, start_second: u32, duration: u32) -> f64 {
 /// and two minutes.
 struct Noise {
     random: Random,
+    /// The standard deviation of each component, as a fraction of the rate.
     deviation: f64,
     quick: f64,
     slow: f64,
@@ -228,7 +231,8 @@ impl Noise {
     /// Returns the rate with noise for one second. Each component is first-order autoregressive
     /// with the stationary deviation `deviation`.
     fn apply(&mut self, rate: f64) -> f64 {
-        // 0.933^10 = 0.5 and sqrt(1 - 0.933^2) = 0.36; 0.99424^120 = 0.5 and its root is 0.1072.
+        // 0.933^10 = 0.5 and sqrt(1 - 0.933^2) = 0.36.
+        // 0.99424^120 = 0.5 and sqrt(1 - 0.99424^2) = 0.1072.
         self.quick = 0.933 * self.quick + 0.36 * self.deviation * self.random.normal();
         self.slow = 0.994_24 * self.slow + 0.1072 * self.deviation * self.random.normal();
         (rate * (1.0 + self.quick + self.slow)).max(0.0)

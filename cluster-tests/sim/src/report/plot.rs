@@ -1,7 +1,8 @@
-//! Plots a trace: the load, the numbers of frontends, and the minutes in which each autoscaler
-//! missed the latency goal.
+//! Plots a trace (a simulated request rate over time): the load, the numbers of frontends, and the
+//! minutes in which each autoscaler missed the latency goal or requests were refused.
 //!
-//! The SVG is generated without a library, so that the same campaign produces the same bytes.
+//! A campaign holds the results of all autoscalers for all traces and random seeds. The SVG is
+//! generated without a library, so that the same campaign produces the same bytes.
 
 use std::fmt::Write as _;
 
@@ -20,8 +21,9 @@ const STRIP: f64 = 16.0;
 /// Seconds per point of the load curve.
 const STEP: usize = 20;
 
-/// The plotted autoscalers. Most colour-blind people can distinguish these colours (M. Okabe, K.
-/// Ito, "Color universal design", 2008).
+/// The plotted autoscalers: those of Kubernetes (HPA) and Knative (KPA), and fleet's two policies.
+/// Most colour-blind people can distinguish these colours (M. Okabe, K. Ito, "Color universal
+/// design", 2008).
 const PLOTTED: [(Contender, &str, &str); 4] = [
     (Contender::HPA, "#e69f00", "HPA"),
     (Contender::KPA, "#009e73", "KPA"),

@@ -1,5 +1,8 @@
 //! The `fleet resources` and `fleet database` commands work with PostgreSQL, Redis, MariaDB and
 //! Memcached, whether these run from container images or from packages installed on the node.
+//!
+//! A resource is a database or cache that the manifest declares and fleet runs. `fleet exec`
+//! reaches the resource `main` as `resource-main`.
 
 use std::process::Command;
 
@@ -96,7 +99,9 @@ async fn postgres_and_redis(cluster: &mut Cluster, app: &Project) -> Result<()> 
     power_cycle(cluster, app).await?;
     ensure!(console(app, "cache", "KEYS *").await? == "exported\n");
 
-    // Simulates an interrupted initialisation, which leaves an incomplete `staging` directory.
+    // Simulates an interrupted initialisation. fleet creates a database in `staging` and renames
+    // that directory to `data` when it is complete. `$FLEET_MOUNT_RESOURCE` is the resource's
+    // volume.
     let interrupt = "cd $FLEET_MOUNT_RESOURCE && mv data staging && rm -r staging/global";
     // The server may exit before this command has.
     cli.run(&["exec", "resource-main", interrupt]).await?;
@@ -108,6 +113,7 @@ async fn postgres_and_redis(cluster: &mut Cluster, app: &Project) -> Result<()> 
 
 async fn mariadb_and_memcached(cluster: &mut Cluster, app: &Project) -> Result<()> {
     export_and_import(app).await?;
+    // `$FLEET_SCRIPT` defines fleet's shell functions for the resource; `do_ready` runs a query.
     let login_without_password = "FLEET_PASSWORD= bash -c 'eval \"$FLEET_SCRIPT\"; do_ready'";
     app.cli
         .expect_failure(

@@ -6,6 +6,7 @@ use fleet_cluster_tests::images::{Project, Registry};
 
 use super::{expect_no_failures, isolated};
 
+/// Requests per second.
 const RATE: u32 = 200;
 
 #[test]
@@ -33,6 +34,7 @@ fn sinatra() -> Result<()> {
     exercise("sinatra", "ruby:3.1", "app.rb")
 }
 
+/// `name` is the example, `base` its base image, and `source` the file that contains its greeting.
 fn exercise(name: &str, base: &str, source: &str) -> Result<()> {
     isolated(base, async {
         let cluster = Cluster::start(2).await?;

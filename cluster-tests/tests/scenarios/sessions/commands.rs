@@ -9,6 +9,8 @@ use rustix::process::Signal;
 
 use super::{events_with, exits_with, read_line};
 
+/// `admin_frontend` is the name of a frontend of the service `admin`. Each `exec` records a
+/// "session opened" event, which must not contain the command's arguments.
 pub(super) async fn arguments_and_events(cluster: &Cluster, admin_frontend: &str) -> Result<()> {
     let script = cluster.path().join("script");
     std::fs::write(&script, "echo $SERVICE; cat VERSION >&2\n")?;

@@ -13,8 +13,10 @@ fn exec(cli: &Cli, target: &str, command: &str) -> Result<Terminal> {
     )
 }
 
+/// `admin_frontend` is the name of a frontend of the service `admin`.
 pub(super) async fn shell(cli: &Cli, admin_frontend: &str) -> Result<()> {
     let mut terminal = exec(cli, admin_frontend, "bash")?;
+    // `prompt''0` and `ready$?` differ from their output, so the echo of the input does not match.
     terminal
         .press("PS1=prompt''0; echo $TERM $(stty size)\r")
         .await?;

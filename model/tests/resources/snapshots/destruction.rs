@@ -1,4 +1,7 @@
 //! Destroying an environment or app deletes its data only after a verified final snapshot.
+//!
+//! `Shop` is a simulated cluster with the app `shop` and its database `main`.
+//! `SnapshotCommand::DeleteApp` deletes an app without a final snapshot (`--no-snapshot`).
 
 use fleet_model::{
     Command,
@@ -62,6 +65,7 @@ fn a_failed_final_snapshot_keeps_the_data_until_the_user_decides() {
     let mut shop = shop();
     shop.delete_app().unwrap();
     shop.fleet.settle();
+    // Saving the snapshot fails.
     shop.end_next_task(failed("disk is full"));
     shop.jump_ahead(DAY);
     assert!(
@@ -71,6 +75,7 @@ fn a_failed_final_snapshot_keeps_the_data_until_the_user_decides() {
 
     shop.delete_app().unwrap();
     shop.store_snapshots();
+    // The snapshot is stored, but its verification fails.
     shop.end_next_task(failed("syntax error"));
     assert!(
         matches!(shop.destruction_progress(), Progress::Failed(why) if why.contains("syntax error"))
@@ -92,6 +97,7 @@ fn data_on_a_lost_node_is_deleted_only_on_request() {
     shop.fleet
         .commit(change(node, NodeChange::Remove { force: true }));
     assert_eq!(shop.delete_app(), Err(Code::NoData));
+    // Starts a snapshot named `partial`.
     shop.create("partial", None).unwrap();
     shop.request(SnapshotCommand::DeleteApp(app("shop")))
         .unwrap();

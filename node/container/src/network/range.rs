@@ -12,7 +12,8 @@ const DEFAULT: &str = "10.231.0.0/16";
 /// 2544, is for machines that route all private networks.
 const ALTERNATIVES: [&str; 3] = ["172.29.224.0/20", "192.168.224.0/20", "198.19.0.0/16"];
 
-/// Returns the configured range, or the first default that no route overlaps.
+/// Returns the configured range, or the first default that no route overlaps. Fails if a route
+/// overlaps the configured range. The routes of fleet's own container interfaces are ignored.
 pub(super) fn select(configured: Option<&str>, routes: &[Route]) -> Result<Network, Error> {
     let check = |text| {
         let range = parse(text)?;
@@ -51,6 +52,8 @@ pub(super) fn pairs(range: Network, seed: u32) -> impl Iterator<Item = (Ipv4Addr
     })
 }
 
+/// Accepts an IPv4 network from /8 to /30 that does not start at 0.x.x.x and is not loopback,
+/// multicast or above.
 fn parse(text: &str) -> Result<Network, Error> {
     let usable = |range: &Network| {
         let (first, pairs) = extent(*range);

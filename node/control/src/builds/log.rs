@@ -1,6 +1,6 @@
 //! Reads the output of a build step (the part of a build that runs on a worker): from the leader's
-//! memory while it runs, and afterwards from the log that is stored with the artefact. Both use the
-//! same offsets.
+//! memory while it runs, and afterwards from a file in the blob store. Both use the same byte
+//! offsets.
 
 use std::{
     fs::File,
@@ -120,7 +120,7 @@ fn lines(begin: u64, data: &[u8]) -> Vec<Line> {
         .collect()
 }
 
-/// Parses a line in the supervisor's format: time, stream and text.
+/// Parses a line of the form `TIME STREAM TEXT`, where the stream is `out` or `err`.
 fn line(raw: &[u8], end: u64) -> Line {
     let mut parts = raw.splitn(3, |byte| *byte == b' ');
     let time = parts

@@ -50,6 +50,7 @@ pub(super) async fn deploys(
 ) -> bool {
     let (app, branch, mut succeeded) = (&push.app, &push.branch, true);
     for (name, build) in &push.builds {
+        // A tracker names the branch that an environment follows, and what a push to it does.
         let tracker = context.local_state().repository(app).trackers.remove(name);
         let announcement = match tracker.filter(|t| t.branch == *branch).map(|t| t.action) {
             Some(Action::Deploy) => format!("Deploying to {name}"),
@@ -73,6 +74,7 @@ pub(super) async fn deploys(
             },
             Some((_, Attempt::Deploying(rollout))) => WaitTarget {
                 rollout: rollout.0,
+                // A rollout's id is the Raft log index at which it began.
                 since_index: rollout.0 - 1,
                 ..target(push, WaitGoal::Promoted)
             },
@@ -96,8 +98,9 @@ pub(super) async fn deploys(
     succeeded
 }
 
-/// Returns whether the build has ever served requests. The progress stream reports a failed rollout
-/// as successful if the next queued rollout has already replaced it.
+/// Returns whether a release of the build has ever become active and stayed healthy. This check is
+/// needed because the progress stream reports a failed rollout as successful if the next queued
+/// rollout has already replaced it.
 async fn has_served(context: &Context, build: &BuildId) -> bool {
     super::read(context).await.is_ok_and(|state| {
         let mut releases = state.releases.values();
@@ -114,6 +117,7 @@ fn target(push: &AcceptedPush, goal: WaitGoal) -> WaitTarget {
     }
 }
 
+/// Waits until this node has applied the push and `done` holds for the app's repository.
 async fn wait_until(
     context: &Context,
     push: &AcceptedPush,
@@ -127,7 +131,8 @@ async fn wait_until(
         .unwrap_or_default()
 }
 
-/// Returns whether the goal was reached. Resumes after a change of leader.
+/// Prints the progress towards the goal of `target`, and returns whether it was reached. Resumes
+/// after a change of leader.
 async fn follow(context: &Arc<Context>, mut target: WaitTarget, client: &mut Client) -> bool {
     loop {
         match stream(context, &mut target, client).await {

@@ -1,5 +1,8 @@
 //! Tests volumes in containers and in plain processes (frontends without a container), and their
 //! export, import and deletion.
+//!
+//! `FLEET_MOUNT_<PATH>` holds the actual location of a mount, such as `FLEET_MOUNT_DATA` for
+//! `/data`.
 
 use std::{
     fs,
@@ -51,7 +54,7 @@ async fn a_volume_outlives_its_users_and_is_never_replaced_by_an_empty_one() {
     assert_eq!(fs::metadata(parent.join("data/a")).unwrap().uid(), 1000);
     assert_eq!(fs::metadata(&parent).unwrap().mode() & 0o777, 0o700);
 
-    // This frontend has another range of ids.
+    // This container's user namespace maps to another range of host uids.
     let script = "cat /data/a; stat -c %U /data/a; mount -o remount,rw,bind /data 2>&- || true
         touch /data/b 2>&- || echo read-only";
     let mut reader = container_with_volume(&node, 7, script);
@@ -183,7 +186,8 @@ async fn plain_processes_keep_their_uid_and_find_their_mounts_in_variables() {
     .await;
     assert_eq!(second, [&*first[0], "kept"]);
 
-    // A restored volume is writable with the uid of the original, and with another one.
+    // An imported volume is writable with the uid of the original, and with another one. A frontend
+    // with an exclusive mount, as databases have, gets another uid if the machine supports that.
     let archive = export(&node.runtime, 1).await;
     for (id, exclusive) in [(3, false), (4, true)] {
         let archive = io::Cursor::new(archive.clone());

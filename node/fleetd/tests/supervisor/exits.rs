@@ -1,4 +1,5 @@
-//! Tests how exits are reported, and that no process of the tree survives them.
+//! Tests how the supervisor, the parent process of frontends, reports exits and limits resources,
+//! and that no process of a tree (a started process and its descendants) survives its main process.
 
 use std::{
     path::Path,
@@ -313,7 +314,7 @@ async fn sigterm_to_the_supervisor_stops_all_processes() {
     supervisor.finished = true;
 }
 
-/// Returns a worker's runtime that uses this supervisor.
+/// Returns the worker's interface for running frontends, connected to this supervisor.
 async fn worker(supervisor: &Supervisor) -> Runtime {
     let data_dir = supervisor.dir.path().to_owned();
     let containers = ContainerSettings {
@@ -335,7 +336,8 @@ async fn worker(supervisor: &Supervisor) -> Runtime {
     .unwrap()
 }
 
-/// Returns a frontend that has `line` as its command and as its init step.
+/// Returns a frontend that has `line` as its command and as its init step, which runs to completion
+/// before the command.
 fn frontend(supervisor: &Supervisor, line: &str) -> Launch {
     let artefact = Artefact {
         digest: Digest::parse(&"0".repeat(64)).unwrap(),

@@ -71,14 +71,15 @@ impl<'a> Root<'a> {
     /// Fails if an entry of `size` bytes would use the disk space that is kept free for the Raft
     /// log.
     pub(super) fn ensure_space(&self, size: u64) -> io::Result<()> {
-        // Measure the parent directory: the error message names the measured path, and the root no
-        // longer exists when the user reads it.
+        // Measure the parent directory: the error message names the measured path, and the
+        // directory of a layer that failed to unpack is deleted before the user reads the message.
         let layers = self.path.parent().unwrap_or(self.path);
         space::ensure(layers, size + ENTRY_OVERHEAD).map_err(io::Error::other)
     }
 }
 
 impl Directory<'_> {
+    /// Follows `path` from this directory. `symlinks` counts the symbolic links followed so far.
     fn walk(mut self, path: &Path, symlinks: &mut u32) -> io::Result<Self> {
         for component in path.components() {
             self = match component {

@@ -10,6 +10,7 @@ use super::request_stats::{ReleaseLabels, RequestStats, Totals};
 
 #[derive(Debug, Default)]
 pub(crate) struct StatsRegistry {
+    /// The releases that `sweep` has not removed, whether or not they still get new requests.
     active: BTreeMap<ReleaseLabels, Arc<RequestStats>>,
     retired: Totals,
 }
@@ -69,6 +70,8 @@ mod tests {
             totals.requests().map(|(_, count)| count).sum::<u64>()
         };
         let mut registry = StatsRegistry::default();
+        // Stands for the reference that a route table holds. A request holds only one thread's
+        // counters (a shard).
         let table = registry.get_or_create(labels());
         assert!(Arc::ptr_eq(&table, &registry.get_or_create(labels())));
         table.shard().0.record(&summary);

@@ -14,6 +14,7 @@ use tokio::net::TcpStream;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ProxyHeader {
     pub(crate) client: SocketAddr,
+    /// The load balancer's address to which the client connected.
     pub(crate) local: SocketAddr,
     /// The client connected to the load balancer with TLS.
     pub(crate) tls: bool,
@@ -36,7 +37,8 @@ const MAX_LINE_BYTES: usize = 107;
 /// The limit for the addresses and TLV fields after the first 16 bytes of a version 2 header.
 const MAX_PAYLOAD_BYTES: usize = 4 << 10;
 
-/// Reads the header. Returns `None` for the load balancer's own connections, such as health checks.
+/// Reads the header. Returns `None` if it has no client address, as for the load balancer's own
+/// health checks.
 pub(crate) async fn read(stream: &mut TcpStream) -> Result<Option<ProxyHeader>, ProxyHeaderError> {
     // Every header has at least 12 bytes.
     let mut first = [0; 12];

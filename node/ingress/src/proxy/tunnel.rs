@@ -29,8 +29,8 @@ pub(crate) enum Protocol {
 }
 
 /// Relays until both sides have closed, one has failed, or shortly after `expired` completes.
-/// Meanwhile `exchange` counts as a request in flight at the upstream. Its connection is never
-/// reused.
+/// Meanwhile `exchange`, the request that was upgraded, counts as in flight at the upstream. The
+/// upstream connection is never reused.
 pub(crate) async fn run(
     client: OnUpgrade,
     protocol: Protocol,
@@ -185,7 +185,8 @@ impl<W: Fn() -> Vec<u8>> Direction<W> {
         }
     }
 
-    /// Returns the close frame, or nothing if one has already passed or the protocol is unknown.
+    /// Returns the close frame, or nothing if one was already forwarded or the protocol is not
+    /// WebSocket.
     fn closing_bytes(&self) -> Vec<u8> {
         match &self.frames {
             Some(frames) if !frames.is_closed() => (self.close_frame)(),

@@ -32,7 +32,8 @@ struct Certificate {
 enum ParsedCertificate {
     /// Added by an operator or obtained with ACME.
     Provided(Identity),
-    /// The cluster's CA. Boxed, because it is much larger than the other variants.
+    /// The CA that signs a certificate for each host on demand; fleet calls these "self-signed".
+    /// Boxed, because it is much larger than the other variants.
     SelfSigned(Box<SelfSignedCache>),
     /// Should not occur, because the control plane checks certificates before it accepts them.
     Invalid,
@@ -58,6 +59,8 @@ impl Certificates {
         }
     }
 
+    /// Returns the updated state. `change` has the added or replaced certificates (`upsert`), the
+    /// names of all that remain, and all ticket keys and ACME challenge answers.
     pub(super) fn with_change(&self, change: wire::TlsChange) -> Self {
         let mut changed = Self::new(wire::ServedTls {
             certificates: change.upsert,
@@ -82,7 +85,8 @@ impl Certificates {
         }
     }
 
-    /// Returns the certificate `name` if it covers `host`, and otherwise a self-signed one.
+    /// Returns the certificate `name` with its key if it covers `host`, and otherwise a self-signed
+    /// one. If no self-signed one is available, returns `name` although it does not cover `host`.
     pub(crate) fn identity(&self, name: &str, host: &str) -> Option<Identity> {
         match self.parsed(name) {
             Some(ParsedCertificate::Provided(identity)) if identity.covers(host) => {

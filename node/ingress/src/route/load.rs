@@ -32,7 +32,7 @@ pub(crate) struct Load(Sharded<Counters>);
 struct Counters {
     /// Requests sent, with or without a response.
     sent: AtomicU64,
-    /// Requests that got a response.
+    /// Requests that got a response, plus `Outcome::Connected` attempts.
     requests: AtomicU64,
     server_errors: AtomicU64,
     connection_errors: AtomicU64,
@@ -58,7 +58,8 @@ impl Load {
                 }
                 counters.histogram[bucket(latency)].fetch_add(1, Ordering::Relaxed);
             }
-            // The time to connect does not depend on the app's load, so it is not a latency.
+            // The time to connect does not depend on the app's load, so it is left out of the
+            // histogram.
             Outcome::Connected { .. } => {
                 counters.requests.fetch_add(1, Ordering::Relaxed);
             }

@@ -21,7 +21,8 @@ use crate::route::request_guard::Selection;
 /// The upstreams that one connection tries before it waits for a new route table.
 const MAX_ATTEMPTS: usize = 3;
 
-/// Accepts connections until it is dropped. Above the limits, clients wait in the backlog.
+/// Accepts connections until the future is dropped. While this port or the ingress is at its
+/// connection limit, clients wait in the listen backlog.
 pub(super) async fn accept(forwarder: Arc<Forwarder>, socket: TcpListener) {
     let port_permits = Arc::new(Semaphore::new(forwarder.max_connections));
     loop {
@@ -51,6 +52,7 @@ pub(super) async fn accept(forwarder: Arc<Forwarder>, socket: TcpListener) {
     }
 }
 
+/// Forwards one connection. An error is the reason why it was refused.
 async fn serve(
     forwarder: &Forwarder,
     client: &mut TcpStream,
@@ -77,8 +79,9 @@ async fn serve(
     Ok(())
 }
 
-/// Tries upstreams until one accepts. If none does, waits for the environment's routes to change,
-/// for at most its hold timeout.
+/// Tries upstreams until one accepts. If none does, waits for the environment's routes to change
+/// and tries again, for at most `hold_timeout` in total. The connection counts as in flight at the
+/// upstream until the returned guard is dropped.
 async fn connect(
     forwarder: &Forwarder,
     client: IpAddr,

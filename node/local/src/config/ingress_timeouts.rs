@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::file::File;
 use super::{Flags, SettingsError};
 
-/// The configured values, in seconds. `None` is the default, and is not written to the settings of
-/// child processes, because version 0.1.0 refuses unknown names.
+/// The configured values, in seconds. `None` selects the default. Such a value is left out of the
+/// settings file for child processes, because version 0.1.0 refuses settings that it does not know.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IngressTimeouts {
     pub(super) client_idle: Option<u32>,

@@ -1,6 +1,8 @@
-//! The keys of a resource.
+//! The manifest keys of a resource (a database or cache of an app). A custom type is one that is
+//! not built in, and needs `image`.
 //!
-//! The arguments of `key` are the name, the type, an example value and the description.
+//! The arguments of `key` are the name, the type, an example value and the description. An
+//! `ignored` key is accepted but has no effect.
 
 use super::{Key, Kind, key};
 

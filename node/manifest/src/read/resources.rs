@@ -1,4 +1,5 @@
-//! The section `resources`, and the references of services to it.
+//! The section `resources` (the databases and caches of an app), and the references of services to
+//! it.
 //!
 //! Convox is a platform whose manifest, `convox.yml`, fleet also accepts.
 
@@ -62,6 +63,7 @@ fn warn_of_unused_options(name: &str, fields: &Fields<'_>, report: &mut Report) 
     }
 }
 
+/// Whether the type is not one of the built-in ones, such as `postgres`.
 fn is_custom(fields: &Fields<'_>) -> bool {
     fields
         .text("type")
@@ -118,7 +120,8 @@ fn resource(
 }
 
 fn check_type(name: &ResourceName, spec: &ResourceSpec) -> Result<(), String> {
-    // A type of a cloud provider is valid if the user sets its URL, which only the cluster knows.
+    // A type with variables is not known yet. A cloud provider's type, such as `rds-postgres`, is
+    // valid if the user sets the resource's URL in a variable, which only the cluster can check.
     if variable_names_in(&spec.kind).next().is_some() || spec.cloud_engine().is_some() {
         return Ok(());
     }
@@ -182,7 +185,9 @@ pub(super) fn check_references(top: &Fields<'_>, report: &mut Report) {
             let unknown =
                 |advice| node.error(format!("there is no resource {resource:?}; {advice}"));
             if known.is_empty() {
-                // Version 0.1.0 accepted this. The section may also be missing because of an error.
+                // Only warn, because version 0.1.0 accepted references without a `resources`
+                // section. After an error, do not even warn: the error may be why the section is
+                // missing.
                 if report.errors.is_empty() {
                     report.warn(|| unknown("add it to `resources`".to_owned()));
                 }
@@ -199,6 +204,7 @@ pub(super) fn check_references(top: &Fields<'_>, report: &mut Report) {
     }
 }
 
+/// Whether `name` is a valid variable name that fleet does not set itself.
 fn is_assignable(name: &str) -> bool {
     variable_names_in(&format!("${{{name}}}")).eq([name]) && !SYSTEM_VARIABLES.contains(&name)
 }

@@ -1,4 +1,5 @@
-//! `balancers` and `nlb`.
+//! The manifest keys that forward public TCP or UDP ports to a service: the section `balancers`,
+//! and `nlb` (network load balancer) within a service.
 
 use fleet_model::manifest::Manifest;
 
@@ -6,6 +7,7 @@ use super::super::parse;
 
 const SERVICES: &str = "services: {web: {command: x, port: 3000}, mqtt: {command: x}}\n";
 
+/// Returns the balancer's name, the public port and the service's port, for each forwarded port.
 fn ports(manifest: &Manifest) -> Vec<String> {
     let all = manifest.balancer_ports();
     all.map(|port| format!("{} {} {}", port.name, port.requested, port.target))

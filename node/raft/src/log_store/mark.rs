@@ -3,8 +3,9 @@
 //! Recovery of a write-ahead log silently stops at the first damaged record. For Raft, that revokes
 //! an acknowledgement: a node that restarts with a shorter log may vote for a leader that lacks a
 //! committed entry. So the thread that syncs the log also updates this file, at most once per
-//! second, and a store whose log is shorter than its mark is repaired at start. For a new term or a
-//! membership entry, the mark is written before the acknowledgement.
+//! second. A node that starts with a log shorter than its mark knows that it has lost entries, and
+//! restricts its votes until it has caught up. For a new term or a membership entry, the mark is
+//! written before the acknowledgement.
 //!
 //! The file has two slots that are written alternately. Each has a sequence number and a checksum,
 //! so a torn write leaves the older slot intact.

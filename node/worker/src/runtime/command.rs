@@ -1,10 +1,10 @@
 //! Converts the command of a manifest to the arguments of a process.
 //!
 //! A list of words is executed directly, after `${NAME}` is replaced from the environment of the
-//! process. A line goes to `/bin/sh -c`, which expands variables such as `$PORT`. A line that is
-//! one simple command runs as `exec <line>`, so that the program is the main process and receives
-//! SIGTERM. Otherwise the shell would exit on SIGTERM, and the program would be killed without its
-//! grace period.
+//! process. Without a container, a line goes to `/bin/sh -c`, which expands variables such as
+//! `$PORT`. A line that is one simple command runs as `exec <line>`, so that the program is the
+//! main process and receives SIGTERM. Otherwise the shell would exit on SIGTERM, and the program
+//! would be killed without its grace period.
 
 use std::collections::BTreeMap;
 
@@ -48,8 +48,9 @@ pub(super) fn argv(
     }
 }
 
-/// Returns the arguments for a container. An image may have no shell, so a line is only split into
-/// words.
+/// Returns the arguments for a container. An image may have no shell, so a line is split into words
+/// here, and only `${NAME}`, `$PORT` and `$TIMER_INDEX` (the index among the parallel processes of
+/// a scheduled command) are replaced. `literal` affects only a list of words, as in `argv`.
 pub(super) fn words(
     command: &Run,
     literal: bool,
@@ -101,7 +102,8 @@ fn is_simple(line: &str) -> bool {
     !has_operator && !first.contains(['=', '<', '>']) && !SHELL_WORDS.contains(&first)
 }
 
-/// Whether the command refers to `$PORT`, so that its bind needs no redirect to the assigned port.
+/// Whether the command refers to `$PORT`. If so, it is assumed to listen on the assigned port, and
+/// fleet need not redirect its `bind` call from the manifest's fixed port.
 pub(super) fn uses_port(command: &Run) -> bool {
     let texts = match command {
         Run::Shell(line) => std::slice::from_ref(line),

@@ -1,4 +1,5 @@
-//! Checks the field numbers against bytes that version 0.2.0 wrote with prost.
+//! Checks the protobuf field numbers of the replicated data against bytes that version 0.2.0 wrote
+//! with prost.
 //!
 //! The files contain generated values of every command and result, and several states. They never
 //! change. If a test fails, a field was renumbered or removed, or its type was changed.

@@ -1,4 +1,4 @@
-//! Scheduled backups: interval, retention and history.
+//! Scheduled backups of the cluster's replicated state: interval, retention and history.
 
 use fleet_wire::Wire;
 
@@ -41,7 +41,8 @@ pub struct Schedule {
     /// The number of backups that each node keeps.
     #[wire(2)]
     pub keep: u32,
-    /// The directory on the leader. The default is `backups` in its data directory.
+    /// The directory for the files, on the node that is the leader at the time. The default is
+    /// `backups` in its data directory.
     #[wire(3)]
     pub directory: Option<String>,
 }

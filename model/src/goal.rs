@@ -1,4 +1,6 @@
-//! The conditions that a client can wait for after a command, and their progress.
+//! The conditions that a client can wait for after a command, and their progress. A loaded release
+//! is one that is started in an environment, with or without traffic. A resource is a database or
+//! cache.
 
 mod snapshots;
 
@@ -23,13 +25,17 @@ pub enum Goal {
     /// Includes the release that the rollout activates, if known.
     RolloutComplete(EnvironmentKey, RolloutId, Option<ReleaseId>),
     Unloaded(LoadedKey),
-    /// A new environment has its data, and its resources accept connections.
+    /// A new environment has the data that it copies from snapshots, and its resources accept
+    /// connections.
     Created(EnvironmentKey),
     Gone(EnvironmentKey),
+    /// The release has exactly the desired number of frontends, and they are healthy.
     CountReached(LoadedKey),
-    /// A draining node has no frontends left.
+    /// A draining node has no frontends or jobs (one-off commands) left, or is lost. Resources
+    /// whose data is on the node stay.
     Drained(NodeId),
     ResourceReady(ResourceKey),
+    /// A snapshot of databases and volumes is complete and has passed a trial restore.
     SnapshotVerified(EnvironmentKey, SnapshotId),
     /// The data is restored, and the restored resources accept connections.
     Restored(EnvironmentKey, RestoreId),
@@ -63,7 +69,8 @@ impl Goal {
         }
     }
 
-    /// Returns the progress in `state`. `waiting` comes from the last plan.
+    /// Returns the progress in `state`. `waiting` lists what the planner was waiting for in its
+    /// last run.
     #[must_use]
     pub fn progress(&self, state: &State, waiting: &[Waiting]) -> Progress {
         match self {
@@ -204,9 +211,10 @@ fn superseded(state: &State, later: &Rollout, release: Option<&ReleaseId>) -> Pr
     }
 }
 
-/// Returns the progress of stopping the old frontends, which a promotion keeps running for a fast
-/// rollback. The client waits for them, so that its next command finds the old release unloaded. It
-/// does not wait after a rollback, or for a node or ingress that does not respond.
+/// Returns the progress of stopping the old frontends, which a promotion (a rolling update) keeps
+/// running for a fast rollback. The client waits for them, so that its next command finds the old
+/// release unloaded. It does not wait after a rollback to a release that was healthy before, or for
+/// a node or ingress that does not respond.
 fn stopping(state: &State, rollout: &Rollout, waiting: &[Waiting]) -> Option<Progress> {
     let key = rollout.outgoing_key()?;
     let unloading = state.loaded.get(&key)?.status == LoadedStatus::Unloading;

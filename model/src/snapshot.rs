@@ -1,9 +1,9 @@
-//! Snapshots of the resources and volumes of an environment (docs/data.md). They are unrelated to
-//! Raft's snapshots, which contain the replicated state.
+//! Snapshots of the resources (databases and caches) and volumes of an environment (docs/data.md).
+//! They are unrelated to Raft's snapshots, which contain the replicated state.
 //!
-//! A snapshot has one part for each resource or volume. The leader copies the parts into blobs, one
-//! after the other. The snapshot is available once the blobs are replicated, and is then verified
-//! by a [`crate::restore::Restore`].
+//! A snapshot has one part for each resource or volume. The leader copies the parts one after the
+//! other into blobs: files that control nodes store and replicate. The snapshot is available once
+//! the blobs are replicated, and is then verified by a [`crate::restore::Restore`].
 
 pub(crate) mod due;
 pub(crate) mod retention;
@@ -32,7 +32,7 @@ pub(crate) const MAX_IN_PROGRESS: usize = 3;
 /// The maximum number of attempts to copy one part.
 pub(crate) const ATTEMPTS: u32 = 3;
 
-/// The delay after an automated snapshot has failed.
+/// The delay before a failed automated snapshot is repeated.
 pub const RETRY_AFTER: Millis = Millis::seconds(2 * 3_600);
 
 /// The maximum of [`Schedule::keep`].
@@ -93,7 +93,7 @@ pub enum Status {
     Failed { reason: String },
 }
 
-/// The result of restoring a snapshot into temporary instances and volumes.
+/// The result of restoring a snapshot into temporary database servers and volumes.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Verification {
     #[wire(1)]
@@ -129,7 +129,7 @@ pub struct Transfer {
     /// Log index of the last change.
     #[wire(4)]
     pub revision: u64,
-    /// The part is ready, and waits only for the leader to finish copying other parts.
+    /// The part could be copied now, and waits only for the leader to finish copying other parts.
     #[wire(5)]
     pub queued: bool,
 }
@@ -194,7 +194,7 @@ pub enum Content {
     /// password.
     #[wire(2)]
     ResourceFiles(#[wire(1)] Definition, #[wire(2)] Password),
-    /// A tar archive of a volume of services.
+    /// A tar archive of a volume that services mount.
     #[wire(3)]
     VolumeFiles(volume::Kind),
 }
@@ -268,7 +268,7 @@ impl Snapshot {
         data.map(|data| &mut data.blob)
     }
 
-    /// The lowest number of copies of any part.
+    /// The lowest number of replicas of any part.
     #[must_use]
     pub fn copies(&self) -> usize {
         let copies = |part: &Part| part.data.as_ref().map_or(0, |d| d.blob.replicas.len());
@@ -298,7 +298,8 @@ impl Snapshot {
         self.is_available() && self.copies() > 0
     }
 
-    /// Returns when it is deleted because its environment is gone.
+    /// Returns when it is deleted because its environment is gone. Returns `None` if the
+    /// environment still exists, or for an available manual snapshot.
     #[must_use]
     pub fn expires(&self) -> Option<Time> {
         let never_expires = self.trigger == Trigger::Manual && self.is_available();
@@ -357,7 +358,8 @@ impl SourceKind {
 }
 
 impl Content {
-    /// Returns the definition of the resource, whose build must be kept for its image.
+    /// Returns the definition of the resource. The build that it names must be kept, because a
+    /// restore needs that build's image.
     #[must_use]
     pub fn definition(&self) -> Option<&Definition> {
         match self {

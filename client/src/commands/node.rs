@@ -87,7 +87,8 @@ async fn drain(session: &mut Session, node: String, deadline: Option<Duration>) 
     receipt::report(session, response.receipt, &message).await
 }
 
-/// Undrains, promotes or demotes a node.
+/// Undrains a node, or makes it a Raft voter (promote) or non-voter (demote). `undo` lets the
+/// cluster choose again whether the node votes.
 async fn change<C>(
     session: &mut Session,
     method: impl Method<C, ChangeNodeRequest, ChangeNodeResponse>,

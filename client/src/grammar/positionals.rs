@@ -5,8 +5,9 @@ use std::sync::LazyLock;
 
 use crate::args::COMMANDS;
 
-/// The options of all commands that take the next word as their value, which is then not a name.
-/// An option that is a switch in another command, as `-f` is in `logs`, is left to clap.
+/// The options of all commands that take the next word as their value, which is then not a
+/// positional. A short option that takes no value in some command, as `-f` in `logs`, is not
+/// included.
 static VALUE_OPTIONS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
     // This option belongs to `env newrelic`, which is not available yet and so is not in
     // `COMMANDS`.
@@ -79,7 +80,8 @@ impl Line {
         self.positionals.len()
     }
 
-    /// Returns whether the line has `--help`, in which case missing arguments are not an error.
+    /// Returns whether the line has `--help` or `-h`, in which case missing arguments are not an
+    /// error.
     pub(super) fn asks_help(&self) -> bool {
         self.tokens
             .iter()

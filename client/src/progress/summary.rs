@@ -1,5 +1,6 @@
-//! Summarises a promotion in a few lines: the releases, the services, the guard period and the URL.
-//! During the guard period, a failure of the new release causes an automatic rollback.
+//! Summarises a promotion (the rolling update to a release) in a few lines: the releases, the
+//! services, the guard period and the URL. During the guard period, a failure of the new release
+//! causes an automatic rollback.
 
 use fleet_proto::v1::{
     ProgressLine, ProgressOutcome, RolloutProgress, ServiceProgress, WaitTarget,
@@ -46,7 +47,7 @@ impl Summary {
     }
 
     pub(super) fn show(&mut self, console: &mut Console, line: &ProgressLine) -> Result {
-        // A line with a `source` is a single step, which the summary omits.
+        // A line with a `source` reports a single event of the rollout, which the summary omits.
         if !line.source.is_empty() || console.is_json() {
             return Ok(());
         }

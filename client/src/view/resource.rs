@@ -21,14 +21,18 @@ pub(crate) struct ResourceView {
     reason: String,
     version: String,
     image: String,
-    /// Whether the server runs from the packages installed on its node instead of an image.
+    /// Whether the server runs from the operating system's packages on its node instead of an
+    /// image.
     packages: bool,
     storage_bytes: u64,
     node: String,
     node_lost: bool,
+    /// The number of copies of its data, not counting snapshots: 1, or 0 if it keeps none.
     copies: u32,
+    /// The name of its process for `fleet exec`; empty if it has none.
     process: String,
     address: String,
+    /// The services that use it.
     services: Vec<String>,
     snapshots: Option<SnapshotSummaryView>,
     created: Time,

@@ -15,6 +15,7 @@ use fleet_sim::report::goals::{
 use fleet_sim::report::{self, plot};
 use fleet_sim::{load, world};
 
+/// The simulation results for every combination of load trace, autoscaler and random seed.
 static CAMPAIGN: LazyLock<Campaign> =
     LazyLock::new(|| Campaign::run(&campaign::seeds(campaign::SEED), &Contender::ALL));
 

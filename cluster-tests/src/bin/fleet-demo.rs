@@ -34,7 +34,8 @@ const RATE: u32 = 200;
 /// The minimum number of requests that the demo sends.
 const REQUESTS: usize = 10_000;
 
-/// The processes that must keep running when the agent of their node is killed.
+/// The processes that must keep running when the agent of their node (the main `fleetd` process) is
+/// killed.
 const SURVIVORS: [Role; 4] = [
     Role::Supervisor,
     Role::Control,
@@ -224,8 +225,8 @@ async fn kill_agent(
 }
 
 async fn kill_leader(cluster: &Cluster, release: &str, table: &mut Table) -> Result<()> {
-    // The new release must start one more frontend, so the activation is still running when the
-    // leader is killed.
+    // An activation first scales `release` to the count of the active release. It thus has to start
+    // one more frontend, so the activation is still running when the leader is killed.
     scale(cluster, 3).await?;
     table.row("scale the active release to three", "healthy");
 
@@ -385,7 +386,8 @@ async fn surge(cluster: &Cluster, load: &RunningLoad, table: &mut Table) -> Resu
     Ok(())
 }
 
-/// Seconds of normal load before and after the surge.
+/// Seconds of normal load before and after the surge, and of doubled load after the autoscaler has
+/// followed.
 const STEADY_SECONDS: usize = 5;
 
 /// Scales the active release to `count` frontends and waits until they are healthy.

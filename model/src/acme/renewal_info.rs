@@ -21,8 +21,8 @@ const DEFAULT_INTERVAL: Millis = Millis::seconds(6 * 3_600);
 /// The number of consecutive temporary errors that are retried with backoff.
 const QUICK_RETRIES: u32 = 4;
 
-/// The minimum age of a certificate at renewal. Without it, a server that always suggests a time in
-/// the past would cause a loop of orders.
+/// The minimum age of a certificate at renewal, or 1/24 of its lifetime if that is less. Without a
+/// minimum, a server that always suggests a time in the past would cause a loop of orders.
 const MIN_AGE: Millis = Millis::seconds(3_600);
 
 /// The `suggestedWindow` of RFC 9773. These times come from the ACME server, so they are not
@@ -36,8 +36,9 @@ pub struct RenewalWindow {
 }
 
 impl RenewalWindow {
-    /// Returns a time in the window that is the same on every node. It is capped, so that a wrong
-    /// window cannot let the certificate expire.
+    /// Returns when to renew: a time in the window that is the same on every node. It is moved out
+    /// of a wrong window that would let the certificate expire or renew it right after it was
+    /// issued.
     pub(super) fn renewal(self, certificate: &Certificate, issued: &IssuedCertificate) -> Time {
         let offset = jitter_within(&certificate.name, issued.begins, self.end.since(self.start));
         let lifetime = issued.earliest_expiry().since(issued.begins);

@@ -29,7 +29,8 @@ pub struct Placement {
     pub slot: u32,
     #[wire(4)]
     pub node: NodeId,
-    /// The revision of the loaded release that the plan assumed.
+    /// The revision of the loaded release (a release that is started in an environment) that the
+    /// planner saw.
     #[wire(5)]
     pub expected_revision: u64,
 }
@@ -39,7 +40,7 @@ pub struct Placement {
 pub struct Step {
     #[wire(1)]
     pub frontend: FrontendId,
-    /// The revision of the frontend that the plan assumed.
+    /// The revision of the frontend that the planner saw.
     #[wire(2)]
     pub expected_revision: u64,
     #[wire(flatten)]
@@ -59,7 +60,8 @@ pub enum Action {
     Forget,
 }
 
-/// A worker's report about one of its frontends or jobs.
+/// A worker's report about one of its frontends, jobs (one-off commands) or resources (databases
+/// and caches).
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Report {
     #[wire(1)]
@@ -159,8 +161,8 @@ fn new_frontend(state: &State, placement: &Placement) -> Option<Frontend> {
     })
 }
 
-/// From the planner: starts to move a frontend for rebalancing. `expected_revision` is the
-/// frontend's revision when the move was planned.
+/// Applies the planner's command to start moving a frontend for rebalancing. `expected_revision` is
+/// the frontend's revision when the move was planned.
 pub(super) fn relocate(
     state: &mut State,
     id: FrontendId,
@@ -194,7 +196,7 @@ pub(super) fn relocate(
 
 pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Rejection> {
     let (mut applied, mut stale) = (0, 0);
-    // The whole batch shares one route version per environment.
+    // The whole batch creates one new version of the route table per environment.
     let mut rerouted: Vec<EnvironmentKey> = Vec::new();
     let mut withdrawn: Vec<FrontendId> = Vec::new();
     for Step {
@@ -218,6 +220,8 @@ pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Reject
                     rerouted.push(current.loaded.environment.clone());
                 }
                 withdrawn.push(frontend);
+                // Events are replicated state, so the wording of fleet 0.1.0 stays until the
+                // cluster's stored format is upgraded.
                 let message = match state.has_format_level_2() {
                     true => format!("{} no longer gets requests ({why})", current.name()),
                     false => format!("{} leaves routing: {why}", current.name()),
@@ -296,8 +300,9 @@ pub(super) fn record(state: &mut State, frontend: &Frontend, message: String) {
     state.record_system(Kind::Frontend, &environment, frontend.name(), message);
 }
 
-/// Marks a frontend of a lost node. If it was healthy, it stays in the route table until its
-/// replacement is healthy: it may still be running, and the ingress detects whether it responds.
+/// Marks a frontend as lost, because its node has stopped sending heartbeats. If it was healthy, it
+/// stays in the route table until its replacement is healthy: it may still be running, and the
+/// ingress detects whether it responds.
 ///
 /// The desired state of a singleton is also set to `Stop`. Its worker has killed it by now, and it
 /// must never run again, because its replacement may start after this log entry.

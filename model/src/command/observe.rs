@@ -1,4 +1,5 @@
-//! Applies the reports of workers.
+//! Applies the reports of workers about their frontends, jobs (one-off commands) and resources
+//! (databases and caches).
 //!
 //! A slot is one numbered position of a service, like the ordinal of a StatefulSet pod. Failures
 //! are counted per slot, across the frontends that occupy it.
@@ -20,7 +21,7 @@ use crate::{
 };
 
 impl Report {
-    /// Whether the report would change `state`. Other reports need not be committed.
+    /// Whether the report would change `state`. If not, it need not be committed.
     #[must_use]
     pub fn changes_state(&self, state: &State, node: NodeId) -> bool {
         let frontend = state.frontends.get(&self.frontend);
@@ -87,8 +88,9 @@ pub(super) fn observe(
 }
 
 /// Returns the updated frontend, or `None` if the report changes nothing or its transition is
-/// invalid. Workers repeat their reports in each new session, which must not make planned steps
-/// stale.
+/// invalid. Workers repeat their reports whenever they reconnect to the leader. A repetition must
+/// not change `revision`, because planner commands that are based on the old revision would be
+/// rejected.
 fn observed(state: &State, current: &Frontend, report: Report) -> Option<Frontend> {
     let before = &current.observed;
     let same_phase = report.phase == before.phase;
@@ -138,8 +140,8 @@ fn record_phase_change(state: &mut State, before: &Frontend, after: &Frontend) {
         }
         (Phase::Failed, Desired::Stop) => format!("{name} ended while being stopped"),
         (Phase::Failed, _) => format!("{name} failed: {reason}"),
-        // For example, a worker stops a singleton when the leader no longer confirms its
-        // heartbeats.
+        // For example, a worker stops a singleton (a frontend that must never run twice) when the
+        // leader no longer confirms its heartbeats.
         (Phase::Stopped, Desired::Run) if !reason.is_empty() => {
             format!("{name} was stopped by its worker: {reason}")
         }
@@ -150,7 +152,8 @@ fn record_phase_change(state: &mut State, before: &Frontend, after: &Frontend) {
     if after.desired != Desired::Run {
         return;
     }
-    // During a promotion, a new frontend that becomes unhealthy counts as a failure.
+    // During a promotion (a rolling update), a new frontend that becomes unhealthy counts as a
+    // failure.
     let became_unhealthy =
         after.observed.phase == Phase::Unhealthy && is_being_promoted(state, after);
     if after.observed.phase == Phase::Failed || became_unhealthy {

@@ -1,4 +1,5 @@
-//! The stored state of a clone; [`crate::cloning`] has its rules.
+//! The stored state of a clone: a new environment with the settings and data of another one. The
+//! data is restored from snapshots of databases and volumes. [`crate::cloning`] has the rules.
 
 use fleet_wire::Wire;
 
@@ -10,7 +11,8 @@ use crate::{
 /// The state of a clone that does not have its data yet, or has failed.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Cloning {
-    /// The snapshot that was taken for this clone. It is deleted afterwards.
+    /// The snapshot that was taken only for this clone. It is deleted when the cloning ends, unless
+    /// another restore reads it.
     #[wire(1)]
     pub own_snapshot: Option<SnapshotId>,
     #[wire(flatten)]
@@ -22,8 +24,10 @@ pub enum ClonePhase {
     /// A snapshot is still being taken.
     #[wire(2)]
     Waiting {
+        /// The databases and volumes to restore.
         #[wire(1)]
         items: Vec<Item>,
+        /// The SQL scripts to run on the restored databases.
         #[wire(2)]
         scripts: Vec<Script>,
     },

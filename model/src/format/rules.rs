@@ -66,8 +66,8 @@ impl Command {
     }
 }
 
-/// The command that raises the cluster to `level`. `supported` has the highest level of each
-/// control node that responded.
+/// The command that raises the cluster to `level`. `supported` has the highest supported level of
+/// each control node that responded.
 ///
 /// # Errors
 /// If a control node did not respond or does not support the level.

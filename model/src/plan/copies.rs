@@ -1,4 +1,6 @@
-//! Blob replication: which control nodes should store a copy.
+//! Blob replication: which control nodes should store a copy. A blob is a file that is identified
+//! by its digest: the code, an image layer or the log of a build, or the data in a snapshot of a
+//! database or volume. Its replicas are the nodes that store it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -68,7 +70,8 @@ pub struct MissingCopies(BTreeMap<Digest, Time>);
 
 impl MissingCopies {
     /// Returns the blobs that `node` should fetch at `now`: [`to_fetch`], those that have been
-    /// missing for [`FETCH_TIMEOUT`], and those whose preferred node has a full disk.
+    /// missing for [`FETCH_TIMEOUT`], and those that [`to_fetch`] assigns to a node with a full
+    /// disk.
     pub fn blobs_to_fetch(
         &mut self,
         state: &State,
@@ -124,7 +127,7 @@ pub fn only_on(state: &State, node: NodeId) -> impl Iterator<Item = String> {
     builds.chain(snapshots.map(|snapshot| format!("snapshot {}", snapshot.name)))
 }
 
-/// Returns the blobs of snapshots that still have a replica.
+/// Returns the blobs of all snapshots, except blobs without a replica.
 pub fn of_snapshots(state: &State) -> impl Iterator<Item = &Blob> {
     let blobs = state.snapshots.values().flat_map(Snapshot::blobs);
     blobs.filter(|blob| !blob.replicas.is_empty())

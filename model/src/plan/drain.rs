@@ -1,4 +1,5 @@
-//! Lists the frontends and jobs that remain on a draining node, with the reason for each.
+//! Lists the frontends, jobs (one-off commands) and resources (databases and caches) that remain on
+//! a draining node, with the reason for each.
 //!
 //! The list depends only on the committed state, so `node drain --wait`, `node describe` and `node
 //! leave` show the same text. [`super::slots`] moves the frontends.
@@ -15,9 +16,10 @@ use crate::{
     report::{Refusal, write_refusals},
 };
 
-/// A frontend or job that remains on the node.
+/// A frontend, job or resource that remains on the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remaining {
+    /// The processes of jobs and resources also have ids of this type.
     pub frontend: FrontendId,
     /// Its name in `ps`.
     pub name: String,
@@ -35,7 +37,8 @@ pub enum WaitReason {
     /// Its replacement is starting.
     /// `by` is the name of the replacement, and `on` the name of its node.
     Replacing { by: String, on: String },
-    /// Its replacement waits for a backoff or for capacity in a rollout.
+    /// It has no replacement on another node yet, for example because of a backoff after failures
+    /// or a rollout's limit on the number of frontends.
     Waiting,
     /// It belongs to an agent service (one frontend per node), and stops after all other frontends
     /// and jobs on its node.
@@ -46,7 +49,9 @@ pub enum WaitReason {
     Data,
     /// No other node can take it.
     Stuck {
+        /// It must stop before its replacement starts.
         singleton: bool,
+        /// Why the nodes cannot take it.
         refusals: Vec<Refusal>,
         /// A hint that tells the operator how to make the move possible.
         unblock: String,

@@ -1,4 +1,4 @@
-//! Throttles replacements when many workers are lost at once.
+//! Throttles the replacement of frontends when many workers are lost at once.
 //!
 //! The cause is probably a network or power failure, and the workers often return together.
 //! Starting all replacements at once could overload the remaining nodes.
@@ -10,7 +10,7 @@ use crate::{
     report::{Reason, Waiting},
 };
 
-/// Limits the placements of one plan during a mass failure.
+/// Limits how many frontends one run of the planner places on nodes during a mass failure.
 #[derive(Debug)]
 pub(super) struct Throttle {
     failure: MassFailure,
@@ -42,6 +42,7 @@ impl Throttle {
         self.held_back += postponed.len() as u32;
     }
 
+    /// If placements were postponed, reports that and schedules the next run of the planner.
     pub(super) fn report(self, draft: &mut Draft) {
         if self.held_back == 0 {
             return;

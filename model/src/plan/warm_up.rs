@@ -1,8 +1,8 @@
 //! The warm-up before an activation, which switches traffic to a release that is already running.
 //!
-//! The incoming release takes over the whole load at once. Each service is therefore scaled to the
-//! count of the outgoing release ([`counts`]), and the switch waits until these frontends are
-//! healthy ([`of`]). `--now` skips both.
+//! The incoming release takes over the whole load at once. Each service is therefore scaled to at
+//! least the frontend count of the outgoing release ([`counts`]), and the switch waits until these
+//! frontends are healthy ([`of`]). `--now` skips both.
 
 use imbl::OrdMap;
 
@@ -15,7 +15,7 @@ use crate::{
     state::Group,
 };
 
-/// The healthy and desired frontend counts of a loaded release.
+/// The healthy and desired frontend counts of a loaded (started) release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WarmUpProgress {
     pub healthy: u32,
@@ -48,7 +48,7 @@ pub fn of(state: &State, key: &LoadedKey) -> WarmUpProgress {
 }
 
 /// Returns the counts to warm up to: for each service, the higher count of the two releases, within
-/// the bounds.
+/// the service's minimum and maximum in the incoming release.
 #[must_use]
 pub fn counts(
     state: &State,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::{Time, time::Millis};
 
-/// The leader records a value every second. After a longer pause, the samples have a gap.
+/// The leader records a value every second. After a pause longer than this, the samples have a gap.
 const MAX_GAP: Millis = Millis::seconds(5);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,7 +19,8 @@ pub(super) struct ExternalSamples {
 }
 
 impl ExternalSamples {
-    /// Records a sample, and returns the start of the time that it covers.
+    /// Records a sample, and returns the start of the period that it covers: the time of the
+    /// previous sample, or `at` after a gap.
     pub(super) fn record(&mut self, at: Time) -> Time {
         let from = self.last.filter(|last| *last <= at && self.is_fresh(at));
         if from.is_none() {
@@ -35,7 +36,8 @@ impl ExternalSamples {
         self.last.is_some_and(|last| now.since(last) <= MAX_GAP)
     }
 
-    /// Combines the two releases of a promotion, of which only the active one gets samples.
+    /// Combines the samples of the old and the new release of a rolling update. Only the active
+    /// release gets new samples.
     pub(super) fn with(&self, other: &Self) -> Self {
         let newer = if self.last >= other.last { self } else { other };
         Self {

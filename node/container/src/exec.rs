@@ -1,10 +1,10 @@
 //! Runs a command in a running container, through the unix socket of its keeper (the `fleetd keep`
 //! process that runs the container).
 //!
-//! The client sends one byte, the protocol version, with the descriptor for the command's output,
-//! and then the arguments as a line of JSON. The keeper replies with the wait status or an error.
-//! It kills the command if the client disconnects first. Keepers outlive upgrades, so clients must
-//! keep supporting every version.
+//! The client sends one byte, the protocol version, together with the file descriptor for the
+//! command's output, and then the arguments as a line of JSON. The keeper replies with the wait
+//! status or an error. It kills the command if the client disconnects first. Keepers outlive
+//! upgrades, so clients must keep supporting every version.
 
 use std::{
     ffi::OsString,
@@ -137,8 +137,8 @@ async fn call(directory: &Path, argv: &[String], output: BorrowedFd<'_>) -> io::
     Ok(serde_json::from_slice(&reply)?)
 }
 
-/// Returns the keeper's pid once the container has started. The caller must be in the keeper's
-/// cgroup, so that it is killed if the keeper fails.
+/// Returns the keeper's pid once the container has started. There is no timeout, so the caller must
+/// be in the keeper's cgroup, where it is killed if the keeper fails.
 pub(crate) fn wait_for_keeper(directory: &Path) -> io::Result<Pid> {
     while !is_available(directory) {
         std::thread::sleep(START_POLL);

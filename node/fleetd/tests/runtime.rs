@@ -1,5 +1,7 @@
-//! Tests the worker's runtime, which starts and stops frontends, with a real supervisor. A step is
-//! a command that runs for a frontend in addition to its main process, such as the init step.
+//! Tests the worker's runtime, which starts and stops frontends, with a real supervisor (the parent
+//! of a node's processes, which outlives the agent, the process that runs the worker). A step is a
+//! command that runs for a frontend in addition to its main process, such as the init step, which
+//! runs before the main process.
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 

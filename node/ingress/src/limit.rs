@@ -42,7 +42,8 @@ pub struct Timeouts {
     pub idle: Duration,
     /// For a trusted proxy's connection without requests.
     pub proxy_idle: Duration,
-    /// The delay between failing the load balancer's health checks and closing the listeners.
+    /// When the ingress stops: the delay between failing the health checks of an external load
+    /// balancer and closing the listeners.
     pub stop_delay: Duration,
     /// For a balancer's TCP connection without data.
     pub tcp_idle: Duration,
@@ -70,7 +71,7 @@ impl From<IngressTimeouts> for Timeouts {
     }
 }
 
-/// The total bytes of all buffered request bodies.
+/// The limits for the total bytes of all buffered request bodies.
 #[derive(Clone, Copy, Debug)]
 pub struct BufferLimits {
     pub memory: u64,
@@ -106,8 +107,8 @@ pub(crate) const MAX_CLIENT_CONNECTIONS: usize = 50_000;
 pub(crate) const MAX_STREAMS: u32 = 100;
 pub(crate) const STREAM_WINDOW: u32 = 64 << 10;
 pub(crate) const CONNECTION_WINDOW: u32 = 1 << 20;
-/// The limit for a stream's window. It is the most that Linux lets a TCP sender have in flight by
-/// default.
+/// The size to which a stream's window can grow. It is the most that Linux lets a TCP sender have
+/// in flight by default.
 pub(crate) const MAX_STREAM_WINDOW: u32 = 4 << 20;
 /// The total number of bytes by which the windows of all connections can grow.
 pub(crate) const MAX_WINDOW_GROWTH: u64 = 256 << 20;

@@ -31,6 +31,7 @@ use crate::route::router::Router;
 pub(crate) struct Proxy {
     pub(crate) router: Arc<Router<ConnectionPool>>,
     pub(crate) lifecycle: Arc<Lifecycle>,
+    /// Answers the health checks of load balancers in front of the ingress.
     pub(crate) health: Health,
     pub(crate) observer: Arc<Observer>,
     /// The tasks of upgraded connections, such as WebSockets. They outlive their HTTP connections.
@@ -41,8 +42,10 @@ pub(crate) struct Proxy {
     pub(crate) buffers: Buffers,
     /// Connects directly to the containers on this node.
     pub(crate) handoff: Handoff,
+    /// Passes the webhooks of Git servers to a control node.
     pub(crate) webhooks: WebhookRelay,
     pub(crate) per_ip: Arc<PerIpTable>,
-    /// The origin of the clock for ejection and rate limits.
+    /// The origin of the clock for rate limits and for the ejection (temporary exclusion) of
+    /// failing upstreams.
     pub(crate) started: Instant,
 }

@@ -1,5 +1,7 @@
 //! Reads the log of one environment page by page. A log is a series of files, called segments. All
-//! but the newest are sealed: closed, compressed and given a summary of their sources and times.
+//! but the newest are sealed: closed, compressed and given a summary of their sources (the
+//! processes that wrote the lines) and times. A record is the lines that one process wrote at one
+//! time.
 
 mod filter;
 
@@ -76,6 +78,8 @@ pub struct Page {
     pub at_end: bool,
 }
 
+/// The lines of one release under one name, such as a service, `timer-NAME` or `build`. The times
+/// are those of the first and last line, in microseconds since 1970.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
     pub release_id: String,
@@ -176,8 +180,8 @@ impl Reader {
         Ok(found.unwrap_or_default())
     }
 
-    /// Returns the log groups (such as a service, a timer or the build) of the matching sources.
-    /// Reads only the summaries of sealed segments.
+    /// Returns the log groups (such as a service, a timer or the build) of the matching sources. Of
+    /// a sealed segment, it reads only the summary.
     pub fn groups(&mut self) -> Result<Vec<Group>, Error> {
         let mut spans = BTreeMap::new();
         for segment in segment::list_consistently(&self.dir)?.iter().rev() {
@@ -206,7 +210,7 @@ impl Reader {
     }
 
     /// The records from `offset` on; none if the time range in the file name or the summary rules
-    /// out a match.
+    /// out a match. If a sealed segment is damaged, `emit_notice` gets a line that says so.
     fn load(
         &mut self,
         segment: &Segment,

@@ -1,5 +1,6 @@
-//! The unit of storage: lines that one process wrote at one time. The supervisor sends records in
-//! the form in which they are stored. Numbers are little-endian.
+//! The unit of storage: lines that one process wrote at one time. The supervisor, which reads the
+//! output of a node's processes, sends records to the log store in the form in which they are
+//! stored. Numbers are little-endian.
 //!
 //! ```text
 //! length of the body: u32 | CRC-32C of the body: u32 | time: u64 | stream: u8 | source \n | lines

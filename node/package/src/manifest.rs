@@ -1,5 +1,5 @@
-//! Finds the manifest, and in it the build contexts and Dockerfiles. Only the cluster validates the
-//! manifest.
+//! Finds the manifest in the source (the directory or commit that is deployed), and in the manifest
+//! the build contexts and Dockerfiles. Only the cluster validates the manifest.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use super::report::join_paths;
 use super::tree::{Entries, Entry, Tree, ensure_file, normalize};
 use crate::error::Error;
 
-/// The cluster uses the first of these that an archive has.
+/// The cluster uses the first of these that the uploaded archive has.
 const DEFAULT_NAMES: [&str; 2] = ["fleet.yml", "convox.yml"];
 
 /// How many parent directories are searched for a manifest to suggest when the source has none.
@@ -73,8 +73,8 @@ impl Manifest {
         Err(missing(&tree.name(), options, nearby_manifest_hint(tree)))
     }
 
-    /// Adds the manifest under the name that the cluster expects. Returns whether that changed the
-    /// entries.
+    /// Adds the manifest under the name that the cluster expects. Returns whether that added the
+    /// manifest to the entries or removed another `fleet.yml` from them.
     pub(super) fn add_to(&self, entries: &mut Entries) -> bool {
         let removed =
             self.path != DEFAULT_NAMES[0] && entries.remove(Path::new(DEFAULT_NAMES[0])).is_some();

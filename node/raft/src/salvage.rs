@@ -1,9 +1,10 @@
-//! Detects a damaged store at start and rebuilds it from its intact prefix.
+//! Detects a damaged Raft log store when it is opened, and rebuilds it from the entries before the
+//! damage (the intact prefix).
 //!
 //! The damaged files are hard-linked into a subdirectory, and a new database is written in their
 //! place. The store's own directory is not renamed, because it may be a mount point. While the
-//! subdirectory is called [`REBUILDING`], the new database is incomplete and a start repeats the
-//! work.
+//! subdirectory is called [`REBUILDING`], the new database is incomplete and the next [`open`]
+//! repeats the rebuild.
 
 mod prefix;
 
@@ -40,6 +41,8 @@ pub(super) fn open(options: &Options) -> Result<Rocks, OpenError> {
         };
         // Change nothing unless the intact part can be read and belongs to this node.
         Prefix::read(options, &data_dir)?;
+        // The mark is a separate file with the last synced index and term. Without it, the node's
+        // last term is unknown, and the node could vote twice in one term.
         if Rocks::mark_in(&data_dir).map_err(io_failed)?.term == 0 {
             return Err(OpenError::Unrepairable(Box::new(error)));
         }
@@ -49,7 +52,8 @@ pub(super) fn open(options: &Options) -> Result<Rocks, OpenError> {
     let data_dir = options.dir.join(REBUILDING);
     let prefix = Prefix::read(options, &data_dir)?;
     rebuild(options, &prefix).map_err(io_failed)?;
-    // Called without a purge point, this renames damaged snapshots instead of failing.
+    // With `None`, no snapshot has to cover deleted log entries, so this renames damaged snapshots
+    // instead of failing.
     open_snapshots(options, None)?;
     replace_directory(&options.dir, REBUILDING, DAMAGED).map_err(io_failed)?;
     open_intact(options)

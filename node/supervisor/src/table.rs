@@ -1,4 +1,5 @@
-//! The table of managed processes and their state transitions.
+//! The table of the processes that the supervisor (the parent of a node's processes) manages, and
+//! their state transitions.
 //!
 //! The phases are Starting, Running, Stopping (optional), Clearing (the main process has exited and
 //! its descendants are being killed), and then either Exited or BackingOff followed by Starting.
@@ -64,16 +65,22 @@ pub(super) struct Table {
     pub(super) capabilities: Capabilities,
     pub(super) outbox: Vec<OutgoingMessage>,
     processes: BTreeMap<ProcessId, Process>,
+    /// The files from which a restarted supervisor takes over the running processes.
     records: Records,
     logs: logs::Sender,
     /// Reused for reading output, which avoids page faults.
     buffer: Vec<u8>,
     paths: Paths,
+    /// `None` if the machine has no usable cgroups.
     hierarchy: Option<Hierarchy>,
-    /// The name of this node in cgroup paths and in the variable that marks its process trees.
+    /// The name of this node in cgroup paths and in the environment variable by which descendants
+    /// are found without cgroups.
     node: String,
     boot_id: String,
+    /// The time until which singletons (processes that must never run twice in the cluster) may run
+    /// on this node.
     lease: Lease,
+    /// Set while processes are paused so that their files can be copied.
     freeze: Option<freeze::Freeze>,
     /// Set during shutdown, with the callers that wait for its completion.
     shutting_down: Option<Vec<Caller>>,
@@ -177,8 +184,8 @@ impl Table {
         }
     }
 
-    /// Returns the last lines of the text log. A process whose output goes to the log store has
-    /// none.
+    /// Returns the last lines of the process's own log file. A process whose output goes to the
+    /// node's store of app logs has no such file.
     pub(super) fn tail(&self, id: &ProcessId, lines: usize) -> Result<Vec<Vec<u8>>, Refused> {
         if !self.contains(id) {
             return Err(not_found(id));
@@ -224,7 +231,8 @@ impl Table {
         self.logs.tick(&mut self.poll, now);
     }
 
-    /// Returns whether a shutdown has completed. If so, queues the replies to its callers.
+    /// Returns whether a shutdown has completed. If so, closes the logs, queues the replies to its
+    /// callers, and removes the tmpfs mounts and cgroups.
     pub(super) fn is_shut_down(&mut self) -> bool {
         let done = self.shutting_down.is_some()
             && self
@@ -278,8 +286,8 @@ impl Table {
         }
     }
 
-    /// Writes the record of a process. A failure is not fatal: it only prevents adoption by the
-    /// next supervisor.
+    /// Writes the record of a process. A failure is not fatal: it only prevents the next supervisor
+    /// from taking the process over.
     fn save(&self, id: &ProcessId) {
         if let Some(process) = self.processes.get(id)
             && let Err(error) = self.records.write(id, &process.record(&self.boot_id))

@@ -8,10 +8,12 @@ use rustix::process::{Pid, Signal};
 
 use super::{cgroup::UsageSample, identity, spec::ProcessId, sys};
 
-/// The variable that marks the processes of a supervisor.
+/// The variable that marks the processes that the supervisor (the parent of a node's processes)
+/// starts.
 pub(super) const MARKER_VARIABLE: &str = "FLEET_HELD";
 
-/// Returns the value of the variable, which is unique per node and process id.
+/// Returns the value of the variable, which is unique per node and `ProcessId` (the supervisor's
+/// name for a process, not its pid).
 pub(super) fn mark(node: &str, id: &ProcessId) -> String {
     format!("{node}/{id}")
 }
@@ -30,7 +32,7 @@ fn all_pids() -> impl Iterator<Item = u32> {
     all.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
-/// Returns the marks of a process. It has several if one supervisor runs below another.
+/// Returns every value of [`MARKER_VARIABLE`] in the environment of a process.
 fn marks(pid: u32) -> Vec<String> {
     let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
     let variables = environment.split(|byte| *byte == 0);

@@ -1,4 +1,5 @@
-//! Follows the stored logs and passes them to the collectors that the leader configures.
+//! Follows the stored logs and passes them to the external log collectors that the leader
+//! configures.
 //!
 //! Only the progress is saved, because the settings contain secrets. After a restart, forwarding
 //! continues at the saved cursor as soon as the leader has sent the settings again.
@@ -29,7 +30,7 @@ use tonic::{Request, Response, Status};
 use super::logs::{Logs, cursor_from_wire, cursor_to_wire};
 use fleet_local::config;
 
-/// After a crash, the lines of this period are sent again.
+/// How often the progress is saved. After a crash, the lines since the last save are sent again.
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -85,6 +86,7 @@ struct Forwarders {
 struct RunningForwarder {
     settings: LogForwarder,
     forwarder: Arc<Forwarder>,
+    /// `None` if the destination in the settings is invalid.
     _task: Option<AbortOnDropHandle<()>>,
 }
 

@@ -26,12 +26,13 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 /// The shortest interval between two measurements of a volume's size.
 const MIN_MEASURE_INTERVAL: Duration = Duration::from_secs(10);
-/// The interval is at least this multiple of the duration of the last measurement, so that
-/// measuring a large volume takes no larger share of the time than measuring a small one.
+/// The interval between two measurements is at least this multiple of the duration of the last
+/// measurement, so that measuring a large volume takes no larger share of the time than measuring a
+/// small one.
 const MEASURE_INTERVAL_FACTOR: u32 = 200;
 
 /// The channels between the worker's session with the leader and the tasks that manage volumes. The
-/// tasks end when all clones are dropped.
+/// tasks end when all clones of this struct are dropped.
 #[derive(Clone, Default)]
 pub(crate) struct Volumes {
     /// The volumes to delete.

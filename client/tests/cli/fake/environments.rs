@@ -99,7 +99,7 @@ impl Rpc {
         .boxed()
     }
 
-    /// Records a mutation and returns a `Receipt`, the API's response to every mutation.
+    /// Records a mutation and responds with a `Receipt`, as the API does for every mutation.
     /// `main_argument` returns the value for `Call::argument`.
     fn mutation<Q: prost::Message + Default + 'static>(
         self,
@@ -107,7 +107,8 @@ impl Rpc {
     ) -> HttpResponse {
         let method = self.method.clone();
         self.unary(move |fake, request: Request<Q>| {
-            // Every mutation starts with the fields of `EnvironmentRequest`.
+            // Every mutation has the request id, app and environment under the same field numbers
+            // as `EnvironmentRequest`, so it can be decoded as one.
             let bytes = request.get_ref().encode_to_vec();
             let target: EnvironmentRequest = prost::Message::decode(&*bytes).unwrap();
             let call = Call {

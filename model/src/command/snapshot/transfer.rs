@@ -1,5 +1,5 @@
 //! Records the progress of copying the parts of snapshots and restores. A part is the data of one
-//! resource or volume, and `TransferId` identifies the snapshot or restore.
+//! resource (such as a database) or volume, and `TransferId` identifies the snapshot or restore.
 
 use fleet_wire::Wire;
 use imbl::OrdSet;
@@ -21,7 +21,7 @@ pub enum TransferStep {
     /// The leader begins to copy the current part.
     #[wire(1)]
     Begin,
-    /// The current part of a snapshot is complete, and stored on this node.
+    /// The current part of a snapshot is complete, and stored on `node`.
     #[wire(2)]
     Stored {
         #[wire(1)]
@@ -31,7 +31,8 @@ pub enum TransferStep {
         #[wire(3)]
         node: NodeId,
     },
-    /// The current item of a restore is loaded, and its scripts have run.
+    /// The current part of a restore is written to its database or volume, and the SQL scripts for
+    /// it have run.
     #[wire(3)]
     Loaded,
     /// The attempt failed, and another one may succeed.
@@ -39,10 +40,11 @@ pub enum TransferStep {
     Interrupted { reason: String },
     #[wire(5)]
     Failed { reason: String },
-    /// The current part is ready, but the leader is busy copying other parts.
+    /// The current part could be copied now, but the leader is busy copying other parts.
     #[wire(6)]
     Queued,
-    /// A queued part is no longer ready. Its start deadline counts from now.
+    /// A queued part can no longer be copied, because its database or node is unavailable. The time
+    /// limit for waiting for them counts from now.
     #[wire(7)]
     Dequeued,
 }

@@ -1,4 +1,6 @@
-//! Outbound traffic and isolation in combination with the rules of other firewalls.
+//! Outbound traffic and isolation in combination with the rules of other firewalls. `maintain`
+//! installs or repairs fleet's rules. The names of the machine's interfaces to containers start
+//! with `vfleet`.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, UdpSocket};
@@ -155,6 +157,7 @@ fn maintenance_starts_no_process_while_nothing_changes() {
         assert_eq!(sh("iptables-nft -S").matches("vfleet+").count(), 2);
         maintain(&AUTOMATIC_RANGE).unwrap();
 
+        // This counter (`cminflt`) grows with every child process that has run.
         let page_faults_of_children = || {
             let stat = fs::read_to_string("/proc/self/stat").unwrap();
             stat.split(' ').nth(10).unwrap().to_owned()
@@ -191,8 +194,8 @@ fn container() -> (Namespace, String) {
     (container, address.to_string())
 }
 
-/// A DNS server that resolves every name to itself, and an HTTP server that returns the client's
-/// address.
+/// An external host with a DNS server that resolves every name to this host, and an HTTP server
+/// that returns the client's address.
 fn peer() -> Namespace {
     let peer = Namespace::neighbor("wan", "192.0.2");
     let dns = peer.run(|| UdpSocket::bind("192.0.2.2:53").unwrap());

@@ -164,7 +164,8 @@ fn a_node_without_state_returns_unavailable_for_any_token() {
         let result = authorize(&state(), false, APPS, None, &headers);
         result.err().map(|status| status.code())
     };
-    // The token of the backed-up cluster is not accepted while its state is still loaded.
+    // During a restore from a backup, the local state is at first that of the backed-up cluster.
+    // Even that cluster's valid token must not be accepted.
     for token in [TOKEN, "Bearer sesam"] {
         assert_eq!(operator(token), Some(Code::Unavailable), "{token}");
     }

@@ -152,9 +152,10 @@ fn loaded(
         .iter()
         .map(|(name, n)| service(state, key, loaded, name, *n))
         .collect();
-    // Version 0.1.0 leaves services with a fixed count (`pinned`) out of the totals. Until the
-    // cluster's data format is upgraded (`has_format_level_2`), a node may still run that version.
-    // All nodes then leave these services out, so that their responses agree.
+    // Version 0.1.0 leaves services with their own `scale` key in the manifest (`pinned`) out of
+    // the totals. Until the cluster's data format is upgraded (`has_format_level_2`), a node may
+    // still run that version. All nodes then leave these services out, so that their responses
+    // agree.
     let counted_services = || {
         services
             .iter()
@@ -281,7 +282,8 @@ fn rollout(state: &State, rollout: &Rollout) -> v1::Rollout {
     }
 }
 
-/// Returns the Git name of a release, or its id if it has none.
+/// Returns the name of a release, such as the short commit hash `8ef9d2f`, or its id if it has
+/// none.
 pub(super) fn name_of(state: &State, id: &ReleaseId) -> String {
     state.release_name(id).unwrap_or(id.as_str()).to_owned()
 }
@@ -292,8 +294,9 @@ pub(super) fn build_name(state: &State, release: &Release) -> String {
     build.map(|build| build.name.clone()).unwrap_or_default()
 }
 
-/// Returns what an environment is waiting for. Only the leader has this list, so it is empty
-/// without a leader, and on a follower if `stale` is set.
+/// Returns the conditions that the planner is waiting for in an environment, such as frontends that
+/// are starting. Only the leader has this list, so it is empty without a leader, and on a follower
+/// if `stale` (answer from the local state only) is set.
 pub(super) async fn waiting_of(
     context: &Arc<Context>,
     key: &EnvironmentKey,

@@ -1,5 +1,5 @@
 //! Derives build orders from the state. An order is the leader's message that tells a worker to run
-//! the commands and build the images of one build.
+//! the `build.command`s of the manifest and build the images, for one build.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,8 @@ use crate::{Context, assignments::artefact, copies, registries};
 pub(crate) struct SentBuilds(Option<BTreeSet<(BuildId, u32)>>);
 
 impl SentBuilds {
-    /// Returns all builds of `node`, or `None` if they are unchanged.
+    /// Returns the orders for all builds that `node` must run, and records them as sent. Returns
+    /// `None` if the builds and attempts are the same as in the last call.
     pub(crate) fn update(
         &mut self,
         context: &Context,

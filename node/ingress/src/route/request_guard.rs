@@ -74,7 +74,8 @@ pub(crate) struct RequestGuard<C: Connections> {
     chosen_by_cookie: bool,
     /// A WebSocket or an event stream.
     long_lived: bool,
-    /// The environment's counter that this request has incremented.
+    /// The environment's count of requests is split into several counters. This is the index of the
+    /// one that this request has incremented.
     shard: usize,
     /// Notified if this is the last request of an upstream or of routes that are no longer in the
     /// table.
@@ -186,7 +187,8 @@ impl<C: Connections> RequestGuard<C> {
         self.environment.response_timeout(self.pool)
     }
 
-    /// Returns how long a tunnel stays open after its host or port is routed elsewhere.
+    /// Returns how long a tunnel (such as a WebSocket) stays open after its host or port is routed
+    /// elsewhere.
     pub(crate) fn drain_timeout(&self) -> Duration {
         self.environment.drain_timeout(self.pool)
     }

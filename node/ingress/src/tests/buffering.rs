@@ -89,7 +89,8 @@ async fn without_space_or_after_a_write_error_the_rest_is_streamed() {
         setup.buffers.disk = disk;
         let ingress = setup.serve(&control, table(1, &[&upstream])).await;
         if !writable {
-            // Saving the table would create the directory again.
+            // Make writes fail by removing the directory of the buffer files. Wait until the route
+            // table is saved there, because that would create the directory again.
             wait_until(async || ingress.table.exists()).await;
             std::fs::remove_dir_all(ingress.table.parent().unwrap()).unwrap();
         }

@@ -99,6 +99,7 @@ async fn renew_with_key(
     install(node, response.certificate, key)
 }
 
+/// Stores and loads the cluster's CA certificates, unless the list is empty or unchanged.
 pub(super) fn update_authorities(
     node: &Node,
     authorities: &[impl AsRef<[u8]>],

@@ -18,7 +18,8 @@ use super::{
     checks, declared_variables, external, mounts, scale, security, unsupported,
 };
 
-/// Conflicts between values go to the report, and reading continues with the defaults.
+/// Reads the service. Some errors, such as an invalid `build` or `scale`, are added to `report`,
+/// and reading continues with the defaults. The other errors are returned.
 pub(super) fn read(
     key: &Key,
     node: &Node,
@@ -40,6 +41,7 @@ pub(super) fn read(
     let liveness = checks::liveness(&fields, port.as_ref())?;
     let build = fields.get("build").map(build).transpose();
     if build.is_err() {
+        // Record that the service has a `build`, although the result lacks it.
         report.removed.insert((key.name.clone(), "build"));
     }
     let health = fields.get("health");
@@ -173,6 +175,7 @@ fn items(
     Ok(items.transpose()?.unwrap_or_default())
 }
 
+/// Whether this is an agent service, which runs one frontend on each node.
 fn agent(fields: &Fields<'_>) -> bool {
     match fields.get("agent").map(|node| &node.value) {
         None => false,

@@ -1,4 +1,4 @@
-//! Runs openraft's storage test suite on both disks.
+//! Runs openraft's storage test suite on both backends of the log store: RocksDB and memory.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! The BPF program that redirects a `bind` of port `from` to port `to`. `direct` records that the
-//! process has bound `to` itself, and `confined` that its sandbox forbids `from`. The program is
-//! short enough to need no compiler:
+//! process has bound `to` itself, and `confined` that its sandbox (Landlock) forbids `from`. The
+//! program is short enough to need no compiler:
 //!
 //! ```text
 //! if type == the socket type of the protocol {
@@ -49,6 +49,7 @@ const SET_RETVAL: i32 = 187;
 const DENY: i32 = 0;
 const ALLOW: i32 = 1;
 
+/// `flags` is the BPF map that stores `direct`.
 pub(super) fn assemble(ports: PortRedirect, confined: bool, flags: RawFd) -> Vec<Instruction> {
     let (from, to) = (i32::from(ports.from.to_be()), i32::from(ports.to.to_be()));
     let set_direct = encode(STORE_CONSTANT_U8, FLAGS, 0, DIRECT, 1);

@@ -12,7 +12,7 @@ pub(crate) const FAILURE_THRESHOLD: u32 = 3;
 /// that fails every other time does not flood the Raft log with changes.
 pub(crate) const SUCCESS_THRESHOLD: u32 = 2;
 
-/// The interval of checks until the first success.
+/// The interval of checks until the first success, unless the configured interval is shorter.
 pub(crate) const STARTING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A process without a check is healthy after running for this long. An application that fails at
@@ -40,7 +40,8 @@ impl Health {
         Self::resumed(Verdict::Starting)
     }
 
-    /// Returns the health of an adopted process with its last known verdict.
+    /// Returns the health of a process that kept running while the worker restarted. `verdict` is
+    /// the last known one.
     pub(crate) fn resumed(verdict: Verdict) -> Self {
         Self {
             verdict,
@@ -93,7 +94,7 @@ impl Health {
         }
     }
 
-    /// Returns the delay between the start and the first check.
+    /// Returns the delay between the start of the process and the first check.
     pub(crate) fn first_check_delay(check: &HealthCheck) -> Duration {
         match check.kind {
             CheckKind::Uptime => MIN_UPTIME_WITHOUT_CHECK,

@@ -5,6 +5,8 @@ use fleet_model::assignment::{CheckKind, RepeatedCheck};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Streak {
     passed: u32,
+    /// The number of failures since `success_threshold` was last reached. Fewer successes do not
+    /// reset it.
     failed: u32,
     last_failure: Option<String>,
 }

@@ -76,7 +76,7 @@ impl Upload {
         Some(Buffered::replay(bytes.into(), trailers, body, progress))
     }
 
-    /// Frees the copy, because the upstream has accepted the request.
+    /// Frees the copy that [`Self::rewind`] needs, because the upstream has accepted the request.
     pub(crate) fn commit(&self) {
         if let Some(mut state) = self.state() {
             state.sent = None;

@@ -3,11 +3,11 @@
 //! A request takes the fast path if all of these hold:
 //! - Its complete head is in the read buffer.
 //! - It is HTTP/1.1, its target is a path, and its method is not CONNECT or TRACE.
-//! - It has no body, or a `Content-Length`.
+//! - It has either no body or a body with a `Content-Length`.
 //! - It has no `Upgrade`, `Expect` or `TE` header.
 //!
-//! The framing validator checks it first, as it does for hyper, so both paths agree on where a
-//! request ends. Any other request is left in the buffer for hyper.
+//! `request_framing` validates the head first, as it does for requests that hyper parses, so both
+//! paths agree on where a request ends. Any other request is left in the buffer for hyper.
 
 use std::mem::MaybeUninit;
 

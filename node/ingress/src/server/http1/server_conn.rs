@@ -28,7 +28,8 @@ use crate::proxy::response_body::TrackedBody;
 use crate::proxy::upstream::error::UpstreamError;
 use crate::server::context::{ActiveRequest, ConnectionContext, TrackedResponse};
 
-/// Serves requests until the connection ends, or returns it for a request that needs hyper.
+/// Serves requests until the connection ends, or returns the connection when a request needs hyper.
+/// `first` has the bytes that were already read from it.
 pub(crate) async fn serve(
     stream: WriteTimeout<ClientStream>,
     first: BytesMut,

@@ -102,7 +102,7 @@ impl Attack {
     }
 
     /// Returns the nice value of the attacking process. Floods get only spare CPU time. The other
-    /// attacks use little CPU and must be established before the measurement starts.
+    /// attacks use little CPU, and the test waits until all their connections are open.
     pub fn nice(self) -> i32 {
         match self {
             Self::HugeHeads | Self::RapidResets | Self::Continuations | Self::Pings => 19,
@@ -298,7 +298,7 @@ async fn acknowledge_pings(stream: &mut TcpStream) -> Result<()> {
     }
 }
 
-/// Encodes an HTTP/2 frame (RFC 9113, 4.1).
+/// Encodes an HTTP/2 frame (RFC 9113, 4.1). The payload must be shorter than 256 bytes.
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let mut frame = vec![0, 0, u8::try_from(payload.len()).unwrap_or(0), kind, flags];
     frame.extend(stream.to_be_bytes());

@@ -17,7 +17,7 @@ use anyhow::{Context as _, Result, bail};
 const FIRST_PORT: u16 = 10_400;
 const PORT_LIMIT: u16 = 30_000;
 const BLOCK_SIZE: u16 = 100;
-/// The number of ports in a block that are not for frontends.
+/// The number of fixed ports: those at the start of a block, which are not for frontends.
 const FIXED_PORTS: u16 = 10;
 
 /// 100 ports for one node, reserved until the value is dropped.
@@ -55,7 +55,7 @@ impl PortBlock {
         bail!("all {blocks} port blocks between {FIRST_PORT} and {PORT_LIMIT} are in use")
     }
 
-    /// Returns the address of the control process.
+    /// Returns the API address of the control process, the node's Raft member.
     pub fn api(&self) -> SocketAddr {
         local(self.base)
     }
@@ -70,7 +70,8 @@ impl PortBlock {
         local(self.base + 3)
     }
 
-    /// Returns the metrics address of the ingress. The control process uses the next port.
+    /// Returns the metrics address of the ingress. The control process serves its metrics on the
+    /// next port.
     pub fn metrics(&self) -> SocketAddr {
         local(self.base + 4)
     }

@@ -1,8 +1,13 @@
 //! Rollouts: activations, deactivations and promotions.
 //!
-//! A promotion is a rolling update; an activation switches all traffic at once. The guard period is
-//! the time after a rolling update in which a failure still causes a rollback. Standby frontends
-//! are those of the old release that keep running without traffic, for a fast rollback.
+//! A promotion is a rolling update; an activation switches all traffic at once; a deactivation
+//! leaves no release active. The guard period is the time after a rolling update in which a failure
+//! still causes a rollback. Standby frontends are those of the old release that keep running
+//! without traffic, for a fast rollback.
+//!
+//! Counts are the numbers of frontends of each service. A route version is a version of the
+//! ingresses' route table. An ingress confirms it by reporting that it uses it, and is live while
+//! it keeps reporting.
 
 use std::sync::Arc;
 
@@ -55,7 +60,7 @@ pub enum Strategy {
     /// One log entry switches all traffic between two running releases (`activate`).
     #[wire(10)]
     Switch {
-        /// The counts of the incoming release before the warm-up.
+        /// The counts of the incoming release before [`Phase::Warming`] changed them.
         #[wire(1)]
         counts_before: OrdMap<ServiceName, u32>,
     },
@@ -94,8 +99,8 @@ pub struct RollingUpdate {
     /// How much autoscaling has added to `targets` and `outgoing` since the start.
     #[wire(flatten)]
     pub autoscaled: AutoscaledCounts,
-    /// The counts of the incoming release if it was already loaded; it is RUNNING again after a
-    /// rollback. `None` if the promotion loaded it.
+    /// The counts of the incoming release if it was already loaded; a rollback leaves it loaded
+    /// with these counts. `None` if the promotion loaded it.
     #[wire(3, with = with::wrapped)]
     pub incoming: Option<OrdMap<ServiceName, u32>>,
     /// The release that was active before the outgoing one.
@@ -197,7 +202,8 @@ impl Phase {
         matches!(self, Self::Complete { .. } | Self::Failed { .. })
     }
 
-    /// Whether both releases of a promotion serve the environment's own hosts.
+    /// Whether this is a phase of a promotion in progress, in which the environment's host names
+    /// may be routed to both releases.
     #[must_use]
     pub fn shares_traffic(&self) -> bool {
         matches!(
@@ -244,7 +250,7 @@ impl Rollout {
         !self.phase.has_ended() && !matches!(self.phase, Phase::Reverting { .. })
     }
 
-    /// Whether a release takes part in a promotion that is in progress.
+    /// Whether `release` is the incoming or the outgoing release of a promotion in progress.
     #[must_use]
     pub fn is_promoting(&self, release: &ReleaseId) -> bool {
         self.phase.shares_traffic()
@@ -293,6 +299,6 @@ impl Rollout {
 /// The time limit for the warm-up of an activation, for a rolling update, and for its rollback.
 pub const DEADLINE: Millis = Millis::seconds(600);
 
-/// How long an ingress that does not report may delay the stop of frontends in its last table.
-/// After this time, its machine is assumed to be down.
+/// How long an ingress that does not report may delay the stop of the frontends in its last route
+/// table. After this time, its machine is assumed to be down.
 pub const SILENT_INGRESS_HOLD: Millis = Millis::seconds(15 * 60);

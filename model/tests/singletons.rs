@@ -1,5 +1,9 @@
 //! Singletons, services of which two instances must never run at once: when a replacement may be
 //! placed, and that a worker kills its singletons before it is marked as lost.
+//!
+//! A worker is a node that runs frontends. Its lease is its liveness status: without heartbeats, it
+//! goes from ready to suspect to lost. `settle` runs the planner, which decides on such changes and
+//! places frontends, until it has nothing more to do.
 
 use fleet_model::{
     Command, Time,
@@ -14,7 +18,8 @@ use fleet_model::{
 
 use crate::common::{CheckedState, app, digest, drain, environment, manifest, registration, web};
 
-/// Two nodes, and a singleton that is healthy on one of them.
+/// Returns a cluster of two nodes, their last reports, and a singleton that is healthy on one of
+/// them.
 fn healthy() -> (CheckedState, Observations, Frontend) {
     let mut checked = CheckedState::new();
     let singleton = Service {
@@ -66,6 +71,8 @@ fn healthy() -> (CheckedState, Observations, Frontend) {
     (checked, observations, placed)
 }
 
+/// Returns observations in which the worker and the ingress of each of `nodes` last reported at
+/// `at`.
 fn reports_of(nodes: &[u64], at: Time) -> Observations {
     let ingress = IngressObservation {
         last_seen: at,
@@ -211,6 +218,7 @@ fn a_delayed_lease_expiry_is_stale_if_the_worker_was_ready_since() {
 #[test]
 fn a_singleton_is_killed_before_its_worker_is_marked_as_lost() {
     let silence = lost_after();
+    // Clock milliseconds per real second.
     let rates = [950, 1_000, 1_050];
     let mut smallest_margin = i64::MAX;
     for (worker_rate, leader_rate) in rates.iter().flat_map(|w| rates.map(|l| (*w, l))) {
@@ -240,7 +248,8 @@ fn a_singleton_is_killed_before_its_worker_is_marked_as_lost() {
     );
 }
 
-/// Returns combinations of network delay, lost confirmations and partition time.
+/// Returns combinations of the network delay in ms, the number of unconfirmed heartbeats, and the
+/// start of the partition in ms.
 fn partition_scenarios() -> impl Iterator<Item = (u64, usize, u64)> {
     let delays = [0, 1, 200, 2_900, 9_000];
     let unconfirmed = [0, 1, 3];

@@ -6,7 +6,8 @@ use fleet_proto::v1::EnvironmentRequest;
 
 use crate::settings::{Parser, SETTINGS, Setting, Update};
 
-/// A parsed `env VERB ENV VALUE`.
+/// A parsed `fleet env VERB ENV VALUE`, which sets the setting named by VERB in the environment
+/// ENV.
 #[derive(Debug)]
 pub struct SettingArgs {
     setting: &'static Setting,
@@ -15,6 +16,7 @@ pub struct SettingArgs {
 }
 
 impl SettingArgs {
+    /// Returns the request that sets the value in the environment `target`.
     pub(crate) fn update(&self, target: EnvironmentRequest) -> Update {
         match self.setting.parser {
             Parser::Switch(build) => {

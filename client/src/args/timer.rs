@@ -1,4 +1,5 @@
-//! `timers`.
+//! `fleet timers`. A timer runs a command on a schedule. Each run consists of jobs: processes that
+//! execute the command once.
 
 use clap::Subcommand;
 

@@ -21,12 +21,14 @@ const TRAILING_RUN_SWITCHES: &[&str] = &[
     "--entrypoint=false",
 ];
 
-/// Inserts `--` before the remote command, unless the user did. Lines of other commands are
-/// unchanged.
+/// Inserts `--` before the remote command, unless the user did, and moves fleet's options from the
+/// end of the line to before the `--`. Lines of other commands are unchanged.
 pub(super) fn separate(argv: &[String]) -> Vec<String> {
     let Some((noun, start)) = find_command(argv) else {
         return argv.to_vec();
     };
+    // A short option may also be one of the remote command, as in `ls -a /tmp`. It is taken as
+    // fleet's only if its value has the form of an app name.
     let is_option = |flag: &str, value: &str| {
         (TRAILING_OPTIONS.contains(&flag) && (flag.starts_with("--") || is_app_name(value)))
             || (noun == "run" && TRAILING_RUN_OPTIONS.contains(&flag))

@@ -32,8 +32,9 @@ struct ReleaseView {
 }
 
 impl AutoscalingView {
-    /// Starts with an empty line, like `env describe`. The history is drawn as bars if `bars` is
-    /// set, and is printed as numbers otherwise.
+    /// Returns the text, which starts with an empty line, like that of `env describe`. Each
+    /// service's recent history is drawn as bars if `bars` is set, and is printed as numbers
+    /// otherwise.
     pub(crate) fn text(&self, bars: bool) -> String {
         let mut block = Block::default();
         block.row("name", &self.environment);

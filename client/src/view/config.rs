@@ -3,7 +3,7 @@ use serde::Serialize;
 
 use crate::output::Block;
 
-/// `config`.
+/// The output of `fleet config`: the settings of the cluster.
 #[derive(Debug, Serialize)]
 pub(crate) struct ConfigView {
     default_environment: String,

@@ -1,9 +1,11 @@
-//! The measures of a simulation run: minutes in which the latency goal was missed, instance-hours,
-//! and changes of the number of frontends.
+//! The measures of a simulation run: violated minutes (in which the latency goal was missed or a
+//! request was refused), instance-hours (the total running time of all frontends), and changes of
+//! the number of frontends.
 
 /// The statistics of the requests that arrived in one minute.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Minute {
+    /// Excludes requests that were refused because no frontend could be chosen.
     pub requests: u64,
     /// The number of responses that exceeded the latency goal.
     pub slow: u64,
@@ -21,10 +23,10 @@ impl Minute {
     }
 }
 
-/// A change of the desired count.
+/// A change of the desired number of frontends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// Seconds from the start of the trace.
+    /// Seconds from the start of the run.
     pub at: u32,
     pub from: u32,
     pub to: u32,
@@ -102,7 +104,7 @@ impl Score {
         self.instance_seconds as f64 / 3600.0
     }
 
-    /// Returns whether `other` has both fewer missed minutes and fewer instance-hours.
+    /// Returns whether `other` has both fewer violated minutes and fewer instance-hours.
     pub fn is_worse_in_both_than(&self, other: &Score) -> bool {
         other.violated_minutes < self.violated_minutes
             && other.instance_seconds < self.instance_seconds

@@ -1,4 +1,5 @@
-//! Opens connections to a proxy: plain, or TLS 1.3 with or without session resumption.
+//! Opens connections to a benchmarked proxy (fleet's ingress, nginx or haproxy): plain, or TLS 1.3
+//! with or without session resumption.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

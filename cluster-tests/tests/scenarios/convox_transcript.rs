@@ -87,7 +87,8 @@ async fn a_promotion_can_be_reattached_and_reports_its_failure() -> Result<()> {
     cli.ok(&["apps", "create", APP]).await?;
     cli.ok(&["deploy", "-a", APP]).await?;
 
-    // The command line is killed during the rollout. Repeating the command shows the rest.
+    // The `fleet` process is killed during the rollout. Repeating the command shows the remaining
+    // progress.
     let newest = cli.ok(&["env", "set", "FOO=bar", "--id"]).await?.stdout;
     let newest = newest.trim();
     let mut watcher = cli.spawn(&["releases", "promote", newest])?;
@@ -181,7 +182,7 @@ impl Transcript {
         }
     }
 
-    /// Runs a command that must print exactly `expected`.
+    /// Runs a command whose output must equal `expected` after [`Self::masked`].
     async fn expect_output(&mut self, line: &str, expected: &str) -> Result<()> {
         let printed = self.run(line).await?;
         let printed = self.masked(&printed);

@@ -2,11 +2,14 @@
 //! connections, endless heads and HTTP/2 floods. From the start of an attack, the latency of normal
 //! clients barely changes, and the memory of the ingress stays bounded.
 //!
-//! Each attack runs in a separate process at low priority. Otherwise, on a small machine, its own
-//! CPU use would slow down the normal clients. The test has its own network namespace, because
-//! congestion control is a setting of the machine. Periods with and without an attack alternate,
-//! and their medians are compared, because the speed of a shared machine varies. Delays that also
-//! affect direct requests to the app are not attributed to the ingress.
+//! Each attack runs in a separate process, at a lower priority than the measured ones. Otherwise,
+//! on a small machine, its own CPU use would slow down the normal clients. The test has its own
+//! network namespace, so that it does not depend on the machine's TCP congestion control. Periods
+//! with and without an attack alternate, and the medians of their p99 latencies are compared,
+//! because the speed of a shared machine varies.
+//!
+//! The long run is selected with `FLEET_LONG`. In the default, short run, delays that also affect
+//! direct requests to the app are not attributed to the ingress.
 
 use std::fmt::Write as _;
 use std::process::Stdio;
@@ -28,8 +31,8 @@ use tokio::process::{Child, Command};
 /// The normal requests per second, and the number of requests in one period.
 const RATE: u32 = 150;
 const PERIOD_REQUESTS: usize = 150;
-/// The number of rounds through all attacks. An attack that exceeds its limit is measured up to
-/// `RETRIES` more times.
+/// The number of rounds through all attacks, in the short and the long run. An attack that exceeds
+/// its latency or memory limit is measured up to `RETRIES` more times.
 const ROUNDS: usize = 2;
 const LONG_ROUNDS: usize = 9;
 const RETRIES: usize = 3;
@@ -323,6 +326,8 @@ fn check(attack: Attack, periods: &[Period], histories: &Histories) -> Result<()
     Ok(())
 }
 
+/// Formats the results. `start` is the resident memory of the ingress before the first period, in
+/// MiB.
 fn table(periods: &[Period], histories: &Histories, start: f64) -> Result<String> {
     let Histories { proxied, direct } = histories;
     let p99_without_attack = p99(periods, None, proxied);

@@ -1,6 +1,6 @@
-//! All nodes lose power at once, and afterwards no control process can start. The frontends start
-//! anyway, at the addresses in the ingresses' stored route tables. When the control processes
-//! start, they change nothing.
+//! All nodes lose power at once, and afterwards no control process (a node's Raft member and API
+//! server) can start. The frontends start anyway, at the addresses in the ingresses' stored route
+//! tables. When the control processes start, they leave these frontends running.
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
@@ -105,7 +105,8 @@ async fn apps_start_without_the_control_plane() -> Result<()> {
     cluster.end()
 }
 
-/// Returns the events about frontends.
+/// Returns the events about frontends, each as its log index, its position among the events of that
+/// entry, and its text.
 async fn frontend_events(cluster: &Cluster) -> Result<BTreeSet<(u64, u32, String)>> {
     let leader = cluster.leader().await?;
     let events = cluster.api(leader)?.events().await?;

@@ -1,4 +1,5 @@
-//! The bookkeeping of commands: cached responses, events and route versions.
+//! The bookkeeping of commands: cached responses, events and route versions. The route version is a
+//! counter of the changes to the route table of the ingresses.
 //!
 //! The format level is the version of the stored format. At level 1, the state must be exactly what
 //! fleet 0.1.0 would store.
@@ -61,7 +62,7 @@ impl State {
         }
     }
 
-    /// Records an event of an environment that the cluster caused itself.
+    /// Records an event in `environment` that was caused by the cluster and not by a user.
     pub(crate) fn record_system(
         &mut self,
         kind: Kind,
@@ -72,7 +73,7 @@ impl State {
         self.record(kind, &system_actor(), Some(environment), subject, message);
     }
 
-    /// Records an event.
+    /// Records an event. `actor` is who caused it, and `subject` names what it is about.
     pub(crate) fn record(
         &mut self,
         kind: Kind,
@@ -140,8 +141,8 @@ impl State {
         }
     }
 
-    /// Inserts the `earlier` events before those that the current command recorded, and removes the
-    /// oldest events above the limit.
+    /// Puts back the `earlier` events, which were taken out of the state while the current command
+    /// ran, before those that it recorded. Removes the oldest events beyond [`KEPT`].
     pub(super) fn prepend_events(&mut self, earlier: OrdMap<u64, Event>) {
         let recorded = std::mem::replace(&mut self.events, earlier);
         self.events.extend(recorded);

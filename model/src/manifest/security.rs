@@ -8,7 +8,7 @@ use fleet_wire::Wire;
 /// `securityContext`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct SecurityContext {
-    /// The frontend fails if its user is root.
+    /// The frontend fails if it would run as root.
     #[wire(1)]
     pub run_as_non_root: bool,
     /// Overrides USER of the image.
@@ -21,7 +21,8 @@ pub struct SecurityContext {
     /// `allowPrivilegeEscalation: false`.
     #[wire(5)]
     pub no_new_privileges: bool,
-    /// Upper case, without `CAP_`; `ALL` stands for every capability.
+    /// Linux capabilities, here and in `drop_capabilities`: upper case, without `CAP_`. `ALL`
+    /// stands for every capability.
     #[wire(6)]
     pub add_capabilities: BTreeSet<String>,
     #[wire(7)]

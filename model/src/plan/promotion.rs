@@ -2,7 +2,9 @@
 //!
 //! A promotion is a rolling update. The guard period is the time after a rolling update in which a
 //! failure still causes a rollback. Standby frontends are those of the old release that keep
-//! running without traffic, for a fast rollback.
+//! running without traffic, for a fast rollback. A withdrawn frontend has been removed from the
+//! route table. A live ingress is one that still reports to the leader; it confirms a route version
+//! by reporting that it uses that version of the table.
 
 use super::{
     Draft, Observations, guard,
@@ -24,7 +26,8 @@ use crate::{
     rollout::{Phase, Rollout},
 };
 
-/// The next step, if there is one to take now.
+/// Returns the next step, if there is one to take now. Adds to `draft`, the plan under
+/// construction, what the rollout waits for and when to plan again.
 pub(super) fn next(
     state: &State,
     observations: &Observations,
@@ -130,8 +133,9 @@ fn revert(reason: String) -> Option<Advance> {
     Some(Advance::Revert { reason })
 }
 
-/// Returns the slot with the latest failure once the release has [`START_ATTEMPTS`] failures in all
-/// slots (numbered positions of a service) together. A single failure may be caused by the machine.
+/// Returns the slot (a numbered position for one frontend of a service) with the latest failure,
+/// once the release has [`START_ATTEMPTS`] failures in all slots together. A single failure is not
+/// enough, because the machine may have caused it.
 fn failed_slot(loaded: &Loaded) -> Option<(&ServiceName, &Slot)> {
     if loaded.failures < START_ATTEMPTS {
         return None;

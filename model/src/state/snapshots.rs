@@ -1,4 +1,8 @@
-//! Finds snapshots, restores and the data that they copy.
+//! Finds snapshots, restores and the data that they copy. These are not Raft snapshots.
+//!
+//! A snapshot has one part for each source: a resource (database or cache) or a volume. A restore
+//! has one item for each part that it loads. A snapshot is verified by a trial restore. It is
+//! orphaned once its environment has been removed.
 
 use std::collections::BTreeSet;
 
@@ -64,8 +68,9 @@ impl State {
         })
     }
 
-    /// Returns the resources and volumes of an environment that have data, by name. The volumes of
-    /// agent services (one frontend per node) are left out, because each belongs to its node.
+    /// Returns the resources and volumes of an environment that have data, sorted by name. The
+    /// volumes of agent services (one frontend per node) are left out, because each belongs to its
+    /// node.
     #[must_use]
     pub fn snapshot_sources(&self, key: &EnvironmentKey) -> Vec<Source> {
         let source = |kind, name: &str, volume: &Volume, content| {
@@ -150,7 +155,8 @@ impl State {
         all.find(|restore| restore.purpose == Purpose::Verify && restore.reads(id))
     }
 
-    /// Whether a snapshot was taken for a clone, whose restore takes the place of its verification.
+    /// Whether a snapshot was taken for a clone (a new copy of an environment). The restore into
+    /// the clone takes the place of the verification.
     pub(crate) fn is_taken_for_clone(&self, id: SnapshotId) -> bool {
         let mut clones = self
             .environments
@@ -192,8 +198,8 @@ impl State {
         }
     }
 
-    /// Returns the builds with the images that snapshots and restores need to start resources, each
-    /// with the snapshot.
+    /// Returns the builds whose images are needed to start the resources of snapshots and restores.
+    /// Each build comes with the snapshot that needs it.
     pub(crate) fn builds_of_snapshots(&self) -> impl Iterator<Item = (&BuildId, &Snapshot)> {
         let snapshots = self.snapshots.values();
         let snapshots = snapshots.filter(|s| !matches!(s.status, snapshot::Status::Failed { .. }));

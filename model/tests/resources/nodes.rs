@@ -1,4 +1,5 @@
-//! Resources on nodes that fail, are drained or are removed.
+//! Resources (databases and caches) on nodes that fail, are drained or are removed. `Shop` is a
+//! simulated app with one resource, `main`; `process()` returns the id and the node of its process.
 
 use fleet_model::{
     command::NodeChange,
@@ -15,6 +16,8 @@ impl Shop {
         1 + nodes.iter().position(|n| *n == self.process().1).unwrap()
     }
 
+    /// Stops the heartbeats of the resource's node until it is marked as lost, and returns the
+    /// node's number.
     fn lose_node(&mut self) -> usize {
         let number = self.node_number();
         self.fleet.silence(number);
@@ -63,6 +66,7 @@ fn a_database_never_starts_without_its_data() {
     shop.fleet.advance(60);
     assert_eq!((shop.status(), &shop.main().process), (Status::Lost, &None));
 
+    // Destroying the resource with `force` gives up its data, so that it can start empty.
     shop.destroy(true).unwrap();
     shop.finish();
     assert_eq!(shop.status(), Status::Running);

@@ -1,4 +1,5 @@
-//! The progress lines of a long-running local call.
+//! Streams progress lines to the client of a long-running call to this node's agent, such as
+//! `fleet node leave`.
 
 use fleet_proto::v1::LocalProgress;
 use tokio::sync::mpsc;

@@ -1,9 +1,9 @@
 //! Recovers a cluster from this node after the other voters are permanently lost.
 //!
 //! The old Raft store is only read. Its state is copied into a new store with the next log epoch (a
-//! counter of recoveries and restores), in which this node is the only voter. The identity with the
-//! new epoch is written last. After that, this node and the nodes of the old epoch reject each
-//! other.
+//! counter of recoveries and restores), in which this node is the only voter. The node's identity
+//! file, which has its ids and the epoch, is written last. After that, this node and the nodes of
+//! the old epoch reject each other.
 
 use std::sync::Arc;
 
@@ -21,7 +21,9 @@ use super::{Agent, membership::MembershipError, ready};
 pub(super) struct RecoverySummary {
     pub(super) node: Arc<Node>,
     pub(super) new_log: NewLog,
+    /// The index of the last intact entry of the old log.
     pub(super) last_index: u64,
+    /// Set if the old log could not be read to its end.
     pub(super) damage: Option<Damage>,
     /// The ids and addresses of the voters that are no longer members.
     pub(super) removed: Vec<(u64, String)>,
@@ -32,7 +34,7 @@ pub(super) struct RecoverySummary {
 ///
 /// # Errors
 /// [`MembershipError::Quorum`] if a quorum still responds. After any error, the control process
-/// restarts unchanged.
+/// (this node's Raft member) runs with the old store.
 pub(super) async fn recover(agent: &Agent) -> Result<RecoverySummary, MembershipError> {
     let _lock = agent.membership_lock.lock().await;
     let node = agent
@@ -50,7 +52,7 @@ pub(super) async fn recover(agent: &Agent) -> Result<RecoverySummary, Membership
     let others = known.into_iter().filter(|address| address != own);
     let own_log_is_intact = ready::can_vote(&node.trust, own).await;
     ensure_quorum_is_lost(&node.trust, others.collect(), 1, own_log_is_intact).await?;
-    // Clearing the identity ends the task that would restart the control process.
+    // Clearing `agent.node` ends the task that would restart the control process.
     agent.node.send_replace(None);
     let result = start_new_epoch(agent, &node).await;
     let next = match &result {

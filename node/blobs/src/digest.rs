@@ -1,7 +1,8 @@
 //! Computes the digest of an object from a stream of bytes.
 //!
-//! An object is named by the sha256 of its bytes. An image layer, which starts with
-//! [`MARKER`], is named by the sha256 of what it decompresses to.
+//! An object (a stored file) is named by the sha256 of its bytes. The exception is a container
+//! image layer, which is stored as [`MARKER`] followed by zstd data, and is named by the sha256 of
+//! the decompressed data.
 
 use std::io;
 
@@ -80,8 +81,9 @@ impl Hasher {
 struct Decompressor {
     decoder: Decoder<'static>,
     buffer: Vec<u8>,
+    /// The number of decompressed bytes so far.
     size: u64,
-    /// The input so far ends with a whole frame.
+    /// The input so far ends with a whole zstd frame.
     complete: bool,
 }
 

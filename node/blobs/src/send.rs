@@ -1,4 +1,5 @@
-//! Uploads an object to a control node through the public API.
+//! Uploads an object (an immutable file) to a control node, a member of the Raft cluster, through
+//! the public API.
 //!
 //! The upload is idempotent, because an object is named by its digest. If the node has a part of
 //! the object, only the rest is sent.
@@ -23,7 +24,8 @@ use tonic::{
 use super::store::Object;
 use fleet_local::trust::Trust;
 
-/// The timeouts for connecting and for the response to `Has`.
+/// The timeouts for connecting, and for the `Has` call, which asks how much of the object the node
+/// already has.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -73,7 +75,8 @@ pub async fn send(object: &Object, file: &Path, address: &str, trust: &Trust) ->
     let stored = tokio::time::timeout(RESPONSE_TIMEOUT, client.has(request)).await;
     let stored = stored.map_err(timed_out)?.map_err(refused)?.into_inner();
     let offset = match stored.present {
-        // An upload without content restarts the object's grace period for garbage collection.
+        // Upload anyway, without content. This restarts the period in which garbage collection
+        // keeps the object although nothing refers to it.
         true => object.size,
         false => stored.received.min(object.size),
     };
@@ -97,8 +100,8 @@ async fn connect(address: &str, trust: &Trust) -> Result<Channel, Error> {
     channel.map_err(failed)
 }
 
-/// Returns the header and the rest of the file. A read error ends the stream early, and the server
-/// then refuses the wrong size.
+/// Returns the header and the content of the file from `offset`. A read error ends the stream
+/// early, and the server then refuses the upload because of its size.
 async fn messages(
     object: &Object,
     offset: u64,

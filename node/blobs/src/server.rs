@@ -1,8 +1,9 @@
-//! `fleet.internal.Blobs`: serves the objects of a store to other nodes.
+//! `fleet.internal.Blobs`: serves the objects in this node's store to other nodes. An object (also
+//! called a blob or artefact) is an immutable file that is named by its digest.
 //!
-//! An object is hashed while it is sent. A damaged copy is quarantined and the stream ends with
-//! DATA_LOSS. The client would detect the damage too, but this way the copy is replaced instead of
-//! being served again.
+//! An object is hashed while it is sent. A damaged copy is quarantined (moved out of the store) and
+//! the stream ends with DATA_LOSS. The client would detect the damage too, but this way the copy is
+//! replaced instead of being served again.
 
 use std::{fs::File, io::Read as _, pin::Pin};
 

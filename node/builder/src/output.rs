@@ -1,4 +1,5 @@
-//! The output directory of a job: new layer blobs and the result file.
+//! The output directory of a job, which builds or pulls one image. It contains the result file, and
+//! a blob (compressed file) for each layer that the cluster lacks.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

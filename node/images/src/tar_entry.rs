@@ -23,6 +23,7 @@ const MAX_PATH: usize = 4095;
 pub(crate) struct Entry {
     pub(crate) kind: EntryType,
     pub(crate) path: PathBuf,
+    /// The target of a symbolic or hard link.
     pub(crate) link: PathBuf,
     /// Bytes of content that follow the header, without [`padding`].
     pub(crate) size: u64,

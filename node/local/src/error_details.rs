@@ -1,7 +1,7 @@
 //! Rewrites `grpc-status-details-bin` of the public API into the format that the client can read
 //! (docs/api.md).
 //!
-//! Handlers attach a bare [`ErrorDetail`], which is what 0.1.0 sent. gRPC libraries expect a
+//! Handlers attach a bare [`ErrorDetail`], which is what fleet 0.1.0 sent. gRPC libraries expect a
 //! `google.rpc.Status`.
 
 mod encode;
@@ -24,7 +24,8 @@ const FORMAT_METADATA: &str = "fleet-error-format";
 /// The size limit for the message. gRPC libraries drop responses with more than 8 KiB of metadata,
 /// and a `Status` repeats the message in base64.
 const MAX_MESSAGE_BYTES: usize = 1280;
-/// The size limit for the hint, and separately for all candidates together.
+/// The size limit for the hint of an [`ErrorDetail`], and separately for all its candidates (names
+/// that the user may have meant) together.
 const MAX_DETAIL_BYTES: usize = 512;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,8 +51,9 @@ impl Format {
         match header(FORMAT_METADATA) {
             Some("google.rpc.Status") => Self::Standard,
             Some("fleet.v1.ErrorDetail") => Self::Bare,
-            // These clients get the bare form, because prost and protobuf.js cannot skip a field of
-            // another wire type. `tonic/` covers every version of fleet and fleetd.
+            // These clients get the bare form. `Combined` has field 1 twice, with different wire
+            // types, and prost and protobuf.js cannot skip the unexpected one. `tonic/` covers
+            // every version of fleet and fleetd.
             _ if agent.contains("tonic/") || agent.contains("grpc-node") => Self::Bare,
             _ if agent.contains("grpc-python") => Self::CombinedThenBare,
             _ => Self::Combined,
@@ -81,7 +83,8 @@ impl Format {
     }
 }
 
-/// The detail of a status. If the handler gave no reason, the reason is the name of the code.
+/// Returns the detail of a status, shortened to the size limits. If the handler gave no reason, the
+/// reason is the name of the code, such as `NOT_FOUND`.
 fn bounded_detail(status: &Status) -> ErrorDetail {
     let mut detail = ErrorDetail::decode(status.details()).unwrap_or_default();
     if detail.reason.is_empty() {

@@ -1,4 +1,5 @@
-//! Compares this replica's state with those of the voters, and replaces it if a majority differs.
+//! Compares the hash of this replica's state with those of the voters, and replaces the state if a
+//! majority agrees on another hash.
 //!
 //! Every replica checks itself, so a leader is not trusted more than a follower. A diverged replica
 //! keeps its log and its vote, and still counts for the quorum.
@@ -36,13 +37,14 @@ enum Verdict {
     Confirmed,
     /// These voters are a majority and share another hash.
     Outvoted(Vec<u64>),
-    /// There is no majority, and this voter has another hash.
+    /// No hash has a majority, and this voter has another hash than this replica.
     Disputed(u64),
     /// Too few voters returned a hash.
     Unknown,
 }
 
-/// Compares the state periodically. Returns when it has diverged and its replacement is on disk.
+/// Compares the state periodically. Returns when the state has diverged and its replacement is on
+/// disk.
 pub(super) async fn run(handle: &Handle) {
     let mut pause = FIRST_PAUSE;
     let mut confirmed_index = 0;
@@ -50,7 +52,8 @@ pub(super) async fn run(handle: &Handle) {
         sleep(pause).await;
         pause = LONGEST_PAUSE.min(pause * 2);
         // Compare the latest state first, which works in an idle cluster. If too few voters have
-        // that state, compare the latest checkpoint, a state that every replica keeps.
+        // that state, compare the latest of the states that every replica keeps at fixed intervals
+        // of the log.
         let index_filters: [fn(u64) -> bool; 2] = [|_| true, checkpoints::is_checkpoint_index];
         for accept in index_filters {
             let checkpoints = &handle.core().checkpoints;
@@ -199,7 +202,8 @@ async fn fetch_snapshot_from(handle: &Handle, node: u64) -> Result<(), LoggedErr
     Ok(())
 }
 
-/// This replica's hash, if it is comparable with that of the caller.
+/// Returns the hash of the state at the requested index. `None` if the caller has another state
+/// format, or if this replica does not have that state.
 pub(super) async fn answer_hash(handle: &Handle, request: RaftStateHashRequest) -> Option<Bytes> {
     let core = handle.core();
     if request.state_format != core.state_format {

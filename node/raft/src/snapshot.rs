@@ -2,7 +2,7 @@
 //!
 //! A snapshot is the state up to one entry, in one checksummed file ([`crate::framed`]). openraft
 //! purges the log below a snapshot as soon as it learns of it. So a file gets its final name only
-//! after it was synced, and the directory is synced before the snapshot is reported
+//! after it was synced, and the directory is synced before the snapshot is reported to openraft
 //! ([`SnapshotDir`]). A snapshot is sent to other nodes unchanged, and they verify it before using
 //! it.
 

@@ -70,6 +70,7 @@ fn serve(mut input: impl BufRead, mut output: impl Write) -> io::Result<()> {
 #[derive(Default)]
 struct Server {
     handles: BTreeMap<String, Handle>,
+    /// The number of handles allocated so far, including closed ones. It names the next handle.
     open_count: u64,
 }
 

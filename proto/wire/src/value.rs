@@ -1,4 +1,4 @@
-//! Scalar values.
+//! The protobuf encoding of scalar values.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -8,7 +8,7 @@ use crate::{Error, Kind, Raw, Result, Writer};
 pub trait Value: Sized {
     const KIND: Kind;
 
-    /// Writes the payload, without key and length.
+    /// Writes the payload, without the key (field number and wire type) and the length.
     fn write(&self, out: &mut Writer);
 
     fn read(raw: Raw<'_>) -> Result<Self>;

@@ -116,14 +116,16 @@ fn failed(error: impl ToString) -> Failure {
     Failure::failed(error.to_string())
 }
 
-/// Splits `NAME:PATH`. As for scp, a slash before the colon makes it a local path.
+/// Splits `NAME:PATH`. Returns `None` for a local path, which includes any text with a slash or a
+/// dot before the first colon.
 fn parse_remote_path(text: &str) -> Option<(&str, String)> {
     let (name, path) = text.split_once(':')?;
     let path = if path.is_empty() { "." } else { path };
     (!name.is_empty() && !name.contains(['/', '.'])).then(|| (name, path.to_owned()))
 }
 
-/// Returns the name that the copy gets in a directory. `.` copies the contents of the source.
+/// Returns the name that the copy gets if the destination is a directory. The result `.` means that
+/// the contents of the source are copied directly into that directory.
 fn base_name(path: &str) -> String {
     let last = path.rsplit('/').find(|part| !part.is_empty());
     last.filter(|&part| !matches!(part, ".." | "~"))

@@ -1,4 +1,5 @@
-//! `fleet proxy`: forwards local ports, with one exec session for each TCP connection.
+//! `fleet proxy`: forwards local ports. Each TCP connection gets its own exec session, as used by
+//! `fleet exec`, in which a helper in the frontend connects to the destination.
 
 use std::io;
 use std::net::SocketAddr;
@@ -72,6 +73,7 @@ pub(crate) async fn run(session: &mut Session, options: ProxyArgs) -> Result {
     Ok(())
 }
 
+/// Returns the mode of an exec session that connects to the destination of `forward`.
 fn start(forward: &Forward) -> Mode {
     let (host, port) = (forward.host.clone(), forward.port);
     Mode::Start(Tool::Connect { host, port }.into())

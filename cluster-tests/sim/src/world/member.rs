@@ -9,6 +9,7 @@ use crate::score::Run;
 
 pub(super) struct Member {
     pub(super) id: u32,
+    /// Like all times here, in seconds from the start of the simulation.
     pub(super) created: u32,
     pub(super) phase: Phase,
     pub(super) queue: Queue,
@@ -20,7 +21,7 @@ pub(super) struct Member {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RequestCounts {
     pub(super) in_flight: u64,
-    /// The number since the last report, including refused requests.
+    /// The number since the ingress last reported to the autoscaler, including refused requests.
     pub(super) requests: u64,
     pub(super) refused: u64,
 }
@@ -90,6 +91,8 @@ impl Member {
         self.advance(f64::from(now), run);
     }
 
+    /// Processes the queued requests up to the time `until`, and records the completed ones in
+    /// `run`.
     pub(super) fn advance(&mut self, until: f64, run: &mut Run) {
         let sent = &mut self.sent;
         self.queue.advance(until, |end| {

@@ -190,6 +190,7 @@ fn a_member_is_unreachable_after_ten_minutes_and_reachable_on_its_next_response(
     assert_eq!(silent(&mut cluster, Millis(200)), unreachable(false));
 }
 
+/// `fleet node promote` sets `Vote::Always`, and `fleet node demote` sets `Vote::Never`.
 #[test]
 fn promote_and_demote_take_priority() {
     let mut cluster = Cluster::new(&[""; 4]);
@@ -217,8 +218,8 @@ fn any_node() -> impl Strategy<Value = (u8, u8, bool, bool, bool, u64)> {
 }
 
 proptest! {
-    /// For any node settings and failures, the changes converge to a non-empty set of voters that
-    /// is as large as the eligible nodes allow.
+    /// For any node settings and failures, the changes converge to a non-empty set of voters. It
+    /// does not shrink below the target size for the eligible nodes.
     #[test]
     fn membership_changes_converge(nodes in proptest::collection::vec(any_node(), 1..9)) {
         let mut cluster = Cluster::new(&vec![""; nodes.len()]);
@@ -250,6 +251,8 @@ proptest! {
     }
 }
 
+/// `address_change` takes a node, its new address, and its address in the Raft membership, if it is
+/// a member. It returns the command that updates the replicated state.
 #[test]
 fn the_address_of_a_member_changes_in_the_membership_first() {
     let (node, new) = (node(1, ""), "10.0.9.9:7400");

@@ -80,6 +80,7 @@ impl<R: Read> LimitedReader<R> {
         if self.unpacked > max_unpacked_bytes {
             return Err(LimitExceeded::Size);
         }
+        // The ratio is not checked for the first `ratio_floor` decompressed bytes.
         let allowed = self
             .compressed_bytes
             .get()

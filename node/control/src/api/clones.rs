@@ -27,7 +27,8 @@ impl Clones for Api {
         let (state, app) = self.target_app(&environment.app).await?;
         let key = resolve::environment(&state, app.as_str(), &environment.name)?;
         let origin = origin(&state, &app, &request)?;
-        // The Raft state machine rejects a source that does not exist, unless this is a retry.
+        // A source that does not exist is not an error here, because this may be a retry of a
+        // request that succeeded. Otherwise the Raft state machine rejects the command.
         let source = origin.settings(&state, &app).ok().flatten();
         let inheritance = source.map(|source| Inheritance::of(&state, source));
         let build = inheritance
@@ -105,8 +106,8 @@ fn origin(
     })
 }
 
-/// Adds what the user must know about the copied variables and configs before the clone runs
-/// anything.
+/// Adds what the user must know about the copied variables and configs (files that are mounted into
+/// frontends) before the clone runs anything.
 fn add_notices(receipt: &mut v1::Receipt, key: &EnvironmentKey, inheritance: &Inheritance<'_>) {
     let (EnvironmentKey { app, name }, source) = (key, &inheritance.source.key.name);
     for variable in inheritance.database_variables() {
@@ -124,6 +125,8 @@ fn add_notices(receipt: &mut v1::Receipt, key: &EnvironmentKey, inheritance: &In
         );
         receipt::warn(receipt, Some(warning));
     }
+    // These variables are used in the `domain` of a service. With them, the clone could take over
+    // the source's domains.
     receipt.notices.extend(
         inheritance.domain_variables().map(|variable| {
             format!("{variable} is not copied, because it has a domain of {source}")

@@ -1,5 +1,8 @@
 //! The assignment of a resource's process: the message with everything that a worker needs to run
 //! it.
+//!
+//! A resource is a database or cache of an environment. Its type is either built in (an engine,
+//! such as Postgres) or custom (any image).
 
 use fleet_images::ImageConfig;
 use fleet_model::{
@@ -48,6 +51,7 @@ pub(super) fn assignment(
     };
     if let Some(engine) = definition.engine() {
         let version = definition.version.as_deref();
+        // Without an image, the engine runs from the Debian or Ubuntu packages of the node.
         let runtime = image.map_or(Runtime::Packages { version }, |_| Runtime::Image);
         assignment.command = Some(engine.command());
         assignment.variables = engine.variables(runtime, resource.password.as_str());
@@ -67,8 +71,8 @@ pub(super) fn assignment(
     Some(assignment)
 }
 
-/// Returns a warning if neither the manifest nor the image specifies where a resource writes its
-/// data.
+/// Returns a warning if neither the manifest nor the image specifies where a resource of a custom
+/// type writes its data.
 pub(crate) fn data_path_warning(state: &State, resource: &Resource) -> Option<String> {
     data_path(state, resource).is_none().then(|| {
         format!(

@@ -1,7 +1,7 @@
 //! The record format in which `fleet cp` transfers files.
 //!
 //! It is not tar, because tar needs the size of a file before its data, and the files of a running
-//! app change. Also, a record holds one name instead of a path, which makes it easy to keep
+//! app change. Also, a record holds a file name instead of a path, which makes it easy to keep
 //! unpacked files inside the destination.
 
 use std::io::{self, Read, Write};

@@ -1,4 +1,5 @@
-//! Output is bounded and ordered, and never blocks the supervisor.
+//! The supervisor starts processes and logs their output. The log is bounded and ordered, and
+//! output never blocks the supervisor.
 
 use std::fs;
 
@@ -33,7 +34,7 @@ async fn both_streams_are_kept_with_time_and_name() {
 #[tokio::test]
 async fn rotation_keeps_the_newest_output() {
     let supervisor = Supervisor::start().await;
-    // 13 MB of text, 43 MB of log: several rotations.
+    // 11 MB of text, plus a time stamp on each line, cause several rotations.
     let exit = run(&supervisor, sh("f-1", "seq 1 1500000"))
         .await
         .exit

@@ -126,6 +126,7 @@ fn select(files: &Files, images: Vec<Image>) -> io::Result<Image> {
     let mut found: Vec<(Image, String)> = Vec::new();
     for image in images {
         let Platform { os, architecture } = files.json(&image.config)?;
+        // Docker stores build metadata (attestations) as images without a real architecture.
         let is_attestation = matches!(architecture.as_str(), "" | "unknown");
         if !is_attestation && found.iter().all(|(other, _)| other.config != image.config) {
             found.push((image, format!("{os:.20}/{architecture:.20}")));

@@ -23,9 +23,11 @@ pub(crate) struct WriteTimeout<S> {
     write_deadline: Deadline,
     send_timeout: Duration,
     written: Arc<AtomicU64>,
-    /// The value of `written` at the last check, and since when it has been unchanged.
+    /// The value of `written` at the last call of `is_abandoned`, and since when it has been
+    /// unchanged. Reading data clears it.
     last_progress: Option<(u64, Instant)>,
-    /// The permits are stored here so that they live as long as the socket, even after an upgrade.
+    /// The permits are stored here so that they live as long as the socket, even after an HTTP
+    /// upgrade.
     _permits: ConnectionPermits,
 }
 
@@ -42,7 +44,7 @@ pub(crate) trait PeerClosed {
 pub(crate) struct Deadline(Option<Pin<Box<Sleep>>>);
 
 impl Deadline {
-    /// Returns whether `timeout` has passed since the first call.
+    /// Returns whether `timeout` has passed since the first call after creation or `reset`.
     pub(crate) fn poll_expired(&mut self, timeout: Duration, cx: &mut Context<'_>) -> bool {
         let start = || Box::pin(tokio::time::sleep_until(Instant::now() + timeout));
         self.0
@@ -79,9 +81,10 @@ impl<S> WriteTimeout<S> {
         &self.written
     }
 
-    /// Returns whether the client has closed its side and there has been no traffic for a long
-    /// time. Use this when unread input hides the end of the stream. A client that half-closes
-    /// after its requests still gets the responses while they make progress.
+    /// Returns whether the client has closed its side and repeated calls have seen no traffic for
+    /// [`limit::HALF_CLOSED_TIMEOUT`]. Use this when unread input hides the end of the stream. A
+    /// client that half-closes after its requests still gets the responses while they make
+    /// progress.
     pub(crate) fn is_abandoned(&mut self) -> bool
     where
         S: PeerClosed,

@@ -1,10 +1,11 @@
 //! The descriptors that this process inherits from the node's supervisor, which starts it: the
 //! listening sockets and the readiness pipe.
 //!
-//! Their numbers are in `LISTEN_FDS`, `LISTEN_FDNAMES` and `NOTIFY_FD`. Taking ownership of a raw
-//! descriptor is unsafe, and only the supervisor may contain unsafe code. So the caller passes a
-//! function that duplicates a descriptor. The original stays open, which is harmless: the
-//! supervisor keeps the socket while any process serves it, and then shuts it down for all of them.
+//! `LISTEN_FDS` has the number of sockets, `LISTEN_FDNAMES` their names, and `NOTIFY_FD` the
+//! descriptor of the pipe. Taking ownership of a raw descriptor is unsafe, and only the
+//! supervisor's crate may contain unsafe code. So the caller passes a function that duplicates a
+//! descriptor. The original stays open, which is harmless: the supervisor keeps the socket while
+//! any process serves it, and then shuts it down for all of them.
 
 use std::fs::File;
 use std::io::{self, Write as _};

@@ -1,4 +1,6 @@
-//! The load reports to the control plane.
+//! The load reports to the control plane. They are part of the status that the ingress sends as its
+//! heartbeat. `sent` counts the requests sent since the previous status, and `requests` counts the
+//! responses.
 
 use std::time::{Duration, Instant};
 
@@ -54,8 +56,8 @@ async fn a_request_in_flight_is_in_every_status() {
 async fn load_during_an_outage_is_reported_afterwards() {
     let upstream = MockUpstream::start(1).await;
     let (control, ingress) = start_ingress(table(1, &[&upstream])).await;
-    // A status that is in transit when the session breaks is lost, which leaves a gap in the
-    // sequence numbers. In that case, the test repeats the outage of the control plane.
+    // A status that is in transit when the connection to the leader breaks is lost, which leaves a
+    // gap in the sequence numbers. In that case, the test repeats the outage of the control plane.
     for term in 2..20 {
         let before = control.next_status(|_| true).await;
         control.become_follower(None);

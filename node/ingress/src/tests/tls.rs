@@ -25,7 +25,8 @@ use super::mock_upstream::MockUpstream;
 const STAGE: &str = "www.stage.shop.test";
 const TLS_ALERT: u8 = 21;
 
-/// Returns a table in which prod uses the certificate `prod`, and stage the certificate `stage`.
+/// Returns a route table with the environments prod and stage, which use the first and the second
+/// element of `upstreams` and of the certificates `served`.
 fn two_environments(
     version: u64,
     upstreams: &[&MockUpstream; 2],

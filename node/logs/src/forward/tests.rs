@@ -29,7 +29,8 @@ fn record(line: u32, text: &str) -> Record {
     }
 }
 
-/// Runs `test` while a forwarder sends to `url`.
+/// Runs `test` while a forwarder sends log lines to the collector at `url`. `ca` is the PEM of the
+/// certificate to trust, or empty.
 async fn forward(protocol: &str, url: &str, ca: &str, test: impl AsyncFnOnce(&Forwarder)) {
     let headers = ["Authorization=Basic YQ==".to_owned()];
     let destination = Destination::new(protocol, url, ca, &headers).unwrap();
@@ -113,7 +114,8 @@ async fn an_outage_drops_the_oldest_lines_and_counts_them() {
     forward("syslog", &url, "", async |forwarder| {
         forwarder.push(vec![record(0, "first")]).await;
         wait_for_progress(forwarder, |progress| progress.error.is_some()).await;
-        // Each record counts as 16 KiB, so 512 of them fit in the buffer.
+        // A record counts as its text plus a fixed overhead, here 16 KiB in total, so 512 of them
+        // fit in the buffer.
         let text = |line: u32| format!("{line:16128}");
         for line in 1..=600 {
             forwarder.push(vec![record(line, &text(line))]).await;
@@ -133,6 +135,7 @@ async fn an_outage_drops_the_oldest_lines_and_counts_them() {
     .await;
 }
 
+/// An error of the collector is not enough to drop lines: `push` first waits for space.
 #[tokio::test]
 async fn a_full_buffer_waits_after_a_single_error() {
     let forwarder = Forwarder::new(Progress {

@@ -1,4 +1,4 @@
-//! `health`, `liveness` and `startupProbe`.
+//! Reads a service's `health`, `liveness` and `startupProbe` keys from the manifest.
 //!
 //! Convox is a platform whose manifest, `convox.yml`, fleet also accepts.
 
@@ -96,8 +96,9 @@ pub(super) fn startup(
     }))
 }
 
-/// Returns the port of a check, unless it is `service_port`. Another port has the scheme `default`
-/// if the manifest names none.
+/// Returns the port of a check, or `None` if it is missing or equals `service_port`. If the
+/// manifest names no scheme, a port with the number of `service_port` gets its scheme, and any
+/// other gets `default`.
 fn port(
     node: Option<&Node>,
     service_port: Option<&Port>,

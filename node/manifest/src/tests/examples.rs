@@ -159,6 +159,7 @@ fn variables_are_kept_in_order() {
         name: name.to_owned(),
         default: default.map(str::to_owned),
     };
+    // `everything` is set by the entry `"*"`, which stands for all variables.
     assert!(!manifest.environment.everything);
     assert_eq!(
         manifest.environment.variables,
@@ -171,6 +172,8 @@ fn variables_are_kept_in_order() {
     assert!(service(&manifest, "web").environment.everything);
 }
 
+/// An agent is a service with one frontend on each node. A singleton is a service that must never
+/// run twice at once.
 #[test]
 fn agents_and_singletons_change_one_at_a_time() {
     let manifest = read("everything.yml");

@@ -1,11 +1,12 @@
-//! Checks that the generated files in `docs/` match the table of keys.
+//! Checks `keys::TOP`, the table of all manifest keys, and that the files in `docs/` that are
+//! generated from it are up to date.
 
 use std::{fs, path::Path};
 
 use super::super::{keys, parse, reference, schema};
 use fleet_model::manifest::Scheme;
 
-/// Asserts that a file contains `expected`. With `UPDATE_DOCS=1`, writes it first.
+/// Asserts that the content of a file equals `expected`. With `UPDATE_DOCS=1`, writes it first.
 fn assert_file(path: &str, expected: &str) {
     let path = Path::new("../..").join(path);
     if std::env::var_os("UPDATE_DOCS").is_some() {
@@ -42,6 +43,7 @@ fn the_schema_is_written_from_the_table() {
 /// The parser accepts the example of every key.
 #[test]
 fn the_example_of_every_key_is_accepted() {
+    /// `begin` and `end` are the YAML that encloses the keys `known`. `others` is appended to it.
     fn each(known: &[keys::Key], begin: &str, end: &str, others: &str) {
         for key in known {
             // Add the other required keys. A duplicate key would be an error.
@@ -63,7 +65,8 @@ fn the_example_of_every_key_is_accepted() {
                 keys::Kind::Section(known) | keys::Kind::ShortOrSection(_, known) => {
                     each(known, &begin, &end, others);
                 }
-                // The keys of a metric depend on each other; `external.rs` tests them.
+                // The keys of an external autoscaling metric depend on each other; `external.rs`
+                // tests them.
                 keys::Kind::SectionList(_) if key.name == "external" => {}
                 keys::Kind::SectionList(known) => {
                     each(known, &format!("{begin}["), &format!("]{end}"), others)

@@ -1,6 +1,6 @@
-//! Chooses the GPUs of a container. The supervisor records each GPU in use as an exclusive claim of
-//! the container's process. A GPU therefore becomes free when the container ends, and the agent
-//! keeps no state.
+//! Chooses the GPUs of a container. The supervisor, which starts and watches the node's processes,
+//! records each GPU in use as an exclusive claim: a named lock that the container's process holds.
+//! A GPU therefore becomes free when the container ends, and no other record is needed.
 
 use fleet_container::gpu::{self, Gpu};
 use fleet_supervisor::{Claim, Phase, ProcessInfo};
@@ -19,7 +19,8 @@ pub(super) fn claim(gpu: &Gpu) -> Claim {
 }
 
 impl Runtime {
-    /// Returns as many free GPUs as a frontend needs. The caller must start it before the next call.
+    /// Returns as many free GPUs as a frontend needs. They are not reserved, so the caller must
+    /// start the frontend before the next call.
     pub(super) async fn choose_gpus(&self, launch: &Launch) -> Result<Vec<Gpu>, RuntimeError> {
         if launch.image().is_none() {
             return Err(RuntimeError::Permanent(
@@ -31,7 +32,8 @@ impl Runtime {
         let mut gpus = gpus.map_err(|error| RuntimeError::Permanent(error.to_string()))?;
         let (total, needed) = (gpus.len(), launch.assignment.gpus as usize);
         let mut others = self.supervisor.list().await?;
-        // The frontend has a process already if this start is a repeated one.
+        // If this call repeats an earlier start of the frontend, its own process may hold GPUs
+        // already. Those count as free.
         others.retain(|process| process.id != process_id(launch.assignment.id));
         let process_using = |gpu: &Gpu| others.iter().find(|it| it.uses(&claim(gpu).name));
         let is_ending = |it: &ProcessInfo| matches!(it.phase, Phase::Stopping | Phase::Clearing);

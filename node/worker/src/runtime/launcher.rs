@@ -1,4 +1,6 @@
-//! Starts frontends, init steps, hooks and build steps without overloading the supervisor.
+//! Starts frontends, init steps, hooks and build steps without overloading the supervisor, the
+//! process that starts and watches all of them. An init step is a command that runs before a
+//! frontend starts.
 
 use std::sync::Arc;
 
@@ -8,7 +10,8 @@ use super::EXIT_CHANNEL_CAPACITY;
 use fleet_supervisor::{Client, Error, EventKind, ProcessInfo, ProcessSpec, Refusal};
 
 /// The supervisor has one thread and handles calls in order. A long queue of starts would delay
-/// stops, and the renewals that keep singletons (frontends that must never run twice) running.
+/// stops, and the periodic calls without which the supervisor kills singletons (frontends that must
+/// never run twice).
 const CONCURRENT_STARTS: usize = 16;
 
 pub(super) struct Launcher {

@@ -1,5 +1,6 @@
-//! The supervisor's process ids for frontends (`f-17`), their init steps and hooks (`f-17.init`)
-//! and build steps (`b-babcdefghij-1.0`).
+//! The ids under which the supervisor runs processes: the main process of a frontend (`f-17`), its
+//! steps (`f-17.init`), and the steps of a build (`b-BUILD-ATTEMPT.STEP`). The steps of a frontend
+//! are its other commands: the init command, the hooks and the health check.
 
 use fleet_model::ids::FrontendId;
 use fleet_supervisor::ProcessId;

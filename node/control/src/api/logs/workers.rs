@@ -1,4 +1,4 @@
-//! Calls to all workers.
+//! Calls from the log API to one or all workers, the nodes that run frontends.
 
 use std::time::Duration;
 

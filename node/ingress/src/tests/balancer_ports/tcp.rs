@@ -1,5 +1,7 @@
 //! Balancers for TCP: public ports whose connections the ingress forwards to a service. The status
 //! reports of the ingress list an upstream as `busy` while it has open connections.
+//!
+//! An `Echo` upstream returns what it receives, and then its id when the client closes its side.
 
 use std::io;
 use std::net::SocketAddr;
@@ -264,6 +266,7 @@ async fn a_replaced_process_refuses_no_connection_and_lets_open_ones_finish() {
 async fn a_connection_above_the_limit_waits_for_another_to_end() {
     let echo = Echo::tcp(1).await;
     let mut balancer = Balancer::new(&[&echo.backend]).await;
+    // One port may use half of this limit, so only one connection is accepted.
     balancer.setup.balancer_options.max_connections = 2;
     let _ingress = balancer.start().await;
     let first = open(balancer.address).await.unwrap();

@@ -29,7 +29,8 @@ use crate::{
     port::{NodePorts, TransportPort},
 };
 
-/// Everything that a worker needs to run one frontend or job.
+/// Everything that a worker needs to run one frontend, job (a one-off process, e.g. `fleet run`)
+/// or resource (a server such as a database).
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Assignment {
     #[wire(1)]
@@ -63,7 +64,7 @@ pub struct Assignment {
     pub incarnation: u32,
     #[wire(9)]
     pub desired: Desired,
-    /// `None` for a frontend.
+    /// `None` unless it is a job.
     #[wire(1080)]
     pub job: Option<AssignedJob>,
     #[wire(10)]
@@ -94,19 +95,20 @@ pub struct Assignment {
     /// The number of GPUs that the container gets for itself.
     #[wire(2152)]
     pub gpus: u32,
+    /// The main port, as the manifest declares it.
     #[wire(27, with = with::zero_is_none)]
     pub manifest_port: Option<u16>,
-    /// The node port for `manifest_port`. `None`: any free port.
+    /// The port of the node through which `manifest_port` is reached. `None`: any free port.
     #[wire(2200)]
     pub fixed_port: Option<FixedPort>,
-    /// The ports besides `manifest_port` that get a node port.
+    /// The ports besides `manifest_port` that are reachable through a port of the node.
     #[wire(2201)]
     pub ports: BTreeSet<TransportPort>,
     /// The other services and resources that it reaches by name. Only containers with their own
     /// network namespace use links, including init steps and jobs.
     #[wire(2202)]
     pub links: Vec<Link>,
-    /// The variables of the release. The worker adds the system variables.
+    /// The environment variables of the release. The worker adds its own, such as `PORT`.
     #[wire(12)]
     pub variables: BTreeMap<String, String>,
     /// The process listens on a port, which the worker passes in `PORT`.
@@ -137,7 +139,8 @@ pub struct Assignment {
     /// All other checks wait until this one has passed.
     #[wire(23)]
     pub startup: Option<RepeatedCheck>,
-    /// The frontend uses the node's network and gets the node's address in `INSTANCE_IP`.
+    /// The service runs one frontend per node. The frontend uses the node's network and gets the
+    /// node's address in `INSTANCE_IP`.
     #[wire(24)]
     pub agent: bool,
     /// At most one instance may exist, so the worker stops it when the leader no longer confirms
@@ -256,8 +259,8 @@ pub struct Artefact {
     pub replicas: Vec<String>,
 }
 
-/// The capability of workers that support [`HealthCheck::tls`]. Older workers would check without
-/// TLS, which always fails.
+/// The name under which a worker reports that it supports [`HealthCheck::tls`]. Older workers would
+/// check without TLS, which always fails.
 pub const TLS_CHECKS_CAPABILITY: &str = "TLS checks";
 
 /// The check that decides whether a frontend gets requests. A zero duration means the default.
@@ -382,6 +385,7 @@ pub struct FrontendStatus {
     /// `host:port`, or empty if the frontend has no port.
     #[wire(4)]
     pub address: String,
+    /// The `host:port` address on the node for each of [`Assignment::ports`].
     #[wire(2200)]
     pub ports: NodePorts,
     #[wire(5, with = with::zero_is_none)]

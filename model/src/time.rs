@@ -7,8 +7,8 @@ use fleet_wire::Wire;
 /// A moment in milliseconds since 1970-01-01T00:00:00Z, stamped by the leader.
 ///
 /// The model reads no clock. [`crate::State::apply`] ignores a timestamp that is earlier than the
-/// last one, so time goes back only with [`crate::Command::SetClock`]. A stored time that decisions
-/// depend on must be shifted in `command/clock.rs`.
+/// last one, so time goes back only with [`crate::Command::SetClock`]. That command shifts the
+/// stored times that decisions depend on, so add every new such field to `command/clock.rs`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Wire)]
 pub struct Time(pub u64);
 

@@ -2,7 +2,12 @@
 //! frontends, and leader changes.
 //!
 //! An agent is a service that runs one frontend per node. A singleton is a service whose frontend
-//! must stop before its replacement starts. A silent node sends no heartbeats.
+//! must stop before its replacement starts. A silent node sends no heartbeats, and after a while
+//! counts as lost. A promotion is a rolling update; in its last phase, `Guarding`, the new release
+//! is active but can still be rolled back.
+//!
+//! `Fleet::at_level_1(n, ..)` simulates `n` nodes with the data format of fleet 0.1.0, running
+//! release `aaaa111`. `advance` takes seconds.
 
 use fleet_model::{
     Command,
@@ -73,7 +78,8 @@ fn old_frontends_that_stop_slowly_cause_no_rollback() {
     assert_eq!(fleet.checked.state.loaded.len(), 1);
 }
 
-/// If the old frontend must stop first, its grace period extends the deadline.
+/// If the old frontend must stop first, its termination grace period extends the rollout's
+/// deadline.
 #[test]
 fn a_singleton_may_take_long_to_end() {
     let slow = || {
@@ -170,8 +176,8 @@ fn an_unhealthy_frontend_blocks_neither_restart_nor_drain() {
     assert_eq!(fleet.healthy("web").len(), 3);
 }
 
-/// While a failed frontend waits one second for its replacement, a drained one keeps running, so
-/// that the count is kept.
+/// While a failed frontend waits one second for its replacement, the frontend on a draining node
+/// keeps running, so that the service keeps three healthy frontends.
 #[test]
 fn a_replaced_frontend_stays_while_another_one_is_in_backoff() {
     let mut fleet = Fleet::at_level_1(4, &[("web", count(3, |_| {}))]);

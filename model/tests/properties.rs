@@ -1,5 +1,6 @@
-//! Random sequences of user commands, current and stale plans, worker reports, node failures and
-//! retries. [`crate::common::CheckedState`] checks the invariants after every command.
+//! Random sequences of moves: user commands, current and stale plans of the leader's scheduler,
+//! worker reports, node failures and retries. [`crate::common::CheckedState`] checks the invariants
+//! after every command.
 
 mod access;
 mod certificates;
@@ -18,6 +19,7 @@ proptest! {
     #[test]
     fn no_order_of_commands_breaks_an_invariant(
         moves in proptest::collection::vec(moves::any_move(), 1..80),
+        // The number of the move before which the state is upgraded to the latest data format.
         upgrade in proptest::option::weighted(0.7, 0..10_usize),
     ) {
         let mut run = Run::new();

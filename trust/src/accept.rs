@@ -1,8 +1,8 @@
 //! Accepts TLS connections. Handshakes run concurrently and have a timeout. A client that sends
 //! plain text gets only an alert.
 //!
-//! Handshakes and connections without a certificate are limited per address, so that one client
-//! cannot lock out the others.
+//! Each address has a limit on its handshakes in progress, and another on its connections without a
+//! client certificate, so that one client cannot lock out the others.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -50,7 +50,8 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 #[derive(Clone, Debug)]
 pub struct Caller {
     pub address: SocketAddr,
-    /// `None` for an operator, or a machine that is not a node yet.
+    /// `None` for a client without a certificate: a user of the CLI, or a machine that is not a
+    /// node yet.
     pub peer: Option<Arc<Peer>>,
     /// Limits this connection's calls that the server reads before the caller is authenticated.
     pub anonymous_calls: Arc<Semaphore>,

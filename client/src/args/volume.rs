@@ -1,4 +1,5 @@
-//! `volumes`, and the verbs of `config` for the files of `configMounts`.
+//! `volumes`, and the verbs of `config` for the configuration files that the manifest key
+//! `configMounts` mounts into frontends.
 
 use std::path::PathBuf;
 

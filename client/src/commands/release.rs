@@ -1,5 +1,5 @@
-//! `fleet release`: lists, creates and destroys the builds of an app. These commands name a build
-//! by its abbreviated commit hash.
+//! `fleet release`: lists, creates and destroys the builds of an app. These commands call a build a
+//! "release", and name it by its abbreviated commit hash.
 
 mod create;
 

@@ -85,7 +85,7 @@ const AUTOSCALING_VERBS: &[Verb] = &[
     Verb::new("describe", 1..=2, "ENV [RELEASE]"),
 ];
 
-/// The verb that `env NAME` implies.
+/// The verb that `env ENV` without a verb implies.
 pub(super) const DESCRIBE: Verb = Verb::new("describe", 1..=1, "ENV");
 
 /// Words other than verbs that cannot be the name of an environment.
@@ -196,8 +196,8 @@ fn has_dns_label_characters(word: &str) -> bool {
         && bytes.all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
 }
 
-/// Returns whether a word refers to a release: a git name, an `R` or `B` id, `active` or
-/// `previous`.
+/// Returns whether a word refers to a release: a git name, the id of a release (`R…`) or build
+/// (`B…`), `active` or `previous`.
 #[must_use]
 pub fn is_release_reference(word: &str) -> bool {
     matches!(word, "active" | "previous") || is_git_name(word) || is_id(word)

@@ -18,11 +18,11 @@ const SAMPLES: &[(&str, &str)] = &[
     ("SERVICE=N", "web=1"),
 ];
 
-/// How a line is compared with the patterns of `COMMANDS`.
+/// How the command line that the user typed is compared with the patterns of `COMMANDS`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Match {
-    /// The line matches all words of the pattern. A one-word pattern matches only a line without
-    /// arguments.
+    /// The line begins with all words of the pattern. A one-word pattern matches only a line that
+    /// consists of that word, and only if it is not a fleet command.
     Exact,
     /// The line matches all words of a pattern of several words, allowing for typos.
     Misspelt,
@@ -54,7 +54,7 @@ pub(super) fn flags(argv: &[String]) -> Vec<String> {
 }
 
 /// Returns whether the line uses fleet's meaning of `flag`. `--tail` and `-a` take a value in
-/// fleet, but not in other tools.
+/// fleet, so without a value they have the meaning of another tool.
 fn is_own_flag(options: &[String], flag: &str) -> bool {
     let value = options.iter().skip_while(|word| *word != flag).nth(1);
     let is_joined = options
@@ -120,6 +120,8 @@ pub(super) fn command(
 }
 
 /// Fills the placeholders of a template from `COMMANDS` with the arguments that the user typed.
+/// Without an argument, `{NAME}` becomes the word `NAME` and `[NAME]` is omitted. `...` takes all
+/// remaining arguments, and ` # ` starts a note for the user.
 fn fill(template: &'static str, arguments: &[String]) -> Suggestion {
     let (template, note) = template.split_once(" # ").unwrap_or((template, ""));
     let mut arguments = arguments.iter().cloned();

@@ -32,6 +32,7 @@ async fn counts_are_shown_and_changed() {
     .await;
     assert_eq!(changed.output, "Scaling web... OK\n");
     let sent = fake.calls().last().unwrap().clone();
+    // The fake server records `SERVICE COUNT MIN MAX CPU MEMORY_BYTES`.
     assert_eq!(
         (sent.method.as_str(), sent.argument.as_str()),
         ("scale", "web Some(4) None Some(8) None Some(268435456)")
@@ -155,6 +156,7 @@ async fn masked_values_are_hidden_only_on_terminals() {
         .take(2)
         .map(|c| c.argument.clone())
         .collect();
+    // The fake server records `+MASKED -UNMASKED`. The newest call comes first here.
     assert_eq!(sent, ["+ -KEY", "+KEY,OTHER -"]);
     let listed = fleet("env mask -a shop", &[&address]).run().await;
     assert_eq!(listed.output, "FOO\n");
@@ -197,6 +199,7 @@ async fn variables_are_edited_in_a_private_file() {
         "{}",
         changed.errors
     );
+    // `-FOO` means that FOO is unset.
     assert_eq!(fake.calls().last().unwrap().argument, "BAR=$(id) `x` -FOO");
 
     let failed = edit_with("exit 1").await;

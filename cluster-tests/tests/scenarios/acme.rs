@@ -1,6 +1,6 @@
-//! ACME certificates are issued and renewed with HTTP-01 and TLS-ALPN-01. The ingress of a follower
-//! serves the challenges, and the leader is killed before the renewal. A rejected order is reported
-//! with the error of the CA.
+//! ACME certificates are issued and renewed with HTTP-01 and TLS-ALPN-01. The CA is Pebble, the
+//! test server of Let's Encrypt. The ingress of a follower serves the challenges, and the leader is
+//! killed before the renewal. A rejected order is reported with the error of the CA.
 
 mod faults;
 mod pebble;

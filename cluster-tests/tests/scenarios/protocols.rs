@@ -48,15 +48,16 @@ async fn third_party_clients_work_through_the_ingress() -> Result<()> {
     cluster.end()
 }
 
-/// Deploys the app, which has a gRPC and an HTTP health check.
+/// Deploys the app, which has a gRPC and an HTTP health check. `grpc` is the Python interpreter of
+/// a virtual environment with grpcio.
 async fn deploy(cluster: &Cluster, grpc: &Path) -> Result<()> {
     let sources = cluster.path().join(APP);
     copy(
         &source_root().join("cluster-tests/fixtures/protocols"),
         &sources,
     )?;
-    // The app includes the library, because frontends cannot read the files of the user who runs
-    // the test.
+    // The app includes a copy of grpcio, because frontends cannot read the files of the user who
+    // runs the test.
     let packages = packages(grpc)?;
     copy(&packages.join("grpc"), &sources.join("lib/grpc"))?;
     std::fs::copy(

@@ -1,4 +1,4 @@
-//! Wall clocks that are ahead or behind, that jump, or that were suspended.
+//! Wall clocks that are ahead or behind or that jump, and machines that were suspended.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -92,7 +92,8 @@ async fn frontends_are_replaced_after_a_start_with_a_log_from_the_future() -> Re
     cluster.end()
 }
 
-/// Sets the clocks, and writes until a write is stamped with the time of the leader's clock.
+/// Sets the clock of each node to the real time plus its offset in seconds, and sends commands
+/// until one is stamped with the time of the leader's clock.
 async fn set_clocks(cluster: &Cluster, writes: &mut Writes, offsets: &[i64]) -> Result<()> {
     for (node, offset) in cluster.nodes.iter().zip(offsets) {
         clocks::set(node, *offset)?;

@@ -1,5 +1,5 @@
 //! Checks that the cluster can provide the mounts of a release, and creates each volume when the
-//! first frontend or job that mounts it is placed.
+//! first frontend or job (a one-off process, e.g. `fleet run`) that mounts it is placed on a node.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,8 @@ use crate::{
     volume::{Kind, MAX_VOLUMES, NFS_SERVER_CAPABILITY, SHARED_DIRECTORY, Volume},
 };
 
-/// Rejects a release with mounts that no node can provide.
+/// Rejects a release with mounts that no node can provide, or that exceed the environment's limit
+/// of volumes.
 pub(super) fn check(
     state: &State,
     key: &EnvironmentKey,
@@ -38,6 +39,7 @@ pub(super) fn check(
         return Ok(());
     }
     let EnvironmentKey { app, name } = key;
+    // The environment setting `nfs` adds the volume `SHARED_DIRECTORY` to every service.
     if names.contains(SHARED_DIRECTORY)
         && let Some(why) = state.lacks_capability(NFS_SERVER_CAPABILITY)
     {
@@ -46,6 +48,7 @@ pub(super) fn check(
             "install and start one on a worker, or: fleet env nfs {name} OFF -a {app}"
         )));
     }
+    // The volumes of resources, such as databases, do not count.
     let existing = state.volumes_of(key).filter(|v| v.kind.is_of_services());
     names.extend(existing.map(|volume| volume.name.as_str()));
     if names.len() > MAX_VOLUMES {
@@ -106,6 +109,8 @@ pub(super) fn attach(
     }
 }
 
+/// Creates a volume on `client_node`, where it will be mounted. If the volume is shared and that
+/// node has no NFS server, it is created on a node that has one, if there is any.
 fn create(
     state: &mut State,
     key: &EnvironmentKey,

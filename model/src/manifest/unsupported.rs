@@ -1,4 +1,8 @@
 //! Manifest features that this version parses but does not support.
+//!
+//! This also covers manifests that version 0.1.0 stored. Timers, resources, balancers and TLS to
+//! frontends are supported now, but that version stored them incompletely (only names in the `v1_`
+//! fields, and no `runtime.tls`), so such a release is still rejected, with the original messages.
 
 use super::{Manifest, Port, Scale, Service};
 use crate::ids::ServiceName;

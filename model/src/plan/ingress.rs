@@ -1,8 +1,9 @@
 //! Tracks which version of the route table each ingress has confirmed.
 //!
-//! The planner waits for live ingresses. An ingress without a report for [`LOST_AFTER`] is
-//! "silent". A switch to another release does not wait for it, but it may still use its last table,
-//! so the frontends in that table keep running for up to [`SILENT_INGRESS_HOLD`].
+//! An ingress without a report for [`LOST_AFTER`] is "silent"; all others are "live". A switch to
+//! another release waits until the live ingresses have confirmed it. It does not wait for a silent
+//! one, which may still use its last table, so the frontends in that table keep running for up to
+//! [`SILENT_INGRESS_HOLD`].
 
 use super::{IngressObservation, Observations};
 use crate::{
@@ -28,7 +29,7 @@ struct Ingress<'a> {
     id: NodeId,
     name: &'a str,
     observation: Option<&'a IngressObservation>,
-    /// The time of its last report, or of the leader's election.
+    /// The time of its last report, but not before the leader's election.
     last_seen: Time,
 }
 
@@ -80,8 +81,8 @@ impl<'a> Ingresses<'a> {
         )
     }
 
-    /// Whether the last report of any ingress had requests in flight to a frontend. Silent
-    /// ingresses count too, until the drain time ends.
+    /// Whether the last report of any ingress, live or silent, had requests in flight to a
+    /// frontend. The caller must limit how long it waits for them.
     #[must_use]
     pub fn busy(&self, frontend: FrontendId) -> bool {
         let busy = |ingress: &Ingress| {

@@ -2,7 +2,8 @@
 //! ended.
 //!
 //! A frontend is stopped only after every live ingress has confirmed a route table without it, and
-//! its requests have ended or exceeded the drain time.
+//! its requests have ended or exceeded the drain time. An ingress is live if it has reported to the
+//! leader recently, and otherwise silent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,8 +61,8 @@ fn stop_or_wait(
     }
     let unconfirmed = ingresses.unconfirmed(route_version);
     let silent = blocking_silent_ingresses(state, ingresses, frontend, route_version);
-    // Wait for the ingresses even if the frontend is lost: its worker may return and stop it while
-    // an ingress still sends to it.
+    // Wait for the ingresses even if the frontend's node is unreachable: the node may return and
+    // stop the frontend while an ingress still sends to it.
     if !(unconfirmed.is_empty() && silent.is_empty()) {
         ingresses
             .next_change()
@@ -113,9 +114,10 @@ fn stop_or_wait(
     None
 }
 
-/// Returns the unresponsive ingresses for which a withdrawn frontend keeps running. Singletons and
-/// agent services (one frontend per node) do not wait: their replacement cannot start before they
-/// stop, so one dead ingress would take the service down.
+/// Returns the silent ingresses that may still route to a withdrawn frontend, so that it keeps
+/// running. Singletons (services that must never run twice) and agent services (one frontend per
+/// node) do not wait: their replacement cannot start before they stop, so one dead ingress would
+/// take the service down.
 pub(super) fn blocking_silent_ingresses(
     state: &State,
     ingresses: &Ingresses<'_>,
@@ -162,7 +164,7 @@ struct WaitSummary {
     in_flight: (u32, Millis),
     /// The highest unconfirmed route version, and the ingresses that have not confirmed.
     unconfirmed: Option<(u64, BTreeSet<NodeName>)>,
-    /// The number of frontends that keep running for unresponsive ingresses, and those ingresses.
+    /// The number of frontends that keep running for silent ingresses, and those ingresses.
     silent: (u32, BTreeSet<NodeName>),
 }
 

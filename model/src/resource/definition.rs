@@ -1,10 +1,14 @@
-//! Resolves the entry of a manifest to a [`Definition`], and decides whether a changed definition
-//! can use the existing data.
+//! Resolves a resource (a server such as a database) in a manifest to a [`Definition`], and decides
+//! whether a changed definition can use the existing data.
+//!
+//! A resource runs either from an image or from "packages": the Linux distribution's packages that
+//! are installed on a node.
 
 use super::{Definition, ResourceName, engine::Engine};
 use crate::{Rejection, build::Build, manifest::ResourceSpec, rejection::Code};
 
-/// The prefixes of the types with which Convox creates a database at AWS.
+/// The prefixes of the resource types for which Convox, a platform whose manifests fleet accepts,
+/// creates a database at AWS.
 const CLOUD_PREFIXES: [&str; 2] = ["rds-", "elasticache-"];
 
 impl ResourceSpec {
@@ -42,8 +46,9 @@ impl ResourceSpec {
 }
 
 impl Definition {
-    /// Resolves an entry of the interpolated manifest of `build`. Returns `None` if the build has
-    /// no image for it, because it was external when the build was created.
+    /// Resolves a resource in the manifest of `build`, after its variables were substituted.
+    /// Returns `None` if the build has neither an image nor packages for it, because a URL variable
+    /// pointed to a server outside the cluster when the build was created.
     pub(crate) fn resolve(
         build: &Build,
         name: &ResourceName,
@@ -123,7 +128,8 @@ impl Definition {
         let (old, new) = (older.series(engine), self.series(engine));
         // `8` is the newest `8.x`, so only the numbers that both have are compared.
         let difference = old.iter().zip(&new).find(|(old, new)| old != new);
-        // MySQL and MariaDB can convert their files, but not back, so a rollback would fail.
+        // Only an upgrade is allowed, and not for SQL databases: PostgreSQL cannot read older
+        // files, and MySQL and MariaDB convert them irreversibly, so a rollback would fail.
         difference.is_none_or(|(old, new)| !engine.is_sql() && old < new)
     }
 

@@ -1,4 +1,5 @@
-//! The scaling decision, a pure function of its input.
+//! The autoscaling decision for the count of a service (its number of frontends), a pure function
+//! of its input.
 //!
 //! A [`Hold`] is a reason to leave the count unchanged.
 
@@ -23,10 +24,11 @@ pub struct DecisionInput<'a> {
     /// Healthy frontends.
     pub ready: u32,
     pub history: &'a ScalingHistory,
+    /// The recent load measurements of the service.
     pub signals: &'a ServiceSignals,
-    /// The usage reports for the ready frontends.
+    /// How complete the CPU and memory usage reports for the ready frontends are.
     pub frontends: Coverage,
-    /// The traffic reports of the ingresses.
+    /// How complete the traffic reports of the ingresses are.
     pub ingresses: Coverage,
     pub blockers: Blockers,
     pub now: Time,
@@ -44,7 +46,7 @@ pub struct Coverage {
     pub complete_since: Option<Time>,
 }
 
-/// Conditions that prevent a change regardless of the load.
+/// Conditions that prevent scaling down regardless of the load.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Blockers {
     pub shrink: Option<ScaleDownBlocker>,
@@ -152,6 +154,8 @@ impl DecisionInput<'_> {
         let Coverage {
             fresh, expected, ..
         } = self.frontends;
+        // Within `CONNECT_TIME` of the first report, other nodes may still be connecting, so their
+        // reports do not count as missing yet.
         if self.frontends.age(self.now) < CONNECT_TIME {
             return self
                 .frontends
@@ -202,6 +206,8 @@ impl ScaleDownBlocker {
 }
 
 impl Coverage {
+    /// Returns the coverage of the external metric: a number that the app provides, such as the
+    /// length of a queue.
     pub(super) fn of_external(signals: &ServiceSignals, now: Time) -> Self {
         Self {
             fresh: signals.external.is_fresh(now).into(),

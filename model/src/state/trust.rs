@@ -1,4 +1,4 @@
-//! Queries about node certificates and the rotation of the authority.
+//! Queries about node certificates and the rotation of the certificate authority (CA).
 
 use crate::{
     State,
@@ -8,8 +8,9 @@ use crate::{
 };
 
 impl State {
-    /// Whether a certificate of this node is accepted. An id beyond the applied log index is
-    /// accepted, so that a lagging replica does not reject a new node.
+    /// Whether a certificate of this node is accepted. A node's id is the index of the log entry
+    /// that added it. An id beyond the applied index is accepted, so that a lagging replica does
+    /// not reject a new node.
     #[must_use]
     pub fn is_authorized_peer(&self, node: NodeId) -> bool {
         self.nodes.contains_key(&node) || node.0 > self.index
@@ -23,7 +24,9 @@ impl State {
         certificate.is_some_and(|certificate| certificate.key == *key)
     }
 
-    /// Returns the live nodes that have not confirmed the current stage of a CA rotation.
+    /// Returns the nodes that have not completed the current stage of a CA rotation: trusting the
+    /// new CA (`Dual`), or having a certificate from it (`Reissue`). Nodes whose heartbeats have
+    /// stopped (`Lease::Lost`) do not block.
     #[must_use]
     pub fn nodes_blocking_rotation(&self) -> Vec<NodeId> {
         let Some(rotation) = &self.trust.rotation else {

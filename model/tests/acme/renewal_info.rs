@@ -1,5 +1,5 @@
-//! Renewal windows that the ACME server suggests. They need format level 2, because fleet 0.1.0
-//! (level 1) cannot store them.
+//! Renewal windows that the ACME server suggests. They need level 2 of the format of the replicated
+//! state, because fleet 0.1.0 (level 1) cannot store them.
 
 use std::ops::Range;
 
@@ -83,7 +83,8 @@ fn only_valid_certificates_are_queried_and_only_at_level_2() {
 
 #[test]
 fn queries_follow_retry_after_and_run_at_least_twice_a_day() {
-    // Failures, `Retry-After` and the interval, in seconds.
+    // The number of consecutive failures, `Retry-After` in seconds (0 if absent), and the expected
+    // interval in seconds.
     for (failures, retry_after, expected) in [
         (0, 0, 21_600),
         (0, 1, 60),

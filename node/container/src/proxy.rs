@@ -1,6 +1,6 @@
-//! The proxies of a container. The port proxy connects ports of the node to the program, and the
-//! link proxy connects the program to its links: ports of resources and other services that it
-//! reaches by host name.
+//! The proxies of a container. The port proxy connects ports of the node to the program in the
+//! container, and the link proxy connects the program to its links: ports of resources (such as
+//! databases) and other services that it reaches by host name.
 //!
 //! Each proxy has one thread. A proxy listens in one network namespace (the node's or the
 //! container's) and its thread runs in the other, so its outgoing connections start in that other
@@ -52,7 +52,8 @@ struct Builder {
 
 impl Proxy {
     /// Forwards ports of the node into the network namespace of `pid`. For each TCP port, it also
-    /// offers direct connections on the unix socket `socket_dir/node_port`.
+    /// listens on the unix socket `<socket_dir>/<node_port>`, where the node's ingress gets sockets
+    /// that are connected directly to the program.
     pub fn for_ports(pid: u32, ports: &Ports) -> io::Result<Self> {
         let mut builder = Builder::new()?;
         for port in &ports.all {
@@ -96,6 +97,7 @@ impl Builder {
         let (host, node_port, stop) = (&ports.node_host, port.node_port, self.stop.subscribe());
         let protocol = port.protocol;
         let cannot_bind = context(format!("bind port {node_port}/{protocol} of {host}"));
+        // `Readiness` finds the address on which the program listens for this port.
         let mut readiness = namespace::run_in(pid, || Readiness::new(ports, port))
             .map_err(context(ENTER_NAMESPACE))?
             .map_err(context(format!(
@@ -162,7 +164,7 @@ impl Builder {
             .name(name.to_owned())
             .spawn(move || {
                 runtime.block_on(tasks.join_all());
-                // Do not wait for a name lookup.
+                // Dropping the runtime would wait for a DNS lookup that is still running.
                 runtime.shutdown_background();
             })?;
         Ok(Proxy { stop, thread })

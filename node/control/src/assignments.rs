@@ -1,5 +1,6 @@
 //! Derives the assignments of a worker from the state. An assignment contains everything that the
-//! worker needs to run one frontend or job.
+//! worker needs to run one frontend, job (a one-off process, e.g. `fleet run`) or resource (a
+//! server such as a database).
 //!
 //! An artefact is a stored archive that the worker downloads. A link lets a container reach another
 //! service or a resource by host name.
@@ -36,8 +37,8 @@ use imbl::OrdSet;
 
 use self::links::SentLinks;
 
-/// What was last sent to a worker for each of its frontends and jobs. The rest of an assignment
-/// does not change after placement.
+/// What was last sent to a worker for each of its assignments. An assignment is sent again only
+/// when its instruction or its links change.
 #[derive(Debug, Default)]
 pub(super) struct SentAssignments {
     instructions: BTreeMap<FrontendId, Instruction>,
@@ -86,7 +87,7 @@ impl Instruction {
 }
 
 impl SentAssignments {
-    /// Returns all assignments of `node`, for the start of a session.
+    /// Returns all assignments of `node`, for the first message after its worker has connected.
     pub(super) fn full(state: &State, node: NodeId) -> (Self, Order) {
         let mut sent = Self::default();
         let AssignmentDelta { upserts, .. } = sent.update(state, node);

@@ -52,7 +52,8 @@ pub(super) fn encrypt_key(
     }
 }
 
-/// Decrypts keys for one ingress session.
+/// Decrypts keys for the connection to one ingress. It holds the cluster key: the secret of the
+/// control nodes that encrypts keys in the state.
 pub(super) struct KeyDecryptor(Option<ClusterKey>);
 
 impl KeyDecryptor {
@@ -163,7 +164,8 @@ fn next_change_at(state: &State, now: Time) -> Option<Time> {
 }
 
 /// Returns the wall clock time for certificate dates, or `now` if it is unavailable. Clients check
-/// a certificate against their wall clock, and cluster time (`now`) can be ahead of it.
+/// a certificate against their wall clock. `now` is the time of the replicated state, which can be
+/// ahead of it after a leader had a wrong clock.
 fn certificate_time(now: Time) -> Time {
     fleet_local::clock::wall().unwrap_or(now)
 }

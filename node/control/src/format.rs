@@ -25,7 +25,7 @@ const _: () = assert!(
     "the format level is sent as the Raft protocol version"
 );
 
-/// Raises the level to the one that `command` needs.
+/// Raises the level to the one that `command` needs. `actor` is the user or node that issued it.
 pub(super) async fn raise_for(
     context: &Context,
     actor: &str,
@@ -77,8 +77,8 @@ async fn supported_level(context: &Context, node: &Node) -> Option<(NodeId, Form
     if node.id == context.id() {
         return Some((node.id, FormatLevel::LATEST));
     }
-    // Prefer Raft's address. A changed address is recorded only from level 2 on, so the replicated
-    // state may still have the old one.
+    // Prefer Raft's address. The replicated state records a changed address only from level 2 on,
+    // so it may still have the old one.
     let addresses = context.consensus.addresses();
     let address = addresses.get(&node.id.0).unwrap_or(&node.address);
     let call = async {

@@ -12,7 +12,8 @@ use fleet_model::{
 };
 use fleet_proto::internal::{ListenError, ListenPort};
 
-/// What the serving process of one ingress has reported.
+/// Which routes one ingress can serve, as reported by its process that currently accepts
+/// connections.
 #[derive(Clone, Debug)]
 pub(crate) enum IngressSupport {
     /// Version 0.1.0, which has neither balancers nor TLS to frontends.
@@ -22,6 +23,7 @@ pub(crate) enum IngressSupport {
 }
 
 impl IngressSupport {
+    /// `supported`: the ingress reports that it has balancers and TLS to frontends.
     pub(crate) fn new(supported: bool, errors: &[ListenError]) -> Self {
         let error = |error: &ListenError| Some((error.port?, error.message.clone()));
         match supported {

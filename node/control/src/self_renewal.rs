@@ -1,8 +1,10 @@
-//! A control process whose certificate has expired signs a temporary one for itself.
+//! A control process whose node certificate is expired or not yet valid signs a temporary one for
+//! itself.
 //!
 //! Regular renewal needs a quorum, and a quorum needs valid certificates. The temporary certificate
-//! needs only the local state and the cluster key. It stays in memory, so the agent remains the
-//! only writer of the certificate file, and a full disk does not prevent it.
+//! needs only the local state and the cluster key, which decrypts the key of the CA. It stays in
+//! memory, so the node's agent remains the only writer of the certificate file, and a full disk
+//! does not prevent the renewal.
 
 use std::{
     sync::Arc,

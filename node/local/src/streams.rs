@@ -1,4 +1,4 @@
-//! Keeps a long-running call open to every control node.
+//! Keeps a long-running gRPC call open to every control node (a member of the Raft cluster).
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -66,8 +66,9 @@ impl Connection {
         self.channel.clone()
     }
 
-    /// Handles the result of a call. After an error, the next call uses a new connection, because
-    /// this node's certificate may have been renewed since the old connection was opened.
+    /// Handles the result of a call, which `name` identifies in the log. After an error, the next
+    /// call uses a new connection, because this node's certificate may have been renewed since the
+    /// old connection was opened.
     pub fn call_ended(&mut self, name: &str, result: Result<(), Status>) {
         // Keep the connection after `Unimplemented`: the control node runs version 0.1.0, which
         // lacks the service, so reconnecting would not help.

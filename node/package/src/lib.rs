@@ -73,7 +73,8 @@ pub struct Options {
 pub struct PackOutput {
     /// `None` if the report has problems.
     pub package: Option<Package>,
-    /// `None` if no manifest could be read.
+    /// The manifest and the paths with which the cluster checks the build before the upload. `None`
+    /// if no manifest could be read.
     pub inputs: Option<Inputs>,
     pub report: Report,
 }
@@ -109,8 +110,9 @@ fn pack_tree(mut tree: impl ListSelected, options: &Options) -> Result<PackOutpu
     });
     let modified = tree.modified();
     let write = || {
-        // Without a Dockerfile, produce the same bytes as earlier versions did, because a restore
-        // needs an upload with the same digest.
+        // Without a Dockerfile, produce the same bytes as earlier versions of fleet did. If the
+        // cluster has lost an artefact, as after a restore from a backup, only an upload with the
+        // same digest replaces it.
         if !selection.has_dockerfile() {
             if !manifest_changed_entries && let Some(archive) = tree.into_archive() {
                 return writer::unchanged(archive);

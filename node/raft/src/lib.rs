@@ -14,9 +14,11 @@
 //! 5. A node id belongs to one disk. A wiped or replaced disk is refused at start ([`identity`]). A
 //!    damaged store is rebuilt ([`salvage`]), and the node does not vote for a leader that lacks
 //!    the lost entries ([`repair`]).
-//! 6. Every call names its cluster and its recipient, and other nodes refuse it ([`transport`]).
-//! 7. A log that starts from an existing state has its own store and cluster id, so it never mixes
-//!    with the log that the state came from ([`recovery`]).
+//! 6. Every call names its cluster and its recipient, and any node but that recipient refuses it
+//!    ([`transport`]).
+//! 7. A log that is created from an existing state, after a lost quorum or from a backup, has its
+//!    own store and cluster id, so it never mixes with the log that the state came from
+//!    ([`recovery`]).
 //!
 //! Not provided, on purpose: lease reads, reuse of node ids, restoring a leader without an
 //! election, and a gRPC port (the node adds [`Handle::service`] to its own server).

@@ -5,8 +5,8 @@ use std::time::Duration;
 /// The first pause. It is long enough that a process that fails immediately uses little CPU.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
-/// The longest pause. It bounds the time that the control process stays down after its disk has
-/// recovered.
+/// The longest pause. It bounds how long a process stays down after the cause of its failures, such
+/// as a full disk, is gone.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 
 /// The pause is reset after a process has run for this long.

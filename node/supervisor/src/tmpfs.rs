@@ -1,5 +1,6 @@
-//! Mounts and unmounts a [`Tmpfs`]. The supervisor does this, because the agent may be in a
-//! different mount namespace from the processes.
+//! Mounts and unmounts a [`Tmpfs`] for the processes that the supervisor starts. The node's agent,
+//! which requests it, cannot do this, because it may be in a different mount namespace from those
+//! processes.
 
 use std::{ffi::CString, fs, io, os::unix::fs::MetadataExt as _};
 

@@ -34,7 +34,8 @@ const MIN_RETENTION: Duration = Duration::from_secs(120);
 
 const REMOVED_PREFIX: &str = ".removed-";
 
-/// The directories of the two caches, in the directory of the worker.
+/// The directories of the caches for artefacts and for image layers, in the directory of the
+/// worker.
 pub(crate) const CODE_CACHE_DIR: &str = "artefacts";
 pub(crate) const LAYER_CACHE_DIR: &str = "layers";
 
@@ -53,7 +54,7 @@ pub(crate) fn entry_path<S: Source>(root: &Path, digest: &Digest) -> PathBuf {
 
 /// Provides the content of artefacts.
 pub(crate) trait Source: Send + Sync + 'static {
-    /// The number of digits of the digest in a directory name.
+    /// The number of leading hex digits of the digest that form the name of an entry's directory.
     const NAME_LENGTH: usize = 64;
     const UNUSED_RETENTION: Duration = UNUSED_RETENTION;
 

@@ -12,10 +12,11 @@ use fleet_model::{
     rollout::Rollout,
 };
 
-/// No command of the planner reduces the healthy frontends below the minimum, or increases all
-/// frontends above the maximum.
+/// Asserts that a command of the planner (the leader's scheduler) did not reduce the healthy
+/// frontends below the minimum, or increase the live ones above the maximum. `context` describes
+/// the command in failure messages.
 pub(super) fn bounds_hold(before: &State, after: &State, context: &str) {
-    // A drain needs an extra frontend, so the bounds do not apply.
+    // Draining a node needs an extra frontend, so the bounds do not apply.
     let no_drain = |state: &State| state.nodes.values().all(|node| !node.draining);
     if !no_drain(before) || !no_drain(after) {
         return;
@@ -31,6 +32,8 @@ pub(super) fn bounds_hold(before: &State, after: &State, context: &str) {
         ) else {
             continue;
         };
+        // `targets` has the final counts of the new release, and `outgoing` the initial counts of
+        // the old one.
         for (service, count) in &roll.targets {
             // If the two releases have different counts, the looser bound applies. Frontends that
             // autoscaling added raise only the maximum.
@@ -77,6 +80,7 @@ pub(super) fn bounds_hold(before: &State, after: &State, context: &str) {
 
 struct Counts {
     healthy: u32,
+    /// Frontends that have neither ended nor been lost with their node.
     live: u32,
 }
 

@@ -1,4 +1,5 @@
-//! The errors of the artefact store.
+//! The errors of the store for artefacts (objects such as the archives of builds, named by their
+//! digests).
 
 use std::{
     io,
@@ -14,7 +15,7 @@ pub enum Error {
     /// The disk or the quota is full. Nothing was stored, and existing objects stay readable.
     #[error("disk is full: no space left for artefacts in {}", path.display())]
     NoSpace { path: PathBuf, source: io::Error },
-    /// The object would use the space that is kept free.
+    /// The object would use the disk space that is kept free for the Raft log.
     #[error(transparent)]
     ReservedSpace(fleet_images::space::Error),
     #[error("artefact is larger than {largest} bytes")]
@@ -24,6 +25,7 @@ pub enum Error {
     /// The upload resumes at an offset beyond the stored bytes.
     #[error("only {received} bytes of the artefact were received")]
     ResumeOffsetTooLarge { received: u64 },
+    /// Another writer has resumed the same upload, so this one may no longer write.
     #[error("another upload of the artefact took over")]
     TakenOver,
     #[error("storing the artefact was aborted after an earlier error")]

@@ -80,6 +80,8 @@ pub(super) fn build(inputs: &Inputs, cache: &Cache) -> Result<BuiltImage, Error>
         }
     };
     match export::export(inputs, &storage, &tag) {
+        // If buildah cannot export the image that it has just built, its storage is taken to be
+        // damaged.
         Err(error @ Error::Program { .. }) => {
             storage.discard()?;
             Err(Error::DamagedCache(Box::new(error)))
@@ -124,9 +126,12 @@ fn run_steps(inputs: &Inputs, storage: &Storage, tag: &str) -> Result<Vec<String
     } else {
         "--pull=missing"
     });
+    // buildah would skip a stage as unused if `FROM` refers to it through a variable.
     if stages::has_variable_base(&inputs.text) {
         command.arg("--skip-unused-stages=false");
     }
+    // For old versions of buildah, `adapt` rewrites the targets of `RUN --mount` to go through a
+    // link to `/`, so that buildah does not delete them after the step. Provide that link.
     if inputs.text.contains(adapt::ROOT_LINK_DIR) {
         let links = inputs.directory.join("links");
         std::fs::create_dir(&links).with_path(&links)?;

@@ -20,7 +20,8 @@ pub(super) struct Inputs<'a> {
     pub spec: &'a Dockerfile,
     /// The content of the Dockerfile.
     pub text: String,
-    /// A tmpfs that only the job can see, because it contains secrets and passwords.
+    /// A tmpfs for the input files. They contain secrets and passwords, so it is mounted in a
+    /// namespace that only this build can see.
     pub directory: PathBuf,
 }
 
@@ -84,7 +85,8 @@ fn check_name(name: &str) -> Result<(), Error> {
     )))
 }
 
-/// The path of a file as the user knows it.
+/// Returns a path for messages: relative to the build context, or else to the closest parent of the
+/// context that contains it.
 pub(super) fn display_name(spec: &Dockerfile, path: &Path) -> String {
     let relative = spec
         .context

@@ -1,4 +1,4 @@
-//! Splits a Dockerfile into instructions. Checking them is left to the builder.
+//! Splits a Dockerfile into instructions. Checking them is left to buildah or Docker.
 
 use std::ops::Range;
 

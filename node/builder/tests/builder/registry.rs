@@ -15,7 +15,9 @@ use crate::harness::{Node, Process, wait_for};
 #[derive(Clone, Default)]
 pub(crate) struct Image {
     files: BTreeMap<String, Vec<u8>>,
+    /// The digest of the only layer.
     pub layer: String,
+    /// The digest of the index with the tag `1`.
     pub index: String,
 }
 
@@ -78,7 +80,8 @@ impl Image {
         }
     }
 
-    /// Passes the head of each request to `handler`.
+    /// Serves HTTP on `address`, and passes the head of each GET request to `handler`. Anything
+    /// else, such as a TLS handshake, gets a 400.
     pub(crate) fn serve(
         &self,
         address: &str,
@@ -148,6 +151,7 @@ pub(crate) fn response(status: u16, headers: &str, body: &[u8]) -> Response {
     }
 }
 
+/// Returns the start of the request's `Range`, or 0 if it has none.
 pub(crate) fn offset(request: &str) -> usize {
     let range = request
         .lines()

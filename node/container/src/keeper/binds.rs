@@ -1,8 +1,8 @@
 //! The volumes, files and devices that a container gets from the node.
 //!
 //! Each is first *staged*: mounted in the OCI bundle. This is needed because the OCI runtime opens
-//! the source as the container's root user, which cannot enter the data directory. The runtime then
-//! resolves the target within the image. The kernel locks the flags that are set here, so a
+//! the source as the container's root user, which cannot enter fleetd's data directory. The runtime
+//! then resolves the target within the image. The kernel locks the flags that are set here, so a
 //! container cannot make a mount writable.
 
 use std::{
@@ -80,6 +80,8 @@ pub(super) fn stage(spec: &Spec, user: &User) -> Result<Vec<StagedMount>, Error>
 /// Makes the container's user the owner of a directory that is new, or that a process without a
 /// container has used. Databases require that of their data directory.
 fn chown_to_user(bind: &Bind, spec: &Spec, user: &User) -> io::Result<()> {
+    // The id that the container's root has in the source. Disk mounts are idmapped, so they store
+    // the container's ids. A tmpfs is not, so it stores the host's, which start at `spec.first_id`.
     let first_id = match bind.kind {
         BindKind::Disk => 0,
         BindKind::Memory => spec.first_id,

@@ -1,5 +1,7 @@
-//! `fleet.v1.Overview`. Only the leader knows the request rates and what each environment is
-//! waiting for. If the leader is unreachable, this node responds without that data.
+//! `fleet.v1.Overview`. Only the leader knows the request rates and why changes to an environment
+//! are delayed. If the leader is unreachable, this node responds without that data.
+//!
+//! A request with `stale` asks for this node's local state, without the leader or a quorum.
 
 use std::time::Duration;
 
@@ -160,6 +162,7 @@ fn explanation(item: Explanation) -> v1::Explanation {
     let key = item.environment.as_ref();
     v1::Explanation {
         at: Some(instant(item.at)),
+        // Only past events have an actor: the user or part of fleet that caused them.
         current: item.actor.is_none(),
         app: key.map_or(String::new(), |key| key.app.to_string()),
         environment: key.map_or(String::new(), |key| key.name.to_string()),

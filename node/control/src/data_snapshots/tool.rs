@@ -30,13 +30,15 @@ pub(super) enum Error {
 }
 
 impl Error {
-    /// Whether the tool was prevented from finishing, as opposed to rejecting its input.
+    /// Whether the tool was prevented from finishing, as opposed to failing by itself or not
+    /// existing.
     pub(super) fn is_interruption(&self) -> bool {
         !matches!(self, Self::Failed { .. } | Self::Unsupported)
     }
 }
 
-/// Runs `argv` in the container of `process`, and succeeds if it exits with status 0.
+/// Runs `argv` in the container of the database server `process`, and succeeds if it exits with
+/// status 0. It runs in a session, as with `fleet exec`.
 pub(super) async fn run(
     context: &Arc<Context>,
     process: FrontendId,

@@ -1,5 +1,5 @@
-//! The output of a process that is labelled with an app and environment reaches the log store
-//! through the log writer.
+//! The output of a process that is labelled with an app and environment reaches the log store (the
+//! node's files of app logs) through the log writer, a process that the supervisor starts.
 
 use std::fs;
 use std::time::Duration;
@@ -90,7 +90,7 @@ async fn output_outlives_its_process_and_is_complete_after_a_shutdown() {
     supervisor.client.start(spec).await.unwrap();
     wait_for_log(&supervisor, &["migrated", "up"]).await;
 
-    // A service manager signals all processes.
+    // Like systemd when it stops a unit, signal all processes at once.
     let writer = writer(&supervisor);
     kill(writer, "TERM");
     kill(supervisor.pid, "TERM");
@@ -119,6 +119,7 @@ async fn a_running_process_is_labelled_and_logs_across_crashes() {
         .unwrap();
     wait_for_output(&supervisor, "f-1", "unlabelled").await;
     label(&supervisor, "f-1", "shop");
+    // Writing to the FIFO that is the process's stdout simulates output of the process.
     let stdout = supervisor.dir.path().join("run/fifos/f-1~out");
     fs::write(&stdout, "1\n").unwrap();
     wait_for_log(&supervisor, &["1"]).await;

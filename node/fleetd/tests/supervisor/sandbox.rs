@@ -6,7 +6,8 @@ use fleet_supervisor::{Landlock, Limits, ProcessSpec, Sandbox, User};
 
 use super::harness::{Supervisor, run, sh, skip};
 
-/// Returns a frontend with all restrictions, which may write only to `dir`.
+/// Returns the spec of a process with all restrictions, which may write only to `dir` and
+/// `/dev/null`.
 fn confined(name: &str, dir: &Path, script: &str) -> ProcessSpec {
     let mut spec = sh(name, script);
     spec.user = Some(User {

@@ -77,8 +77,9 @@ impl IdleList {
             .min(timeout.max(limit::MIN_UPSTREAM_IDLE_TIMEOUT));
     }
 
-    /// Returns whether a connection can carry a request. See [`ClientConn::is_idle`] for
-    /// `use_syscall`.
+    /// Returns whether a connection can carry a request, and shortens the timeout if the upstream
+    /// has closed it. `use_syscall` checks the socket with a system call instead of the runtime's
+    /// cached readiness.
     fn is_usable(&mut self, idle: &IdleConnection, use_syscall: bool, now: Instant) -> bool {
         let age = now.duration_since(idle.since);
         let open = idle.conn.is_idle(use_syscall);
@@ -94,6 +95,7 @@ impl IdleList {
 #[derive(Debug)]
 struct IdleConnection {
     conn: Box<ClientConn>,
+    /// Limits the wait for a response head. It is kept for the connection's next request.
     timer: LazyTimer,
     since: Instant,
 }
@@ -123,8 +125,9 @@ pub(crate) struct ConnectionRequirements {
 }
 
 impl Connection {
-    /// Returns an idle connection or opens a new one. Rarely used futures are boxed, here and
-    /// elsewhere, so that they do not enlarge the future of every request.
+    /// Returns an idle connection or opens a new one. `handoff` provides direct connections to
+    /// containers on this node. Rarely used futures are boxed, here and elsewhere, so that they do
+    /// not enlarge the future of every request.
     pub(crate) async fn get(
         upstream: &Upstream<ConnectionPool>,
         requirements: ConnectionRequirements,
@@ -203,7 +206,7 @@ impl Connection {
 }
 
 impl ConnectionPool {
-    /// Closes the connections that have been idle for too long.
+    /// Drops the connections that have been idle for too long or that the upstream has closed.
     pub(crate) fn close_unused(&self, now: Instant) {
         let mut idle = self.idle();
         let mut connections = std::mem::take(&mut idle.connections);
@@ -310,8 +313,8 @@ impl Exchange {
         }
     }
 
-    /// Returns the connection after a 101 response. It is only borrowed, so that the exchange keeps
-    /// the upstream busy.
+    /// Returns the connection after a 101 response. It is only borrowed, so that the exchange stays
+    /// alive and the request still counts as in flight at the upstream.
     pub(crate) fn upgraded(&mut self) -> Option<&mut ClientConn> {
         match &mut self.connection.inner {
             Inner::Http1(conn) => Some(conn),

@@ -36,7 +36,9 @@ pub(crate) struct ConnectionContext {
 /// Tracks the requests of a connection for the idle timeout.
 #[derive(Debug)]
 pub(crate) struct Activity {
+    /// The number of active requests.
     requests: AtomicU64,
+    /// When the last request ended, in milliseconds since `started`.
     idle_since_ms: AtomicU64,
     pub(crate) idle_timeout: Duration,
     /// Bytes written to the client.
@@ -68,8 +70,9 @@ impl ConnectionContext {
             true => RequestRecord::disabled(),
             false => proxy.observer.start_request(&client, self.tls, request),
         };
-        // The framing validator stops checking after an upgrade request without a body. The
-        // connection must therefore close unless the upgrade succeeds.
+        // The check against request smuggling stops after an upgrade request without a body,
+        // because the following bytes may not be HTTP. The connection must therefore close unless
+        // the upgrade succeeds.
         let is_upgrade = request.headers().contains_key(UPGRADE) && request.body().is_end_stream();
         let version = request.version();
         // HTTP/1.0 has no interim responses. Proxies get none over HTTP/1.1 either, because nginx
@@ -77,6 +80,8 @@ impl ConnectionContext {
         let supports_interim =
             version == Version::HTTP_2 || (version == Version::HTTP_11 && !self.from_proxy);
         let interim = supports_interim.then_some(interim);
+        // The ingress itself answers health checks, ACME challenges and requests that it redirects
+        // or that are misdirected.
         let page = match is_health_check {
             true => Some(proxy.health.respond(proxy)),
             false => self.transport.intercept(&proxy.router, &client, request),

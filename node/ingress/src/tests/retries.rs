@@ -1,7 +1,8 @@
-//! Retries and ejection when upstreams fail.
+//! Retries and ejection (a temporary exclusion from load balancing) when upstreams fail.
 //!
 //! A mock upstream responds with its id. At `/count` it responds with the number of body bytes and
-//! the number of trailers.
+//! the number of trailers. At `/blocked` it waits for `unblock`, and at `/break` it closes the
+//! connection without a response.
 
 use fleet_proto::internal as wire;
 
@@ -123,6 +124,7 @@ async fn a_request_that_breaks_connections_is_retried_only_once() {
     );
 }
 
+/// "The last one" is the only upstream that still works, which the request could crash too.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_that_may_have_crashed_an_upstream_never_reaches_the_last_one() {
     for reused in [false, true] {

@@ -1,4 +1,5 @@
-//! `scale.targets.external`.
+//! `scale.targets.external`: autoscaling by a number that a command or URL returns, such as the
+//! length of a queue.
 
 use fleet_model::manifest::{
     ExternalMetric, MAX_EXTERNAL_VALUE, MetricSource, parse_thousandths, variable_names_in,
@@ -11,7 +12,7 @@ use super::super::{
     values,
 };
 
-/// Returns the metric of a service and its target, in thousandths.
+/// Returns the external metric of a service, and its target value multiplied by 1,000.
 pub(super) fn read(service: &Fields<'_>) -> Result<Option<(ExternalMetric, u64)>, ManifestError> {
     let list = service.nested("scale").nested("targets").get("external");
     let node = match list.map(|node| &node.value) {

@@ -86,8 +86,9 @@ fn add(mounts: &mut Vec<ServiceMount>, mut mount: ServiceMount) -> Result<(), St
     Ok(())
 }
 
-/// Returns a warning if another path has the same `FLEET_MOUNT_` variable as `mount`. It is not an
-/// error, because a container does not need the variable.
+/// Returns a warning if another path has the same `FLEET_MOUNT_` variable as `mount`. That variable
+/// tells a plain process (one without a container) where the mount is. A clash is not an error,
+/// because a container has the mount at its path and does not need the variable.
 fn variable_clash(mounts: &[ServiceMount], mount: &ServiceMount) -> Option<String> {
     let variable = Mount::variable(&mount.path);
     let mut paths = mounts.iter().map(|other| &other.path);
@@ -119,6 +120,7 @@ fn volume(service: &str, node: &Node) -> Result<ServiceMount, ManifestError> {
         Some(source) if source.starts_with('/') => absolute(node, source)?,
         Some(source) => literal(node, source)?.to_owned(),
         None if HOST_PATHS.contains(&path.as_str()) => path.clone(),
+        // A volume without a source belongs to this service alone.
         None => format!("{service}:{path}"),
     };
     let storage = match name.as_str() {
@@ -180,8 +182,9 @@ fn config_mount(node: &Node) -> Result<ServiceMount, ManifestError> {
     })
 }
 
-/// Returns the values of `configs` that a service mounts. The others are dropped: they have no
-/// effect, and storing them would require a newer format of the cluster's state.
+/// Returns the values of `configs` (the contents of files) that a service mounts. Unmounted ones
+/// are dropped: they have no effect, and storing any config would require a newer format of the
+/// cluster's state.
 pub(super) fn configs(
     top: &Fields<'_>,
     services: &BTreeMap<ServiceName, Service>,
@@ -223,7 +226,8 @@ fn id(node: &Node) -> Result<String, ManifestError> {
     id.ok_or_else(|| node.error("id must be 1 to 63 letters, digits, dashes, dots or underscores"))
 }
 
-/// Refuses variables, because a change of one would replace a volume with an empty one.
+/// Checks the source or path of a mount. Refuses `${VARIABLE}`, because the text names the volume,
+/// so a change of the variable would replace the volume with an empty one.
 fn literal<'a>(node: &Node, text: &'a str) -> Result<&'a str, ManifestError> {
     let problem = if variable_names_in(text).next().is_some() {
         "cannot contain variables".to_owned()

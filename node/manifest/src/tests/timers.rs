@@ -1,4 +1,4 @@
-//! Timers from manifests and crontabs.
+//! Timers (commands that run on a schedule) from manifests and crontabs.
 
 use std::process::Command;
 
@@ -55,6 +55,7 @@ fn refuses_invalid_timers() {
 fn reads_a_crontab_with_bom_crlf_and_latin_1_comments() {
     let text = b"\xef\xbb\xbf# caf\xe9\r\n\r\nA = ' b '\r\n 0\t3  */2 * MON  B=1 ./x\r\nC=late";
     let timer = only_timer(crontab(text).unwrap());
+    // `+` requires both day fields to match, as cron does if one of them starts with `*`.
     assert_eq!(timer.schedule.as_str(), "0 3 */2 * +MON");
     assert_eq!(
         timer.command,
@@ -66,6 +67,9 @@ fn reads_a_crontab_with_bom_crlf_and_latin_1_comments() {
 
 #[test]
 fn crontab_commands_behave_as_under_cron() {
+    // Crontabs for Anchor Fleet, fleet's predecessor, use `is-fleet-node-active`, which is replaced
+    // by `true`, and `/home/deploy/app/public`, which is replaced by the working directory (`/usr`
+    // in this test).
     for (text, expected) in [
         (
             "@daily /usr/local/bin/is-fleet-node-active && echo a",

@@ -1,6 +1,6 @@
 //! Stops singletons (processes that must never run twice in the cluster) when the node's lease
-//! expires. The lease is the time until which they may run, and the agent renews it while it
-//! reaches the leader.
+//! expires. The lease is the time until which they may run. The node's agent renews it as long as
+//! the leader confirms the agent's heartbeats.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! Reads the output and the readiness notifications of processes.
+//!
+//! The output of apps goes to the log store (`fleet_logs`). Other output, such as that of fleet's
+//! own processes, goes to a text log: a plain file.
 
 use std::{io, time::Duration};
 
@@ -91,7 +94,7 @@ impl Table {
         }
     }
 
-    /// Ends the pause in reading.
+    /// Resumes reading if the pause that `read_output` began is over.
     pub(super) fn tick_output(&mut self, id: &ProcessId, now: Now) {
         if let Some(process) = self.processes.get_mut(id)
             && process
@@ -128,7 +131,8 @@ impl Table {
         process.log.end(now, &mut self.logs.queue);
     }
 
-    /// Reads from the notify FIFO of a process.
+    /// Reads from the notify FIFO of a process, and marks it as ready once it has written
+    /// `READY=1`.
     pub(in super::super) fn read_notify_fifo(&mut self, id: &ProcessId, now: Now) {
         let Some(process) = self.processes.get_mut(id) else {
             return;

@@ -19,7 +19,8 @@ pub(crate) struct Replicas {
 }
 
 impl Replicas {
-    /// Downloads are stored in `directory`. Artefacts are unpacked below `artefacts`.
+    /// Downloads are stored in `directory`. `artefacts` is the directory below which they are later
+    /// unpacked; leftovers of interrupted unpacking are removed from it.
     pub(crate) fn open(trust: &Trust, directory: &Path, artefacts: &Path) -> anyhow::Result<Self> {
         let archives = fleet_blobs::Store::open(directory, fleet_blobs::MAX_ARTEFACT_BYTES)?;
         // Remove the archives that a killed agent downloaded but did not unpack.
@@ -34,7 +35,8 @@ impl Replicas {
         })
     }
 
-    /// Fetches an object and returns it as an open file, whose space is freed when it is closed.
+    /// Fetches an artefact and returns it as an open, already unlinked file, whose space is freed
+    /// when it is closed.
     pub(super) async fn download(&self, artefact: &Artefact) -> Result<File, FetchError> {
         let digest = &artefact.digest;
         let object = fleet_blobs::Object {

@@ -1,9 +1,9 @@
 //! Runs frontends from images. For each container, the supervisor runs a keeper: a `fleetd keep`
 //! process that creates the container and waits for it.
 //!
-//! `worker/containers/<frontend id>` has a directory for each keeper of the frontend, and only root
-//! can enter it. Its group id is the first id of the frontend's user id range, so that a restarted
-//! agent can recover the range.
+//! `worker/containers/<frontend id>` has a directory for each keeper of the frontend (the main one,
+//! and one for its init step), and only root can enter it. Its group id is the first id of the
+//! frontend's user id range, so that the worker can recover the range after a restart.
 
 use std::{
     collections::BTreeMap,
@@ -86,7 +86,8 @@ impl Containers {
         })
     }
 
-    /// Returns the keeper of the frontend or of its init step, or the process that runs a hook.
+    /// Returns the keeper of the frontend or of its init step (a command that runs to completion
+    /// first), or the process that runs a post-start or pre-stop hook in the frontend's container.
     pub(super) fn process(
         &self,
         name: ProcessId,
@@ -122,7 +123,8 @@ impl Containers {
         Ok(process)
     }
 
-    /// Writes the links of a frontend: the resources and services that it reaches by host name.
+    /// Writes the links of a frontend: the resources (such as databases) and services that it
+    /// reaches by host name.
     pub(super) fn set_links(&self, id: FrontendId, links: &[Link]) -> Result<(), RuntimeError> {
         make_dir(&self.directory(id))?;
         let path = self.link_file(id);
@@ -134,7 +136,8 @@ impl Containers {
         self.keeper_directory(id, &process_id(id))
     }
 
-    /// The exit status that the process recorded, if it was a keeper.
+    /// The exit status of the container, as recorded by the keeper `name`. `None` if there is no
+    /// record, as for a hook.
     pub(super) fn recorded_status(&self, id: FrontendId, name: &ProcessId) -> Option<ExitStatus> {
         fleet_container::recorded_status(&self.keeper_directory(id, name))
     }
@@ -241,7 +244,7 @@ fn recover_ranges(root: &Path, ranges: &mut Uids) -> io::Result<()> {
     Ok(())
 }
 
-/// Shortens the service name, because a host name has at most 63 bytes.
+/// Returns `<service>-<frontend id>`, with the service name shortened to fit into 63 bytes.
 fn hostname(assignment: &Assignment) -> String {
     format!("{:.42}-{}", assignment.service, assignment.id)
 }

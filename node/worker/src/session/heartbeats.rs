@@ -1,9 +1,10 @@
 //! Computes the singleton lease from the heartbeats that the leader has confirmed. The lease is the
 //! time until which this worker may run services that must not run twice.
 //!
-//! Control measures the silence of a worker from the time it received a heartbeat. The worker
-//! measures from the earlier time at which it sent it. So the worker's lease always expires first,
-//! regardless of network and leader delays (see docs/operating.md).
+//! The leader measures the silence of a worker from the time it received a heartbeat. The worker
+//! measures from the earlier time at which it sent it. So the lease always expires before the
+//! leader starts those services elsewhere, regardless of network and leader delays (see
+//! docs/operating.md).
 
 use std::collections::VecDeque;
 
@@ -14,9 +15,10 @@ use fleet_local::clock::BootTime;
 /// The number of heartbeats to remember. The lease of any older one has long expired.
 const MAX_UNCONFIRMED: usize = 32;
 
-/// The heartbeats of one session, with their send times.
+/// The unconfirmed heartbeats of one connection to the leader, with their send times.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Heartbeats {
+    /// The sequence number of the newest heartbeat.
     last: u64,
     sent: VecDeque<(u64, BootTime)>,
 }
@@ -60,7 +62,7 @@ mod tests {
     fn a_delayed_confirmation_gives_an_expired_lease() {
         let mut heartbeats = Heartbeats::default();
         let before = heartbeats.next(BootTime(1_000));
-        // The agent was frozen for a minute while the confirmation waited in the socket.
+        // The worker was frozen for a minute while the confirmation waited in the socket.
         let until = heartbeats.confirm(before);
         assert!(until.is_some_and(|until| until < BootTime(61_000)));
     }

@@ -16,7 +16,7 @@ pub(crate) struct UpstreamRequest<'a> {
     /// them to its protocol. `Host` comes from `forwarded`.
     pub(crate) headers: HeaderMap,
     pub(crate) forwarded: ForwardedHeaders<'a>,
-    /// `None` if there is no body.
+    /// How much of the request body has been read, and when. `None` if there is no body.
     pub(crate) progress: Option<Arc<Progress>>,
 }
 

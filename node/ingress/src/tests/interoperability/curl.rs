@@ -121,6 +121,8 @@ async fn uploads_with_high_latency_are_about_as_fast_over_http_2_as_over_http_1(
     let mut seconds = Vec::new();
     for version in [HTTP_1, HTTP_2] {
         let mut curl = curl(version, path.local_addr().unwrap(), "/count");
+        // An empty `Expect:` stops curl from waiting for a 100 response. `-w` appends the duration
+        // in seconds to the output.
         curl.args(["-H", "Expect:", "-w", " %{time_total}", "-T"])
             .arg(file.path());
         let connect = async {

@@ -64,19 +64,21 @@ name!(
     ServiceName, "service", 31
 );
 name!(
-    /// A resource of a manifest. With the prefix `resource-`, it is a DNS label.
+    /// A resource (database or cache) of a manifest. With the prefix `resource-`, it is a DNS
+    /// label.
     ResourceName, "resource", 48
 );
 name!(
-    /// A timer of a manifest or a crontab.
+    /// A timer (a command that runs on a schedule) of a manifest or a crontab.
     TimerName, "timer", 63
 );
 name!(
-    /// A balancer of a manifest.
+    /// A balancer of a manifest: TCP or UDP ports on which the ingresses pass connections to a
+    /// service.
     BalancerName, "balancer", 63
 );
 name!(
-    /// A snapshot of an app.
+    /// A snapshot of an app's data (resources and volumes).
     SnapshotName, "snapshot", 63
 );
 
@@ -201,11 +203,13 @@ number!(
     NodeId
 );
 number!(
-    /// A frontend or job. Ids are never reused: the replacement of a frontend has a new one.
+    /// A frontend, a job (a process that runs once) or the process of a resource. Ids are never
+    /// reused: the replacement of a frontend has a new one.
     FrontendId
 );
 number!(
-    /// A rollout: the log index of the command that began it.
+    /// A rollout (a change of an environment's active release): the log index of the command that
+    /// began it.
     RolloutId
 );
 number!(
@@ -255,7 +259,8 @@ pub struct LoadedKey {
     pub release: ReleaseId,
 }
 
-/// The sha256 of an artefact, as 64 lowercase hexadecimal digits.
+/// The sha256 of a stored file, such as a source archive or an image layer, as 64 lowercase
+/// hexadecimal digits.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Digest(Arc<str>);
 

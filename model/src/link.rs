@@ -3,6 +3,10 @@
 //!
 //! Every result here changes only together with the environment's entry in
 //! [`State::route_changes`], so a caller can cache it until that entry changes.
+//!
+//! An assignment is the description of a frontend, including its links, that its node receives. A
+//! job is a process that runs once, such as that of `fleet run`. An agent is a service with one
+//! frontend per node.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +39,8 @@ pub struct LinkGroup {
 }
 
 impl LinkGroup {
-    /// Returns a link for each port of the other services. Those in `links` come first.
+    /// Returns a link for each port of the other services. The services that this service lists
+    /// under the manifest key `links` come first.
     ///
     /// A frontend reaches its own service only if `links` names it. Otherwise each change of a
     /// frontend would change the assignments of all others, even in an app with one service.
@@ -75,16 +80,16 @@ impl LinkGroup {
     /// Returns the host names of a service. They are the same as in Convox, whose manifests fleet
     /// accepts.
     fn hosts(&self, state: &State, service: &ServiceName) -> Vec<String> {
-        let (app, rack) = (&self.release.environment.app, &state.cluster.name);
-        let qualified = format!("{service}.{app}.{rack}.local").to_ascii_lowercase();
+        let (app, cluster) = (&self.release.environment.app, &state.cluster.name);
+        let qualified = format!("{service}.{app}.{cluster}.local").to_ascii_lowercase();
         let qualified = Some(qualified).filter(|host| check::domain(host).is_ok());
         let short = Some(service.to_string()).filter(|host| host != "localhost");
         short.into_iter().chain(qualified).collect()
     }
 
-    /// Returns the releases to look for targets in: its own, then those that get the environment's
-    /// traffic. A promotion replaces each service at its own pace, and the release of a job need
-    /// not be loaded.
+    /// Returns the releases to look for targets in: this group's own, then those that get the
+    /// environment's traffic. Its own may have no targets, because a promotion replaces each
+    /// service at its own pace, and the release of a job need not be loaded.
     fn releases<'a>(&'a self, state: &'a State) -> impl Iterator<Item = LoadedKey> {
         let environment = &self.release.environment;
         let active = state.environments.get(environment);
@@ -102,6 +107,8 @@ impl LinkGroup {
         })
     }
 
+    /// Returns the frontends of `service` that this group connects to. Of an agent, that is only
+    /// the frontend on the same node, if it can be used.
     fn targets<'a>(
         &self,
         state: &'a State,
@@ -136,7 +143,8 @@ fn rank(node: NodeId, frontend: &Frontend) -> u64 {
     (mixed ^ mixed >> 32).wrapping_mul(ODD)
 }
 
-/// Returns `NAME_URL` for each of the `links` of a container, unless the release sets it.
+/// Returns the variable `<SERVICE>_URL` for each service in the manifest key `links` of a
+/// container, unless the release sets that variable.
 #[must_use]
 pub fn variables(
     build: &Build,
@@ -157,9 +165,9 @@ pub fn variables(
         .collect()
 }
 
-/// Rejects `links` of a service in the node's network, unless its `NAME_URL` variable is set
-/// explicitly. The ports of frontends change, so there is no address that such a process could
-/// keep.
+/// Rejects the manifest key `links` for a service that uses the node's network, unless
+/// `<SERVICE>_URL` is set explicitly for each linked service. The ports of frontends change, so
+/// there is no address that such a process could keep.
 pub(crate) fn check_links(build: &Build, release_variables: &Variables) -> Result<(), Rejection> {
     for (name, service) in &build.manifest.services {
         if service.links.is_empty() || build.has_own_network(name) {

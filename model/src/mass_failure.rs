@@ -1,4 +1,8 @@
-//! Detects the loss of many workers at once. The planner then throttles replacements.
+//! Detects the loss of many workers (nodes that run frontends) at once. The planner, which assigns
+//! frontends to nodes, then throttles the placement of new frontends.
+//!
+//! A node's lease is its liveness status: `New` until it first connects, `Lost` after its
+//! heartbeats have stopped.
 
 use std::fmt;
 
@@ -11,7 +15,7 @@ use crate::{
 /// Workers lost within this time count as one failure.
 pub const DETECTION_WINDOW: Millis = Millis::seconds(60);
 
-/// How long replacements are throttled after the last loss.
+/// How long placements are throttled after the last loss.
 pub const THROTTLE_DURATION: Millis = Millis::seconds(600);
 
 /// The number of frontends placed per [`PLACEMENT_INTERVAL`] while throttled.
@@ -19,11 +23,13 @@ pub const PLACEMENTS_PER_INTERVAL: u32 = 10;
 
 pub const PLACEMENT_INTERVAL: Millis = Millis::seconds(10);
 
-/// More than a third of the workers were lost together and have not returned.
+/// More than a third of the workers, and at least two, were lost together and have not returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MassFailure {
     pub lost: u32,
+    /// The number of workers that have ever connected, including the lost ones.
     pub workers: u32,
+    /// When the throttling ends.
     pub until: Time,
 }
 
@@ -31,7 +37,7 @@ impl MassFailure {
     #[must_use]
     pub fn of(state: &State, now: Time) -> Option<Self> {
         let workers = || state.nodes_with(Role::Worker);
-        let connected = workers().filter(|node| node.lease != Lease::New).count();
+        let ever_connected = workers().filter(|node| node.lease != Lease::New).count();
         let lost = workers().filter(|node| node.lease == Lease::Lost);
         let mut times: Vec<Time> = lost.map(|node| node.lease_since).collect();
         times.sort_unstable();
@@ -41,11 +47,11 @@ impl MassFailure {
             let count = times.iter().filter(within).count();
             let failure = Self {
                 lost: count as u32,
-                workers: connected as u32,
+                workers: ever_connected as u32,
                 until: last.plus(THROTTLE_DURATION),
             };
             // A single lost worker is not a mass failure, even in a cluster of two.
-            (count > 1 && 3 * count > connected && now < failure.until).then_some(failure)
+            (count > 1 && 3 * count > ever_connected && now < failure.until).then_some(failure)
         };
         times
             .iter()
@@ -58,7 +64,7 @@ impl MassFailure {
         Time(self.until.0.saturating_sub(THROTTLE_DURATION.0))
     }
 
-    /// Returns how many frontends may be placed now.
+    /// Returns how many frontends may be placed now, if placements are throttled.
     #[must_use]
     pub fn placement_budget(state: &State, now: Time) -> u32 {
         PLACEMENTS_PER_INTERVAL.saturating_sub(recent(state, now).count() as u32)

@@ -1,6 +1,6 @@
 //! The live status of nodes, and what counts as a problem.
 //!
-//! None of it is in the log: it is needed most when nothing can be committed.
+//! None of it is in the Raft log: it is needed most when nothing can be committed.
 
 mod monitor;
 mod replication;
@@ -37,7 +37,8 @@ pub struct Report {
     /// Its wall clock.
     pub clock: Time,
     pub disk: Option<Disk>,
-    /// Only a node's agent (its main fleetd process) sets this.
+    /// Whether the node's processes run the installed `fleetd`. Only a node's agent (its main
+    /// fleetd process) sets this.
     pub upgrade: Upgrade,
     /// Its own problems. The leader adds the problems of other nodes that only the leader can
     /// detect.

@@ -17,7 +17,8 @@ use fleet_model::{
 
 use crate::common::{Fleet, app, count, environment, manifest, prod, service};
 
-/// A manifest with an internal service, and a balancer from each of `ports` to its main port.
+/// A manifest with an internal service (one without a public host name), and a balancer from each
+/// of `ports` to its main port.
 fn with_ports(ports: &[u16], whitelist: &[&str]) -> Arc<Manifest> {
     let web = count(2, |service| service.internal = true);
     let target = web.port.as_ref().unwrap().number;
@@ -152,6 +153,7 @@ fn a_loaded_release_gets_no_connections() {
     assert_eq!(route(&fleet, 5000).whitelists.len(), 1);
 }
 
+/// On standby, they keep running without traffic, and get it back if the new release fails.
 #[test]
 fn the_old_frontends_of_a_promotion_are_on_standby() {
     let (mut fleet, _) = cluster(&[5000]);
@@ -182,11 +184,14 @@ fn a_frontend_stays_up_for_an_ingress_that_may_still_connect_to_it() {
             .unwrap()
     };
     let old = on_first(&fleet).id;
+    // Node 2 stops responding for 16 s and is declared lost, but its ingress may still use the old
+    // route table.
     fleet.silence(2);
     fleet.now = fleet.now.plus(Millis::seconds(16));
     fleet.settle();
     fleet.restart("web");
     fleet.advance(10);
+    // `Withdrawn`: removed from the route table, but not stopped.
     let old = fleet.checked.state.frontends.get(&old).map(|f| f.desired);
     assert!(matches!(old, Some(Desired::Withdrawn { .. })), "{old:?}");
 }

@@ -1,7 +1,13 @@
 //! Nodes that are drained, lost and return, with services of every kind.
 //!
-//! An agent is a service that runs one frontend per node. A node's lease is its liveness status,
-//! such as ready, suspect or lost.
+//! An agent is a service that runs one frontend per node. A singleton is a service that must never
+//! run two frontends at once. A node's lease is its liveness status, such as ready, suspect or
+//! lost.
+//!
+//! `Fleet::at_level_1(n, ..)` simulates `n` nodes that use the stored format and the messages of
+//! fleet 0.1.0. `plan` runs only the leader's scheduling. `settle` also lets the workers report,
+//! until nothing changes, and `advance` does so for a number of seconds. `silence` stops the
+//! heartbeats and reports of a node.
 
 use fleet_model::{
     Command,
@@ -192,7 +198,7 @@ fn the_quarantine_of_a_flapping_node_doubles() {
     );
     fleet.advance(30);
     assert_eq!(fleet.frontends_per_node("web"), [0, 1]);
-    // A long stable period resets `flap_count`, the number of times that the node was lost.
+    // A long stable period resets `flap_count`, which counts how often the node was lost.
     fleet.now = fleet.now.plus(fleet_model::node::FLAP_RESET_AFTER);
     fleet.advance(1);
     fleet.silence(2);

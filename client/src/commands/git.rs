@@ -1,4 +1,5 @@
-//! `env track`, and `config repo`, `publickey` and `webhook`.
+//! The Git commands: `env track`, which makes an environment follow a branch, and `config repo`,
+//! `config publickey` and `config webhook`.
 
 use fleet_proto::v1::git_client::GitClient;
 use fleet_proto::v1::update_git_request::Change;
@@ -117,6 +118,7 @@ fn show(session: &mut Session, view: &Value, text: &str) -> Result {
         .print(view, |_| escape_lines(text).join("\n") + "\n")
 }
 
+/// Returns the app's Git settings and, unless `environment` is empty, the branch that it tracks.
 async fn get(session: &mut Session, environment: &str) -> Result<GetGitResponse> {
     let request = GetGitRequest {
         app: session.app().await?,

@@ -1,4 +1,4 @@
-//! Errors of the grammar.
+//! Errors in the words of a command line, which has the form `fleet NOUN VERB ...`.
 
 use crate::failure::Failure;
 
@@ -21,6 +21,7 @@ pub enum SyntaxError {
     },
     #[error("\"{}\" cannot be the name of an environment", redact_value(.word))]
     NotAName { word: String, hint: String },
+    /// `config set NAME=VALUE`. In fleet, a config is a file that services mount, not a variable.
     #[error("\"{}\" cannot be the id of a config", redact_value(.word))]
     NotAConfig { word: String },
     #[error("two environments: \"{name}\" and -e \"{flag}\"")]
@@ -36,7 +37,7 @@ pub enum SyntaxError {
 }
 
 impl SyntaxError {
-    /// Returns the general hint, which is used if `hints` has no suggestion.
+    /// Returns the general hint, which is used if the module `hints` suggests no command.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {

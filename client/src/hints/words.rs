@@ -1,4 +1,4 @@
-//! Splits, edits and prints a line that may not parse.
+//! Splits, edits and prints a command line that may not parse.
 
 use super::table::FLAGS;
 use crate::grammar::{needs_next_word, quoted};
@@ -86,6 +86,7 @@ pub(super) fn printable(argv: &[String]) -> String {
         let has_login = value.contains("://") && value.contains('@');
         match value.split_once('=') {
             _ if is_token => format!("{flag}..."),
+            // `NAME=VALUE` is the placeholder in suggestions, not a secret.
             Some((_, "VALUE")) => quoted(word),
             Some((name, _)) if !pairs_are_not_secret && !name.contains("://") => {
                 quoted(&format!("{flag}{name}=..."))

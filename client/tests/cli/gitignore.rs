@@ -51,6 +51,7 @@ async fn rules_outside_the_directory_apply_with_and_without_git() {
     assert_eq!(uploaded_paths(&repository, &[]).await, UPLOADED_FILES);
     for variable in [
         ("PATH", "/nonexistent"),
+        // Git then refuses to work in the repository, as if another user owned it.
         ("GIT_TEST_ASSUME_DIFFERENT_OWNER", "1"),
     ] {
         assert_eq!(

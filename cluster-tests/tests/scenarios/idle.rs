@@ -12,6 +12,8 @@ const QUIET_PERIOD: Duration = Duration::from_secs(3);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn heartbeats_open_no_connections() -> Result<()> {
+    // Runs this test again in a network namespace of its own, so that only its connections are
+    // counted. The outer run then returns here.
     if !Lan::available() || run_test_isolated("idle::heartbeats_open_no_connections")? {
         return Ok(());
     }

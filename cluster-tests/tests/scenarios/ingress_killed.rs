@@ -41,7 +41,8 @@ async fn only_requests_in_flight_in_the_killed_process_fail() -> Result<()> {
             .await?;
         }
     }
-    // The new ingresses are connected: an activation waits for their confirmation.
+    // Checks that the new ingresses are connected to the leader: activating a release waits until
+    // each of them confirms the new routes.
     app::go_live(&cluster.cli, &mut sources, "two").await?;
     for ingress in cluster.ingresses() {
         app::expect_version(ingress, "two").await?;
@@ -117,7 +118,8 @@ async fn kill_under_load(cluster: &Cluster, node: &Node) -> Result<Kill> {
     })
 }
 
-/// Checks that every connection succeeded, and that only requests from before the kill failed.
+/// Checks that every connection succeeded, and that only requests sent before the killed process
+/// exited have failed.
 #[allow(clippy::print_stdout, reason = "part of a test's output")]
 async fn check(name: &str, load: RunningLoad, exited_at: Instant) -> Result<()> {
     let history = load.stop().await?;

@@ -12,6 +12,7 @@ use crate::{
     rollout::Phase,
 };
 
+/// `what` completes the sentence "environment X is protected and cannot ...".
 pub(super) fn refuse_if_protected(environment: &Environment, what: &str) -> Result<(), Rejection> {
     if !environment.settings.protected {
         return Ok(());
@@ -38,7 +39,8 @@ pub(super) fn refuse_if_destroying(environment: &Environment) -> Result<(), Reje
     ))
 }
 
-/// Until a clone has its data, it can neither run a release nor be the source of another clone.
+/// Until a clone (an environment created as a copy of another one or of a snapshot) has its data,
+/// it can neither run a release nor be the source of another clone.
 pub(super) fn refuse_if_cloning(environment: &Environment) -> Result<(), Rejection> {
     if environment.cloning.is_none() {
         return Ok(());
@@ -54,7 +56,8 @@ pub(super) fn refuse_if_cloning(environment: &Environment) -> Result<(), Rejecti
     )))
 }
 
-/// An environment has one rollout at a time. The rejection names the current one and its phase.
+/// An environment has one rollout (promotion, activation or deactivation of a release) at a time.
+/// The rejection names the current one and its phase.
 pub(super) fn refuse_if_rolling(state: &State, key: &EnvironmentKey) -> Result<(), Rejection> {
     let Some(rollout) = state
         .rollouts
@@ -114,7 +117,8 @@ pub(super) fn invalid(error: crate::ids::InvalidName) -> Rejection {
         .hint("lowercase letters, digits and dashes, beginning with a letter")
 }
 
-/// Refuses to delete something that one of `jobs` needs.
+/// Refuses to delete something that one of `jobs` (processes that run once, such as that of `fleet
+/// run`) needs. `what` is its kind, such as "node".
 pub(super) fn refuse_if_used_by_jobs<'a>(
     mut jobs: impl Iterator<Item = &'a Job>,
     what: &str,

@@ -123,7 +123,8 @@ fn consists_of(text: &str, punctuation: &str) -> bool {
     !text.is_empty() && !text.starts_with('-') && text.chars().all(allowed)
 }
 
-/// Excludes local paths, remote helpers, passwords and anything that looks like an option.
+/// Whether `url` is an accepted repository URL. Local paths, Git remote helpers
+/// (`helper::address`), passwords and anything that looks like an option are not.
 fn is_url(url: &str) -> bool {
     let (is_ssh, parts) = match url.split_once("://") {
         None => (true, url.split_once(':')),

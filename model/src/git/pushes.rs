@@ -1,4 +1,5 @@
-//! Decides when the builds of a push have ended, and when an environment can load or deploy one.
+//! Decides when the builds of a Git push have ended, and when an environment that follows the
+//! pushed branch can load or deploy its build.
 
 use super::{Push, Tracker};
 use crate::{State, build::BuildStatus, ids::EnvironmentKey};
@@ -18,7 +19,9 @@ impl Push {
     }
 }
 
-/// Whether the queued build of an environment can start now.
+/// Whether a build is waiting to be loaded or deployed in the environment, and no rollout (change
+/// of the active release) is in progress there. `tracker` is the environment's record of the branch
+/// that it follows.
 pub(crate) fn can_start(state: &State, key: &EnvironmentKey, tracker: &Tracker) -> bool {
     tracker.queued.is_some() && state.rollouts.get(key).is_none_or(|r| r.phase.has_ended())
 }

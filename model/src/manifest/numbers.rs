@@ -8,7 +8,7 @@ use crate::time::Millis;
 
 type Setter = fn(&mut Service, u32);
 
-/// The keys of the count. They depend on each other, so they are set together.
+/// The keys for the number of frontends. They depend on each other, so they are set together.
 const COUNT_KEYS: [&str; 6] = [
     "scale",
     "scale.count",
@@ -38,6 +38,7 @@ const SETTERS: [(&str, Setter); 27] = [
     ("scale.targets.memory", |s, n| {
         s.targets.memory_percent = Some(n);
     }),
+    // This key counts requests per minute.
     ("scale.targets.requests", |s, n| {
         s.targets.rps = Some(n / 60)
     }),
@@ -83,7 +84,8 @@ impl NumberTemplate {
         COUNT_KEYS.contains(&key) || SETTERS.iter().any(|(known, _)| *known == key)
     }
 
-    /// Returns `None` if `text` is not a number within the bounds.
+    /// Returns the number in `text` plus `offset`, or `None` if `text` is not a number within the
+    /// bounds.
     fn number(&self, text: &str) -> Option<u32> {
         let digits = text.bytes().all(|byte| byte.is_ascii_digit());
         let number = text.parse().ok().filter(|_| digits)?;

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use super::{Port, Scheme, Service};
 use crate::{ids::ServiceName, port::TransportPort};
 
-/// The limit for `ports` of one service. A plain process needs a BPF program for each of its ports,
-/// and a cgroup can have 64.
+/// The limit for `ports` of one service. A plain process (a frontend without a container) needs a
+/// BPF program for each of its ports, and a cgroup can have 64 such programs.
 pub const MAX_PORTS: usize = 32;
 
 impl Service {
@@ -19,7 +19,8 @@ impl Service {
             .chain(others.filter(move |port| Some(*port) != main))
     }
 
-    /// Returns the ports besides `port` that need a port on the node, including those of checks.
+    /// Returns the ports besides `port` that need a port on the node, including those of health,
+    /// liveness and startup checks.
     #[must_use]
     pub fn extra_ports(&self) -> BTreeSet<TransportPort> {
         let check_ports = self

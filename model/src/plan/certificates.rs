@@ -9,17 +9,18 @@ use crate::{
 };
 
 pub(super) fn plan(state: &State, draft: &mut Draft) {
-    let uploaded = state
+    let not_self_signed = state
         .certificates
         .values()
         .filter(|certificate| *certificate.name != *SELF_SIGNED);
-    for certificate in uploaded {
+    for certificate in not_self_signed {
         if let Some(days) = certificate.warning(draft.now)
             && !will_be_renewed(state, certificate)
         {
             let warn = CertificateChange::Warn {
                 name: certificate.name.clone(),
                 days,
+                // Rejects the command if the certificate is replaced before the command is applied.
                 expected_route_version: certificate.route_version,
             };
             draft.commands.push(Command::Certificate(Box::new(warn)));
@@ -34,7 +35,8 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
 fn will_be_renewed(state: &State, certificate: &Certificate) -> bool {
     let managed = certificate.managed.as_deref();
     managed.is_some_and(|managed| {
-        let ordered = managed.order.is_some() || state.order_due(certificate).is_some();
-        managed.failures == 0 && ordered
+        let ordered_or_scheduled =
+            managed.order.is_some() || state.order_due(certificate).is_some();
+        managed.failures == 0 && ordered_or_scheduled
     })
 }

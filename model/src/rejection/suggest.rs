@@ -1,7 +1,7 @@
 //! Suggests similar names for a misspelt one.
 
 /// Returns up to three names similar to `requested`: those within an edit distance of a third of
-/// its length, and those that begin with it.
+/// its length (at least 1), and, if it has 3 or more bytes, those that begin with it.
 pub(super) fn nearest<'a>(requested: &str, existing: impl Iterator<Item = &'a str>) -> Vec<String> {
     let max_distance = (requested.chars().count() / 3).max(1);
     let mut ranked: Vec<(usize, &str)> = existing

@@ -1,4 +1,7 @@
-//! Finds resources, their processes and their users.
+//! Finds resources (the databases and caches of an environment), their processes, and the releases
+//! and jobs (processes that run once) that use them.
+//!
+//! A temporary resource exists only while a snapshot is restored or verified. Users do not see it.
 
 use super::State;
 use crate::{
@@ -9,7 +12,8 @@ use crate::{
 };
 
 impl State {
-    /// Returns the resources of an environment by name, including temporary ones.
+    /// Returns the resources of an environment in the order of their names, including temporary
+    /// ones.
     pub fn resources_of<'a>(
         &'a self,
         environment: &'a EnvironmentKey,
@@ -29,7 +33,7 @@ impl State {
     /// Returns the resource that a user names.
     ///
     /// # Errors
-    /// If it does not exist.
+    /// If it does not exist or is temporary.
     pub fn resource(&self, key: &ResourceKey) -> Result<&Resource, Rejection> {
         let found = self.resources.get(key).filter(|r| !r.temporary);
         found.ok_or_else(|| {
@@ -53,7 +57,8 @@ impl State {
         all.filter(move |(_, process)| process.node == node)
     }
 
-    /// Returns the resource whose process has this id.
+    /// Returns the resource whose process has this id. Such processes and frontends share one range
+    /// of ids.
     #[must_use]
     pub fn resource_process(&self, id: FrontendId) -> Option<(&Resource, &Process)> {
         if self.frontends.contains_key(&id) {
@@ -99,7 +104,8 @@ impl State {
         Some(format!("job {}", job.name()))
     }
 
-    /// Returns the builds that must be kept for their images, each with a description of its user.
+    /// Returns the builds whose images a resource or snapshot needs, each with a description of
+    /// that resource or snapshot.
     pub(crate) fn builds_with_needed_images(&self) -> impl Iterator<Item = (&BuildId, String)> {
         let of_snapshots = self.builds_of_snapshots();
         let of_snapshots = of_snapshots.map(|(id, s)| (id, format!("snapshot {}", s.name)));

@@ -1,5 +1,6 @@
-//! The leader's clocks and their faults. [`World::now`] is true time, which only the checks see.
-//! Cluster time is the time of log entries and plans; the leader keeps it close to its wall clock.
+//! The leader's clocks and their faults. [`World::now`] is true time, which only the simulation and
+//! its assertions see. Cluster time is the time of log entries and of the leader's scheduling
+//! decisions (plans); the leader keeps it close to its wall clock.
 
 use std::collections::BTreeMap;
 
@@ -23,6 +24,7 @@ const ERROR_SECONDS: [u64; 7] = [0, 1, 5, 20, 3_000, 30 * DAY, 3_650 * DAY];
 pub struct Clocks {
     pub cluster: Time,
     pub wall: Time,
+    /// Whether the wall clock may become wrong and the leader's machine may be suspended.
     faulty: bool,
     /// True time at which the leader's machine resumes.
     pub suspended_until: Time,
@@ -80,7 +82,8 @@ impl World {
         }
     }
 
-    /// Gives the wall clock a new random error, as after a clock step or a change of leader.
+    /// If clocks are faulty, gives the wall clock a new random error, as after a clock step or a
+    /// change of leader.
     pub fn change_wall_clock(&mut self) {
         if self.clocks.faulty {
             let error = Millis::seconds(*self.random.pick(&ERROR_SECONDS).unwrap());

@@ -11,8 +11,9 @@ use fleet_local::config::Paths;
 
 use crate::executable;
 
-/// Returns the paths of each node whose agent or supervisor was started from the path of this
-/// program. A process that cannot be inspected is skipped.
+/// Returns the data directory paths of each node whose agent (main process) or supervisor (parent
+/// of the apps' processes) was started from the path of this program. Each of the two keeps a lock
+/// file in that directory open. A process that cannot be inspected is skipped.
 ///
 /// # Errors
 /// If `/proc` cannot be read.

@@ -1,8 +1,8 @@
 //! Control nodes find each other after their addresses have changed, also without a quorum.
 //!
-//! A node that has moved or does not follow the log exchanges member addresses with every address
-//! that it knows. A received address is only a hint until the member has authenticated there. The
-//! leader then commits it ([`super::membership`]).
+//! A node whose address has changed, or that cannot complete a quorum read, exchanges member
+//! addresses with every address that it knows. A received address is only a hint until the member
+//! has authenticated there. The leader then commits it ([`super::membership`]).
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -56,7 +56,9 @@ pub(super) fn known_addresses(context: &Context) -> MemberAddresses {
     }
 }
 
-/// Verifies the addresses that differ from the known ones, and adopts the correct ones.
+/// Verifies the addresses that differ from the known ones. A new address is used if the member is
+/// present there and absent from its old one. If it is confirmed at the old one too, the new one
+/// belongs to a copy (such as a copied VM) and is ignored from then on.
 pub(super) async fn learn(context: &Context, hints: &MemberAddresses) {
     let mut known = context.consensus.addresses();
     known.remove(&context.id().0);

@@ -1,5 +1,6 @@
 //! Push to deploy (docs/deploying.md). A commit arrives through `push`, or through `fetch` after a
-//! `webhook`. `build` turns it into builds, and the planner deploys them.
+//! `webhook`. `build` turns it into builds. The leader then loads or deploys them in the
+//! environments that are configured to follow the branch in that way.
 
 mod build;
 mod cache;
@@ -30,7 +31,7 @@ pub(super) use self::push::receive_pack;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The time limit for receiving or fetching a commit and packing it.
+/// The time limit for receiving or fetching a commit and making a source archive of it.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 pub(super) async fn run(context: Arc<Context>) {

@@ -1,5 +1,6 @@
-//! `fleetd`: the one binary that runs the four processes of a node (agent, supervisor, control
-//! process and ingress), and their helpers.
+//! `fleetd`: the one binary that runs the four processes of a node, and their helpers. The agent
+//! starts and manages the other three. The supervisor is the parent of the apps' processes, the
+//! control process runs Raft and the API, and the ingress is the reverse proxy.
 
 mod entry;
 
@@ -51,6 +52,8 @@ fn exit_code(result: anyhow::Result<()>) -> ExitCode {
     }
 }
 
+/// Builds or pulls an image if the arguments ask for that. `job` is the path of the file that
+/// describes the work.
 fn build_image() -> Option<ExitCode> {
     match &std::env::args_os().collect::<Vec<_>>()[..] {
         [_, command, job] if command == BUILD_IMAGE => Some(fleet_builder::run(job.as_ref())),

@@ -1,5 +1,5 @@
-//! Reports the status of this process to the control nodes. Used by the agent and the control
-//! process.
+//! Reports the status of this process to the control nodes. Used by the agent (a node's main
+//! `fleetd` process) and the control process.
 
 mod alarms;
 mod publish;
@@ -19,13 +19,14 @@ use crate::{clock, config::Node};
 
 pub const INTERVAL: Duration = Duration::from_millis(REPORT_INTERVAL.0);
 
-/// The current status of this process.
+/// The current status of this process. `alarms` holds the problems that it has detected itself.
 pub fn report(node: &Node, alarms: &Alarms) -> Report {
     Report {
         build: crate::version::get().to_owned(),
         format_level: FormatLevel::LATEST.0,
         clock: Time(clock::unix_ms()),
         disk: fleet_images::space::measure(&node.settings.data_dir).ok(),
+        // The default. Only the agent tracks upgrades, and replaces this value.
         upgrade: Upgrade::Complete,
         problems: alarms.problems(NodeId(node.identity.node_id)),
     }

@@ -13,7 +13,8 @@ use super::{
     node::{Node, Value},
 };
 
-/// A list of `5000`, `5001/udp` or `{port: 5001, protocol: udp}`.
+/// Reads a list of `5000`, `5001/udp` or `{port: 5001, protocol: udp}`. `node` is the YAML value,
+/// and `name` is its key, for error messages.
 pub(super) fn list(node: &Node, name: &str) -> Result<BTreeSet<TransportPort>, ManifestError> {
     match &node.value {
         Value::List(items) if items.len() > MAX_PORTS => {

@@ -1,4 +1,4 @@
-//! The problems, warnings and notes from packing.
+//! The problems, warnings and notes from packing an app's source into an archive for upload.
 
 use std::path::Path;
 

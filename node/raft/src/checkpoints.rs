@@ -45,7 +45,8 @@ impl Checkpoint {
     }
 }
 
-/// The latest state and earlier ones at multiples of [`INTERVAL`], newest first. Clones share them.
+/// The latest state and earlier ones at multiples of [`INTERVAL`], newest first. Clones of this
+/// value share one list.
 #[derive(Clone, Default)]
 pub(super) struct Checkpoints(Arc<Mutex<VecDeque<Arc<Checkpoint>>>>);
 

@@ -55,7 +55,8 @@ struct Shared {
     io: OpenIo,
 }
 
-/// The open disk. When the last clone is dropped, the disk is closed and [`CloseWaiter`] resolves.
+/// The open log database. When the last clone of this value is dropped, the database is closed and
+/// [`CloseWaiter`] resolves.
 #[derive(Clone)]
 struct OpenIo {
     io: Arc<dyn LogIo>,
@@ -71,7 +72,8 @@ impl Deref for OpenIo {
     }
 }
 
-/// Resolves when the store and all its readers are dropped, which releases the lock of the disk.
+/// Resolves when the store and all its readers are dropped, which releases the lock of the log
+/// database.
 pub(crate) struct CloseWaiter(Option<mpsc::Receiver<Infallible>>);
 
 impl CloseWaiter {
@@ -114,7 +116,7 @@ impl Summary {
     }
 }
 
-/// Reads the counters of a log. It may outlive the store.
+/// Reads the flusher's statistics. It may outlive the store.
 #[derive(Clone)]
 pub(super) struct CounterReader(Arc<DiskStatus>);
 

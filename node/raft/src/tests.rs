@@ -1,5 +1,5 @@
-//! Tests of the whole crate: openraft's storage suite, crashes, refusals, and clusters over real
-//! connections.
+//! Tests of the whole crate: openraft's storage suite, crashes, invalid disks and calls, and
+//! clusters over real connections.
 #![allow(clippy::unwrap_used)]
 
 mod cluster;

@@ -1,4 +1,5 @@
-//! `env create`: an empty environment, or a clone.
+//! `env create`: an empty environment, or a clone, which starts with the settings or data of
+//! another environment or of a snapshot.
 
 use fleet_proto::v1::clones_client::ClonesClient;
 use fleet_proto::v1::environments_client::EnvironmentsClient;

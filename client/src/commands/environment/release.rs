@@ -38,6 +38,8 @@ pub(super) async fn load(session: &mut Session, environment: String, release: St
     receipt::report_with(session, receipt, |r| message(r, "loaded into")).await
 }
 
+/// With `now`, traffic switches without waiting until the release has as many frontends as the old
+/// one.
 pub(super) async fn activate(
     session: &mut Session,
     environment: String,

@@ -1,4 +1,7 @@
-//! Drains, labels and removes nodes, and sets their voting preference.
+//! Drains, labels and removes nodes, and records their voting preference, address and reachability.
+//!
+//! A node's lease is its liveness status: suspect after it has missed heartbeats for a short time,
+//! lost after a longer time. A job is a process that runs once, such as that of `fleet run`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,13 +48,14 @@ pub enum NodeChange {
     /// Drains the node and takes it out of the Raft membership, before its removal.
     #[wire(6)]
     Leave,
-    /// Removes the node permanently. `force` also removes a suspect node.
+    /// Removes the node permanently. `force` also removes a suspect node that runs frontends or may
+    /// be the only voter, and a node with volumes or the only copy of a build or snapshot.
     #[wire(7)]
     Remove { force: bool },
     /// A machine with this boot id used the node's identity and was rejected.
     #[wire(9)]
     Duplicate { boot: String },
-    /// From the planner: its control process became unreachable, or responds again.
+    /// From the leader: the node's control process became unreachable (`true`), or responds again.
     #[wire(8)]
     Unreachable(bool),
     /// The node advertises another address.
@@ -203,6 +207,7 @@ fn others_that_may_vote(state: &State, node: &Node) -> usize {
     state.nodes_with(Role::Control).filter(may_vote).count()
 }
 
+/// Returns the event message, or `None` if nothing changes.
 fn label(
     state: &mut State,
     node: &Node,
@@ -392,8 +397,8 @@ fn refuse_if_it_may_vote_alone(state: &State, node: &Node, force: bool) -> Resul
     )))
 }
 
-/// Rejects the removal of a node with the only replica of a build or snapshot, unless `force` is
-/// set or the node is lost, so that the replica can no longer be copied.
+/// Rejects the removal of a node with the only copy of a build or snapshot. It is allowed with
+/// `force`, and for a lost node, from which nothing can be copied any more.
 fn refuse_if_it_has_the_only_copy(
     state: &State,
     node: &Node,

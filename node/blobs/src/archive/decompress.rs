@@ -55,6 +55,8 @@ fn detect(head: &[u8]) -> Result<Format, Error> {
     if head.starts_with(&[0x1f, 0x8b, 0x08]) {
         return Ok(Format::Gzip);
     }
+    // An image layer that fleet has stored is zstd too, but begins with `MARKER`, a skippable
+    // frame.
     if head.starts_with(&[0x28, 0xb5, 0x2f, 0xfd]) || head.starts_with(&fleet_images::layer::MARKER)
     {
         return Ok(Format::Zstd);

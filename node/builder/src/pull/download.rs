@@ -1,4 +1,4 @@
-//! Downloads a blob to a file, continuing where an earlier attempt or job stopped.
+//! Downloads a blob to a file, continuing where an earlier request or builder process stopped.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -51,8 +51,8 @@ pub(super) async fn download(
         length,
         hash,
     };
-    // If a resumed download has the wrong digest, try once more from the start: the bytes of the
-    // earlier job may be damaged.
+    // If a resumed download has the wrong digest, try once more from the start: the bytes that were
+    // already in the file may be damaged.
     let attempts = if length > 0 { 2 } else { 1 };
     for _ in 0..attempts {
         download.complete().await?;

@@ -1,4 +1,5 @@
-//! `fleet.v1.Git`.
+//! `fleet.v1.Git`: an app's Git repository, its credentials, and the branches that environments
+//! track (whose new commits they build, load or deploy).
 
 use fleet_model::{
     Command, State,
@@ -58,6 +59,7 @@ impl Git for Api {
     }
 }
 
+/// Returns the branch that `environment` tracks. `None` if it tracks none, or if the name is empty.
 fn tracking(
     state: &State,
     app: &AppName,

@@ -1,5 +1,6 @@
-//! The part of a worker's session that manages volumes. The leader sends orders, which list the
-//! volumes to delete and to export over NFS, and commits the deletions that the worker confirms.
+//! The part of a worker's session (its gRPC stream to the leader) that manages volumes. The leader
+//! sends orders, which list the volumes to delete and to export over NFS, and commits the deletions
+//! that the worker confirms.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use tokio::sync::watch;
 
 use crate::{context::Context, errors::CommandError};
 
-/// The delay before a confirmation that found no quorum is proposed again.
+/// The delay before a confirmed deletion is proposed again if it could not be committed.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The orders that were last sent to a worker.

@@ -89,8 +89,8 @@ impl Drop for ResponseBody {
     }
 }
 
-/// A response body that updates the request's record, and owns an RAII guard `T` that must live as
-/// long as the body.
+/// A response body that updates the request's record (its data for metrics and the access log), and
+/// owns an RAII guard `T` that must live as long as the body.
 #[derive(Debug)]
 pub(crate) struct TrackedBody<T> {
     body: ResponseBody,
@@ -107,7 +107,8 @@ impl<T> TrackedBody<T> {
         }
     }
 
-    /// Records that the client did not receive the last chunk.
+    /// Ends the record as incomplete, because a chunk could not be sent to the client. Otherwise
+    /// `drop` would count the response as complete if that was the last chunk.
     pub(crate) fn abandon(&mut self) {
         drop(self.record.take());
     }

@@ -27,6 +27,7 @@ const MAX_BUFFERED: usize = 64 << 20;
 /// on the control nodes.
 const MAX_CALLS: usize = 4;
 
+/// The time limit for reading the body, and then again for the delivery.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for one control node, before the next is tried.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
@@ -34,6 +35,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(crate) struct WebhookRelay {
+    /// Provides the addresses of control nodes and the TLS credentials. Without it, webhooks get
+    /// status 503.
     node: Option<Node>,
     /// One permit for each byte of `MAX_BUFFERED`.
     buffered: Semaphore,

@@ -1,6 +1,7 @@
 //! Routing by host, and the headers that upstreams get.
 //!
-//! A mock upstream responds with its id.
+//! A mock upstream responds with its id. A pool is the upstreams of one release, such as `R1`. The
+//! number that `table` and `wait_until_applied` take is the version of the route table.
 
 use bytes::Bytes;
 use http::{Request, Version};
@@ -63,7 +64,7 @@ async fn client_and_upstream_connections_are_reused() {
         client.get(HOST, "/").await;
         assert_eq!(client.response().await.status, 200);
     }
-    // A response can reach the client before its upstream connection is back in the pool.
+    // A response can reach the client before its upstream connection is available for reuse.
     assert!(
         upstream.connections() <= 3,
         "{} connections",

@@ -14,7 +14,8 @@ use super::raw_connection::RawConnection;
 
 /// A close frame with code 1001.
 const GOING_AWAY: &[u8] = &[0x88, 2, 3, 0xe9];
-/// The drain time. It is long enough for an echo to complete on a busy machine.
+/// The drain time: how long a tunnel stays open after its host is routed elsewhere or the ingress
+/// is told to stop. It is long enough for an echo to complete on a busy machine.
 const DRAIN: Duration = Duration::from_secs(4);
 
 /// Returns a table with the drain time `DRAIN`.
@@ -164,6 +165,7 @@ async fn requests_can_outlast_websockets_in_a_replaced_process() {
     let mut busy = ingress.connect().await;
     busy.get(HOST, "/blocked").await;
     upstream.wait_for_requests(2).await;
+    // Signals that a new ingress process has taken over.
     ingress.retire();
     assert_eq!(socket.read_exact(GOING_AWAY.len()).await, GOING_AWAY);
     socket.wait_for_close().await;

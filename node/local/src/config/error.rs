@@ -52,7 +52,9 @@ pub enum SettingsError {
         min: u32,
         max: u32,
     },
-    #[error("metrics_listen needs a fixed port below 65535: control uses the next port")]
+    #[error(
+        "metrics_listen needs a fixed port below 65535: the control process uses the next port"
+    )]
     MetricsPort,
     #[error("access_log is not usable")]
     AccessLog(#[from] AccessLogModeError),

@@ -1,4 +1,5 @@
-//! Disks and calls that must be refused.
+//! Disks (a node's stored Raft data) and calls that must be refused. A foreign disk belongs to
+//! another node or cluster. `Journal` is a state machine that records every proposal.
 
 use bytes::Bytes;
 use fleet_proto::internal::{RaftVote, RaftVoteRequest};
@@ -121,7 +122,11 @@ async fn a_single_node_recovers_after_its_damaged_snapshot_is_restored() {
     node.shutdown().await;
 
     let snapshots: Vec<_> = std::fs::read_dir(fixture.snapshot_dir()).unwrap().collect();
-    assert_eq!(snapshots.len(), 1, "older snapshots stay: {snapshots:?}");
+    assert_eq!(
+        snapshots.len(),
+        1,
+        "older snapshots were not deleted: {snapshots:?}"
+    );
     let path = snapshots[0].as_ref().unwrap().path();
     let intact = std::fs::read(&path).unwrap();
     std::fs::write(&path, &intact[..intact.len() - 7]).unwrap();

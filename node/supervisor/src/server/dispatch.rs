@@ -1,4 +1,5 @@
-//! Decodes a call and executes its request.
+//! Decodes a message to the supervisor (the parent of a node's processes) and executes its request.
+//! A call is one request with its reply; its number pairs the two.
 
 use fleet_local::clock::BootTime;
 use fleet_wire::Wire as _;
@@ -33,9 +34,11 @@ pub(super) fn dispatch(
         }
     };
     let caller = Caller { connection, call };
-    // A request from a newer agent gets a refusal, and the connection stays usable.
+    // An unknown request, as from a newer version of the agent (the supervisor's client), gets a
+    // refusal, and the connection stays usable.
     let request = Request::decode(message)
         .map_err(|error| invalid(format!("invalid or unknown request: {error}")));
+    // `Watch` subscribes the connection to process events.
     if request == Ok(Request::Watch) {
         connections.watch(connection);
     }

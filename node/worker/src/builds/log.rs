@@ -1,5 +1,6 @@
-//! The log of a build: one bounded file with the output of all steps, copied from the supervisor's
-//! log files while they run.
+//! The log of a build: one bounded file with the output of all steps. While a step runs, the agent
+//! (this process) copies its output from the log files of the supervisor, the step's parent
+//! process.
 //!
 //! The file need not survive a crash, because a restarted agent copies the output again. Output
 //! beyond the size limit is dropped. The report of a failed build carries its last lines
@@ -55,7 +56,7 @@ impl BuildLog {
     }
 }
 
-/// Follows the log of one process across rotations.
+/// Follows the log of one process across rotations, which rename the file `current` to `previous`.
 pub(super) struct Follower {
     directory: PathBuf,
     /// The file that is being read.
@@ -114,7 +115,7 @@ impl Follower {
         }
         while let Some(file) = &mut self.file {
             // Open `current` before reading `file`. If they differ, `file` was already rotated and
-            // cannot grow, so switching to `current` after this read loses no output.
+            // cannot grow, so this read gets all of its remaining output.
             let current = open(&self.directory.join("current"))?;
             let mut data = std::mem::take(&mut self.partial);
             file.read_to_end(&mut data)?;
@@ -155,7 +156,8 @@ pub(super) fn read_chunk(path: &Path, offset: u64, limit: u64) -> io::Result<Vec
     Ok(data)
 }
 
-/// Returns the offset of the first line that starts within the last `limit` bytes.
+/// Returns the offset after the first newline within the last `limit` bytes, or the start of those
+/// bytes if they have no newline. Returns 0 if the whole file fits into `limit`.
 pub(super) fn tail(path: &Path, limit: u64) -> io::Result<u64> {
     let size = match fs::metadata(path) {
         Ok(metadata) => metadata.len(),

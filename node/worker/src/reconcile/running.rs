@@ -20,13 +20,14 @@ use crate::{
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Running {
     pub(crate) pid: u32,
+    /// When the process started.
     pub(crate) since: Now,
     pub(crate) health: Health,
-    /// The state of the health check, which waits for the startup check.
+    /// The schedule of the health check, which waits for the startup check.
     pub(crate) probe: ProbeState,
     /// When health checks began.
     pub(crate) checks_since: Instant,
-    /// The state of the startup check. `None` once it has passed.
+    /// The state of the startup check. `None` once it has passed, or if there is none.
     pub(crate) startup: Option<RepeatedCheckState>,
     pub(crate) liveness: Option<RepeatedCheckState>,
     /// The postStart hook has not been started yet.
@@ -57,9 +58,10 @@ impl Running {
         Self::new(pid, now, Health::starting(), first, assignment, now.instant)
     }
 
-    /// Returns the state of an adopted process with its last known `verdict`. A frontend that was
-    /// already up skips the startup check. The start deadline restarts, because the frontend may
-    /// have become healthy while the agent was down.
+    /// Returns the state of a process that was already running when the agent (this process)
+    /// started. `verdict` is its last known health. A frontend that was already up skips the
+    /// startup check. The deadline for becoming healthy restarts, because the frontend may have
+    /// become healthy while the agent was down.
     pub(crate) fn resumed(
         pid: u32,
         since: Now,
@@ -75,6 +77,7 @@ impl Running {
         running
     }
 
+    /// `first` is the time of the first health check.
     fn new(
         pid: u32,
         since: Now,
@@ -207,6 +210,7 @@ impl Running {
         }
     }
 
+    /// Records the result of the postStart hook.
     pub(super) fn post_started(mut self, ended: Result<ProcessExit, String>) -> Self {
         let problem = match ended {
             Ok(exit) => exit.problem(),

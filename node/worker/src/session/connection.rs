@@ -1,5 +1,7 @@
 //! One session of the worker with the leader, from the first message to its end. The leader sends
-//! orders (messages with this node's assignments and builds), and the worker sends reports.
+//! orders (messages with the frontends and builds that this node must run), and the worker sends
+//! reports. The reconciler starts and stops frontends to match the orders, and publishes their
+//! statuses as a `View`.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -31,7 +33,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The session ends if the leader accepts no report for this long. By then the leader considers
-/// this node suspect.
+/// this node suspect, and gives it no new frontends.
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How a session ended.
@@ -118,7 +120,7 @@ async fn receive_orders(
     loop {
         let mut order = match orders.message().await {
             Ok(Some(order)) => order,
-            Ok(None) => return "control ended the session".to_owned(),
+            Ok(None) => return "the leader ended the session".to_owned(),
             Err(status) => return status.message().to_owned(),
         };
         let builds = order.builds.take();
@@ -135,9 +137,10 @@ async fn receive_orders(
                 return error.to_string();
             }
         }
-        // The lease lets this node run singletons (frontends that must never run twice). Renew it
-        // only after applying the order. Otherwise a singleton that is waiting for the lease could
-        // start although this order stops it.
+        // `confirmed` is the number of a heartbeat that the leader has acknowledged. It extends the
+        // lease, the time until which this node may run singletons (frontends that must never run
+        // twice). Extend it only after applying the order. Otherwise a singleton that is waiting
+        // for the lease could start although this order stops it.
         let lease = confirmed.and_then(|sequence| locked(heartbeats).confirm(sequence));
         if let Some(until) = lease {
             session.reconciler.extend_lease(until);

@@ -39,7 +39,7 @@ pub(super) fn options(wire: Option<v1::BuildOptions>) -> Result<BuildOptions, St
     })
 }
 
-/// Returns the layers of an uploaded image that no build has yet.
+/// Returns the layers of an uploaded image that are not yet available in the cluster.
 pub(super) fn new_layers<'a>(
     context: &Context,
     state: &State,
@@ -53,7 +53,8 @@ pub(super) fn new_layers<'a>(
     layers.filter(|layer| !stored.contains(layer)).collect()
 }
 
-/// Selects the images of a new build, or returns its problems as an error.
+/// Determines which images a new build must build or pull, or returns the build's problems as an
+/// error.
 pub(super) fn accept(state: &State, input: &BuildInput<'_>) -> Result<Selection, Status> {
     let mut selection = select_valid(state, input);
     if let Some(problem) = super::combine(&selection.problems) {

@@ -33,6 +33,7 @@ use crate::{
 };
 
 const MAX_TAIL: u32 = 100_000;
+/// A response takes no more lines once they have reached this size.
 const MESSAGE_BYTES: usize = 256 << 10;
 
 /// The pause between rounds. It is longer than the time that a worker needs to make a new line
@@ -42,7 +43,8 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(200);
 /// The longest time between two messages. A client stops reconnecting 30 s after the last message.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Limits concurrent readers, because each holds up to one page per worker in memory.
+/// Limits concurrent readers, because each holds up to one page (a fetched batch of lines) per
+/// source in memory.
 static READERS: Semaphore = Semaphore::const_new(128);
 
 pub(super) type Responses = BoxStream<'static, Result<v1::ReadLogsResponse, Status>>;

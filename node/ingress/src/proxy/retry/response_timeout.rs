@@ -1,4 +1,4 @@
-//! Waits for the response head of one attempt.
+//! Waits for the response head of one attempt to send a request to an upstream.
 
 use std::time::{Duration, Instant};
 
@@ -25,6 +25,7 @@ pub(crate) struct ResponseTimeout {
 
 impl ResponseTimeout {
     /// Sends the request that was started on `connection`, and waits for the response head.
+    /// `progress` tracks the upload of the request body, and `interim` receives 1xx responses.
     pub(crate) async fn wait(
         self,
         connection: &mut Connection,
@@ -34,7 +35,8 @@ impl ResponseTimeout {
     ) -> Result<Parts, SendError> {
         // Returns the current deadline, and whether it applies to the client.
         let deadline = || {
-            // Read in the opposite order of the writes in `Progress::record_poll`.
+            // Read in the opposite order of the writes in `Progress::record_poll`, so that a new
+            // `waiting_for_client` is never combined with an old `last_activity`.
             let waiting_for_client = progress.is_some_and(Progress::waits_for_client);
             let last_activity =
                 progress.map_or(started_at, |body| body.last_activity().max(started_at));

@@ -1,4 +1,5 @@
-//! Builds or pulls one image in a process of its own, and collects the result.
+//! Builds or pulls one image in a process of its own, and collects the result. A [`Job`], written
+//! to a file, describes the work to that process.
 
 use std::{
     fs::{self, DirBuilder},
@@ -20,6 +21,8 @@ use crate::{
     usage,
 };
 
+/// Makes the image at index `number` of `order`, the leader's description of a build, and adds it
+/// and its new layers to `output`.
 pub(super) async fn make<R: BuildRuntime, S: Source>(
     shared: &Shared<R, S>,
     order: &BuildOrder,
@@ -119,7 +122,7 @@ fn limits() -> Limits {
 }
 
 /// The job has secrets, so its directory is private. The file is replaced atomically, because a
-/// process that an earlier agent started may be reading it.
+/// builder process from before a restart of the agent (this process) may be reading it.
 fn write_job(job: &Job, file: &Path) -> io::Result<()> {
     DirBuilder::new()
         .recursive(true)

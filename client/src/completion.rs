@@ -1,4 +1,5 @@
-//! Shell completion. The scripts pass the line to `fleet __complete`, which prints the candidates.
+//! Shell completion. The completion scripts pass the typed command line to `fleet __complete`,
+//! which prints the candidates.
 
 mod names;
 mod position;
@@ -20,7 +21,8 @@ pub const COMPLETE: &str = "__complete";
 /// Printed instead of candidates if the shell must complete a file name.
 const FILES: &str = ":files";
 
-/// The time limit for looking up names. It is short, because the shell is blocked meanwhile.
+/// The time limit for looking up names, such as those of apps or nodes. It is short, because the
+/// shell is blocked meanwhile.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the script that `fleet completion` prints.

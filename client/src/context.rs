@@ -1,8 +1,9 @@
 //! Selects the cluster for a command. A context is a cluster's saved addresses and credentials.
 //!
-//! The first of these applies: `-r NAME`, FLEET_ADDRESSES, FLEET_CONTEXT, the current context, the
-//! local daemon. The daemon returns the addresses and the token to any process that can open its
-//! socket. FLEET_TOKEN and FLEET_CA_FINGERPRINT override the values from any of these sources.
+//! The first of these applies: `-r NAME`, FLEET_ADDRESSES, FLEET_CONTEXT, the context that is saved
+//! as the current one, the local daemon. The daemon returns the addresses and the API token to any
+//! process that can open its socket. FLEET_TOKEN and FLEET_CA_FINGERPRINT override the values from
+//! any of these sources.
 
 mod file;
 

@@ -1,4 +1,4 @@
-//! The name that events and releases show for the caller.
+//! The name that events and releases show for the user who runs `fleet`.
 
 use crate::invocation::Invocation;
 

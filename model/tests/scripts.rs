@@ -1,6 +1,7 @@
-//! Runs the scripts in `tests/scripts`. A line that starts with `> ` is a command, and the indented
-//! lines below it are the expected result, events and reasons for waiting. `UPDATE_SCRIPTS=1`
-//! rewrites the expected output; review the diff afterwards.
+//! Runs the scripts in `tests/scripts`. A line that starts with `> ` is a command for a simulated
+//! cluster, and the indented lines below it are the expected result, events and reasons why work in
+//! the cluster is waiting. `UPDATE_SCRIPTS=1` rewrites the expected output; review the diff
+//! afterwards.
 
 mod orders;
 mod runner;

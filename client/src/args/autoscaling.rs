@@ -1,4 +1,7 @@
 //! `env autoscaling`.
+//!
+//! In the help texts, "Policy step:" and "Policy target:" mark settings that apply only to that
+//! [`Policy`]. A loaded release is one that runs frontends, whether or not it receives traffic.
 
 use std::fmt;
 

@@ -1,5 +1,5 @@
-//! `key`. Hidden arguments exist for scripts written for Anchor Fleet, a platform whose commands
-//! fleet accepts.
+//! `fleet key`, which manages SSH keys. Hidden arguments exist for scripts written for Anchor
+//! Fleet, a platform whose commands fleet accepts.
 
 use clap::{Args, Subcommand};
 

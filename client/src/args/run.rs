@@ -1,5 +1,5 @@
-//! Options of `run`. Hidden arguments exist for scripts written for Convox, a platform whose
-//! commands fleet accepts.
+//! Options of `run`, which starts a job: a one-off process with the code and settings of a service.
+//! Hidden arguments exist for scripts written for Convox, a platform whose commands fleet accepts.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +10,7 @@ use clap::Args;
 pub struct RunArgs {
     /// Service that provides the code, variables, limits and sandbox
     pub service: String,
+    // A release is loaded while it runs frontends, whether or not it receives traffic.
     /// Release, loaded or not; default: the active one
     #[arg(long, value_name = "RELEASE")]
     pub release: Option<String>,

@@ -1,3 +1,5 @@
+//! Tests of command line parsing. A line is first rewritten to the canonical word order that clap
+//! parses: `env prod load X` becomes `env load prod X`.
 #![allow(clippy::unwrap_used)]
 
 use super::*;

@@ -1,4 +1,4 @@
-//! Uploads artefacts and layers, and shows the progress.
+//! Uploads artefacts (archives of an app's source) and image layers, and shows the progress.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -81,7 +81,7 @@ pub(super) async fn blocking<T: Send + 'static>(
     result.unwrap_or_else(|error| Err(Failure::failed(error.to_string())))
 }
 
-/// Uploads the artefact unless the cluster has it.
+/// Uploads the source archive unless the cluster has it.
 pub(super) async fn package(session: &mut Session, package: &Package, steps: StepOutput) -> Result {
     let artefact = Artefact {
         sha256: package.sha256.clone(),
@@ -92,7 +92,8 @@ pub(super) async fn package(session: &mut Session, package: &Package, steps: Ste
     Ok(())
 }
 
-/// Compresses and sends the missing layers, one at a time to limit the temporary disk space.
+/// Compresses and sends the layers that the cluster lacks (`missing` has their digests), one at a
+/// time to limit the temporary disk space.
 pub(super) async fn layers(
     session: &mut Session,
     archive: &Arc<Archive>,

@@ -4,7 +4,7 @@ use serde::Serialize;
 use super::enum_name;
 use crate::output::Table;
 
-/// `scale` and `services`.
+/// The output of `fleet scale` and `fleet services`.
 #[derive(Debug, Serialize)]
 pub(crate) struct ServiceList {
     app: String,
@@ -19,10 +19,13 @@ struct ServiceView {
     domain: String,
     ports: Vec<PortView>,
     desired: u32,
+    /// The number of healthy frontends.
     running: u32,
+    /// CPU, memory and GPUs are what each frontend requests; 0 if the manifest requests none.
     cpu_millicores: u32,
     memory_bytes: u64,
     gpu: u32,
+    /// The bounds of `desired`.
     min: u32,
     max: u32,
     status: String,

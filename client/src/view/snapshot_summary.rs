@@ -1,5 +1,5 @@
-//! The last snapshot of a resource or volume, and the data that is missing after a node loss or a
-//! restore, for `env describe`.
+//! The last snapshot of a resource (such as a database) or volume, and the data that is missing
+//! after a node loss or a restore, for `env describe`.
 
 use fleet_proto::v1::SnapshotSummary;
 use serde::Serialize;
@@ -12,6 +12,7 @@ pub(super) struct SnapshotSummaryView {
     /// The snapshot that a restore would load.
     last: Option<String>,
     last_taken: Time,
+    /// Whether a trial restore of that snapshot has succeeded.
     last_verified: bool,
     /// The snapshot of the last restore, which lost the writes between the two times below.
     restored_from: Option<String>,
@@ -32,7 +33,7 @@ pub(super) struct DataStore<'a> {
     pub(super) snapshots: Option<&'a SnapshotSummaryView>,
 }
 
-/// Returns a table with the notes about its rows, or nothing if it has none.
+/// Returns a table with the notes about its rows, or nothing if it has no rows.
 pub(super) fn section<'a>(
     title: &str,
     table: String,

@@ -1,6 +1,6 @@
-//! After a deploy, fleet watches the new release for a guard period and rolls back if it fails.
-//! These releases fail during that period, at 200 requests per second. Prints a table of failed
-//! requests; `FLEET_LONG=1` runs all its rows.
+//! After a deploy, fleet watches the new release for a guard period and rolls back if it fails. The
+//! releases of this test fail during that period, while a client sends 200 requests per second.
+//! Prints a table of failed requests; `FLEET_LONG=1` runs all of `FAULTS`.
 
 #![allow(clippy::print_stderr, reason = "the table is the result")]
 

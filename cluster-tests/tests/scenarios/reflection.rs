@@ -1,4 +1,5 @@
-//! Python's grpcio, with nothing but server reflection, lists environments and activates a release.
+//! Python's grpcio, with gRPC server reflection instead of `.proto` files, lists environments and
+//! activates a release.
 
 use std::path::Path;
 use std::process::Stdio;

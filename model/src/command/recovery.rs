@@ -37,7 +37,7 @@ pub struct ClusterRestore {
     /// The only node of the new cluster.
     #[wire(4)]
     pub first_node: Registration,
-    /// The artefacts included in the backup.
+    /// The artefacts (stored files of builds) included in the backup.
     #[wire(5, with = binary_digests)]
     pub artefacts: BTreeSet<Digest>,
 }
@@ -113,7 +113,7 @@ pub(super) fn restore(state: &mut State, restored: ClusterRestore) -> Result<Det
         ),
     );
     state.cluster.origin = Some(origin);
-    // The first node creates a new authority. The old certificates are not trusted.
+    // The first node creates a new certificate authority. The old certificates are not trusted.
     state.trust = Trust::default();
     certificate::reset_after_restore(state);
     // The listed backups are on the nodes of the old cluster.
@@ -220,7 +220,8 @@ fn refuse_if_epoch_has_begun(state: &State, log_epoch: u64) -> Result<(), Reject
     Ok(())
 }
 
-/// Marks builds without a replica as failed. An upload of the same content restores them.
+/// Marks builds as failed if any of their files is no longer stored on a node. An upload of the
+/// same content restores them.
 fn fail_builds_without_replicas(state: &mut State) {
     let (now, index) = (state.now, state.index);
     let lost: Vec<_> = state

@@ -1,5 +1,5 @@
-//! Runs the `release` command of a manifest as a job, before the first frontend of a release
-//! starts.
+//! Runs the `release` command of a manifest as a job (a one-off process), before the first frontend
+//! of a release starts.
 
 use std::sync::Arc;
 
@@ -12,8 +12,9 @@ use crate::{
 };
 
 /// Starts the release command, if the manifest has one. The release must already be in
-/// `state.loaded`. Returns an error while an earlier release command still runs, so that two
-/// migrations never run at the same time.
+/// `state.loaded`, the releases that run or are starting in an environment. Returns an error while
+/// an earlier release command of the environment still runs, so that two migrations never run at
+/// the same time.
 pub(super) fn start(state: &mut State, key: &LoadedKey, actor: &Arc<str>) -> Result<(), Rejection> {
     let Some(loaded) = state.loaded.get(key) else {
         return Ok(());

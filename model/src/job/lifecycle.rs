@@ -1,4 +1,7 @@
-//! The properties of a job that depend on the rest of the state.
+//! The properties of a job (a one-off process) that depend on the rest of the state.
+//!
+//! A node's `lease` is its liveness status, such as ready or lost. A resource is a database or
+//! cache.
 
 use std::sync::Arc;
 
@@ -32,7 +35,8 @@ impl Job {
         Some(Arc::new(manifest))
     }
 
-    /// `None` if its release has been deleted, which can happen once it has ended.
+    /// The data that determines which resources the job uses. `None` if its release has been
+    /// deleted, which can happen once the job has ended.
     #[must_use]
     pub fn dependencies<'a>(&'a self, state: &'a State) -> Option<Dependencies<'a>> {
         Some(Dependencies {
@@ -90,7 +94,9 @@ impl Job {
         if let Some((node, started)) = node.zip(self.started)
             && node.lease == Lease::Lost
         {
-            // A returning worker can report a job before its node is marked as ready.
+            // The time also counts from `started`, because a returning worker can report a job
+            // before its node is marked as ready. A worker that loses contact kills a singleton
+            // job, so such a job is given up sooner.
             let at = match self.spec.options.singleton {
                 true => node.lease_since.max(started.plus(LOST_AFTER)),
                 false => node.lease_since.max(started).plus(LOST_DEADLINE),

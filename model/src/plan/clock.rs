@@ -1,7 +1,8 @@
 //! How cluster time follows the leader's wall clock (docs/operating.md).
 //!
-//! Cluster time is the time of log entries and plans. It advances with the monotonic clock, and
-//! jumps (is "stepped") only when [`adjustment`] requires it.
+//! Cluster time is the time of log entries and of the leader's automatic decisions (plans). It
+//! advances with the monotonic clock, and jumps only when [`adjustment`] requires it. A step is a
+//! jump that is committed to the log, and also shifts pending deadlines.
 //!
 //! Format level 1 is the stored format of fleet 0.1.0, which has no command to step the time.
 
@@ -42,9 +43,9 @@ pub fn adjustment(state: &State, now: Time, wall: Option<Time>) -> Option<Adjust
     (wall > now && !has_deadline(state)).then_some(Adjustment::Advance(wall))
 }
 
-/// Whether cluster time is so far ahead that setting it back justifies raising the format level,
-/// which rules out a downgrade. Version 0.1.0 would stall for as long as the time in the log is
-/// ahead of the wall clock.
+/// Whether cluster time is so far ahead of the wall clock that setting it back justifies raising
+/// the format level, which rules out a downgrade. Version 0.1.0 would stall for as long as the time
+/// in the log is ahead of the wall clock.
 #[must_use]
 pub fn needs_level_2(state: &State, now: Time, wall: Time) -> bool {
     state.format_level() < FormatLevel::V2 && now.since(wall) > Millis::seconds(60)

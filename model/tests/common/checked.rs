@@ -2,7 +2,9 @@
 //!
 //! A slot is one numbered position of a service, like the ordinal of a StatefulSet pod. Its
 //! incarnation counts the frontends that were placed in it. A node's lease is its liveness status,
-//! such as ready or lost. A withdrawn frontend has been removed from the route table.
+//! such as ready or lost. A withdrawn frontend has been removed from the route table. A plan is the
+//! list of commands that the leader's planner derives from the state. A singleton is a service that
+//! must never run twice.
 
 mod rolling;
 
@@ -98,7 +100,8 @@ impl CheckedState {
             rejection_has_no_effect(&before, after, &context);
         }
         route_changes_are_versioned(&before, after, &context);
-        // A clock step moves the end time in `Guarding`, which is not a phase transition.
+        // `SetClock` shifts the end time that the rollout phase `Guarding` contains, which is not a
+        // phase transition.
         if !matches!(entry.command, Command::SetClock { .. }) {
             statuses_follow_their_table(&before, after, &context);
         }
@@ -152,7 +155,7 @@ impl CheckedState {
                 .get(&before.frontends[&moved].loaded.environment);
             assert!(
                 rollout.is_none_or(|r| r.phase.has_ended()),
-                "in a rollout: {context}"
+                "a frontend was moved during a rollout: {context}"
             );
         }
         if is_step {
@@ -198,7 +201,8 @@ impl CheckedState {
         }
     }
 
-    /// Ids are never reused, incarnations increase, and the desired state only advances.
+    /// Ids are never reused, incarnations increase, and the desired state only advances (run,
+    /// withdrawn, stop). Also checks each placement and each change of the observed phase.
     fn frontends_only_move_forward(&mut self, before: &State, context: &str) {
         // Incarnations restart when an unloaded release is loaded again.
         let loaded = &self.state.loaded;
@@ -423,7 +427,8 @@ fn only_replaced_were_withdrawn(
 
     let loaded = &before.loaded[key];
     let rolling = before.rollouts.get(&key.environment);
-    // `rolling::bounds_hold` checks the counts during a promotion.
+    // `rolling::bounds_hold` checks the counts during a promotion (a rolling update to another
+    // release).
     let can_place = !rolling.is_some_and(|rollout| rollout.is_promoting(&key.release))
         && placement::refusals(before, key, service).is_empty();
     let viable = |slot: &u32| {

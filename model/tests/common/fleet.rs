@@ -130,7 +130,7 @@ impl Fleet {
         }
     }
 
-    /// Builds a release, and begins to promote it.
+    /// Builds a release, and begins to promote it: to replace the active release with it.
     pub fn promote(&mut self, name: &str, services: &[(&str, Service)]) {
         self.build(name, services);
         self.commit(Command::Promote {
@@ -147,7 +147,7 @@ impl Fleet {
         });
     }
 
-    /// Returns the healthy frontends of a service that should run.
+    /// Returns a service's frontends that are healthy and should keep running.
     pub fn healthy(&self, service: &str) -> Vec<Frontend> {
         let all = self.checked.state.frontends.values();
         all.filter(|f| f.service.as_str() == service && f.healthy())
@@ -155,6 +155,7 @@ impl Fleet {
             .collect()
     }
 
+    /// Returns the name of the active release, or an empty string.
     pub fn active(&self) -> &str {
         let state = &self.checked.state;
         let active = state.environments[&prod()].active.as_ref();
@@ -193,7 +194,8 @@ impl Fleet {
         }
     }
 
-    /// Plans, with ingresses that confirm each new route table immediately.
+    /// Commits the leader's automatic decisions (its plan) until none is left, with ingresses that
+    /// confirm each new route table immediately.
     pub fn plan(&mut self) {
         loop {
             let route_version = self.checked.state.route_version;
@@ -330,6 +332,8 @@ pub fn count(count: u32, change: impl FnOnce(&mut Service)) -> Service {
     service
 }
 
+/// Returns a service whose frontend must never run twice, so it stops before its replacement
+/// starts.
 pub fn singleton() -> Service {
     count(1, |service| {
         service.singleton = true;

@@ -1,6 +1,9 @@
-//! Counts follow the load: they increase quickly, decrease slowly, and each decision is explained.
+//! Frontend counts follow the load: they increase quickly, decrease slowly, and each decision is
+//! explained.
 //!
-//! A `Hold` is a reason to leave the count unchanged.
+//! A `Hold` is a reason to leave the count unchanged. `demand` is the total CPU load in millicores,
+//! and a frontend can use one core. `target(n)` selects the `target` policy at n % CPU. An agent is
+//! a node's daemon, which reports the usage of its frontends.
 
 use fleet_model::{
     command::{AutoscalingChange, TargetsChange},
@@ -95,6 +98,7 @@ fn step_adds_and_removes_by_its_rates_and_not_within_the_grace_period() {
     cluster.policy(PolicyKind::Step);
     cluster.demand = 20_000;
     let elapsed = cluster.run_until(400, |cluster| cluster.count() > 2);
+    // The mean can cross a threshold before the new load fills the whole window.
     assert!(elapsed >= 90, "the window is two minutes: {elapsed}");
     assert_eq!(cluster.count(), 3);
     let elapsed = cluster.run_until(400, |cluster| cluster.count() > 3);
@@ -353,6 +357,7 @@ fn unplaceable_frontends_are_reported_and_placed_once_there_is_capacity() {
     cluster.run_until(30, |cluster| cluster.healthy() == wanted);
 }
 
+/// Returns the command that records the CPU capacity of a node.
 fn facts(node: u64, cpu_millicores: u64) -> fleet_model::Command {
     fleet_model::Command::RecordFacts {
         node: fleet_model::ids::NodeId(node),
@@ -386,7 +391,8 @@ fn an_unchanged_count_is_explained() {
     let steady = explain(&cluster);
     assert_eq!(steady.next, "no change (2 frontends)");
     assert_eq!((steady.desired, steady.ready), (2, 2));
-    // Memory is not measured, because the service has no request or limit.
+    // Memory is not measured, because the service has no memory request or limit. The values are
+    // means per frontend, in thousandths.
     let measured: Vec<(&str, u64)> = steady
         .measures
         .iter()
@@ -397,6 +403,7 @@ fn an_unchanged_count_is_explained() {
         [("cpu", 10_000), ("requests", 9_000), ("in flight", 1_000)]
     );
     let last = steady.history.last().unwrap();
+    // `frontends` is in thousandths.
     assert_eq!((last.frontends, last.cpu_millicores), (2_000, 200));
     assert!(steady.p95_usec.is_some());
     cluster.demand = 2_000;

@@ -1,4 +1,9 @@
 //! The simulated leader: its observations, its planning loop, and checks of its decisions.
+//!
+//! True time is the simulation's clock (`World::now`). Cluster time is the leader's, which can be
+//! wrong. A plan is the list of commands that the leader derives from the state and its
+//! observations. A session is one connection of a worker or an ingress to the leader, and
+//! assignments are the frontends that a worker is told to run or stop.
 
 use std::collections::BTreeMap;
 
@@ -26,6 +31,7 @@ pub struct Leader {
     pub leads_from: Time,
     /// True time of the last heartbeat of each worker.
     heartbeats: BTreeMap<NodeId, Time>,
+    /// The log index at which the plan was last empty.
     planned_index: u64,
     needs_plan: bool,
     next_wake: Option<Time>,
@@ -57,7 +63,8 @@ impl Leader {
         self.leads_from <= now
     }
 
-    /// A heartbeat triggers a plan only if it could change the node's liveness status.
+    /// A message triggers a plan only if it is the first or follows a silence, because only then
+    /// can it change the node's liveness status.
     pub fn on_worker_message(&mut self, node: NodeId, now: Time) {
         let before = self.observations.workers.insert(node, now);
         let silence = before.map(|at| now.since(at));
@@ -70,6 +77,7 @@ impl Leader {
             ..report
         };
         let processes = self.observations.ingresses.entry(node).or_default();
+        // A simulated ingress has only one process, with the id 1.
         let before = processes.insert(1, report.clone());
         self.needs_plan |= before.is_none_or(|before| {
             before.applied_route_version != report.applied_route_version
@@ -97,6 +105,7 @@ impl World {
         self.send_tables();
     }
 
+    /// Plans and commits until the plan is empty.
     fn settle(&mut self) {
         let now = self.clocks.cluster;
         for _ in 0..12 {
@@ -144,7 +153,8 @@ impl World {
     }
 
     /// Checks that a worker is marked as lost only after the whole heartbeat timeout has passed in
-    /// true time. Otherwise a singleton could be replaced while it still runs.
+    /// true time. Otherwise a singleton (a frontend that must never run twice) could be replaced
+    /// while it still runs.
     fn check_lease_expiry(&self, command: &Command) {
         if let Command::MarkNode { node, to, .. } = command
             && *to == Lease::Lost
@@ -157,7 +167,8 @@ impl World {
 
     /// A frontend is stopped only when no ingress routes to it, and its requests have ended or
     /// exceeded the drain time. Ingresses that have not reached the leader for
-    /// [`SILENT_INGRESS_HOLD`] are exempt.
+    /// [`SILENT_INGRESS_HOLD`] or are powered off are exempt, as are frontends that no longer
+    /// respond.
     fn check_stops(&self, command: &Command) {
         let Command::Step(steps) = command else {
             return;

@@ -1,4 +1,4 @@
-//! Encodes commands for the log, their results for the proposer, and the state for snapshots.
+//! Encodes commands for the Raft log, their results for the proposer, and the state for snapshots.
 //!
 //! The model's types define the fields. This module adds the envelopes with their versions.
 
@@ -55,6 +55,7 @@ struct CommandEnvelope {
     /// `None` for a command that the cluster issues itself.
     #[wire(2)]
     request: Option<RequestId>,
+    /// Who issued the command, as events show it.
     #[wire(3)]
     actor: Arc<str>,
     /// A hash of the API request, to detect a reused request id. Ignored at format level 1.

@@ -8,8 +8,8 @@ use super::{
     node::{Node, Value},
 };
 
-/// The removed keys, as pairs of service name and key. A misspelt key counts as the nearest known
-/// one.
+/// The keys that were removed from services, as pairs of service name and key. A misspelt key
+/// counts as the nearest known one.
 pub(super) type RemovedKeys = BTreeSet<(String, &'static str)>;
 
 pub(super) fn prune(root: &mut Node) -> RemovedKeys {

@@ -20,15 +20,18 @@ pub(super) const LANDLOCK_PORTS_ABI: u32 = 4;
 /// process's Landlock rules would refuse `ports.from` without the redirect.
 pub(super) fn attach(cgroup: &Cgroup, ports: PortRedirect, confined: bool) -> io::Result<()> {
     let cgroup = cgroup.open_unified()?;
+    // The BPF program sets this flag when the process binds `ports.to` itself, and then stops
+    // redirecting.
     let flag = bpf::create_flag()?;
     let program = program::assemble(ports, confined, flag.as_raw_fd());
     bpf::attach(&cgroup, Hook::Bind4, &program)?;
     bpf::attach(&cgroup, Hook::Bind6, &program)
 }
 
-/// Tries a redirect on an empty cgroup.
+/// Checks that this machine supports redirects, by attaching one to a temporary, empty cgroup.
 pub(super) fn probe(hierarchy: &Hierarchy, landlock_abi: u32) -> io::Result<()> {
-    // The name cannot clash with a process id, because those contain no underscore.
+    // Other cgroups have the supervisor's name for their process, such as `f-17`, which never
+    // contains an underscore.
     let cgroup = Cgroup::create(hierarchy, "_probe", &Limits::default())?;
     let ports = PortRedirect {
         from: 1,

@@ -25,7 +25,7 @@ pub struct Blocks {
 /// The DER of the certificates, with the leaf first, and of the key.
 pub(super) struct Sections {
     pub(super) certificates: Vec<Vec<u8>>,
-    /// The index of the first certificate from the chain block.
+    /// The index in `certificates` at which those from the chain block begin.
     pub(super) chain_start: usize,
     pub(super) key: Vec<u8>,
 }

@@ -114,8 +114,8 @@ pub(super) fn parse(
     Ok(bundle)
 }
 
-/// Decodes a file. Invalid bytes are replaced, because text between PEM sections can have any
-/// encoding.
+/// Decodes a file as UTF-8 or UTF-16. Invalid bytes are replaced, because text between PEM sections
+/// can have any encoding.
 fn text(bytes: Vec<u8>) -> String {
     let lossy = String::from_utf8_lossy(&bytes).into_owned();
     decode(bytes).unwrap_or(lossy)

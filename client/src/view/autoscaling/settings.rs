@@ -8,7 +8,7 @@ use crate::output::Block;
 pub(in crate::view) struct SettingsView {
     /// `step`, `target` or `unknown`.
     autoscaling_policy: &'static str,
-    /// Both thresholds are in percent.
+    /// Both thresholds are the mean CPU use in percent, for the `step` policy.
     scale_down_threshold: u32,
     scale_up_threshold: u32,
     /// The number of frontends that one step removes.
@@ -24,11 +24,13 @@ pub(in crate::view) struct SettingsView {
     is_default: bool,
 }
 
+/// The load per frontend that the `target` policy aims for.
 #[derive(Debug, Serialize)]
 struct TargetsView {
     cpu_percent: Option<u32>,
     memory_percent: Option<u32>,
     requests_per_second: Option<u32>,
+    /// Requests in flight.
     concurrency: Option<u32>,
 }
 

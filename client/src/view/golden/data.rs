@@ -1,4 +1,8 @@
-//! Snapshot tests of the views of resources, volumes and their snapshots.
+//! Compares the output for resources (databases and caches), volumes and their snapshots with
+//! stored text (`assert_snapshot!`).
+//!
+//! A clone is an environment that starts with a copy of another one's data. Anchor Fleet is a
+//! platform whose commands fleet accepts.
 
 use fleet_proto::v1::*;
 use insta::assert_snapshot;
@@ -61,7 +65,7 @@ fn with_data() -> EnvironmentDescription {
     }
 }
 
-/// Returns the text below the properties.
+/// Returns the output of `env describe` without its first block, the names and values.
 fn sections(description: &EnvironmentDescription) -> String {
     let text = DescriptionView::from(description).text(false);
     text.split_once("\n\n").unwrap().1.to_owned()

@@ -1,4 +1,6 @@
-//! Releases and services of the fake node.
+//! Releases and services of the fake node. A receipt is the result of a committed change; its
+//! `WaitGoal` is what the client can then wait for. `script` holds the behaviour that a test has
+//! set up.
 
 use fleet_proto::v1::*;
 use tonic::{Request, Response};

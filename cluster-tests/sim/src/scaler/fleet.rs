@@ -1,10 +1,10 @@
 //! Fleet's autoscaler: the store of load measurements (signals) and the decision function that the
 //! cluster's leader uses.
 //!
-//! Only the callers are simulated. Samples have the form that an agent sends, and the result is
-//! what the leader commits. The state contains only what the signals need: the frontends and the
-//! autoscaled release. Time is in milliseconds and starts at a fixed date, because a real leader
-//! never starts at time zero.
+//! Only the callers are simulated. Samples have the form that a node's daemon (its agent) sends,
+//! and the result is what the leader commits. The state contains only what the signals need: the
+//! frontends and the autoscaled release. Time is in milliseconds and starts at a fixed date,
+//! because a real leader never starts at time zero.
 //!
 //! A *loaded* release is one whose frontends run in an environment. A *slot* is the number of a
 //! frontend within its service. [`Coverage`] describes how complete the reports are, and [`Blockers`]
@@ -30,7 +30,7 @@ use super::{Autoscaler, FrontendState, View};
 use crate::metrics::{Sample, Traffic};
 use crate::world::{CORES, INGRESSES, MAX, MIN};
 
-/// The start of the trace: 2025-01-01.
+/// The start of the simulation: 2025-01-01.
 const START_MS: u64 = 1_735_689_600_000;
 const NODE: NodeId = NodeId(1);
 /// An agent always reports memory, but no policy here uses it.
@@ -234,7 +234,8 @@ fn initial_state(key: &LoadedKey, service: &ServiceName) -> State {
     state
 }
 
-/// An integer counter cannot be NaN. An invalid sample converts to zero, so the counter decreases.
+/// The simulation injects invalid samples as NaN. That converts to zero, so the autoscaler sees a
+/// CPU counter that has decreased.
 fn usage(sample: &Sample) -> FrontendUsage {
     FrontendUsage {
         frontend: frontend_id(sample.frontend),

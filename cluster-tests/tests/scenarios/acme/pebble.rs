@@ -1,4 +1,4 @@
-//! The test CA pebble, with a DNS server that resolves every host to this machine.
+//! pebble, an ACME server for tests, with a DNS server that resolves every host to this machine.
 
 use std::fs::File;
 use std::net::SocketAddr;
@@ -29,6 +29,8 @@ const PROGRAMS: [&str; 2] = ["pebble", "pebble-challtestsrv"];
 pub(super) struct Pebble {
     children: Vec<KillOnDrop>,
     client: Client,
+    /// Named after a node's ports. Here `api` is the ACME API, `http` pebble's management API,
+    /// `https` the proxy of `start_proxy`, and `spare` the DNS server.
     ports: PortBlock,
     /// The file with the CA certificate of pebble's own HTTPS server.
     pub(super) server_ca: PathBuf,
@@ -45,8 +47,8 @@ pub(super) fn missing() -> Option<&'static str> {
 }
 
 impl Pebble {
-    /// Starts pebble. It validates challenges at `http` and `https` for every host, and issues
-    /// certificates that last `lifetime` seconds.
+    /// Starts pebble. It validates challenges at the ports of `http` and `https` for every host,
+    /// and issues certificates that last `lifetime` seconds.
     pub(super) async fn start(
         dir: &Path,
         http: SocketAddr,
@@ -129,8 +131,8 @@ impl Pebble {
         Ok(())
     }
 
-    /// Starts `fixtures/acme_proxy.py` in front of pebble, and returns the directory URL of the
-    /// proxy.
+    /// Starts `fixtures/acme_proxy.py`, which injects errors and adds renewal information, in front
+    /// of pebble, and returns the directory URL of the proxy.
     pub(super) async fn start_proxy(&mut self) -> Result<String> {
         let (proxy, pebble) = (self.ports.https(), self.ports.api());
         self.run(

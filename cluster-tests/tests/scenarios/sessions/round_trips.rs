@@ -46,7 +46,7 @@ async fn attempt(cluster: &Cluster) -> Result<()> {
     }
 
     // The last round trip: forwards only the client's data until the cluster has recorded the exec
-    // session, and only the node's data afterwards.
+    // session as an event, and only the node's data afterwards.
     let recorded = async || sessions().await.is_ok_and(|now| now > before);
     tokio::select! {
         _ = copy(&mut from_client, &mut node) => {}

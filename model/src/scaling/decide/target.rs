@@ -1,17 +1,20 @@
 //! The `target` policy: runs as many frontends as keep each one at its target.
 //!
-//! For each signal, `desired = ceil(load / target)`, where the load is the total of all
-//! frontends and the target is per frontend. The highest result wins.
+//! For each signal (a measure of load, such as CPU use), `desired = ceil(load / target)`, where the
+//! load is the total of all frontends and the target is per frontend. The highest result wins.
 //!
-//! To scale up, the load is the mean of the slow window, or of the fast window during a burst. A
-//! burst begins when the fast window needs twice the ready frontends or they are saturated. It ends
-//! one slow window after the last increase that it caused. The load of saturated frontends is
-//! estimated from the request counts of the ingresses ([`SignalTarget::demand`]).
+//! To scale up, the load is the mean of the slow window (the last 20 s), or of the fast window (6
+//! s) during a burst. A burst begins when the fast window needs twice the ready frontends or they
+//! are saturated (use at least 90 % of their requested CPU). It ends one slow window after the last
+//! increase that it caused. The load of saturated frontends is estimated from the request counts of
+//! the ingresses ([`SignalTarget::demand`]).
 //!
-//! To scale down, the load is the highest mean within the cooldown, and an increase is kept for the
-//! cooldown. A load that fluctuates faster therefore keeps the count that its peaks need.
+//! To scale down, the load is the highest mean within the cooldown (a configured time), and an
+//! increase is kept for the cooldown. A load that fluctuates faster therefore keeps the count that
+//! its peaks need.
 //!
-//! A [`Hold`] is a reason to leave the count unchanged.
+//! A [`Hold`] is a reason to leave the count unchanged. The count also stays while the load is
+//! within the tolerance ([`TOLERANCE_PERCENT`]) of the target.
 
 use super::{Cause, Coverage, Decision, DecisionInput, Hold};
 use crate::{
@@ -56,12 +59,13 @@ pub(super) fn decide(input: &DecisionInput<'_>, target: &Target) -> Decision {
         .map(|reading| reading.desired)
         .max()
         .unwrap_or(0);
-    // Do not scale down within the tolerance.
+    // Scale down only if every peak is below its target by more than the tolerance.
     let below_tolerance = peaks.iter().all(|peak| {
         load_percent(peak.value, peak.limit, desired) < u128::from(100 - TOLERANCE_PERCENT)
     });
     if needed < desired && below_tolerance && desired > input.lowest() {
-        // Keep an increase for the cooldown, whichever window caused it.
+        // Keep an increase or a manually set count for the cooldown. If the cooldown reaches back
+        // further than the samples, keep a decrease for that long too.
         let increased = input.history.manually_set_at.max(input.history.grew);
         let cooldown_hold = input
             .hold_until_elapsed(increased, target.cooldown)
@@ -136,8 +140,8 @@ impl SignalTarget {
         })
     }
 
-    /// Returns the current reading and whether it exceeds the tolerance; `None` until the fast
-    /// window is filled.
+    /// Returns the current reading, and whether it is above the target by more than the tolerance;
+    /// `None` until the fast window is filled.
     fn current_reading(&self, input: &DecisionInput<'_>) -> Option<(Reading, bool)> {
         let age = self.coverage(input).age(input.now);
         if age < Target::FAST_WINDOW {
@@ -164,7 +168,8 @@ impl SignalTarget {
         Some((reading, load > u128::from(100 + TOLERANCE_PERCENT)))
     }
 
-    /// Returns the total in `window`, extrapolated to the frontends without reports.
+    /// Returns the total in `window`. CPU and memory are extrapolated to the frontends without
+    /// reports.
     fn load(&self, input: &DecisionInput<'_>, window: Millis) -> u64 {
         let totals = input.signals.over(window, input.now);
         let amount = self.amount(&totals);
@@ -219,7 +224,8 @@ impl SignalTarget {
         )
     }
 
-    /// Returns the highest reading within the cooldown.
+    /// Returns the highest reading within `lookback`, the part of the cooldown for which samples
+    /// are kept.
     fn peak(&self, input: &DecisionInput<'_>, lookback: Millis) -> Reading {
         let windows = (Target::SLOW_WINDOW, Target::FAST_WINDOW);
         let (slow, fast) = input
@@ -262,6 +268,7 @@ impl SignalTarget {
         }
     }
 
+    /// Returns a hold if reports are missing, or do not yet cover `lookback` and the slow window.
     fn incomplete_hold(&self, input: &DecisionInput<'_>, lookback: Millis) -> Option<Hold> {
         let window = Millis(lookback.0.max(Target::SLOW_WINDOW.0));
         match self.signal {

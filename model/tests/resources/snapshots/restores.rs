@@ -1,4 +1,8 @@
 //! A restore fills new volumes, and changes the environment only when all are complete.
+//!
+//! A resource is a database or cache. `Shop` is the test cluster; `shop()` gives it the resource
+//! `main` and the volume `uploads`. A snapshot has one part for each, and a task saves or loads one
+//! part. Data is lost if its only copy is on a lost node.
 
 use fleet_model::{
     Command, Detail,
@@ -262,6 +266,7 @@ fn a_resource_without_a_dump_tool_gets_its_files_back_with_their_password() {
     let mut shop = Shop::with(3, mongo);
     shop.take_snapshot("first", None);
     let password = shop.main().password.clone();
+    // The service stops using `main`, so that the resource can be destroyed.
     shop.bindings.clear();
     shop.deploy("second", None);
     shop.destroy(false).unwrap();

@@ -1,4 +1,4 @@
-//! Parses the 512-byte header of an entry (POSIX.1-2017 ustar, and GNU variants).
+//! Parses the 512-byte header of a tar entry (POSIX.1-2017 ustar, and GNU variants).
 //!
 //! The `tar` crate is not used here, because it accepts input that must be refused: a number with
 //! trailing garbage, or a name with bytes after its terminator.
@@ -46,7 +46,7 @@ pub(super) fn parse(block: &Block) -> Result<Option<Header>, &'static str> {
         return Err("a header's checksum does not match");
     }
     let mut name = text(&block[..100])?;
-    // GNU headers ("ustar  ") use these bytes for times.
+    // GNU headers ("ustar  ") have times where ustar has the prefix of the name.
     if &block[257..263] == b"ustar\0" {
         let prefix = until_nul(&block[345..500]);
         if !prefix.is_empty() {
@@ -63,7 +63,7 @@ pub(super) fn parse(block: &Block) -> Result<Option<Header>, &'static str> {
     }))
 }
 
-/// Whether a file that begins with `head` may be a tar archive.
+/// Whether a file whose first [`BLOCK`] bytes are `head` may be a tar archive.
 pub(super) fn looks_like_tar(head: &[u8]) -> bool {
     head.try_into()
         .is_ok_and(|block: &Block| block.iter().all(|byte| *byte == 0) || checksum_matches(block))

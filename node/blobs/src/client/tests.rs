@@ -1,3 +1,5 @@
+//! Tests of fetching an object (a file that is identified by its digest) from replicas: other nodes
+//! that store it.
 #![allow(clippy::unwrap_used)]
 
 use std::{
@@ -29,7 +31,7 @@ enum Behaviour {
     Correct,
     /// Fails after this many bytes of the object.
     FailsAt(u64),
-    /// Sends the whole object with a wrong first byte.
+    /// Sends everything from the requested offset, with a wrong first byte.
     Corrupts,
     /// Reports a wrong size.
     WrongSize,

@@ -33,7 +33,7 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 struct EventLoop<'a> {
     container: &'a Container<'a>,
-    /// Commands that have not been reaped, with their clients.
+    /// The commands of `exec` requests that have not been reaped, with their clients.
     commands: HashMap<Pid, UnixStream>,
     /// Yields a command when its connection closes.
     disconnects: JoinSet<Pid>,
@@ -94,6 +94,7 @@ impl EventLoop<'_> {
         None
     }
 
+    /// Converts the status of PID 1 to that of the container's program.
     fn program_status(&self, status: ExitStatus) -> ExitStatus {
         match self.replaced_signal {
             Some(signal) if status.signal() == Some(SIGKILL) => ExitStatus::from_raw(signal),
@@ -146,7 +147,7 @@ impl EventLoop<'_> {
     }
 
     /// Kills the process group of a command. The group is looked up, because under crun the command
-    /// is not its leader.
+    /// is not the group leader.
     fn cancel(&mut self, pid: Pid) {
         if self.commands.remove(&pid).is_some()
             && let Ok(group) = process::getpgid(Some(pid))

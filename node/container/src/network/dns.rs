@@ -12,7 +12,8 @@ const UPSTREAM_FILES: [&str; 3] = [
     "/run/dnsmasq/resolv.conf",
 ];
 
-/// The machine's resolver configuration, without the servers that the container cannot reach.
+/// The machine's resolver configuration, without the servers that the container cannot reach. If
+/// none is left, the first of [`UPSTREAM_FILES`] with a reachable server is used instead.
 pub fn resolv_conf(host_network: bool) -> String {
     if host_network {
         return read(RESOLV_CONF);
@@ -29,9 +30,9 @@ pub fn resolv_conf(host_network: bool) -> String {
     usable.unwrap_or_else(|| reachable(RESOLV_CONF))
 }
 
-/// Returns `/etc/hosts`. It lists localhost, the container and its links (the resources and
-/// services that it reaches by name), followed by the machine's entries that are reachable and have
-/// none of these names.
+/// Returns `/etc/hosts`. It lists localhost, the container and its links (the databases, caches and
+/// services that it reaches by name), followed by the machine's entries that are reachable and name
+/// neither the container nor a link.
 pub fn hosts(hostname: &str, address: Option<Ipv4Addr>, links: &[Link]) -> String {
     let address = address.unwrap_or(Ipv4Addr::LOCALHOST);
     let link_entries = super::links::hosts(links);
@@ -57,8 +58,8 @@ pub(super) fn has_server(resolv_conf: &str) -> bool {
     lines.any(|line| line.starts_with("nameserver "))
 }
 
-/// Returns whether a container can reach the address. It has its own loopback interface and no IPv6
-/// route.
+/// Returns whether a container can reach the address. A container has its own loopback interface
+/// and no IPv6 route.
 fn is_reachable(address: IpAddr) -> bool {
     address.is_ipv4() && !address.is_loopback() && !address.is_unspecified()
 }

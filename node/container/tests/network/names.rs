@@ -1,4 +1,6 @@
 //! `/etc/resolv.conf` and `/etc/hosts`.
+//!
+//! `maintain` restores the firewall rules of the container network and returns its status line.
 
 use std::fs;
 

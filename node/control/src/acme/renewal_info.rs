@@ -1,8 +1,8 @@
 //! Asks the CA when each certificate should be renewed (RFC 9773), and commits the suggested time
 //! window if it has changed.
 //!
-//! The schedule is in the leader's memory, so an unchanged window costs no log entry. A new leader
-//! queries at once.
+//! The schedule of these queries is in the leader's memory, so an unchanged window costs no log
+//! entry. A new leader queries at once.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -78,7 +78,8 @@ impl AcmeClient {
     /// Queries one certificate at a time. Returns only when the process stops.
     pub(super) async fn query_renewal_info(&self) {
         let mut states = self.context.state.clone();
-        // Keyed by name and version, so that a renewed certificate is queried at once.
+        // Keyed by name and `route_version`, which changes with each renewal, so that a renewed
+        // certificate is queried at once.
         let mut schedules = BTreeMap::new();
         loop {
             let state = states.borrow_and_update().clone();

@@ -75,7 +75,7 @@ impl Events for Api {
     }
 }
 
-/// Returns the events of log entries after `index`, oldest first.
+/// Returns the events of the Raft log entries after `index`, oldest first.
 pub(super) fn since(state: &State, index: u64) -> impl Iterator<Item = &Event> {
     let newer = state
         .events
@@ -104,7 +104,8 @@ fn mentions(event: &Event, release: &str) -> bool {
 }
 
 fn event(state: &State, event: &Event) -> v1::Event {
-    // The sequence number of the last event of an earlier log entry.
+    // The sequence number of the last event of an earlier log entry. `ordinal`, the position of an
+    // event within its own entry, is counted from there.
     let previous = state
         .events
         .range(..event.sequence)

@@ -1,8 +1,9 @@
-//! The state as a stream of records: a header, the entries of every map, and an end marker.
+//! The replicated state as a stream of records: a header, the entries of every map, and an end
+//! marker.
 //!
-//! Each record follows its length as a varint. Records are written one at a time, so a snapshot
-//! does not need a second copy of the state. Their order is fixed, so equal states have equal
-//! streams.
+//! Each record is prefixed with its length, a varint. Records are written one at a time, so a
+//! snapshot does not need a second copy of the state. Their order is fixed, so equal states have
+//! equal streams.
 
 pub(super) mod record;
 

@@ -69,7 +69,8 @@ async fn deliver(
         return denied();
     };
     let secret = Credentials::derive(context, &state, &app)?.webhook_secret;
-    // Hashing megabytes must not delay Raft's heartbeats.
+    // Runs on a blocking thread, because hashing a body of megabytes must not delay Raft's
+    // heartbeats.
     let event = tokio::task::spawn_blocking(move || authenticate(&request, &secret)).await;
     let event = match event.map_err(|_| Status::internal("reading a webhook panicked"))? {
         None => return denied(),

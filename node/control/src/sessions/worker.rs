@@ -1,5 +1,6 @@
-//! The session of a worker. The leader commits the worker's reports and sends it orders: messages
-//! that list the frontends, jobs and builds that it must run.
+//! The session of a worker (a node that runs frontends): its gRPC stream to the leader. The leader
+//! commits the worker's reports and sends it orders: messages that list the frontends, jobs
+//! (one-off processes) and builds that it must run.
 //!
 //! An order's `fence` (Raft term and log index) lets the worker reject orders from a former leader.
 //! A worker's `Facts` are its version, hardware and capabilities, and an `Incarnation` identifies
@@ -135,14 +136,16 @@ async fn reject_duplicate(
 
 /// Passes reports to the tasks that commit or confirm them.
 struct Queues {
+    /// The encoded statuses of frontends.
     observations: mpsc::UnboundedSender<Vec<Bytes>>,
     build_results: mpsc::UnboundedSender<BuildEnded>,
     /// The sequence number of the latest heartbeat.
     heartbeat: watch::Sender<u64>,
+    /// The ids of the volumes that the worker has deleted.
     deleted_volumes: watch::Sender<Vec<u64>>,
 }
 
-/// Handles reports until the stream ends.
+/// Handles reports until the stream ends. Returns the error to send to the worker, if any.
 async fn receive_reports(
     context: &Context,
     node: NodeId,

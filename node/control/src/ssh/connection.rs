@@ -19,7 +19,8 @@ pub(super) struct Connection {
     client: IpAddr,
     /// The session id of all port forwards, so that each destination is recorded as only one event.
     forward_id: String,
-    /// Set after the first attempt at a quorum read on this connection.
+    /// Set after this connection's first attempt to catch up with the leader's state, even if it
+    /// failed.
     caught_up: OnceCell<()>,
 }
 

@@ -92,7 +92,8 @@ async fn the_security_context_changes_the_default_restrictions() {
         return;
     };
     // Prints uid:gid, the capability mask, NoNewPrivs, the seccomp mode, and a word for each
-    // operation that succeeds. The two masked paths at the end must print nothing.
+    // operation that succeeds. The container hides the two paths at the end, so they must print
+    // nothing.
     let script = "echo $(id -u):$(id -g) $(awk '/^(CapEff|NoNewPrivs|Seccomp):/ {print $2}' /proc/self/status) \
         $(touch /file 2>&- && echo root) $(touch /data/file 2>&- && echo volume) \
         $(unshare -U true 2>&- && echo unshare) $(ls /sys/firmware) $(cat /proc/timer_list 2>&-)";
@@ -131,8 +132,8 @@ async fn a_new_agent_does_not_reuse_the_ids_of_a_running_container() {
         return;
     };
     let mut maps = Vec::new();
-    // Both ids map to the same one of the four uid ranges, so the second frontend must get another
-    // range.
+    // The test node has four uid ranges, and a frontend's id determines which one is tried first.
+    // That is the same range for ids 1 and 5, so the second frontend must get another.
     for id in [FrontendId(1), FrontendId(5)] {
         let mut spec = node.spec("echo map $(cat /proc/self/uid_map); sleep 999", |_| {});
         spec.assignment.id = id;

@@ -1,4 +1,5 @@
-//! Layer blobs.
+//! Layer blobs: the stored form of an image layer, which is a marker and the tar compressed with
+//! zstd.
 
 use std::{
     fs::File,

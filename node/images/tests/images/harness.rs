@@ -1,4 +1,4 @@
-//! A tar writer that accepts any name, and scratch directories.
+//! A tar writer that also accepts unsafe paths, and scratch directories.
 
 use std::{
     path::{Path, PathBuf},
@@ -126,7 +126,7 @@ impl Scratch {
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
     }
 
-    /// Runs a script in an overlay of these layers, highest first.
+    /// Runs a script in an overlay of `layers`: directories, separated by colons, highest first.
     pub(crate) fn in_overlay(&self, layers: &str, script: &str) -> String {
         self.sh(&format!(
             "mkdir -p m; mount -t overlay -o lowerdir={layers} none m; cd m; {script}"

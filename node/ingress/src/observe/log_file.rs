@@ -111,7 +111,7 @@ impl LogFile {
 }
 
 /// Opens the file for appending. Opening a pipe blocks until it has a reader. Only the owner can
-/// read the file, because it contains client addresses.
+/// read a new file, because it contains client addresses.
 fn open(path: &Path) -> io::Result<OpenFile> {
     if let Some(parent) = path.parent() {
         DirBuilder::new()

@@ -2,12 +2,13 @@
 //! connection to a balancer (a public TCP or UDP port).
 //!
 //! A WebSocket has no natural end, so it could keep a client on a replaced release indefinitely. It
-//! is closed when its host has not been routed to its upstream for the service's drain time. If the
-//! routes change back within that time, it stays open.
+//! is closed when its host has not been routed to its upstream for the service's drain time. The
+//! upstream is the frontend at the tunnel's other end. If the routes change back within that time,
+//! it stays open.
 //!
-//! A tunnel checks only when the routes of its own environment change, which replaces their
-//! revision (version). If its host matched a wildcard, it also checks periodically, because another
-//! environment can take over the host.
+//! A tunnel looks its host up again when the routes of the host's environment change, which
+//! replaces their revision (version). If its host matched a wildcard, it also checks periodically,
+//! because another environment can take over the host.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +27,7 @@ const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct TunnelLifetime<C> {
     pub(crate) router: Arc<Router<C>>,
     pub(crate) phase: watch::Receiver<Phase>,
-    /// The phase of the shutdown in which the tunnel is closed.
+    /// The phase of the ingress's shutdown in which the tunnel is closed.
     pub(crate) closing_phase: Phase,
     pub(crate) destination: Destination,
     pub(crate) upstream: UpstreamId,
@@ -47,7 +48,7 @@ impl<C: Connections> TunnelLifetime<C> {
     async fn routed_elsewhere(&mut self) {
         let mut unrouted_since = None;
         loop {
-            // Subscribe before the lookup, so that no later table is missed.
+            // Subscribe before the lookup, so that no later route table is missed.
             let mut tables = self.router.changes();
             let resolution = self.router.resolve(&self.destination, self.upstream);
             unrouted_since = match resolution.includes_upstream {
@@ -58,7 +59,7 @@ impl<C: Connections> TunnelLifetime<C> {
                 match &resolution.revision {
                     Some(revision) => {
                         // Unsubscribe, because the metrics count each subscriber as a request that
-                        // waits for a table.
+                        // waits for a route table.
                         drop(tables);
                         revision.wait_until_superseded().await;
                     }

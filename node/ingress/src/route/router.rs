@@ -2,11 +2,11 @@
 //!
 //! # Why a report never misses a request
 //!
-//! The control plane stops an upstream that has left the table (a withdrawn upstream) when a status
-//! report shows that the new table is applied and the upstream has no requests. Every request that
-//! was routed by an older table must therefore be visible in the counters that this report reads.
-//! Routing and replacement run concurrently without a lock, so each writes before it reads what the
-//! other writes. The epoch is the number of tables that this process has installed.
+//! The control plane stops an upstream (a frontend) that has left the table (a withdrawn upstream)
+//! when a status report shows that the new table is applied and the upstream has no requests. Every
+//! request that was routed by an older table must therefore be visible in the counters that this
+//! report reads. Routing and replacement run concurrently without a lock, so each writes before it
+//! reads what the other writes. The epoch is the number of tables that this process has installed.
 //!
 //! ```text
 //! request                                   replacement
@@ -67,7 +67,8 @@ type Upstreams<C> = HashMap<UpstreamKey, Arc<Upstream<C>>>;
 /// The state that updates and reports use. Routing a request does not need it.
 #[derive(Debug)]
 struct State<C> {
-    /// The route version of the current table.
+    /// The route version of the current table: the control plane's number for it, called
+    /// `generation` in messages. Unlike the epoch, it is the same on all ingresses.
     version: u64,
     /// When the current table was applied. `None` before the first one.
     applied_at: Option<Instant>,
@@ -92,9 +93,10 @@ pub(crate) enum Destination {
 /// How a host or port is routed at one moment.
 #[derive(Debug)]
 pub(crate) struct Resolution<C> {
-    /// Whether the host's pool contains the given upstream.
+    /// Whether the host or port is routed to the given upstream. For a port, the client must also
+    /// be allowed.
     pub(crate) includes_upstream: bool,
-    /// `None` if no environment has the host.
+    /// `None` if no environment has the host or port.
     pub(crate) revision: Option<Arc<Environment<C>>>,
     /// False for a wildcard match, which any other environment can override.
     pub(crate) exact_match: bool,
@@ -243,7 +245,8 @@ impl<C: Connections> Router<C> {
         self.installed.notified().await;
     }
 
-    /// Returns whether a table has been applied. Until then, no host can be reported as unknown.
+    /// Returns whether a table has been applied. Until then, a failed lookup does not mean that the
+    /// host is unknown.
     pub(crate) fn has_table(&self) -> bool {
         self.state().applied_at.is_some()
     }
@@ -379,9 +382,9 @@ impl<C: Connections> State<C> {
     }
 }
 
-/// Indexes upstreams by key. An upstream may be in several pools of one environment, as it is while
-/// two releases share the traffic, but only once in each and always with the same address and
-/// protocol.
+/// Indexes upstreams by key. An upstream may be in several pools (groups of upstreams that serve a
+/// host or port) of one environment, as it is while two releases share the traffic, but only once
+/// in each and always with the same address and protocol.
 fn index_upstreams<C>(environments: &Environments<C>) -> Result<Upstreams<C>, InvalidRoutes> {
     let mut owners = HashMap::new();
     for (key, environment) in environments {

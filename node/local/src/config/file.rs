@@ -7,7 +7,8 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// The values as written. `Settings::resolve` validates them.
+/// The values as written; docs/settings.md describes each. Timeouts and delays are in seconds
+/// unless their name ends in `_ms`. `Settings::resolve` validates them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct File {
@@ -32,9 +33,12 @@ pub(super) struct File {
     pub domain: Option<String>,
     pub cluster_name: Option<String>,
     pub roles: Option<Vec<String>>,
+    /// The types of resources, such as `postgres`, that run from this machine's installed packages
+    /// instead of images.
     pub resource_packages: Option<String>,
     pub frontend_ports: Option<String>,
     pub frontend_uids: Option<String>,
+    /// The range of the host's user and group ids that containers use.
     pub container_ids: Option<String>,
     pub container_network: Option<String>,
     pub allow_privileged: Option<bool>,

@@ -1,6 +1,10 @@
 //! The keys of `volumeOptions`, `configs` and `configMounts`.
 //!
 //! The arguments of `key` are the name, the type, an example value and the description.
+//!
+//! `awsEfs` and `azureFiles` are names from `convox.yml`; fleet stores both kinds on a node. A key
+//! that is `ignored()` is accepted and has no effect. A config is a named text that is mounted as a
+//! file.
 
 use super::{Key, Kind, key};
 

@@ -32,7 +32,8 @@ const MAX_WAIT: Duration = Duration::from_millis(20);
 const GROUP_DELAY: Duration = Duration::from_millis(1);
 
 impl Handle {
-    /// Proposes at most [`MAX_PROPOSAL_BYTES`] once, as part of the next batch.
+    /// Proposes `payload` as part of the next batch, without retrying. It must not exceed
+    /// [`MAX_PROPOSAL_BYTES`].
     pub(super) async fn submit(&self, payload: Bytes, deadline: Instant) -> Attempt {
         let (reply, answer) = oneshot::channel();
         let pending = PendingProposal {

@@ -1,4 +1,5 @@
-//! Reads the last lines of a text log.
+//! Reads the last lines of a text log: the output of a process, in the file `current` and its
+//! rotated predecessor `previous`.
 
 use std::{
     fs::File,
@@ -10,7 +11,8 @@ use std::{
 /// event loop blocks.
 const READ_LIMIT: u64 = 1 << 20;
 
-/// The last `n` lines of the log in `dir`, oldest first, with time and stream.
+/// The last `n` lines of the log in `dir`, oldest first, each with its stored prefix: the time and
+/// the stream (stdout or stderr).
 pub(in super::super) fn tail(dir: &Path, n: usize) -> io::Result<Vec<Vec<u8>>> {
     let mut lines = last_lines(&dir.join("current"), n)?;
     if lines.len() < n {

@@ -1,4 +1,4 @@
-//! Runs checks against real sockets.
+//! Runs health checks against real sockets.
 #![allow(clippy::unwrap_used)]
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -1,6 +1,9 @@
 //! The state of the worker. It is pure: it takes the leader's orders (messages with this node's
 //! assignments), the outcomes of actions and the time, and returns actions. The event loop executes
 //! these after it has written the state to the ledger, the worker's state file.
+//!
+//! Assignments are the frontends that this node must run. The runtime starts their processes, and
+//! its inventory lists the processes that exist.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,6 +39,7 @@ pub(crate) type StatusMap = Arc<BTreeMap<FrontendId, Arc<FrontendStatus>>>;
 
 #[derive(Debug)]
 pub(crate) struct WorkerState {
+    /// This node's advertised host, which is part of the reported addresses.
     host: String,
     /// The Raft term and index of the latest applied order.
     applied: Fence,
@@ -207,7 +211,8 @@ impl WorkerState {
                 (Stage::Starting { .. } | Stage::Initialising { .. }, _) => {}
                 (_, Some(InventoryState::Running { .. })) => {}
                 (_, Some(InventoryState::Exited(exit))) => ended.push((*id, exit.clone())),
-                // An init step or a hook of the frontend still has to be stopped.
+                // A step of the frontend (its init command or a lifecycle hook) still has to be
+                // stopped.
                 (Stage::Stopping { .. }, Some(InventoryState::OnlyStep { .. })) => {}
                 (stage, Some(InventoryState::OnlyStep { .. }) | None) => {
                     let since = stage.started_or_adopted_at();
@@ -222,7 +227,7 @@ impl WorkerState {
         }
     }
 
-    /// Records a lease that the runtime has accepted.
+    /// Extends the time until which singletons may run, after the runtime has accepted that time.
     pub(crate) fn record_lease(&mut self, until: Instant) {
         self.lease = self.lease.max(Some(until));
     }
@@ -266,7 +271,8 @@ impl WorkerState {
         });
     }
 
-    /// Returns the artefacts and layers of frontends that are running or may still start.
+    /// Returns the artefacts (stored files of builds) and image layers of frontends that are
+    /// running or may still start.
     pub(crate) fn artefacts_in_use(&self) -> BTreeSet<Digest> {
         let active = self.frontends.values().filter(|frontend| {
             frontend.desired_state() == DesiredState::Run || frontend.stage().may_have_process()

@@ -27,6 +27,8 @@ pub(super) fn releases_with_builds<'a>(
     releases.filter_map(|release| Some((release, state.builds.get(release.build.as_ref()?)?)))
 }
 
+/// Returns one log group (a named category of a release's logs) for each release whose build has a
+/// log.
 pub(super) fn groups(state: &State, key: &EnvironmentKey) -> Vec<StoredLogGroup> {
     let logged = releases_with_builds(state, key).filter(|(_, build)| build.log.is_some());
     let groups = logged.map(|(release, build)| {
@@ -67,7 +69,7 @@ pub(super) fn matching(
         .collect()
 }
 
-/// Reads one page of a build's log. The `segment` of a cursor is the offset in the log.
+/// Reads one page of a build's log. The `segment` of a cursor is the byte offset in the log.
 /// `request.tail` is ignored.
 pub(super) async fn read(
     context: &Arc<Context>,

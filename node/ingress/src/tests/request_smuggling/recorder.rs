@@ -20,13 +20,16 @@ pub(super) struct Recording {
     pub(super) requests: Vec<String>,
     /// Bytes that belong to no request.
     pub(super) stray_bytes: Vec<String>,
+    /// The number of bytes received.
     pub(super) bytes: usize,
 }
 
 /// The result of parsing the start of the input.
 enum Parsed {
     Complete {
+        /// The method and target.
         line: String,
+        /// The bytes of the whole request, including its body.
         length: usize,
     },
     Incomplete,

@@ -59,6 +59,7 @@ pub(super) struct ClusterCa {
     pub(super) message: wire::ServedCertificate,
 }
 
+/// Returns the CA with which the ingress signs certificates for hosts below `shop.test`.
 pub(super) fn cluster_ca() -> ClusterCa {
     let ca = SelfSignedIssuer::generate("shop.test", SystemTime::now()).unwrap();
     ClusterCa {
@@ -93,7 +94,8 @@ fn tls(certificates: Vec<wire::ServedCertificate>) -> wire::ServedTls {
     }
 }
 
-/// Adds `certificates` to a table. Each environment uses the one at its own index in `names`.
+/// Adds `certificates` to a route table. The nth environment uses the certificate whose name is
+/// `names[n]`.
 pub(super) fn with_certificates(
     mut table: wire::RouteTable,
     names: &[&str],

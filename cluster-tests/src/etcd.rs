@@ -36,6 +36,7 @@ pub struct Etcd {
 #[derive(Debug)]
 struct Member {
     name: String,
+    /// etcd uses the port `api()` for clients and `http()` for its peers.
     ports: PortBlock,
     arguments: Vec<String>,
     program: PathBuf,

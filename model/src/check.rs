@@ -1,7 +1,9 @@
 //! Invariants of the state. Tests check them after every command.
 //!
 //! A slot is one numbered position of a service, like the ordinal of a StatefulSet pod. Its
-//! incarnation counts the frontends that were placed in it.
+//! incarnation counts the frontends that were placed in it. A job is a process that runs one
+//! command to completion, for `fleet run` or a timer (a cron schedule). A balancer is a public TCP
+//! or UDP port. The route version increases with each change that the ingresses must receive.
 
 mod resources;
 mod snapshots;
@@ -60,7 +62,8 @@ fn balancer_ports_are_unique(state: &State, problems: &mut Vec<String>) {
     problems.extend(repeated.map(|(_, port)| format!("two balancers listen on {port}")));
 }
 
-/// Job ids are unique, and the build and node of each active job exist.
+/// Job ids are unique, the environment of each job exists, and so do the build and node of each
+/// active job. The number of jobs is bounded.
 fn jobs_are_consistent(state: &State, problems: &mut Vec<String>) {
     for job in state.jobs.all() {
         if job.id.0 >= state.next_id || state.frontends.contains_key(&job.id) {
@@ -123,7 +126,8 @@ fn timers_have_state(state: &State, problems: &mut Vec<String>) {
     }
 }
 
-/// Environments refer to existing certificates, and every TLS change has a route version.
+/// Environments refer to existing certificates, and no TLS change is newer than the current route
+/// version. Certificates and session ticket keys are within their limits.
 fn certificates_are_consistent(state: &State, problems: &mut Vec<String>) {
     for environment in state.environments.values() {
         let name = environment.settings.certificate.as_str();
@@ -162,7 +166,8 @@ fn log_settings_are_valid(state: &State, problems: &mut Vec<String>) {
     }
 }
 
-/// Environments refer to existing whitelists, and the built-in one is unchanged.
+/// Environments refer to existing whitelists (of client networks), the built-in one is unchanged,
+/// and all are within their limits.
 fn whitelists_are_consistent(state: &State, problems: &mut Vec<String>) {
     for environment in state.environments.values() {
         let name = environment.settings.whitelist.as_str();
@@ -186,8 +191,8 @@ fn whitelists_are_consistent(state: &State, problems: &mut Vec<String>) {
     }
 }
 
-/// ACME orders are within their limits and have an account, and every challenge response has a
-/// route version.
+/// ACME orders are within their limits and have an account, and no challenge response is newer than
+/// the route version of the last TLS change.
 fn acme_is_consistent(state: &State, problems: &mut Vec<String>) {
     let orders = state.orders().count();
     if orders > MAX_CONCURRENT_ORDERS || state.acme_accounts.len() > MAX_ACCOUNTS {
@@ -310,6 +315,7 @@ fn frontends_are_consistent(state: &State, problems: &mut Vec<String>) {
                 frontend.name()
             ));
         }
+        // A withdrawn frontend was removed from the route table in `route_version`.
         let is_withdrawn_in_future = matches!(frontend.desired, Desired::Withdrawn { route_version }
             if route_version > state.route_version);
         if is_withdrawn_in_future {
@@ -412,6 +418,8 @@ fn indexes_match_frontends(state: &State, problems: &mut Vec<String>) {
     for frontend in state.frontends.values() {
         recomputed.put_frontend(frontend.clone());
     }
+    // `groups` summarises the frontends of each service of a loaded release. `leaving` lists those
+    // that are removed from the route table or stopping.
     if recomputed.groups != state.groups || recomputed.leaving != state.leaving {
         problems.push("the groups disagree with the frontends".to_owned());
     }
@@ -439,6 +447,9 @@ fn memory_is_bounded(state: &State, problems: &mut Vec<String>) {
     }));
 }
 
+/// Git repositories belong to existing apps. Each tracker, which makes an environment follow the
+/// pushes to a branch, matches the settings of that environment. The other branches are limited in
+/// number.
 fn repositories_are_consistent(state: &State, problems: &mut Vec<String>) {
     for (app, repository) in &state.repositories {
         if !state.apps.contains_key(app) {

@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
-/// The `host:port` address on its node of each extra port of a frontend.
+/// For each port that a frontend has besides its main `port`, the `host:port` address at which it
+/// is reachable on its node.
 pub type NodePorts = BTreeMap<TransportPort, String>;
 
 /// A transport protocol.

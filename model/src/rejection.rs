@@ -74,8 +74,8 @@ impl Rejection {
         .candidates(candidates)
     }
 
-    /// Rejects a planned command whose assumptions no longer hold. The next plan uses the new
-    /// state.
+    /// Rejects a command that the leader planned from an earlier state, and whose assumptions no
+    /// longer hold. The leader then plans again from the new state.
     #[must_use]
     pub fn stale(what: impl fmt::Display) -> Self {
         Self::new(
@@ -92,6 +92,7 @@ pub enum Code {
     InvalidName,
     #[wire(2)]
     InvalidValue,
+    /// The request id was used before for a different request.
     #[wire(1800)]
     RequestIdReused,
     #[wire(3)]
@@ -108,14 +109,17 @@ pub enum Code {
     UnknownService,
     #[wire(1100)]
     UnknownTimer,
+    /// A resource is a database or cache.
     #[wire(2000)]
     UnknownResource,
     #[wire(2300)]
     UnknownSnapshot,
+    /// The data for a snapshot, restore or copy does not exist or is not reachable.
     #[wire(2301)]
     NoData,
     #[wire(40)]
     UnknownToken,
+    /// An SSH key.
     #[wire(1120)]
     UnknownKey,
     #[wire(400)]
@@ -124,12 +128,15 @@ pub enum Code {
     UnknownWhitelist,
     #[wire(600)]
     UnknownRegistry,
+    /// A stored SQL script.
     #[wire(2350)]
     UnknownScript,
     #[wire(2100)]
     UnknownVolume,
+    /// A file from the key `configs` of the manifest.
     #[wire(2101)]
     UnknownConfig,
+    /// A rule of a whitelist.
     #[wire(501)]
     UnknownRule,
     #[wire(41)]
@@ -154,6 +161,7 @@ pub enum Code {
     NotReady,
     #[wire(17)]
     NothingActive,
+    /// The environment is protected against destructive commands.
     #[wire(18)]
     Protected,
     #[wire(19)]
@@ -162,8 +170,10 @@ pub enum Code {
     RolloutInProgress,
     #[wire(25)]
     NoRollout,
+    /// The environment or app is being deleted.
     #[wire(21)]
     Destroying,
+    /// The app is locked against deletion.
     #[wire(26)]
     Locked,
     #[wire(27)]
@@ -172,6 +182,7 @@ pub enum Code {
     Unsupported,
     #[wire(22)]
     LimitReached,
+    /// See [`Rejection::stale`].
     #[wire(23)]
     Stale,
 }

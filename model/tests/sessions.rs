@@ -17,6 +17,7 @@ fn fleet() -> Fleet {
         ("admin", without_port),
         ("web", count(2, |_| ())),
     ];
+    // Two nodes that use the stored format of fleet 0.1.0, with these services in `shop/prod`.
     Fleet::at_level_1(2, &services)
 }
 
@@ -38,6 +39,7 @@ fn a_service_resolves_to_a_healthy_frontend_of_the_active_release() {
         reference: "bbbb222".to_owned(),
     });
     fleet.settle();
+    // Without a name, the service `admin` is preferred.
     assert_eq!(resolve(&fleet, "shop/prod", ""), Ok(admin[0].name()));
     assert_eq!(resolve(&fleet, "shop/prod", "web"), Ok(web[0].name()));
     fleet.commit(report(&web[0], Phase::Unhealthy));

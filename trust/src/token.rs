@@ -17,7 +17,7 @@ const PREFIX: &str = "fj1";
 pub struct JoinToken {
     /// The roles that the machine may have: "control", "worker", "ingress".
     pub roles: BTreeSet<String>,
-    /// The fingerprint of the cluster's authority.
+    /// The fingerprint of the cluster's certificate authority.
     pub authority: Fingerprint,
     /// The key by which the cluster looks up the token. It has 40 random bits and is not secret.
     pub id: String,

@@ -1,4 +1,7 @@
 //! `cluster`.
+//!
+//! The format level is the version of the data that the control nodes (the Raft members) store. An
+//! artefact is the archive of files of a build.
 
 use std::path::PathBuf;
 use std::time::Duration;

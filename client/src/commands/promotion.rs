@@ -14,8 +14,8 @@ use crate::progress;
 use crate::session::Session;
 use crate::view::{PromotionView, release_label};
 
-/// Promotes a release and waits for the result. An empty `release` promotes the pending changes of
-/// the environment. `verbose` prints every step.
+/// Promotes a release and, unless `--no-wait` applies, waits for the result. An empty `release`
+/// promotes the environment's changes that are not active yet. `verbose` prints every step.
 pub(super) async fn promote(
     session: &mut Session,
     release: String,
@@ -32,7 +32,8 @@ pub(super) async fn promote(
     let result = session.write(ReleasesClient::promote, request).await;
     let response = result.map_err(|mut failure| {
         // `deploy` and `--promote` have already created the release, so the hint tells the user to
-        // repeat only the promotion.
+        // repeat only the promotion. `releases promote`, which needs no such hint, always sets
+        // `verbose`.
         if let (Some(hint), false) = (&mut failure.hint, verbose)
             && failure.reason == "ROLLOUT_IN_PROGRESS"
         {
@@ -45,6 +46,7 @@ pub(super) async fn promote(
         let line = format!("Promoting {}...", receipt.release_id);
         session.console.line(&line)?;
     }
+    // `attached` means that this promotion was already in progress.
     let view = PromotionView::started(&receipt, response.attached);
     follow(session, receipt, view, options, verbose).await
 }
@@ -93,7 +95,8 @@ async fn target_environment(session: &mut Session) -> Result<Environment> {
         .unwrap_or_default())
 }
 
-/// Prints the progress of the rollout in `receipt` until it ends.
+/// Prints the progress of the rollout in `receipt` (the cluster's response to a command) until it
+/// ends, unless `--no-wait` applies.
 pub(super) async fn follow(
     session: &mut Session,
     receipt: Receipt,

@@ -1,4 +1,4 @@
-//! `snapshot`: copies of the data of environments.
+//! `fleet snapshot`: copies of the databases and volumes of an environment.
 
 use fleet_proto::v1::snapshots_client::SnapshotsClient;
 use fleet_proto::v1::{
@@ -110,8 +110,8 @@ async fn restore(session: &mut Session, options: SnapshotRestore) -> Result {
         session.console.status(&text)?;
         let prompt = "Type the name of the environment to replace this data";
         session.confirm(&request.environment, prompt)?;
-        // Replace only the data that the user has confirmed, even if another node has been lost
-        // since the dry run.
+        // Replace only the databases and volumes that the user has confirmed. `--lost` selects
+        // those on lost nodes, and another node may have been lost since the dry run.
         request.only = plan.parts.into_iter().map(|part| part.name).collect();
     }
     let mut response = session.write(SnapshotsClient::restore, request).await?;

@@ -1,4 +1,7 @@
 //! Selecting the cluster by flags, variables, the contexts file or the local daemon.
+//!
+//! A context is the saved address and credentials of a cluster. `-r` is short for `--rack`, which
+//! selects a context, and `racks` is an alias of `context list`.
 
 use std::os::unix::fs::PermissionsExt as _;
 
@@ -98,7 +101,7 @@ async fn the_local_daemon_is_the_fallback() {
         uninitialised.errors
     );
 
-    // The fake daemon returns `apps` as the addresses of its cluster.
+    // The fake daemon reuses the field `apps` for the addresses of its cluster.
     daemon.script.lock().unwrap().apps = vec![address.clone()];
     assert_eq!(local(LIST).run().await.exit, Exit::Done);
     assert_eq!(cluster.calls()[0].authorization, "Bearer from the daemon");
@@ -171,6 +174,7 @@ async fn init_and_join_use_the_local_socket() {
         .run()
         .await;
     let joined: serde_json::Value = serde_json::from_str(&joined.output).unwrap();
+    // The fake daemon returns the addresses that it received as the cluster id.
     assert_eq!(joined["cluster_id"], "10.0.0.1:7400+10.0.0.2:7400");
     let replaced = local("node replace-ingress").run().await;
     assert_eq!(

@@ -4,6 +4,8 @@
 //! Real traces are large and cannot be redistributed, so similar shapes are generated from a seed:
 //! a daily wave with noise, a flash crowd like that of the 1998 World Cup site (10 to 20 times the
 //! load within minutes, then decay; the parameters are chosen here), and adversarial shapes.
+//!
+//! A sample is one report of a frontend's metrics to the autoscaler.
 
 mod shapes;
 
@@ -92,7 +94,8 @@ impl Trace {
     }
 
     /// Returns the fault in a frontend's sample for this second, if there is one. A fault lasts ten
-    /// seconds, because an outage of an agent lasts longer than one sample.
+    /// seconds, because an outage of the node process that reports the samples affects several in a
+    /// row.
     pub fn fault(&self, second: u32, frontend: u32) -> Option<Fault> {
         let period = self
             .faults
@@ -104,7 +107,7 @@ impl Trace {
     }
 }
 
-/// Returns all traces for a seed, in the order of the tables.
+/// Returns all traces for a seed, in the order in which the tables of results list them.
 pub fn traces(seed: u64) -> Vec<Trace> {
     vec![
         shapes::diurnal(seed),

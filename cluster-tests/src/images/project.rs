@@ -19,7 +19,7 @@ use crate::workload::{self, Load, RunningLoad};
 #[derive(Debug)]
 pub struct Project {
     pub dir: PathBuf,
-    /// A command line that runs in `dir`.
+    /// Runs `fleet` in `dir`. The name of that directory selects the app.
     pub cli: Cli,
     name: String,
     api: Api,

@@ -1,14 +1,18 @@
 //! The ports of a frontend on its node, and its links to other frontends.
+//!
+//! They are part of an assignment, which tells a worker (the part of fleetd that runs frontends on
+//! a node) what to run. Extra ports are those that a service has besides its main `port`.
 
 use fleet_wire::Wire;
 
 use crate::port::TransportPort;
 
-/// The capability of workers that support links, fixed ports, extra ports and checks of extra
-/// ports. Older workers would ignore them.
+/// The feature name that a worker reports if it supports [`Link`], [`FixedPort`], extra ports and
+/// health checks of extra ports. Older workers would ignore them.
 pub const PORTS_CAPABILITY: &str = "ports and links";
 
-/// A port of a resource or of another service that a container reaches by name.
+/// A port of a resource (such as a database) or of another service that a container reaches by
+/// name.
 ///
 /// The names resolve to a loopback address in the container, where the keeper (the fleetd process
 /// that runs the container) listens on `port` and relays to a target. Links with the same first
@@ -30,7 +34,8 @@ pub struct Link {
     pub targets: Vec<String>,
 }
 
-/// A node port that outlives the frontend, so that plain processes can keep it in their variables.
+/// A port on the node that stays the same when the process behind it is replaced, so that its
+/// clients that run without a container can keep the address in their environment variables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum FixedPort {
     /// The worker chooses a port that other frontends avoid, and reports it in the address.

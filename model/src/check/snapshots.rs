@@ -1,4 +1,9 @@
 //! Invariants of snapshots and restores.
+//!
+//! A snapshot is a copy of an environment's data, not a Raft snapshot. It has one part for each
+//! resource (database) or volume, and each part is stored as a blob. It is orphaned once its
+//! environment is removed. A trial restore verifies it; if it was taken to clone an environment,
+//! the restore into the clone does.
 
 use std::collections::BTreeSet;
 
@@ -57,6 +62,7 @@ pub(super) fn snapshots_are_consistent(state: &State, problems: &mut Vec<String>
                 "{key} has a history of snapshots and does not exist"
             ));
         }
+        // The final snapshot is taken before an environment is destroyed.
         if let Some(FinalSnapshot::Begun(id)) = history.final_snapshot
             && !state.snapshots.get(&id).is_some_and(|s| s.is_in_progress())
         {
@@ -65,7 +71,9 @@ pub(super) fn snapshots_are_consistent(state: &State, problems: &mut Vec<String>
     }
 }
 
-/// Running restores have their snapshots, and own all temporary instances and volumes.
+/// An environment has at most one restore besides verifications. Running restores have their
+/// snapshots. Every temporary resource or volume, into which a snapshot is loaded, belongs to a
+/// restore.
 pub(super) fn restores_are_consistent(state: &State, problems: &mut Vec<String>) {
     let (mut environments, mut instances) = (BTreeSet::new(), BTreeSet::new());
     let mut volumes = BTreeSet::new();

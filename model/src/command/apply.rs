@@ -37,8 +37,8 @@ impl State {
             return cached.response_to_retry(fingerprint);
         }
         let request = entry.request.clone();
-        // Takes the existing events out, so that the clone below does not copy them. Commands only
-        // add events.
+        // Takes the existing events out, so that the command adds its own to an empty map instead
+        // of one that is shared with the clone below. Commands only add events.
         let earlier_events = std::mem::take(&mut self.events);
         // Keeps a copy to restore if the command is rejected. Cloning costs O(1).
         let before = self.clone();
@@ -54,6 +54,8 @@ impl State {
             drop(before);
         }
         self.prepend_events(earlier_events);
+        // Rejections are cached in the replicated state, so their wording must match the cluster's
+        // stored format, which may be that of an older version.
         let response = response.map_err(|rejection| self.stored_rejection(rejection));
         if let Some(request) = request {
             self.cache_response(request, fingerprint, &response);
@@ -202,6 +204,7 @@ impl State {
             Command::Activate {
                 environment,
                 reference,
+                // Switch without waiting for the release to be scaled up and healthy.
                 now,
             } => rollout::activate(self, &environment, &reference, now, actor),
             Command::Deactivate { environment } => rollout::deactivate(self, &environment, actor),

@@ -4,6 +4,10 @@
 //! This base is stored as `Environment::variables` and the build of `Environment::newest_release`.
 //! While the cluster still uses the data format of fleet 0.1.0 (`has_format_level_2` is false), the
 //! base is always the release that was created last, so nothing here has an effect.
+//!
+//! A release is known good once it has been active and stayed healthy. Its `outcome` is set only if
+//! it failed or was reverted. Release and build ids have an `index` that increases with their
+//! creation time.
 
 use crate::{
     State,
@@ -107,7 +111,8 @@ pub(super) fn discard(state: &mut State, id: &ReleaseId, outcome: Outcome) {
         return;
     };
     // If the user cancels a switch back to a known good release, that release gets no outcome. It
-    // stays a rollback target.
+    // stays a rollback target. A release that this same command has deactivated did serve traffic,
+    // so it gets the outcome.
     if outcome == Outcome::Failed
         || discarded.known_good_at.is_none()
         || discarded.deactivated == Some(state.now)

@@ -1,4 +1,8 @@
 //! Creates, places, stops and ends jobs.
+//!
+//! A job is a process that runs one command to completion: that of `fleet run`, of a timer (a cron
+//! schedule), or the release command of a manifest. The planner is the leader's loop that proposes
+//! commands. A resource is a database or cache that a release declares.
 
 mod spec;
 
@@ -33,7 +37,7 @@ pub enum JobCommand {
         #[wire(2)]
         release: String,
     },
-    /// Stops a job, or a frontend or the process of a resource, which is then replaced.
+    /// Stops a job, a frontend or the process of a resource. The last two are then replaced.
     #[wire(2)]
     Stop(FrontendId),
     /// From the planner: assigns jobs to nodes.
@@ -60,7 +64,8 @@ pub(super) fn apply(
     }
 }
 
-/// Calls `apply` for each item and counts the results. `apply` returns `None` for a stale item.
+/// Calls `apply` for each item and counts the results. `apply` returns `None` for a stale item, one
+/// that the current state no longer allows.
 fn batch<T>(items: Vec<T>, apply: impl FnMut(T) -> Option<()>) -> Result<Detail, Rejection> {
     let total = items.len() as u32;
     match items.into_iter().filter_map(apply).count() as u32 {
@@ -228,6 +233,7 @@ pub(super) fn stop_all(state: &mut State, key: &EnvironmentKey, reason: &str) {
     }
 }
 
+/// Ends the started jobs of a removed node. Its other jobs wait for a new node.
 pub(super) fn forget_node(state: &mut State, node: NodeId) {
     for mut job in state.jobs.clone().active_on(node).cloned() {
         job.node = None;
@@ -264,6 +270,7 @@ pub(super) fn changed_by<'a>(state: &'a State, node: NodeId, report: &Report) ->
     (changes && job.node == Some(node) && job.end.is_none()).then_some(job)
 }
 
+/// Applies a node's report that the job has started or ended.
 pub(super) fn observe(state: &mut State, mut job: Job, report: Report) {
     if !report.phase.has_ended() {
         job.started.get_or_insert(state.now);
@@ -276,6 +283,7 @@ pub(super) fn observe(state: &mut State, mut job: Job, report: Report) {
     });
     // `Failed` need not mean failure: workers report it for every exit that they did not cause,
     // even with status 0.
+    // The reason is empty for a process that exited by itself, where the exit code is enough.
     let reason = match (report.phase, &exit) {
         (Phase::Stopped, _) => {
             format!(

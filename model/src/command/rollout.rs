@@ -1,4 +1,8 @@
-//! Activation and deactivation: one log entry changes the active release.
+//! Activation and deactivation: one Raft log entry changes the active release.
+//!
+//! A rollout replaces the outgoing release with the incoming one. It is either an activation, which
+//! switches all traffic at once, or a promotion, which is a rolling update. Counts are the desired
+//! numbers of frontends of each service.
 //!
 //! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
 //! Commands must then have exactly the same results as in that version.
@@ -31,12 +35,13 @@ pub enum Advance {
     /// The incoming release is warm (all its frontends are healthy): make it active.
     #[wire(4)]
     Switch,
-    /// Every live ingress confirmed the route version.
+    /// Every live ingress confirmed the version of the route table that contains the switch.
     #[wire(5)]
     Confirmed,
     /// The last requests to the outgoing release ended.
     #[wire(6)]
     Drained,
+    /// The activation fails before traffic has switched.
     #[wire(7)]
     Fail { reason: String },
     /// Promotion: change the counts as far as the committed state allows.
@@ -48,6 +53,7 @@ pub enum Advance {
     /// Promotion: the guard period, in which a failure still causes a rollback, has ended.
     #[wire(10)]
     GuardPeriodEnded,
+    /// Promotion: begin to roll back to the outgoing release.
     #[wire(11)]
     Revert { reason: String },
     /// Promotion: the outgoing release is restored.
@@ -138,6 +144,7 @@ fn join_or_replace(
     if earlier.outgoing.as_ref() != Some(&release) {
         return Ok(None);
     }
+    // The earlier activation has a route version only if it has already switched traffic.
     match earlier.phase.route_version() {
         Some(route_version) => {
             set_phase(state, key, Phase::Complete { route_version })?;
@@ -336,6 +343,8 @@ pub(super) fn set_active_release(
     Ok(())
 }
 
+/// Finishes a successful activation or deactivation: the outgoing release keeps running without
+/// traffic, and the incoming one becomes a rollback target.
 pub(super) fn complete(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) {
     let incoming = rollout.incoming_key();
     let name = incoming

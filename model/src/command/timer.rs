@@ -1,5 +1,8 @@
 //! Starts the runs of timers and moves their cursors. A cursor is the time up to which a schedule
 //! has been processed.
+//!
+//! A timer is a cron schedule with a command. Each run has one or more jobs, which are processes
+//! that run the command to completion. The planner is the leader's loop that proposes due commands.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -145,7 +148,7 @@ fn has_run(state: &State, key: &EnvironmentKey, name: &TimerName, time: Time) ->
     })
 }
 
-/// Creates all jobs of a run, or changes nothing.
+/// Creates all jobs of a run, or changes nothing. `scheduled` is `None` for a manual run.
 fn start(
     state: &mut State,
     key: &EnvironmentKey,
@@ -181,6 +184,8 @@ fn start(
             options: JobOptions {
                 variables: timer.spec.variables.clone(),
                 expand_variables: timer.spec.expand_variables,
+                // A node that loses contact with the cluster kills a singleton job, so that it
+                // cannot overlap with a later run.
                 singleton: timer.spec.concurrency != Concurrency::Allow,
                 node,
                 ..JobOptions::default()

@@ -1,4 +1,8 @@
 //! Destroys and replaces the volumes of services.
+//!
+//! An agent service runs one frontend on each node, and has a volume on each. A job is a process
+//! that runs one command to completion. A discarded volume is no longer in use, and waits for its
+//! node to delete the data.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -92,8 +96,9 @@ fn destroy(
     Ok(())
 }
 
-/// Replaces a volume with the [`Kind::Temporary`] volume of the same name. The previous volume is
-/// discarded, and the planner replaces the frontends that mounted it.
+/// Gives the [`Kind::Temporary`] volume `id`, which holds restored data, the kind `kind`, so that
+/// it replaces the volume of the same name. That one is discarded, and the frontends that mounted
+/// it are stopped and later replaced.
 pub(super) fn adopt(state: &mut State, id: VolumeId, kind: Kind) {
     let Some(volume) = state.volumes.get(&id).cloned() else {
         return;
@@ -175,9 +180,8 @@ pub fn refuse_if_node_has_volumes(state: &State, node: NodeId) -> Result<(), Rej
     )))
 }
 
-/// For removed nodes, drops the volumes of agent services (one frontend per node) and the pending
-/// deletions. Other volumes stay, so that the services that mount them wait instead of starting
-/// without their data.
+/// For removed nodes, drops the volumes of agent services and the pending deletions. Other volumes
+/// stay, so that the services that mount them wait instead of starting without their data.
 pub(super) fn forget_nodes(state: &mut State, nodes: &BTreeSet<NodeId>) {
     let all = state.volumes.clone();
     let of_agents = all.values().filter(|volume| volume.kind == Kind::PerNode);

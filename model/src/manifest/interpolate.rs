@@ -2,7 +2,8 @@
 //!
 //! Commands are not changed here: the values would be visible in process lists, and a shell would
 //! execute them as code. Instead, a variable that a command refers to is passed to the service as
-//! if it were declared. The shell expands it in a command line, and the worker in an argument list.
+//! if its `environment` key listed it. The shell expands it in a command line, and the node that
+//! starts the process expands it in an argument list.
 
 use super::{
     DeclaredVariables, Lifecycle, MAX_CONFIG_BYTES, Manifest, MetricSource, Requirement, Run,
@@ -12,7 +13,7 @@ use crate::{release::Variables, timer::Schedule};
 
 impl Manifest {
     /// Returns the manifest for a release with these variables. Unset variables expand to the empty
-    /// string, and `text` is unchanged.
+    /// string. The field `text`, the source of the manifest, is unchanged.
     ///
     /// # Errors
     /// A message that names the first invalid value. It does not quote variable values, which may
@@ -183,8 +184,9 @@ fn substitute(text: &str, variables: &Variables) -> String {
     interpolated(text, |name| variables.get(name).map(|value| &**value))
 }
 
-/// Returns `None` if the result is too large. The values are measured first, because a config can
-/// repeat a large one thousands of times.
+/// Expands a config, the content of a file from the key `configs`. Returns `None` if the result is
+/// too large. The values are measured first, because a config can repeat a large one thousands of
+/// times.
 fn config(template: &str, variables: &Variables) -> Option<String> {
     let values = variable_names_in(template).filter_map(|name| variables.get(name));
     let added: usize = values.map(|value| value.len()).sum();

@@ -17,7 +17,8 @@ pub struct NumberTemplate {
     /// Whether 0 is the same as an absent key.
     #[wire(4)]
     pub zero_is_default: bool,
-    /// Added to the value after it has been checked.
+    /// Added to the value after the bounds have been checked. It is 0 except for `health.grace` in
+    /// a `convox.yml`, which extends the default start deadline (in seconds).
     #[wire(5)]
     pub offset: u32,
 }

@@ -1,4 +1,7 @@
 //! Timers as a manifest or a crontab defines them.
+//!
+//! A timer runs a command on a cron schedule. Each run has one or more jobs, which are processes
+//! that run the command to completion.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,10 @@
-//! What each type of resource runs: its image, its port, and the commands of its server and tools.
+//! What each type of resource (a database or cache that a manifest declares) runs: its image, its
+//! port, and the commands of its server and tools.
 //!
-//! Each engine has a shell script in `engine/`, which works in the official image and with the
-//! packages of a node. The script is passed in a variable, so that the arguments stay short and a
-//! running server keeps the tools that match its files.
+//! Each engine has a shell script in `engine/`, which works in the official image and, without a
+//! container, with the distribution packages installed on a node. The script is passed in an
+//! environment variable, so that the arguments stay short and a running server keeps the tools that
+//! match its files.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -13,7 +15,8 @@ use crate::{
 };
 
 /// The path of a resource's volume. It is not the data directory of any image, because those differ
-/// between versions. The scripts read `FLEET_MOUNT_RESOURCE`, which the worker derives from it.
+/// between versions. The scripts find the volume through `FLEET_MOUNT_RESOURCE`, a variable that
+/// the node names after this path.
 pub const DATA_PATH: &str = "/resource";
 
 /// The time between SIGTERM and SIGKILL, in which a server writes its last checkpoint.
@@ -129,8 +132,8 @@ impl Engine {
         !matches!(self, Self::Redis | Self::Memcached)
     }
 
-    /// Returns the value of `NAME_URL`. `address` is `host:port`, and `password` must need no
-    /// escaping.
+    /// Returns the URL that services get in a variable, such as `MY_DB_URL` for the resource
+    /// `my-db`. `address` is `host:port`, and `password` must need no escaping.
     #[must_use]
     pub fn url(self, address: &str, password: &str) -> String {
         match self {
@@ -205,8 +208,8 @@ impl Engine {
         available.then(|| self.call(action))
     }
 
-    /// Returns the capability of a node that has the engine's packages. Its detail lists their
-    /// versions, separated by `", "`.
+    /// Returns the name of the capability (a detected feature) that a node reports if it has the
+    /// engine's packages. The capability's `detail` lists their versions, separated by `", "`.
     #[must_use]
     pub fn packages_capability(self) -> &'static str {
         match self {

@@ -1,4 +1,4 @@
-//! Health checks of control processes.
+//! Health checks of control processes, the Raft members that also serve the API.
 
 use std::time::Duration;
 
@@ -23,8 +23,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Waits for this node's control process, and returns whether it became ready in time. Init and
-/// join succeed either way, because their files are written and the agent keeps retrying.
+/// Waits for this node's control process, and returns whether it became ready in time. `fleet node
+/// init` and `join` succeed either way, because their files are written and this process keeps
+/// trying to start the control process.
 pub(super) async fn wait_for_control(node: &Node) -> bool {
     let deadline = Instant::now() + READY_TIMEOUT;
     while Instant::now() < deadline {

@@ -36,7 +36,7 @@ impl From<CommandError> for Status {
     }
 }
 
-/// A read that no quorum has confirmed.
+/// A read failed because no quorum confirmed that the state is current.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
 pub(crate) struct NoQuorum(#[from] ReadError);
@@ -87,6 +87,8 @@ fn not_proposed(error: &ProposeError) -> Status {
             )
         }
         ProposeError::TooLarge { .. } => {
+            // The artefact is the archive of files that is uploaded for a build. It is stored
+            // outside the Raft log, so the size limit of commands does not apply to it.
             let hint = "put large data into the artefact";
             with_reason(tonic::Code::InvalidArgument, "TOO_LARGE", message, hint)
         }

@@ -74,7 +74,9 @@ impl Archive {
         &self.config
     }
 
-    /// Writes a layer as a blob; see [`layer::encode`]. Several threads may call this at once.
+    /// Writes the layer whose uncompressed tar has the digest `diff_id` in the format in which
+    /// fleet stores it (see [`layer::encode`]), and returns the number of bytes written. Several
+    /// threads may call this at once.
     pub fn encode_layer(&self, diff_id: &Digest, out: impl Write) -> Result<u64, Error> {
         let index = self.config.layers.iter().position(|id| id == diff_id);
         let input = index

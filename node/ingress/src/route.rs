@@ -1,8 +1,9 @@
 //! Selects the upstream for a request.
 //!
 //! The route table is built directly from the messages of ingress.proto, and keeps them: the
-//! types here add only parsed values and runtime state. In those messages the route version is
-//! called `generation`.
+//! types here add only parsed values and runtime state. The route version, a number that increases
+//! with each change of the routes, is called `generation` in those messages. A pool is the set of
+//! upstreams of one service of one release.
 
 mod affinity;
 mod certificates;
@@ -32,7 +33,7 @@ impl fmt::Display for EnvironmentKey {
 }
 
 /// Why a table or delta was rejected. It is rejected as a whole, because the previous table is
-/// safer than a partial one. Operators read these messages, so they use the word "frontend".
+/// safer than a partial one. Operators read these messages, so they call an upstream a "frontend".
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidRoutes {
     #[error("the delta is based on route version {base}, but version {applied} is applied")]

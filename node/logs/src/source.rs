@@ -1,4 +1,4 @@
-//! The labels of a line.
+//! The labels of a log line, which identify the process that wrote it.
 
 use std::fmt;
 
@@ -8,16 +8,18 @@ const MAX_FIELD: usize = 128;
 /// The process that wrote a line. Its text form, with tabs between the fields, is stored on disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Source<'a> {
-    /// The id of the frontend.
+    /// The id of the frontend or other process, such as that of `fleet run`. It is not a PID.
     pub process: u64,
-    /// When the environment was created; 0 for a process that was started under version 0.1.0.
+    /// When the environment was created, in Unix milliseconds. It distinguishes the environment
+    /// from a deleted one with the same name. 0 for a process that was started under fleet 0.1.0.
     pub created_ms: u64,
     pub app: &'a str,
     pub environment: &'a str,
     pub release_id: &'a str,
     pub release_name: &'a str,
     pub service: &'a str,
-    /// The log group of `fleet log list`: the service, `run`, `timer-NAME`, `build` and so on.
+    /// The name under which `fleet log list` shows the output of this kind of process: the name of
+    /// the service, `run`, `timer-NAME`, `build` and so on.
     pub group: &'a str,
     /// Names the init command or hook that wrote the line, such as `init`. Empty for the main
     /// process.

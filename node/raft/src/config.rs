@@ -13,10 +13,11 @@ use super::{OpenError, Options};
 /// - pre-vote on: a node that cannot win must not inflate its term and disturb the leader;
 /// - leader restore off: a restarted leader could serve reads from a state that is older than what
 ///   it acknowledged;
-/// - log reversion off: a follower that lost entries starts a new term when it repairs its log;
+/// - log reversion (a follower's log shrinks within a term) off: it is not needed, because a
+///   follower that lost entries starts a new term when it repairs its log;
 /// - elections off until the log is known to be complete (see [`super::monitor`]);
-/// - a leader that lost its quorum pauses its heartbeats periodically, so that five voters with
-///   partial partitions can elect another leader;
+/// - a leader that lost its quorum pauses its heartbeats periodically: otherwise, in a partial
+///   partition of five voters, the followers that it still reaches would not vote for another node;
 /// - purging in large steps: many small range tombstones make reads of the log slow.
 pub(super) fn raft_config(options: &Options) -> Result<Arc<Config>, OpenError> {
     let timers = &options.timers;

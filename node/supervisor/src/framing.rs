@@ -1,8 +1,8 @@
 //! Framing on the socket: a varint length followed by the message, split into packets.
 //!
-//! SEQPACKET limits a packet to the send buffer (about 200 KiB by default), but a spec can contain
-//! two megabytes of variables. The kernel keeps packets whole and in order, so the receiver only
-//! has to concatenate them.
+//! SEQPACKET limits a packet to the send buffer (about 200 KiB by default), but a spec (the
+//! description of a process to start) can contain two megabytes of environment variables. The
+//! kernel keeps packets whole and in order, so the receiver only has to concatenate them.
 
 use std::{collections::VecDeque, io, os::fd::OwnedFd, path::Path};
 
@@ -15,12 +15,13 @@ use rustix::{
 /// File name of the socket in the run directory. Version 0.1.0 called the supervisor "holder".
 pub(super) const SOCKET: &str = "holder.sock";
 
-/// The size of a packet. It is well below the smallest default send buffer of a unix socket.
+/// The maximum size of a packet. It is well below the smallest default send buffer of a unix
+/// socket.
 pub(super) const MAX_PACKET: usize = 64 << 10;
 
 /// The maximum size of a message. Linux limits arguments and variables to 2 MiB (a quarter of the
 /// default stack limit), so every spec fits. So does a list of a thousand processes with their last
-/// lines.
+/// lines of output.
 pub(super) const MAX_MESSAGE: usize = 32 << 20;
 
 /// The peer sent an invalid message.

@@ -1,4 +1,5 @@
-//! `env logs`.
+//! The output of `fleet env logs`: how an environment's logs are kept, and the collectors (external
+//! servers) to which they are sent.
 
 use fleet_proto::v1::GetLogSettingsResponse;
 use serde::Serialize;

@@ -25,8 +25,11 @@ enum Phase {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Victim {
+    /// The main `fleetd` process of the node.
     Agent,
+    /// The parent of the node's other processes.
     Supervisor,
+    /// The node's Raft member.
     Control,
     /// `fleetd keep`, the process that runs one container. In `Phase::Start` this is the new
     /// container, otherwise the one that the deploy replaces.
@@ -170,6 +173,8 @@ async fn prepare(
     phase: Phase,
     version: &str,
 ) -> Result<StallingProxy> {
+    // The proxy stalls each connection after this many bytes: a pull inside the new layer, and a
+    // build at its `wget`.
     let limit = if phase == Phase::Pull { 500_000 } else { 0 };
     let proxy = StallingProxy::start(registry.address(), limit).await?;
     let files = if phase == Phase::Unpack { 2000 } else { 100 };

@@ -1,4 +1,5 @@
-//! An app with PostgreSQL and Redis as resources.
+//! An app with PostgreSQL and Redis as resources: servers that its manifest declares and fleet
+//! runs. A job is the process of `fleet run`.
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
@@ -7,8 +8,8 @@ use fleet_cluster_tests::wait;
 
 use super::isolated;
 
-/// `web` is a container, whose init step fails unless the database answers. `task` is a plain
-/// process.
+/// `web` is a container, whose `initContainer` fails unless the database answers. `task` runs
+/// without a container.
 const MANIFEST: &str = r#"
 resources:
   main:
@@ -37,6 +38,7 @@ const COUNT: &str = r#"psql "$DATABASE_URL" -Atc 'select count(*) from starts'"#
 
 #[test]
 fn services_and_jobs_keep_their_data_across_deploys_and_restarts() -> Result<()> {
+    // Build these images first: that may need the network, which `isolated` cuts off.
     if images::check_machine().is_ok() {
         images::base_image("redis")?;
         images::base_image("memcached")?;
@@ -70,7 +72,7 @@ fn services_and_jobs_keep_their_data_across_deploys_and_restarts() -> Result<()>
         let answer = cli.ok(&["run", "task", "--", "bash", "-c", get]).await?;
         assert_eq!(answer.stdout, "END\r\n");
 
-        // The running frontend reaches the next process with the same URL.
+        // The running frontend reaches the database's replacement process with the same URL.
         cli.ok(&["ps", "stop", &database]).await?;
         wait::until_within("the database is back", DEADLINE, async || {
             ensure!(process(&app).await? != database, "it is still running");

@@ -1,5 +1,5 @@
-//! Chooses the node for a resource: the one that has its data, or else one that passes the general
-//! filters and can run its software.
+//! Chooses the node for a resource (a database or cache): the one that has its data, or else one
+//! that passes the filters for frontends and can run its software.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -16,7 +16,9 @@ use crate::{
     resource::Resource,
 };
 
-/// `fits` returns whether the node has the requested CPU, memory and GPUs.
+/// Returns why the node cannot run the resource, as the end of a sentence that starts with "N
+/// nodes", or `None` if it can. `fits` returns whether the node has the requested CPU, memory and
+/// GPUs.
 fn refusal(
     state: &State,
     resource: &Resource,
@@ -25,7 +27,8 @@ fn refusal(
     now: Time,
 ) -> Option<&'static str> {
     // There is no alternative to the node with the data, so accept that node even if it is draining
-    // or quarantined. The requests of the resource are already reserved there.
+    // or quarantined (avoided after repeated outages), if its `lease` shows that it sends
+    // heartbeats. The CPU and memory of the resource are already reserved there.
     match resource.data_node(state) {
         Some(id) if id != node.id => return Some("do not have its data"),
         Some(_) => return (node.lease != Lease::Ready).then_some("do not respond"),
@@ -50,6 +53,7 @@ fn refusal(
         return Some("need a newer fleetd to run resources");
     }
     let definition = &resource.definition;
+    // A known type of database without an image runs from the node's distribution packages.
     let packages = definition.engine().filter(|_| definition.image.is_none());
     packages
         .is_some_and(|engine| !engine.is_installed(node, definition.version.as_deref()))

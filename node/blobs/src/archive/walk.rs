@@ -37,7 +37,8 @@ pub(super) struct FileMetadata {
 /// The size of an archive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// The number of entries, without the root, pax headers and GNU long names.
+    /// The number of entries, including one for the root directory if the archive has it. Pax
+    /// headers and GNU long names do not count.
     pub entries: u64,
     /// Bytes of the tar stream after decompression.
     pub unpacked: u64,
@@ -147,6 +148,7 @@ enum Entry {
     HardLink {
         name: Name,
         target: Name,
+        /// The link's target, for error messages.
         printable_name: String,
     },
 }

@@ -1,4 +1,5 @@
-//! `fleet.v1.Cluster`.
+//! The gRPC service `fleet.v1.Cluster`. The format level is the version of the format of the
+//! replicated state.
 
 mod backup;
 
@@ -16,6 +17,7 @@ use crate::{
 
 #[tonic::async_trait]
 impl Cluster for Api {
+    /// Raises the format level to the latest. It does not install or restart anything.
     async fn upgrade(
         &self,
         _call: Request<v1::UpgradeClusterRequest>,

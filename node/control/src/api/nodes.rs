@@ -1,4 +1,5 @@
-//! `fleet.v1.Nodes`.
+//! The gRPC service `fleet.v1.Nodes`. A request with `stale` accepts this node's state without a
+//! quorum. A worker is a node that runs frontends.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -105,6 +106,7 @@ impl Nodes for Api {
             .await
     }
 
+    /// Makes the node a preferred Raft voter. With `undo`, the leader decides again.
     async fn promote(&self, call: Request<v1::ChangeNodeRequest>) -> NodeReply {
         let request = message(call);
         let change = vote(Vote::Always, request.undo);
@@ -112,6 +114,7 @@ impl Nodes for Api {
             .await
     }
 
+    /// Keeps the node a Raft learner. With `undo`, the leader decides again.
     async fn demote(&self, call: Request<v1::ChangeNodeRequest>) -> NodeReply {
         let request = message(call);
         let change = vote(Vote::Never, request.undo);
@@ -173,6 +176,7 @@ impl Api {
     fn node(&self, state: &State, health: &Health, node: &Node) -> v1::Node {
         let own_problems = || health.problems.iter().filter(|p| p.node == Some(node.id));
         let degraded = own_problems().any(|problem| problem.kind.degrades_node());
+        // `build` is the version of fleetd in the node's last status report.
         let build = |source| Some(self.0.monitor.report(node.id, source)?.build);
         let build = build(Source::Control).or_else(|| build(Source::Agent));
         // Only workers have a `lease`, a liveness state based on heartbeats. A node without the

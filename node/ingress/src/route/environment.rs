@@ -42,7 +42,7 @@ pub(crate) struct Environment<C> {
     pub(super) pools: Vec<Pool<C>>,
     /// For each of `routes.hosts`, the index of its pool.
     pub(super) host_pools: Vec<usize>,
-    /// The route version that introduced this revision.
+    /// The version of the route table that introduced this revision.
     pub(super) since_route_version: u64,
     /// Shared by all revisions of the environment.
     pub(crate) retry_budget: Arc<RetryBudget>,
@@ -62,7 +62,7 @@ pub(super) struct Pool<C> {
     /// `None` without session affinity.
     pub(super) cookies: Option<AffinityCookies>,
     allowlist: Allowlist,
-    /// Counts the requests that the ingress answers itself.
+    /// Counts the requests that the ingress answers itself, for example with an error page.
     pub(super) stats: Arc<RequestStats>,
 }
 
@@ -163,7 +163,8 @@ impl<C> Environment<C> {
         millis(nonzero_or(settings.hold_ms, DEFAULT_HOLD_MS))
     }
 
-    /// Returns how long a tunnel to `pool` stays open after its host or port is routed elsewhere.
+    /// Returns how long a tunnel (a relayed connection, such as a WebSocket) to `pool` stays open
+    /// after its host or port is routed elsewhere.
     pub(super) fn drain_timeout(&self, pool: usize) -> Duration {
         let pool = all_pools(&self.routes).nth(pool);
         pool.and_then(|pool| pool.drain_ms)

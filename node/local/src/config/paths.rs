@@ -1,4 +1,7 @@
 //! The names of all files and directories in the data directory.
+//!
+//! The agent is the main `fleetd` process of a node, and the supervisor is the parent of the node's
+//! other processes. Control nodes are the members of the Raft cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -17,6 +20,7 @@ impl Paths {
         &self.root
     }
 
+    /// The cluster id and node id. The file exists only while the node belongs to a cluster.
     pub fn identity(&self) -> PathBuf {
         self.root.join("identity.toml")
     }
@@ -36,7 +40,7 @@ impl Paths {
         self.trust().join("node.toml")
     }
 
-    /// The certificates of the trusted authorities.
+    /// The certificates of the trusted certificate authorities.
     pub fn authorities(&self) -> PathBuf {
         self.trust().join("authorities.pem")
     }
@@ -67,10 +71,13 @@ impl Paths {
         self.trust().join("renewal-key")
     }
 
+    /// The API addresses of the control nodes.
     pub fn peers(&self) -> PathBuf {
         self.root.join("peers.toml")
     }
 
+    /// A marker that allows a new member to start with empty Raft storage. Without it, empty
+    /// storage means that the data was lost.
     pub fn first_start(&self) -> PathBuf {
         self.root.join("first-start.toml")
     }
@@ -121,6 +128,7 @@ impl Paths {
         self.root.join("restoring.backup")
     }
 
+    /// The files of builds and other large data, stored by digest.
     pub fn blobs(&self) -> PathBuf {
         self.root.join("blobs")
     }
@@ -130,6 +138,7 @@ impl Paths {
         self.root.join("git")
     }
 
+    /// The files of the worker, the part of the agent that runs frontends.
     pub fn worker(&self) -> PathBuf {
         self.root.join("worker")
     }

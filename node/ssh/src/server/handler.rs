@@ -19,6 +19,7 @@ use crate::key::fingerprint;
 
 const MAX_CHANNELS: usize = 64;
 const MAX_VARIABLES: usize = 32;
+/// How long a closed forwarding channel may still deliver its input.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum length of a user name, a host name, or a variable with its value.
 const MAX_NAME_BYTES: usize = 255;
@@ -30,6 +31,7 @@ const FAILURE_EXIT_STATUS: u32 = 255;
 pub(super) struct Handler<B> {
     backend: Arc<B>,
     login: Option<Login>,
+    /// Reports the first successful authentication to the creator of this handler.
     login_sender: Option<oneshot::Sender<Login>>,
     channels: BTreeMap<ChannelId, Channel>,
     /// Closed forwarding channels that still deliver their input.

@@ -1,4 +1,5 @@
-//! Finds the parent directories for the cgroups of a supervisor.
+//! Finds the parent directories for the cgroups in which the supervisor, the parent of a node's
+//! processes, runs them.
 
 use std::{
     fs, io,
@@ -10,8 +11,9 @@ use super::{Cgroup, Kind, members, write};
 
 /// The directories in which the cgroups of processes are created.
 pub(in super::super) struct Hierarchy {
+    /// The v2 directory first, then one for each usable v1 controller unless `unified` is set.
     roots: Vec<(Kind, PathBuf)>,
-    /// The v2 hierarchy has controllers.
+    /// The v2 hierarchy has the memory controller, so limits are set there and v1 is not used.
     unified: bool,
 }
 
@@ -46,7 +48,7 @@ impl Hierarchy {
         } else {
             for (kind, mount) in mounts.v1 {
                 let dir = mount.join(name);
-                // An unusable controller is reported as a missing capability.
+                // A failure is not an error here: `has` then returns false for this controller.
                 if create_dir(&dir).is_ok() {
                     roots.push((kind, dir));
                 }
@@ -175,6 +177,7 @@ fn create_dir(dir: &Path) -> Result<(), CgroupError> {
 /// Enables the controllers for the children of a v2 cgroup, one at a time because one may be
 /// missing.
 fn enable_controllers(dir: &Path) {
+    // `Kind::V1` lists the memory, cpu and pids controllers, which have the same names in v2.
     for kind in Kind::V1 {
         let _ = write(
             &dir.join("cgroup.subtree_control"),

@@ -1,7 +1,9 @@
-//! The text log of a process whose output does not go to the log store, such as the ingress or a
-//! build step. When the file `current` is full, it replaces `previous`.
+//! The text log of a process, such as the ingress or an image build, whose output does not go to
+//! the node's searchable store of app logs. When the file `current` is full, it replaces
+//! `previous`.
 //!
-//! Every line begins with its time and stream. Lines that cannot be written are counted.
+//! Every line begins with its time and stream. Lines that cannot be written are dropped, and their
+//! number is logged when writing works again.
 
 use std::{
     fs::{self, File},
@@ -16,6 +18,7 @@ use crate::clock;
 
 pub(super) struct Files {
     pub(super) dir: PathBuf,
+    /// The size in bytes at which `current` is full.
     limit: u64,
     /// The open file `current` and its size.
     pub(super) file: Option<(File, u64)>,

@@ -1,8 +1,9 @@
 //! Keeps two processes from having an exclusive [`Claim`] with the same name. A claim names
 //! something that a process uses, such as a volume or a GPU.
 //!
-//! Claims are part of a process's record, and end only when its whole tree is gone. The guarantee
-//! therefore survives the death of the agent and of the supervisor.
+//! Claims are stored on disk with the process, and end only when it and all its descendants are
+//! gone. The guarantee therefore survives the death of this supervisor and of its client, the
+//! node's main `fleetd` process.
 
 use super::{
     super::{
@@ -14,8 +15,9 @@ use super::{
 };
 
 impl Table {
-    /// Refuses a new process with a conflicting claim. If the conflict is about to end, the refusal
-    /// is `Refusal::Internal`, so that the worker tries again.
+    /// Refuses a new process if another has the same exclusive claim, or if the processes with one
+    /// of its claims are frozen (paused while their files are copied). If the obstacle is about to
+    /// end, the refusal is `Refusal::Internal`, so that the client tries again.
     pub(super) fn check_claims(&self, spec: &ProcessSpec) -> Result<(), Refused> {
         for claim @ Claim { name, exclusive } in &spec.claims {
             if self.freeze.as_ref().is_some_and(|it| it.claim == *name) {

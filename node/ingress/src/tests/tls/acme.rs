@@ -87,7 +87,8 @@ async fn a_host_that_the_certificate_does_not_cover_is_not_redirected() {
     assert_eq!(get(stream, HOST, "/").await, (200, "1".to_owned()));
 }
 
-/// The connection must close, because the ingress stops checking message framing after an upgrade
+/// When the ingress answers an upgrade request itself, with a redirect or a challenge response, the
+/// connection must close, because the ingress stops checking message framing after an upgrade
 /// request.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_intercepted_upgrade_request_closes_the_connection() {

@@ -1,4 +1,5 @@
-//! A cluster of real daemons on one machine, and a command line that is connected to it.
+//! A cluster of real daemons on one machine, and a command line (a [`Cli`], which runs `fleet`
+//! commands) that is connected to it.
 
 mod conditions;
 
@@ -57,7 +58,8 @@ impl Cluster {
         Cluster::start_nodes(cluster, count).await
     }
 
-    /// Like [`Cluster::start`], with a network namespace per node, so that links can be cut.
+    /// Like [`Cluster::start`], with a network namespace per node, so that a test can cut the
+    /// network between nodes.
     pub async fn start_in_namespaces(count: usize) -> Result<Cluster> {
         let lan = Lan::create(count)?;
         Cluster::start_nodes(Self::empty(Some(lan))?, count).await
@@ -231,7 +233,7 @@ impl Cluster {
         });
         ensure!(copied, "{} cannot be copied", original.dir.display());
         // Removes `run`, which records the node's processes. The copy runs on the same machine and
-        // would otherwise adopt the processes of the original.
+        // would otherwise treat the processes of the original as its own.
         std::fs::remove_dir_all(copy.dir.join("run"))?;
         Ok(copy)
     }
@@ -242,8 +244,8 @@ impl Cluster {
         Ok(self.cli.ok(&command).await?.stdout.trim().to_owned())
     }
 
-    /// Removes a node that has left the cluster. Stops its agent and checks that no other process
-    /// remains.
+    /// Removes a node that has left the cluster from `nodes`. Stops its agent and checks that no
+    /// other process remains.
     pub async fn retire(&mut self, index: usize) -> Result<()> {
         let mut node = self.nodes.remove(index);
         node.stop().await?;
@@ -276,7 +278,7 @@ impl Cluster {
         self.lan.as_ref().context("this cluster is on loopback")
     }
 
-    /// Returns a command line that runs on the machine of `node`.
+    /// Returns a command line that uses the local socket of `node`, as if it ran on that machine.
     pub fn cli_on(&self, node: &Node) -> Cli {
         self.cli
             .with_env("FLEET_SOCKET", &node.socket().to_string_lossy())

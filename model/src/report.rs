@@ -1,4 +1,9 @@
 //! The reasons why the planner is waiting. `env describe`, `--wait` and events show the same text.
+//!
+//! The planner is the loop in the leader that places frontends and advances rollouts. A rollout
+//! switches an environment from the outgoing to the incoming release; a promotion is a rollout that
+//! does so gradually. A job is a one-off command, and a resource is a database or cache that fleet
+//! runs for an app.
 
 use std::{borrow::Cow, fmt};
 
@@ -30,7 +35,7 @@ pub enum Reason {
         /// Describes the oldest frontend that is not healthy.
         slowest: Option<String>,
     },
-    /// The release command runs as this job.
+    /// The manifest's release command, such as a database migration, runs as this job.
     ReleaseCommand { job: String },
     /// No node can take another frontend.
     NoNode {
@@ -56,6 +61,7 @@ pub enum Reason {
         is_failing: bool,
     },
     /// A frontend must stop before its replacement starts, but no node can take the replacement.
+    /// `why` is worded to follow the name in `frontend`.
     Stuck { frontend: String, why: String },
     /// Many workers were lost at once, so replacements are throttled.
     MassFailure {
@@ -73,7 +79,8 @@ pub enum Reason {
         /// The reason of the last failure.
         last: String,
     },
-    /// The incoming release has not reached the count of the outgoing one.
+    /// The incoming release does not have as many healthy frontends as it needs to replace the
+    /// outgoing one.
     Warming { healthy: u32, wanted: u32 },
     /// Frontends are being replaced. `left` is the number that the outgoing release still has.
     Rolling {
@@ -90,7 +97,7 @@ pub enum Reason {
         wanted: u32,
         cause: String,
     },
-    /// Live ingresses have not confirmed a route version.
+    /// Live ingresses have not confirmed this version of the route table.
     Unconfirmed {
         route_version: u64,
         nodes: Vec<NodeName>,
@@ -102,11 +109,12 @@ pub enum Reason {
     InFlight { frontends: u32, remaining: Millis },
     /// A new leader has no report from these ingresses yet.
     AwaitingReports { nodes: Vec<NodeName> },
-    /// A worker runs the build step.
+    /// A worker runs the build step: it builds or pulls a build's images and runs its build
+    /// commands.
     Building { node: NodeName },
     /// No worker can take the build step.
     NoBuilder { refusals: Vec<Refusal> },
-    /// Control nodes are copying the artefact.
+    /// Control nodes are copying the artefact, the stored files of a build.
     Copies { have: u32, want: u32 },
     /// These nodes cannot store artefacts.
     DiskFull { nodes: Vec<NodeName> },
@@ -125,6 +133,7 @@ pub struct NodeName {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     pub nodes: u32,
+    /// Worded to follow the number of nodes.
     pub why: Cow<'static, str>,
 }
 

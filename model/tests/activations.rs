@@ -1,7 +1,8 @@
 //! Commands that overlap with an activation, and the hints in their rejections.
 //!
 //! An activation switches traffic to a loaded release, which is one whose frontends were started
-//! without traffic.
+//! without traffic. A rollout is the record of such a switch, from the outgoing to the incoming
+//! release.
 
 use fleet_model::{
     Command,
@@ -12,7 +13,8 @@ use fleet_model::{
 
 use crate::common::{Fleet, app, prod, web};
 
-/// `aaaa111` is active, and `bbbb222` is loading and waits to be activated.
+/// `aaaa111` is active, and `bbbb222` is loading and waits to be activated. The goal is what
+/// `activate --wait` would wait for.
 fn activating() -> (Fleet, Goal) {
     let mut fleet = Fleet::latest(2, &[("web", web())]);
     fleet.load("bbbb222", &[("web", web())]);

@@ -1,5 +1,6 @@
 //! The size limit of the variables of a release. At format level 1, the stored format of fleet
-//! 0.1.0, `apply` does not enforce the limit.
+//! 0.1.0, the state machine does not enforce the limit; it is checked only before a command is
+//! proposed to Raft.
 
 use fleet_model::{
     Command, Time,
@@ -39,6 +40,7 @@ fn apply(shop: &mut CheckedState, change: VariableChange) -> Result<(), Code> {
     result.map(drop).map_err(|rejection| rejection.code)
 }
 
+/// Returns a state in which `shop/prod` has `tenths` variables of size [`TENTH`].
 fn shop(level: FormatLevel, tenths: usize) -> CheckedState {
     let mut shop = CheckedState::new();
     shop.state.format = level;

@@ -1,5 +1,8 @@
 //! The key of a node. The private key never leaves the node, which sends only the public key and a
 //! proof of possession.
+//!
+//! Despite its name, [`NodeKey`] also holds other keys, such as those of ACME certificates. These
+//! are stored encrypted in the replicated state.
 
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData, SignatureAlgorithm, SigningKey as _};
 use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};

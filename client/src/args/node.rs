@@ -1,4 +1,4 @@
-//! `node`.
+//! The arguments of `fleet node`.
 
 use clap::{Args, Subcommand};
 

@@ -49,6 +49,7 @@ async fn add(session: &mut Session, options: KeyAdd) -> Result {
         .name
         .or_else(|| environments.pop().filter(|_| !environments.is_empty()));
     let name = name.ok_or_else(|| Failure::usage("the key needs a name").hint(USAGE))?;
+    // `--restrict-ssh` forbids a shell, unless `--ssh-allow-environments` lists environments.
     let no_shell = options.no_shell || (options.restrict_ssh && environments.is_empty());
     environments.extend(options.environments);
     environments.extend(session.globals.env.clone());

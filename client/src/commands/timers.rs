@@ -1,4 +1,4 @@
-//! `timers`: scheduled commands and their runs.
+//! `timers`: scheduled commands and their runs. A job is the process that executes a run.
 
 use std::time::Duration;
 

@@ -16,11 +16,13 @@ pub(crate) struct CertificateView {
     name: String,
     common_name: String,
     organization: String,
+    /// The host names that the certificate covers.
     names: Vec<String>,
     begins: Time,
     expires: Time,
     /// The number of whole days until the certificate expires. It is negative after the expiry.
     days_left: Option<i64>,
+    /// When the cluster stored the certificate, also if it was issued with ACME.
     uploaded: Time,
     environments: Vec<String>,
     issuer: String,

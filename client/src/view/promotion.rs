@@ -14,9 +14,10 @@ pub(crate) struct PromotionView {
     /// Whether the rollout was already running before this command.
     attached: bool,
     changed: bool,
+    /// The Raft log index of the command.
     log_index: u64,
     notices: Vec<String>,
-    /// Absent if the command did not wait.
+    /// `None` if the command did not wait.
     pub(crate) outcome: Option<String>,
 }
 

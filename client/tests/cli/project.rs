@@ -48,6 +48,7 @@ impl Project {
         self.create_release_in("", arguments).await
     }
 
+    /// Like [`Self::create_release`], in a subdirectory of the repository.
     pub(crate) async fn create_release_in(&self, directory: &str, arguments: &str) -> Outcome {
         let command = self.command(&format!("release create {arguments} --no-wait"));
         command

@@ -31,6 +31,7 @@ async fn a_failure_leaves_no_trace_in_later_releases() -> Result<()> {
 
     let live = format!("release {first} is live in prod");
     let expected_error = ["exits at once because FAIL is set", &live];
+    // `-p` deploys the change at once. Without it, a change is pending until the next deploy.
     cli.expect_failure(1, &expected_error, &["env", "set", "FAIL=exit", "-p"])
         .await?;
     cli.ok(&["env", "set", "A=1"]).await?;

@@ -12,7 +12,8 @@ async fn copied_and_removed_nodes_are_refused_with_advice() -> Result<()> {
     let last = cluster.nodes.len() - 1;
 
     // Of two machines with the same identity, the leader accepts the one that connects first. If a
-    // pause causes an election, the copy may reach the new leader first, so the test is retried.
+    // stall of the test machine causes an election, the copy may reach the new leader first, so the
+    // test is retried.
     wait::retry_if_paused(async || {
         let mut copy = cluster.copy(last)?;
         let outcome = check_copy_is_refused(&cluster, &mut copy, last).await;
@@ -39,7 +40,8 @@ async fn check_copy_is_refused(cluster: &Cluster, copy: &mut Node, original: usi
         ensure!(reason.contains(word), "no {word:?} in {reason}");
     }
 
-    // The operator confirms a move by mistake: the original is still running.
+    // The operator declares with `fleetd moved` that the data directory was moved, although the
+    // original is still running.
     copy.confirm_move().await?;
     copy.start().await?;
     let original = &cluster.nodes[original];

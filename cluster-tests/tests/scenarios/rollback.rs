@@ -23,7 +23,8 @@ async fn a_rollback_starts_no_process_and_changes_the_routes_once() -> Result<()
     let (mut target, mut other) = (first.clone(), second);
     wait::retry_if_paused(async || {
         let outcome = activate_and_check(&cluster, &target).await;
-        // A retry switches back to the other release.
+        // The check is retried if the test machine stalled during it. A retry switches back to the
+        // other release.
         std::mem::swap(&mut target, &mut other);
         outcome
     })
@@ -71,7 +72,7 @@ async fn activate_and_check(cluster: &Cluster, release: &str) -> Result<()> {
     let after = leader.status().await?;
     let versions = after.route_generation - before.route_generation;
     ensure!(versions == 1, "{versions} route tables for one switch");
-    // The expected log entries are the command, the switch, and those that end the rollout
+    // The expected log entries are the command, the switch, and those that record its completion
     // (ingresses have confirmed, old release has drained).
     let entries = after.committed_index - before.committed_index;
     ensure!(

@@ -16,19 +16,20 @@ pub struct BuildOrder {
     pub attempt: u32,
     #[wire(3)]
     pub app: String,
+    /// The uploaded archive of the app's source.
     #[wire(4)]
     pub source: Artefact,
     /// The commands run in this order, after the images are built or pulled.
     #[wire(5)]
     pub commands: Vec<BuildCommand>,
-    /// The modification time of every file in the artefact.
+    /// The modification time of every file in the archive that the build produces.
     #[wire(6)]
     pub created: Time,
     #[wire(7)]
     pub images: Vec<ImageOrder>,
     #[wire(8)]
     pub registries: Vec<RegistryAccess>,
-    /// The layers that the cluster has. They are not downloaded, exported or uploaded.
+    /// The image layers that the cluster has. They are not downloaded, exported or uploaded.
     #[wire(9)]
     pub known_layers: Vec<String>,
 }
@@ -43,6 +44,7 @@ pub struct BuildCommand {
     pub path: String,
     #[wire(3)]
     pub command: Run,
+    /// The build arguments from the manifest.
     #[wire(4)]
     pub arguments: BTreeMap<String, String>,
 }
@@ -62,6 +64,7 @@ pub struct ImageOrder {
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum ImageInput {
+    /// The name of an image to pull, such as `nginx`.
     #[wire(2)]
     Reference(String),
     #[wire(3)]
@@ -78,8 +81,10 @@ pub struct RegistryAccess {
     pub username: String,
     #[wire(3)]
     pub password: String,
+    /// Servers that are tried before `server`, in order.
     #[wire(4)]
     pub mirrors: Vec<String>,
+    /// Plain HTTP is allowed.
     #[wire(5)]
     pub insecure: bool,
 }

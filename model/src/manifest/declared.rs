@@ -1,11 +1,12 @@
-//! The `environment` sections of a manifest.
+//! The `environment` sections of a manifest, which declare the environment variables that services
+//! get.
 
 use fleet_wire::Wire;
 
 /// An `environment` section.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct DeclaredVariables {
-    /// `"*"`: all variables.
+    /// The section contains `"*"`, which stands for all variables of the release.
     #[wire(1)]
     pub everything: bool,
     /// In manifest order. A later declaration of a name overrides an earlier one.

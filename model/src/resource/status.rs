@@ -1,4 +1,5 @@
-//! The properties of a resource that depend on the rest of the state.
+//! The properties of a resource (a database or cache that fleet runs for an app) that depend on the
+//! rest of the state.
 
 use super::Resource;
 use crate::{
@@ -40,7 +41,7 @@ impl Resource {
         }
     }
 
-    /// Whether the services and jobs that use it may start.
+    /// Whether the services and jobs (one-off commands) that use it may start.
     #[must_use]
     pub fn is_ready(&self, state: &State) -> bool {
         self.status(state) == Status::Running
@@ -106,7 +107,8 @@ impl Resource {
         self.data(state)?.node
     }
 
-    /// Returns `None` if it runs the packages of its node.
+    /// Returns its container image, or `None` if it runs from the distribution packages that are
+    /// installed on its node.
     #[must_use]
     pub fn image<'a>(&self, state: &'a State) -> Option<&'a Image> {
         let build = state.builds.get(&self.definition.build)?;

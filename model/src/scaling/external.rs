@@ -1,4 +1,5 @@
-//! Selects the external metrics that the leader reads, and turns their values into signals.
+//! Selects the external metrics that the leader reads, and turns their values into signals, the
+//! load measurements that the autoscaler uses.
 //!
 //! An external metric is a number that the app provides for autoscaling, such as the length of a
 //! queue.
@@ -12,7 +13,8 @@ use crate::{
 };
 
 /// Returns the autoscaled services that have an external metric. Only active releases count: the
-/// metric describes the whole environment, and a promotion adds up the signals of both releases.
+/// metric describes the whole environment, and during a deploy the signals of the old and the new
+/// release are added up, which would count it twice.
 pub fn external_metrics(
     state: &State,
 ) -> impl Iterator<Item = ((LoadedKey, ServiceName), &ExternalMetric)> {
@@ -47,6 +49,7 @@ pub fn metric_frontend<'a>(
     state.frontends.get(&group.ready().nth(turn as usize)?)
 }
 
+/// Adds a reading of the metric, in thousandths, to `signals`, or records why it failed.
 pub(super) fn record(
     signals: &mut ServiceSignals,
     state: &State,
@@ -63,9 +66,9 @@ pub(super) fn record(
     };
     let loaded = state.loaded.get(key);
     let metric = loaded.and_then(|l| l.manifest.services.get(service)?.external_metric.as_ref());
-    // A signal is the total of all frontends. An absolute metric is therefore multiplied by the
-    // number of frontends, which gives the formula of the Kubernetes autoscaler: `ready * value /
-    // target`.
+    // A signal is the total of all frontends. An absolute metric, whose target applies to the value
+    // itself instead of its share per frontend, is therefore multiplied by the number of frontends,
+    // which gives the formula of the Kubernetes autoscaler: `ready * value / target`.
     let frontends = match metric.is_some_and(|metric| metric.is_absolute) {
         true => state.group(key, service).map_or(0, |group| group.healthy()),
         false => 1,

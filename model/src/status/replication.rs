@@ -1,4 +1,4 @@
-//! Decides whether a member follows the leader's log.
+//! Decides whether a Raft member keeps up with the leader's log.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use super::GRACE;
 use crate::{ids::NodeId, time::Millis};
 
 /// A member that makes progress may be this many entries behind. It equals the number of entries
-/// between two snapshots.
+/// between two Raft snapshots.
 const MAX_LAG: u64 = 10_000;
 
 /// Replication to one member, as the leader sees it.
@@ -14,6 +14,7 @@ const MAX_LAG: u64 = 10_000;
 pub struct Follower {
     /// Time since its last response; `None` if it has not responded to this leader.
     pub silent_for: Option<Millis>,
+    /// The index up to which its log matches that of the leader.
     pub matched: u64,
     /// Entries that it lacks.
     pub entries_behind: u64,
@@ -21,8 +22,11 @@ pub struct Follower {
 
 /// Why a member does not follow.
 pub(super) enum Lag {
+    /// It has not responded for [`GRACE`], or never to this leader.
     Silent,
+    /// It responds, but lacks entries and has made no progress for [`GRACE`].
     Stalled,
+    /// It is more than [`MAX_LAG`] entries behind.
     Slow,
 }
 

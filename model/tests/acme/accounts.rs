@@ -99,7 +99,7 @@ fn an_unknown_account_is_registered_again() {
             .is_none()
     );
     register(&mut fixture, revision).unwrap();
-    // A new host keeps the account.
+    // Changing the certificate's host names keeps the account.
     let mut changed = request("shop", &["other.test"]);
     changed.replace = true;
     fixture.change(AcmeChange::Manage(changed.clone())).unwrap();
@@ -108,7 +108,8 @@ fn an_unknown_account_is_registered_again() {
             .sealed_credentials
             .is_some()
     );
-    // A new contact address needs a new account. Its orders restart without counting as failed.
+    // A new contact address needs a new account. The orders of the old account restart without
+    // counting as failed.
     fixture.request("other", &["third.test"]);
     fixture.settle();
     fixture.place("other");

@@ -1,5 +1,5 @@
 //! A simulated cluster under load. Each second, agents report CPU use, ingresses report requests,
-//! and the planner runs.
+//! and the planner, which decides on counts and places frontends, runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,8 +43,8 @@ pub fn prod() -> EnvironmentKey {
 }
 
 impl Cluster {
-    /// Three nodes, scaling limits of 2 to 20 frontends, and `aaaa111` active with two healthy
-    /// frontends.
+    /// Three nodes, scaling limits of 2 to 20 frontends, and release `aaaa111` active with two
+    /// healthy frontends.
     pub fn new() -> Self {
         Self::with_service(web())
     }
@@ -100,6 +100,7 @@ impl Cluster {
         assert!(result.is_ok(), "{result:?}");
     }
 
+    /// Creates a build with the service `web`, stored on all nodes. `number` determines its digest.
     pub fn build(&mut self, name: &str, number: u64, spec: Service) {
         self.commit(Command::CreateBuild(NewBuild {
             app: app("shop"),
@@ -122,6 +123,7 @@ impl Cluster {
         }
     }
 
+    /// Starts a deploy of the build `name`.
     pub fn promote(&mut self, name: &str) {
         self.commit(Command::Promote {
             environment: prod(),
@@ -299,6 +301,7 @@ impl Cluster {
         (key, loaded)
     }
 
+    /// Returns the desired number of frontends of the active release.
     pub fn count(&self) -> u32 {
         self.active().1.desired[&service("web")]
     }

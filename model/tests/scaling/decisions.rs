@@ -1,5 +1,5 @@
-//! Properties of decisions for arbitrary input: bounds, rates and waiting times are respected, and
-//! missing samples never lower a count.
+//! Properties of autoscaling decisions for arbitrary input: bounds, rates and waiting times are
+//! respected, and missing samples never cause scaling down.
 
 use fleet_model::{
     Time,
@@ -21,7 +21,9 @@ struct Input {
     desired: u32,
     ready: u32,
     history: ScalingHistory,
+    /// The start and the end of an interval, and the load in it.
     samples: Vec<(Time, Time, Totals)>,
+    /// How complete the reports about frontends are; `ingresses` is the same for ingresses.
     frontends: Coverage,
     ingresses: Coverage,
     blockers: Blockers,
@@ -254,8 +256,8 @@ proptest! {
         match input.policy {
             Policy::Step(_) => prop_assert!(complete(input.frontends, all, Step::DOWN_WINDOW)),
             Policy::Target(target) => {
-                // The autoscaler stores the peaks of only five minutes, so a longer cooldown needs
-                // no more reports than that.
+                // The autoscaler remembers the peak load of only the last five minutes, so a longer
+                // cooldown needs no more reports than that.
                 let window = target.cooldown.min(Millis::seconds(300)).max(Target::SLOW_WINDOW);
                 let memory = target.memory_percent.is_some() && input.size.memory_bytes.is_some();
                 if target.cpu_percent.is_some() || memory {
@@ -295,7 +297,7 @@ proptest! {
         prop_assert!(since.is_none_or(|since| since >= target.cooldown));
     }
 
-    /// Missing reports never cause a lower count than complete ones.
+    /// Fewer reports never cause a lower count, except that they may reduce or prevent an increase.
     #[test]
     fn missing_reports_never_lower_the_count(input in input(), fresh in 0..12_u32) {
         let with_fewer_reports = Input {

@@ -1,4 +1,4 @@
-//! Executes script commands on a cluster with simulated workers.
+//! Executes the lines of a test script on the state of a cluster with simulated workers.
 
 use fleet_model::{
     Command, Outcome, Rejection, Time,
@@ -27,6 +27,7 @@ pub struct Runner {
     observations: Observations,
     /// A counter that makes digests and request ids unique.
     sequence: u64,
+    /// The id of the first event that is not in the output yet.
     next_event: u64,
 }
 
@@ -109,6 +110,7 @@ impl Runner {
         self.checked.request(self.now, Some(&request), command)
     }
 
+    /// Creates a cluster with `count` nodes.
     fn nodes(&mut self, count: u64) -> Result<Outcome, Rejection> {
         let init = Command::InitCluster {
             id: "c1".to_owned(),
@@ -144,6 +146,8 @@ impl Runner {
         })
     }
 
+    /// Records heartbeats and runs the planner, which places frontends and advances deploys.
+    /// Returns what it still waits for.
     fn plan(&mut self) -> Vec<Waiting> {
         for node in self.checked.state.nodes.keys() {
             self.observations.workers.insert(*node, self.now);
@@ -192,6 +196,7 @@ impl Runner {
         panic!("the workers do not settle");
     }
 
+    /// Returns the commands that record the copies of blobs that the nodes should fetch.
     fn copies(&self) -> Vec<Command> {
         let state = &self.checked.state;
         let copy = |node: NodeId| {
@@ -203,6 +208,8 @@ impl Runner {
         state.nodes.keys().copied().flat_map(copy).collect()
     }
 
+    /// Returns the workers' next report for each frontend that has yet to start or stop. `failing`
+    /// is a release name and the output with which its frontends fail; ` / ` separates lines.
     fn reports(&self, failing: Option<(&str, &str)>) -> Vec<Command> {
         let state = &self.checked.state;
         let fails = |frontend: &Frontend| {

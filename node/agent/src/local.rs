@@ -37,7 +37,8 @@ use super::{
 pub(super) fn serve(agent: Arc<Agent>) -> anyhow::Result<JoinHandle<anyhow::Result<()>>> {
     let path = agent.paths.agent_socket();
     let failed = || format!("failed listening on {}", path.display());
-    // A killed agent leaves its socket behind. The lock guarantees that no other agent is running.
+    // A killed agent leaves its socket behind. This agent holds the lock file of the data
+    // directory, which guarantees that no other agent is running.
     match std::fs::remove_file(&path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             return Err(error).with_context(failed);
@@ -287,6 +288,8 @@ fn init_response(node: &Node) -> v1::InitResponse {
     }
 }
 
+/// On a control node, waits for the control process. Only logs a warning if it does not become
+/// ready.
 async fn wait_ready(node: &Node) {
     if node.settings.roles.has(Role::Control) && !ready::wait_for_control(node).await {
         tracing::warn!("the control process is not ready yet; see its log in the data directory");
@@ -324,7 +327,8 @@ async fn processes(agent: &Agent) -> Vec<v1::LocalProcess> {
     let mut processes = vec![process("agent", std::process::id())];
     // Errors are ignored, because a partial status is still useful.
     if let Ok(supervisor) = agent.supervisor.ping().await {
-        // The API keeps "holder", the name of the supervisor in version 0.1.0.
+        // The API keeps "holder", the name in version 0.1.0 of the supervisor, the daemon that runs
+        // the node's processes.
         processes.push(process("holder", supervisor.pid));
     }
     let managed = agent.processes.list().await.unwrap_or_default();
@@ -332,6 +336,7 @@ async fn processes(agent: &Agent) -> Vec<v1::LocalProcess> {
     processes
 }
 
+/// Describes a process that the supervisor runs for the agent. `ingress-3` is shown as `ingress`.
 fn managed_process(process: &ProcessInfo) -> v1::LocalProcess {
     let name = process.id.as_str();
     let state = match process.phase {

@@ -1,5 +1,6 @@
-//! The gRPC server of the control process. One port serves the public API, sessions, Raft and
-//! artefacts, all behind access control.
+//! The gRPC server of the control process. One port serves the public API, the sessions (long-lived
+//! streams) of workers and ingresses, Raft and artefacts (stored builds and snapshots), all behind
+//! access control.
 
 use std::{sync::Arc, time::Duration};
 
@@ -81,7 +82,8 @@ async fn wait_until_stopped(mut stopped: watch::Receiver<bool>) {
     let _ = stopped.wait_for(|stopped| *stopped).await;
 }
 
-/// Reports SERVING while this node knows a leader and has the state that authenticates callers.
+/// Reports SERVING while this node knows a leader and has received its cluster's replicated state,
+/// which it needs to authenticate callers.
 async fn report_health(context: Arc<Context>, health: HealthReporter) {
     let mut leadership = context.consensus.leadership();
     let mut state = context.state.clone();

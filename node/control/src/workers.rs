@@ -1,4 +1,5 @@
-//! Calls to workers, through the tunnels that they keep open to this node.
+//! Calls to workers, through the tunnels that they keep open to this node. A worker has no
+//! listening port, so it opens a tunnel: a stream that carries gRPC calls to the worker.
 
 pub(super) mod service;
 pub(crate) mod volumes;
@@ -54,6 +55,7 @@ impl Workers {
         }
     }
 
+    /// Unregisters `channel`, unless another tunnel of the node has taken its place.
     fn remove(&self, node: NodeId, channel: &Arc<Channel>) {
         self.0.send_if_modified(|tunnels| {
             let current = tunnels.get(&node).is_some_and(|c| Arc::ptr_eq(c, channel));

@@ -1,4 +1,5 @@
-//! Which paths the services need, according to their build contexts and `.dockerignore` files.
+//! Which paths of an app's source are uploaded for its services, according to their build contexts
+//! and `.dockerignore` files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -25,7 +26,7 @@ pub(super) struct Selection {
     /// have no ignore file.
     root_rules: DockerIgnore,
     /// Dockerfiles and their ignore files, with content. The ignore files are uploaded because the
-    /// artefact can contain several build contexts, so the builder must apply them again.
+    /// uploaded archive can contain several build contexts, so the builder must apply them again.
     required_files: BTreeMap<PathBuf, Vec<u8>>,
     /// The sources of COPY and ADD instructions.
     copy_source_paths: Vec<PathBuf>,
@@ -44,8 +45,9 @@ impl Selection {
             selection.add_context(tree, build, report);
         }
         if !selection.has_dockerfile() {
-            // Without a Dockerfile, forget the contexts so that links to them are not followed.
-            // Following them would change the digest of a source that an earlier version packed.
+            // Without a Dockerfile, forget the contexts so that symbolic links to them are not
+            // followed. Following them would change the digest of a source that an earlier version
+            // of fleet packed.
             selection.contexts.clear();
         }
         if selection.has_dockerfile() || T::ALWAYS_APPLIES_DOCKERIGNORE {
@@ -85,6 +87,8 @@ impl Selection {
             || !self.excluded_everywhere(directory, |rules| rules.excludes_all(directory))
     }
 
+    /// Whether the rules of every build context that contains `path` exclude it. Outside the
+    /// contexts, the root rules decide.
     fn excluded_everywhere(&self, path: &Path, excludes: impl Fn(&DockerIgnore) -> bool) -> bool {
         let contexts = self.contexts.iter();
         let mut contexts = contexts
@@ -96,8 +100,8 @@ impl Selection {
         contexts.all(|context| excludes(context.rules.as_ref().unwrap_or(&self.root_rules)))
     }
 
-    /// Whether a context or a Dockerfile is in this directory or below. A link to such a directory
-    /// is followed, as `docker build` follows it.
+    /// Whether a context or a Dockerfile is in this directory or below. A symbolic link to such a
+    /// directory is followed, as `docker build` follows it.
     pub(super) fn contains_build_path(&self, path: &Path) -> bool {
         self.directories().any(|needed| needed.starts_with(path))
     }
@@ -141,7 +145,7 @@ fn parse(
 }
 
 /// Returns the source paths of the COPY and ADD instructions. Parses only instructions on one line,
-/// which is enough for a warning.
+/// which is enough because the result only serves to warn of copied files that Git ignores.
 fn copy_sources(context: &Path, dockerfile: &[u8]) -> Vec<PathBuf> {
     let mut paths = Vec::new();
     for line in String::from_utf8_lossy(dockerfile).lines() {

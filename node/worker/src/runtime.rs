@@ -1,6 +1,10 @@
-//! Runs frontends as processes of the supervisor. A frontend is either a plain process (without a
-//! container) or a keeper: a `fleetd keep` process that runs one container. A step is an init step
-//! or a hook of a frontend.
+//! Runs frontends as processes of the supervisor, the daemon that keeps them running while the
+//! agent restarts. A frontend is either a plain process (without a container) or a keeper: a
+//! `fleetd keep` process that runs one container. A step is a command that runs before a frontend's
+//! main process (the init step) or beside it (a hook).
+//!
+//! A job is a frontend that runs a one-off command, such as `fleet run`. It runs under a session
+//! process, which serves the command's input and output.
 //!
 //! A frontend starts at most once. The supervisor keeps an exited process until [`Runtime::remove`]
 //! or [`Runtime::reset`], so a repeated start has no effect. All methods are idempotent.
@@ -100,12 +104,12 @@ pub struct Runtime {
     launcher: Launcher,
     capabilities: Capabilities,
     directories: Directories,
-    /// The cache of unpacked artefacts.
+    /// The cache of unpacked artefacts (the archives with the code of builds).
     code: PathBuf,
     uids: Mutex<Uids>,
     containers: Arc<Containers>,
     mounts: Mounts,
-    /// Held while the users of a volume are frozen.
+    /// Held while the processes that use a volume are paused for its export.
     freezing: tokio::sync::Mutex<()>,
     /// Held from choosing GPUs until their container has started.
     choosing_gpus: tokio::sync::Mutex<()>,
@@ -163,8 +167,8 @@ impl Runtime {
         &self.capabilities
     }
 
-    /// Passes the links of a frontend (the resources and services that it reaches by host name) to
-    /// its containers, including those that start later.
+    /// Passes the links of a frontend (the services and resources, such as databases, that it
+    /// reaches by host name) to its containers, including those that start later.
     pub fn set_links(&self, id: FrontendId, links: &[Link]) -> Result<(), RuntimeError> {
         self.containers.set_links(id, links)
     }
@@ -251,7 +255,8 @@ impl Runtime {
         for name in names::all(id) {
             self.supervisor.forget_exit(&name).await?;
         }
-        // The writable layer and the empty directories are not synced, so they may be damaged.
+        // The container's writable layer and the frontend's scratch directories are not synced to
+        // disk, so they may be damaged.
         self.mounts.remove(id).await?;
         self.containers.remove(id).await
     }
@@ -270,6 +275,8 @@ impl Runtime {
         Ok(())
     }
 
+    /// Extends the time until which singletons, frontends that must never run twice in the cluster,
+    /// may run on this node.
     pub(crate) async fn renew_lease(&self, until: BootTime) -> Result<(), RuntimeError> {
         Ok(self.supervisor.renew_lease(until).await?)
     }
@@ -306,6 +313,7 @@ impl Runtime {
         Ok(process)
     }
 
+    /// Returns the final exit of a process of frontend `id`, or an error if it has none.
     fn exit_of(&self, id: FrontendId, process: ProcessInfo) -> Result<ProcessExit, RuntimeError> {
         let process = with_final_exit(process, &self.containers, &self.sessions);
         process.exit.ok_or(RuntimeError::UnknownFrontend(id))
@@ -392,8 +400,8 @@ fn environment(
     env
 }
 
-/// Keeps the exit of a process only if it is final. If the supervisor missed the status, uses the
-/// one that the keeper or the session process recorded.
+/// Clears the exit of a process that the supervisor still counts as alive. If the supervisor missed
+/// the status, uses the one that the keeper or the session process recorded.
 fn with_final_exit(
     mut process: ProcessInfo,
     containers: &Containers,

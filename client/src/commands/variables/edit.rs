@@ -29,7 +29,7 @@ pub(super) async fn run(session: &mut Session, change: ChangeOptions) -> Result 
             return Err(with_path_hint(&file, failure));
         }
     };
-    // Remove the file with the secrets before the promotion, which can take long.
+    // Remove the file with the secrets before `finish`, which may deploy the change and take long.
     drop(directory);
     match response {
         Some(response) => finish(session, response, change).await,

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::{Autoscaler, View};
 use crate::metrics::Sample;
 
+// Times are in seconds. A pod is a frontend.
 const STABLE_WINDOW: u32 = 60;
 const PANIC_WINDOW: u32 = 6;
 const TICK_INTERVAL: u32 = 2;

@@ -1,4 +1,6 @@
-//! The commands `rollback` and `cancel`.
+//! The commands `rollback` and `cancel`. A rollout changes the active release of an environment
+//! from the outgoing to the incoming one. A promotion is a rollout that replaces the frontends
+//! gradually.
 //!
 //! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
 //! Commands must then have exactly the same results as in that version.
@@ -20,7 +22,8 @@ use crate::{
     rollout::{Phase, Rollout},
 };
 
-/// Promotes a copy of an earlier release, so that the release history is append-only.
+/// Promotes a copy of an earlier release, so that the release history is append-only. If that
+/// release is the outgoing one of a promotion in progress, reverts the promotion instead.
 pub(in crate::command) fn rollback(
     state: &mut State,
     key: &EnvironmentKey,

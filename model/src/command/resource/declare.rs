@@ -1,4 +1,6 @@
-//! Creates and updates the resources that a release declares.
+//! Creates and updates the resources that a release declares. A resource is a database or cache
+//! that fleet runs for an app, from an image or from the distribution packages that are installed
+//! on a node.
 //!
 //! A resource follows the newest build that has declared it. An older build, as in a rollback,
 //! leaves it unchanged.
@@ -14,7 +16,7 @@ use crate::{
     resource::{Definition, MAX_PER_ENVIRONMENT, Resource, ResourceKey},
 };
 
-/// Called when a release or one of its jobs is about to start.
+/// Called when the release `loaded`, or a job (a one-off command) of it, is about to start.
 pub(in crate::command) fn declare(
     state: &mut State,
     environment: &EnvironmentKey,
@@ -72,12 +74,15 @@ fn update(
         (new.image, new.build) = (old.image.clone(), old.build.clone());
     }
     let (unchanged, compatible) = (new.runs_same_process_as(&old), new.can_open_data_of(&old));
+    // `has_served`: it has been ready with its current volume, which may therefore contain user
+    // data.
     if resource.has_served && old.keeps_data() && !compatible {
         return Err(incompatible(&resource, &new));
     }
     if !unchanged {
         record(state, &resource, &format!("changes to {}", new.software()));
         if resource.has_served && compatible {
+            // The last working definition applies again if the new one fails to start.
             resource.fallback.get_or_insert(old);
         }
     }
@@ -94,8 +99,8 @@ fn update(
 }
 
 /// Whether the resource keeps its image or packages, because the manifest asks for the same as
-/// before. A tag that has moved, or a changed setting of a node, must not change a running
-/// database.
+/// before. An image tag that now names other content, or a node setting that switches between
+/// images and packages, must not change a running database.
 fn keeps_software(
     state: &State,
     resource: &Resource,

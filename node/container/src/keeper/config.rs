@@ -42,7 +42,8 @@ pub(super) fn working_dir(spec: &Spec) -> PathBuf {
 }
 
 /// Returns the configuration of a container. `volumes` has the path of each of [`Spec::volumes`] as
-/// seen from outside the container.
+/// seen from outside the container. `bundle` is the OCI bundle, and `init` the node's path of a
+/// program that runs as PID 1 and starts the command.
 pub(super) fn container(
     spec: &Spec,
     bundle: &Bundle,
@@ -104,6 +105,7 @@ fn isolation(spec: &Spec) -> Value {
     linux
 }
 
+/// Returns the OCI hooks, grouped by the point in the lifecycle at which they run.
 fn hooks(spec: &Spec) -> Value {
     let mut hooks: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
     for hook in &spec.hooks {
@@ -113,7 +115,8 @@ fn hooks(spec: &Spec) -> Value {
     json!(hooks)
 }
 
-/// Returns the `process` object for the main process, a hook or a health check.
+/// Returns the `process` object for the main process, or for a command that runs beside it in the
+/// container, such as a health check.
 pub(super) fn process(spec: &Spec, user: &User, argv: &[String]) -> Value {
     let mut env = spec.env.clone();
     env.entry("HOME".into())
@@ -142,7 +145,8 @@ pub(super) fn process(spec: &Spec, user: &User, argv: &[String]) -> Value {
             "effective": capabilities,
         },
         "noNewPrivileges": spec.security.no_new_privileges,
-        // The process would otherwise inherit the OOM protection of `fleetd keep`.
+        // The process would otherwise inherit the OOM protection of `fleetd keep`, the process that
+        // creates the container.
         "oomScoreAdj": 0,
     })
 }

@@ -1,4 +1,6 @@
-//! The two steps of an order: placing it and finalizing it. A new leader can repeat either one.
+//! The two steps of an ACME order for a certificate: `place` and `finish`. A new Raft leader can
+//! repeat either one. Both take `managed`, the certificate's ACME settings and state, and return
+//! the change to commit.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -31,7 +33,8 @@ const POLLING: RetryPolicy = RetryPolicy::new()
     .timeout(Duration::from_secs(10 * 60));
 
 impl AcmeClient {
-    /// Places an order and generates its key. Returns the challenge responses for the ingresses.
+    /// Places an order and generates its key. Returns a change with the encrypted key and the
+    /// challenge responses that the ingresses must serve.
     pub(super) async fn place(
         &self,
         certificate: &Certificate,
@@ -84,7 +87,8 @@ impl AcmeClient {
             let ready = order.poll_ready(&POLLING).await;
             let repeatable = ready.as_ref().is_err_and(is_temporary);
             if !repeatable && !matches!(ready, Ok(OrderStatus::Ready)) {
-                // The error of a host is more specific than that of the order.
+                // The error in the authorization of a host name is more specific than that of the
+                // order.
                 check_authorizations(&client, &placed.url).await?;
             }
             client.check(ready)?;

@@ -20,7 +20,8 @@ impl Balancers for Api {
         call: Request<v1::ListBalancersRequest>,
     ) -> Reply<v1::ListBalancersResponse> {
         let request = message(call);
-        // Only the leader knows whether the ingresses have opened the ports.
+        // Only the leader knows whether the ingresses have opened the ports. A stale read uses this
+        // node's state instead, and reports no such problems.
         if !request.stale
             && let Some(peer) = forward::leader(&self.0).await?
         {

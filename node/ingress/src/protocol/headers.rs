@@ -54,7 +54,8 @@ const PROTECTED: [HeaderName; 6] = [
 const MAX_REQUEST_ID_BYTES: usize = 128;
 
 /// Removes the request headers that an upstream must not get. Returns whether a valid request id
-/// remains. `Host` stays in the map, but [`ForwardedHeaders`] sends it.
+/// remains. `Host` stays in the map, but the upstream gets the value from [`ForwardedHeaders`]
+/// instead.
 ///
 /// [`ForwardedHeaders`]: super::forwarded_headers::ForwardedHeaders
 pub(crate) fn filter_for_upstream(headers: &mut HeaderMap) -> bool {
@@ -85,7 +86,7 @@ pub(crate) fn filter_for_upstream(headers: &mut HeaderMap) -> bool {
     has_id && has_valid_request_id(headers)
 }
 
-/// Returns whether the client sent exactly one valid request id. Removes any other.
+/// Returns whether the client sent exactly one valid request id. Otherwise removes the header.
 fn has_valid_request_id(headers: &mut HeaderMap) -> bool {
     let valid = |id: &HeaderValue| {
         (1..=MAX_REQUEST_ID_BYTES).contains(&id.len())
@@ -174,9 +175,9 @@ fn strip_connection_options(headers: &mut HeaderMap) {
     }
 }
 
-/// Rewrites `Content-Length` as a single plain number. h2 and upstreams may repeat it or add
-/// leading zeros, which some parsers read as octal. An invalid value is removed: h2 accepts an
-/// empty one, and upstreams may send anything in a response without a body.
+/// Rewrites `Content-Length` as a single plain number. HTTP/2 clients and upstreams may repeat it
+/// or add leading zeros, which some parsers read as octal. An invalid value is removed: the h2
+/// crate accepts an empty one, and upstreams may send anything in a response without a body.
 fn normalise_length(headers: &mut HeaderMap) {
     let mut values = headers.get_all(CONTENT_LENGTH).iter();
     let Some(first) = values.next() else {

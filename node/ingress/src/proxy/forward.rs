@@ -122,8 +122,9 @@ impl Proxy {
         Ok(Response::from_parts(head, ResponseBody::streamed(exchange)))
     }
 
-    /// Returns whether the body must be buffered before an upstream is selected. The body of a
-    /// request that will be rejected anyway is not buffered.
+    /// Returns whether the body must be buffered before an upstream is selected. A body is not
+    /// buffered if it has already arrived, has an unknown or excessive length, is meant to be
+    /// streamed, or belongs to a request that will be rejected anyway.
     fn should_buffer(
         &self,
         client: &Client,

@@ -46,7 +46,7 @@ impl Syslog {
         })
     }
 
-    /// An error or a timeout closes the connection, so no frame follows a partial one.
+    /// An error or a timeout closes the connection, so no message follows a partly written one.
     pub(super) async fn send(&mut self, origin: &Origin, batch: &[Record]) -> io::Result<()> {
         let mut connection = self.connection().await?;
         let frames: String = batch.iter().map(|record| frame(origin, record)).collect();
@@ -93,6 +93,8 @@ fn frame(origin: &Origin, record: &Record) -> String {
     format!("{} {message}", message.len())
 }
 
+/// Returns a header field: at most `limit` printable ASCII characters of `text`, or `-` if it has
+/// none.
 fn field(text: &str, limit: usize) -> String {
     let printable = text.chars().filter(char::is_ascii_graphic);
     let field: String = printable.take(limit).collect();

@@ -9,7 +9,8 @@ use crate::{Error, Source, segment::Span};
 const MAX_PATTERN: usize = 1024;
 const MAX_COMPILED_PATTERN: usize = 4 << 20;
 
-/// Empty fields match everything.
+/// Empty fields match everything, except `created_ms`, which must be set. Times count from the Unix
+/// epoch.
 #[derive(Clone, Debug, Default)]
 pub struct Filter {
     /// When the environment was created. Excludes lines of an earlier one with the same name.
@@ -17,8 +18,11 @@ pub struct Filter {
     /// By release id, the time before which its lines are excluded.
     pub deleted_until_us: BTreeMap<String, u64>,
     pub release_ids: Vec<String>,
+    /// The log group, which names the kind of process: a service, `run`, `timer-NAME`, `build` and
+    /// so on.
     pub group: String,
     pub service: String,
+    /// The id of a frontend.
     pub process: Option<u64>,
     pub since_us: u64,
     /// The end of the time range, exclusive.
@@ -31,7 +35,8 @@ impl Filter {
         span.last >= self.since_us && self.until_us.is_none_or(|until| span.first < until)
     }
 
-    /// The parsed source, if lines that it wrote during `span` can match.
+    /// Parses `source`, the stored description of a process. Returns it if lines that the process
+    /// wrote during `span` can match.
     pub(super) fn select<'a>(&self, source: &'a str, span: Span) -> Option<Source<'a>> {
         let source = Source::parse(source)?;
         // `created_ms` is 0 for a process that was started under version 0.1.0. Compare the time of

@@ -24,8 +24,8 @@ use crate::types::TypeConfig;
 const FIRST_BACKOFF: Duration = Duration::from_millis(30);
 
 /// How long a request without entries, which only announces the commit index, is held back in case
-/// a request with entries can replace it. Reads are not delayed, because their heartbeats carry the
-/// commit index too.
+/// a request with entries can replace it. Reads are not delayed, because the heartbeats that
+/// confirm leadership for a read carry the commit index too.
 const COMMIT_DELAY: Duration = Duration::from_millis(5);
 
 type Request = AppendEntriesRequest<TypeConfig>;
@@ -85,7 +85,7 @@ impl Network {
     }
 }
 
-/// Sending on it releases the next request. Dropping it ends the request stream.
+/// Sending on it lets the next request be sent. Dropping it ends the request stream.
 type Permit = oneshot::Sender<()>;
 
 /// The requests to send, and one permit for each request that was sent.
@@ -119,8 +119,8 @@ struct Responses<'s> {
     network: &'s Network,
     responses: Streaming<RaftAppendResponse>,
     sent_permits: mpsc::Receiver<Permit>,
-    /// The permit of the last request. It is released when openraft asks for the next response,
-    /// because by then it has handled the previous one.
+    /// The permit of the last request. It is used to let the next request go when openraft asks for
+    /// the next response, because by then it has handled the previous one.
     last_permit: Option<Permit>,
     ended: bool,
 }

@@ -9,8 +9,8 @@ use tonic::transport::{Channel, Endpoint};
 use super::MAX_MESSAGE_BYTES;
 use crate::options::{Connect, Options, Timers};
 
-/// The purpose of a connection. Each purpose has its own connection, so that a snapshot or a full
-/// append window never delays a heartbeat.
+/// The purpose of a connection. Each purpose has its own connection, so that a snapshot or a large
+/// batch of entries never delays a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Purpose {
     /// The append stream that carries entries.

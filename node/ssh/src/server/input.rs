@@ -16,8 +16,12 @@ use tokio::{
 };
 use tokio_util::io::StreamReader;
 
+/// The normal window of a channel, in bytes.
 pub(super) const WINDOW: u32 = 2 << 20;
+/// The window while the queue is long, in bytes.
 const PROBE_WINDOW: u32 = 2;
+/// The pause after each tiny packet while the queue is long, which keeps the client from sending
+/// them in a tight loop.
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 /// Above this many queued bytes the event loop blocks, which also stops a client that ignores the
 /// window.

@@ -1,4 +1,4 @@
-//! The client connections of the supervisor.
+//! The client connections of the supervisor, the daemon that runs a node's processes.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -35,6 +35,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct Connections {
     listener: Option<OwnedFd>,
     open: BTreeMap<u64, Connection>,
+    /// The number of the next connection, which is its key in `open`.
     next: u64,
 }
 
@@ -127,13 +128,15 @@ impl Connections {
         calls
     }
 
+    /// Subscribes a connection to events.
     pub(super) fn watch(&mut self, number: u64) {
         if let Some(connection) = self.open.get_mut(&number) {
             connection.is_subscribed = true;
         }
     }
 
-    /// Sends replies to callers and events to watchers. Queues what cannot be sent now.
+    /// Sends replies to callers and events to subscribed connections. Queues what cannot be sent
+    /// now.
     pub(super) fn send(&mut self, messages: Vec<OutgoingMessage>, poll: &mut Poll) {
         let mut to_flush = Vec::new();
         for message in messages {

@@ -1,7 +1,7 @@
-//! Stops processes: SIGTERM to the main process, then SIGKILL to the tree after the grace period.
-//! When a process is replaced by a new one and its spec sets `retire_grace`, it gets SIGUSR1
-//! instead, and has that long to finish its work. It still gets SIGTERM if a stop is requested
-//! meanwhile.
+//! Stops processes: SIGTERM to the main process, then SIGKILL to the tree (it and all its
+//! descendants) after the grace period. When a process is replaced by a new one and its spec sets
+//! `retire_grace`, it gets SIGUSR1 instead of SIGTERM, and has that long to finish its work. It
+//! still gets SIGTERM if a stop is requested meanwhile.
 //!
 //! Only the main process gets SIGTERM. Servers such as nginx, gunicorn and puma drain their workers
 //! themselves, and signalling all workers at once would drop the requests that the grace period
@@ -73,6 +73,7 @@ impl Table {
     }
 
     fn signal_stop(&mut self, id: &ProcessId, signal: Signal, grace: Duration, now: Now) {
+        // If the process is frozen (paused), thaw it, so that it can handle the signal.
         self.end_freeze_of(id);
         let Some(process) = self.processes.get_mut(id) else {
             return;
@@ -89,6 +90,8 @@ impl Table {
                         .kill_at
                         .map_or(deadline, |before| before.min(deadline)),
                 );
+                // A process that is already stopping gets no second signal, except SIGTERM after
+                // SIGUSR1.
                 let signalled = process.phase == Phase::Stopping
                     && (signal != Signal::TERM || !process.has_retire_grace());
                 process.phase = Phase::Stopping;

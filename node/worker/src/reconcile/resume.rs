@@ -1,8 +1,9 @@
 //! Restores frontends after a restart of the agent, from the ledger (the worker's state file) and
 //! the runtime's list of processes.
 //!
-//! Nothing is started or stopped here. A running frontend is adopted, and one that ended with the
-//! node is marked to be started again.
+//! Nothing is started or stopped here. A running frontend keeps its process. One that ended because
+//! the node went down is marked to be started again, unless it is a job (a one-off command) or a
+//! singleton (a frontend that must never run twice).
 
 use fleet_local::clock::Now;
 use fleet_model::{
@@ -26,6 +27,7 @@ use crate::{
 };
 
 /// Restores the frontend of a ledger entry, at the stage that matches `inventory_state`.
+/// `same_boot` is false if the machine has rebooted since the ledger was written.
 pub(crate) fn resume(
     stored: LedgerFrontend,
     inventory_state: Option<InventoryState>,
@@ -67,7 +69,9 @@ pub(crate) fn resume(
 /// The starts that the previous agent requested, or was about to request.
 #[derive(Clone, Copy)]
 struct RequestedStarts {
+    /// The start of the init step, a command that precedes the main process.
     init: bool,
+    /// The start of the main process.
     start: bool,
     /// The runtime reported the frontend as running.
     seen_running: bool,
@@ -91,8 +95,8 @@ fn stage(
             exit,
         });
     }
-    // If the whole node went down, the frontend restarts in place. A singleton (a frontend that
-    // must never run twice) does not, because it may have been replaced since.
+    // If the whole node went down, the frontend restarts in place. A singleton does not, because it
+    // may have been replaced since.
     let node_was_down = match &inventory_state {
         Some(InventoryState::Exited(exit)) => exit.is_unobserved() || !same_boot,
         Some(InventoryState::OnlyStep { unobserved }) => *unobserved || !same_boot,
@@ -128,7 +132,8 @@ fn stage(
         Some(InventoryState::Exited(exit)) => {
             Stage::Ended(end_from_exit(phase, &status.reason, exit))
         }
-        // The frontend was stopping, and its init step or a hook still has to be stopped.
+        // The frontend was stopping, and its init step or a hook (a command that runs beside the
+        // main process) still has to be stopped.
         Some(InventoryState::OnlyStep { .. }) if phase == Phase::Stopping => {
             stopping(None, &status.reason, now)
         }
@@ -192,6 +197,8 @@ fn stopping(pid: Option<u32>, reason: &str, now: Now) -> Stage {
     }
 }
 
+/// In phase `Stopping`, an empty `reason` means that the stop was requested; otherwise it names the
+/// failure that caused the stop.
 fn end_from_exit(phase: Phase, reason: &str, exit: ProcessExit) -> End {
     match (phase, reason) {
         (Phase::Stopping, "") => End::stopped("", Some(exit)),

@@ -1,9 +1,10 @@
 //! Prepares the mounts of a frontend on the node, and describes them to its processes.
 //!
-//! `worker/mounts/<frontend id>` contains the frontend's empty directories and files. A container
-//! gets these and its volumes as bind mounts. A plain process (a frontend without a container) has
-//! no mount namespace: it gets the paths in environment variables, and its uid and sandbox allow
-//! access to them.
+//! `worker/mounts/<frontend id>` contains the frontend's scratch directories (`MountSource::Empty`)
+//! and the files whose content is in its assignment, the leader's description of the frontend. A
+//! container gets these and its volumes as bind mounts. A plain process (a frontend without a
+//! container) has no mount namespace: it gets the paths in environment variables, and its uid and
+//! sandbox allow access to them.
 
 use std::{
     fs::{self, Permissions},
@@ -42,7 +43,9 @@ pub(super) struct Mounts {
 }
 
 /// Returns the owner of the uid under which a plain process runs. A frontend with volumes cannot
-/// have its own uid, because the files outlive the frontend and other frontends share them.
+/// have its own uid, because the files outlive the frontend and other frontends share them. The uid
+/// then belongs to its exclusive volume (one that only one frontend may use at a time), or else to
+/// its environment.
 pub(super) fn uid_owner(assignment: &Assignment) -> Owner {
     match volumes(assignment).max_by_key(|(_, mount)| mount.exclusive) {
         Some((id, mount)) if mount.exclusive => Owner::Volume(id),
@@ -71,8 +74,8 @@ impl Mounts {
         }
     }
 
-    /// Reserves the uids that own volumes. The owner label of a volume is `UID`, or `UID
-    /// APP/ENVIRONMENT` if the uid belongs to an environment.
+    /// Reserves the uids that own volumes. The owner label, a text that is stored with a volume, is
+    /// `UID`, or `UID APP/ENVIRONMENT` if the uid belongs to an environment.
     pub(super) fn recover_uids(&self, uids: &mut Uids) {
         for id in self.volumes.list() {
             let owner_label = self.volumes.owner_label(id);
@@ -86,8 +89,9 @@ impl Mounts {
         }
     }
 
-    /// Creates the sources that do not exist yet, and makes `user`, the user of a plain process,
-    /// their owner. Returns the directories that this user must be able to enter. Blocks.
+    /// Creates the mount sources (the paths on the node) that do not exist yet, and makes `user`,
+    /// the user of a plain process, their owner. Returns the directories that this user must be
+    /// able to enter. Blocks.
     pub(super) fn create(
         &self,
         assignment: &Assignment,
@@ -158,9 +162,11 @@ impl Mounts {
     }
 
     /// Adds the tmpfs directories of a process to its spec, and a claim for each volume. With
-    /// claims, the supervisor tracks which processes use a volume.
+    /// claims, the supervisor (the daemon that runs the node's processes) tracks which processes
+    /// use a volume. A process does not start while another has an exclusive claim on its volume.
     pub(super) fn add_claims_and_tmpfs(&self, launch: &Launch, process: &mut ProcessSpec) {
-        // Hooks run at the same time as the main process, so their claims cannot be exclusive.
+        // The init step runs before the main process, but hooks run at the same time as it, so
+        // their claims cannot be exclusive.
         let is_alone = matches!(launch.step, None | Some(Step::Init));
         for (mount, path) in self.sources(&launch.assignment) {
             match mount.source {
@@ -178,7 +184,8 @@ impl Mounts {
         }
     }
 
-    /// Removes the empty directories and files of a frontend that the supervisor has forgotten.
+    /// Unmounts the NFS volumes of a frontend that has no processes left, and removes its scratch
+    /// directories and files.
     pub(super) async fn remove(&self, id: FrontendId) -> Result<(), RuntimeError> {
         self.nfs.unmount(id).await?;
         remove_tree(&self.root.join(id.to_string())).await
@@ -236,7 +243,7 @@ fn create_file(path: &Path, content: &[u8]) -> io::Result<()> {
 }
 
 /// Lets only `user` enter `parent`, and makes `user` the owner of `path` if the mount is writable
-/// or its files have no owner.
+/// or is marked as [`UNOWNED`].
 fn chown_to_user(mount: &Mount, path: &Path, parent: &Path, user: User) -> io::Result<()> {
     chown(parent, None, Some(user.gid))?;
     fs::set_permissions(parent, Permissions::from_mode(0o710))?;

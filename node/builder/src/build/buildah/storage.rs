@@ -1,7 +1,7 @@
 //! buildah's storage for one app, in a subdirectory of the build cache.
 //!
-//! Apps do not share storage: secrets are not part of a step's cache key, and cache mounts are
-//! named only by their path.
+//! Apps do not share storage, because one app could then get the data of another: secrets are not
+//! part of a Dockerfile step's cache key, and cache mounts are named only by their path.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -36,7 +36,8 @@ pub(super) struct Storage<'a> {
 }
 
 impl<'a> Storage<'a> {
-    /// Opens the storage at `path`, and cleans up after killed builds of any app.
+    /// Opens the storage at `path`, after it has discarded the expired storage of any app and
+    /// cleaned up after killed builds.
     pub(super) fn open(inputs: &'a Inputs, path: PathBuf) -> Result<Self, Error> {
         let storage_at = |path| Self {
             inputs,
@@ -74,6 +75,7 @@ impl<'a> Storage<'a> {
         })
     }
 
+    /// Whether the storage was created before the last reboot or is older than [`MAX_AGE`].
     fn is_expired(&self, boot_id: &str) -> bool {
         let file = self.path.join(BOOT_ID_FILE);
         let created = file.metadata().and_then(|metadata| metadata.modified());
@@ -151,7 +153,8 @@ impl<'a> Storage<'a> {
         cache::discard(&self.path).with_path(&self.path)
     }
 
-    /// Records the `images` that the latest build of `service` used, and prunes periodically.
+    /// Records the `images` that the latest build of `service` used, prunes after every
+    /// [`BUILDS_PER_PRUNE`] builds, and marks the storage as clean.
     pub(super) fn finish(self, service: &str, images: &[String]) -> Result<(), Error> {
         fs::write(self.path.join("used").join(service), images.join("\n")).with_path(&self.path)?;
         let counter = self.path.join("builds");

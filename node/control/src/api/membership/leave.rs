@@ -2,8 +2,9 @@
 //! the artefacts (stored builds and snapshots) that only it has, and delete its record.
 //!
 //! Each step is committed, so a retry continues at the same step, also on a new leader. The leader
-//! runs the procedure, because the leaving node stops receiving the log after the second step. A
-//! leader that leaves first transfers leadership and then forwards the request.
+//! runs the procedure, because the leaving node stops receiving the log after the second step. If
+//! the leader itself leaves, it transfers leadership and then forwards the request to the new
+//! leader.
 
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ use crate::{
 /// How long moving the frontends may take.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// How long the removal from Raft may take.
+/// How long the removal from Raft, or the wait for a new leader, may take.
 const DEMOTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long copying the artefacts may take.
@@ -50,7 +51,7 @@ impl Service {
             // A retry after a lost response.
             return Ok(LeaveResponse {});
         }
-        // The drain would wait for frontends that cannot move.
+        // Frontends cannot move away from their volumes, so the drain would never end.
         refuse_if_node_has_volumes(&self.context.local_state(), node).map_err(rejected)?;
         let drain = NodeChange::Drain { deadline: None };
         self.commit_step(&request, "drain", drain).await?;

@@ -3,8 +3,8 @@
 //! A retry is safe in only two cases: no upstream has processed any part of the request, or the
 //! method is idempotent and there is no body to send again.
 
-/// The maximum number of retries of one request. Attempts that reached no upstream stop counting
-/// once the request has waited for a new route table.
+/// The maximum number of retries of one request. A request that finds no working upstream may wait
+/// for a new route table. After that wait, only its attempts that reached an upstream still count.
 const MAX_RETRIES: u32 = 2;
 
 /// How an attempt failed.
@@ -43,7 +43,7 @@ pub(crate) fn is_safe(facts: RetryFacts) -> bool {
 }
 
 /// Returns whether a request with this many retries may have another. The caller also checks the
-/// environment's retry budget.
+/// environment's retry budget, which limits retries to a share of its requests.
 pub(crate) fn below_limit(retries: u32) -> bool {
     retries < MAX_RETRIES
 }

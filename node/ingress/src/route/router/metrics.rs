@@ -7,11 +7,14 @@ use crate::observe::{ReleaseMetrics, RouteMetrics};
 use crate::route::upstream::Connections;
 
 impl<C: Connections> Router<C> {
-    /// Reads the metrics. The load counters, which status reports use, are not reset.
+    /// Reads the metrics. This does not reset the per-upstream counters that the ingress reports to
+    /// the leader.
     pub(crate) fn metrics(&self, now_ms: u64) -> RouteMetrics {
         let mut state = self.state();
+        // Moves the counts of releases that are no longer in use to `retired`.
         state.registry.sweep();
         let (mut in_flight, mut ejected) = (BTreeMap::new(), 0);
+        // Withdrawn upstreams have left the table, but may still have requests in flight.
         for upstream in state.upstreams.values().chain(&state.withdrawn) {
             *in_flight.entry(&upstream.stats.labels).or_insert(0) += upstream.in_flight();
             ejected += u64::from(upstream.is_ejected(now_ms));

@@ -1,4 +1,4 @@
-//! Generates manifests in which every field varies.
+//! Generates arbitrary manifests. A few fields, such as `configs` and `release`, are constant.
 
 use fleet_model::{
     ids::{BalancerName, ServiceName, TimerName},

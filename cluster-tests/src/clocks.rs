@@ -1,8 +1,9 @@
 //! A wall clock per node, which a test can move forwards or backwards while the node runs.
 //!
-//! The processes of a node do not inherit the agent's environment, so `LD_PRELOAD` does not reach
-//! them. Instead, a copy of `fleetd` is linked with `clocks/offset.c`. Monotonic clocks, file
-//! times, frontends, the command line and the test keep the time of the machine.
+//! The main `fleetd` process does not pass its environment on to the node's other processes, so
+//! `LD_PRELOAD` does not reach them. Instead, a copy of `fleetd` is linked with `clocks/offset.c`.
+//! Monotonic clocks, file times, frontends, the `fleet` command and the test keep the time of the
+//! machine.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -30,6 +31,7 @@ pub fn available() -> bool {
 /// Sets the wall clock of a node to that of the machine plus `seconds`, immediately and across
 /// restarts. The node must come from [`crate::cluster::Cluster::start_with_clocks`].
 pub fn set(node: &Node, seconds: i64) -> Result<()> {
+    // `clocks/offset.c` reads the offset from the target of the symbolic link `*.clock`.
     let new = node.dir.with_extension("clock-new");
     std::os::unix::fs::symlink(seconds.to_string(), &new)
         .and_then(|()| fs::rename(&new, node.dir.with_extension("clock")))

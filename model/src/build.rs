@@ -1,6 +1,8 @@
 //! Builds. A build is an immutable artefact: an archive of the app's files, plus any image layers.
 //! Its build step is the work that a worker does to produce them: it builds or pulls the images and
 //! runs the build commands.
+//!
+//! A worker is a node that runs builds and frontends. A control node is a member of the Raft group.
 
 use std::sync::Arc;
 
@@ -107,7 +109,8 @@ impl Build {
             .as_ref()
     }
 
-    /// The image of a service's init step, if the manifest names a separate one.
+    /// The image of a service's init step (a command that must succeed before the service's own
+    /// command starts), if the manifest names a separate one.
     #[must_use]
     pub fn init_image_of(&self, service: &ServiceName) -> Option<&Image> {
         let mut images = self.images.iter();
@@ -124,14 +127,15 @@ impl Build {
             .chain(self.init_image_of(service))
     }
 
-    /// Whether a service runs in a container with a network namespace of its own.
+    /// Whether a service runs in a container with a network namespace of its own. A service with
+    /// `agent`, which has one frontend on each node, uses the node's network.
     #[must_use]
     pub fn has_own_network(&self, service: &ServiceName) -> bool {
         let spec = self.manifest.services.get(service);
         self.image_of(service).is_some() && spec.is_some_and(|service| !service.agent)
     }
 
-    /// The image that was pulled for a reference.
+    /// The image that was pulled for a reference such as `postgres:16`.
     pub(crate) fn pulled_image(&self, requested: &str) -> Option<&Image> {
         let found = self.images.iter().find(|image| {
             matches!(&image.source, ImageSource::Registry { reference } if reference == requested)
@@ -144,7 +148,8 @@ impl Build {
         self.images.iter().filter(|image| image.image.is_none())
     }
 
-    /// Whether a worker needs this capability to build or pull the pending images.
+    /// Whether a worker needs this capability (a feature that a node reports) to build or pull the
+    /// pending images.
     #[must_use]
     pub fn needs(&self, capability: &str) -> bool {
         self.pending_images()
@@ -202,7 +207,7 @@ pub struct BuildStep {
     pub since: Time,
 }
 
-/// A log, an image layer or a part of a snapshot, stored and copied like an artefact.
+/// A log, an image layer or a part of a data snapshot, stored and copied like an artefact.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Blob {
     #[wire(1)]
@@ -228,6 +233,6 @@ pub const STEP_DEADLINE: Millis = Millis::seconds(3_600);
 /// workers.
 pub const STEP_ATTEMPTS: u32 = 3;
 
-/// The number of concurrent build steps per worker. One step can use more resources than all its
-/// frontends.
+/// The number of concurrent build steps per worker. One step can use more resources than all
+/// frontends of the worker.
 pub const STEPS_PER_NODE: usize = 1;

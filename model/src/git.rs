@@ -15,8 +15,8 @@ pub use self::names::{BranchName, CommitId, Remote};
 pub(crate) use self::pushes::can_start;
 use crate::ids::{BuildId, EnvironmentName, ReleaseId, RolloutId};
 
-/// The maximum number of untracked branches per app. The one that changed least recently is removed
-/// first.
+/// The maximum number of branches per app that no environment tracks. The one that changed least
+/// recently is removed first.
 pub const MAX_BRANCHES: usize = 50;
 /// The maximum number of pushes per branch whose builds are in progress.
 pub const MAX_PENDING: usize = 10;
@@ -29,9 +29,11 @@ pub struct Repository {
     /// The repository to fetch from after a webhook call.
     #[wire(2)]
     pub remote: Option<Remote>,
-    /// The deploy key and the webhook secret are derived from the cluster key and these versions.
+    /// Changes when the deploy key (the SSH key for `remote`) is replaced. The key is derived from
+    /// this number and a secret that is not stored here.
     #[wire(3)]
     pub key_version: u64,
+    /// Like `key_version`, for the secret that authenticates webhook calls.
     #[wire(4)]
     pub secret_version: u64,
     #[wire(5)]
@@ -64,8 +66,8 @@ pub struct Branch {
 pub struct Commit {
     #[wire(1)]
     pub id: CommitId,
-    /// Its nearest ancestors. They show whether a fetched commit is older than one that was pushed
-    /// directly.
+    /// Its nearest ancestors. They show whether a commit fetched from the remote is older than one
+    /// that was pushed to fleet itself.
     #[wire(2)]
     pub ancestors: Vec<CommitId>,
 }
@@ -88,10 +90,11 @@ pub struct Tracker {
     pub branch: BranchName,
     #[wire(2)]
     pub action: Action,
-    /// The next build to start, and the user who pushed it. A newer one replaces it.
+    /// The finished build to load or deploy next, and the user who pushed its commit. A newer one
+    /// replaces it.
     #[wire(3)]
     pub queued: Option<(BuildId, Arc<str>)>,
-    /// The build that was started last, and the result.
+    /// The last build that was taken from `queued`, and the result.
     #[wire(4, with = last_attempt)]
     pub last: Option<(BuildId, Attempt)>,
     /// The release that [`Action::Load`] loaded last.
@@ -118,17 +121,21 @@ mod last_attempt {
     }
 }
 
+/// What an environment does with a new commit of its branch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum Action {
+    /// Only builds it.
     #[wire(1)]
     Build,
+    /// Builds it, and starts the release without sending it traffic.
     #[wire(2)]
     Load,
+    /// Builds it, and replaces the active release with it.
     #[wire(3)]
     Deploy,
 }
 
-/// The result of starting a queued build.
+/// The result of trying to load or deploy a queued build.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Attempt {
     #[wire(2)]
@@ -145,8 +152,8 @@ impl Repository {
         Some(&self.branches.get(branch)?.tip()?.id)
     }
 
-    /// Whether a build belongs to a pending push or is queued, so that it may still be started in
-    /// this environment.
+    /// Whether a build belongs to a pending push or is queued, so that it may still be loaded or
+    /// deployed in this environment.
     #[must_use]
     pub fn awaits(&self, environment: &EnvironmentName, build: &BuildId) -> bool {
         let mut pending = self.branches.values().flat_map(|branch| &branch.pending);

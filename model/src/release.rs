@@ -20,7 +20,7 @@ pub fn differing<'a>(a: &'a Variables, b: &'a Variables) -> impl Iterator<Item =
     changed.map(|(name, _)| name).chain(added)
 }
 
-/// A build with the variables of an environment. Both are immutable.
+/// A build with the variables of an environment. The build and the variables never change.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Release {
     #[wire(1)]
@@ -57,8 +57,8 @@ pub struct Release {
     pub rollback_of: Option<ReleaseId>,
 }
 
-/// Why a release is not used as the base of the next release or as the default target of a
-/// rollback.
+/// How a release went wrong. Its changes are not carried into the next release, and it is not the
+/// default target of a rollback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum Outcome {
     /// Its build failed, or it failed before it became active.

@@ -1,7 +1,8 @@
 //! Resources: their lifecycle across releases, failures and lost nodes, and what their users
 //! receive.
 //!
-//! A resource is a database or cache. Its users are the services and jobs that receive its address.
+//! A resource is a database or cache, and its instance is the server that fleet runs for it. Its
+//! users are the services and jobs (one-off commands) that receive its address.
 
 mod definitions;
 mod nodes;
@@ -41,7 +42,7 @@ impl SourceTree for NoFiles {
 /// The app `shop`, whose service `web` uses the resource `main`.
 struct Shop {
     fleet: Fleet,
-    /// The entries of the service's `resources`.
+    /// The entries of the service's `resources`: `RESOURCE` or `RESOURCE:VARIABLE`.
     bindings: Vec<&'static str>,
     /// The id of the images that the next build pulls.
     pulled_image_id: u64,
@@ -86,6 +87,7 @@ impl Shop {
         shop
     }
 
+    /// Makes a node report the features that resources need, and those in `more` (name, detail).
     fn set_capabilities(&mut self, node: NodeId, more: &[(&str, &str)]) {
         let defaults = [
             CONTAINERS_CAPABILITY,
@@ -112,6 +114,7 @@ impl Shop {
         Ok(self.fleet.checked.commit(self.fleet.now, command)?.detail)
     }
 
+    /// Returns the images that a build needs if its manifest defines the resource as `main`.
     fn select(&self, main: Option<ResourceSpec>) -> Selection {
         let bindings = self.bindings.iter().map(ToString::to_string).collect();
         let web = count(2, |web| web.resources = bindings);
@@ -179,7 +182,7 @@ impl Shop {
         assert_eq!(self.fleet.active(), name, "{:?}", self.fleet.phase());
     }
 
-    /// Lets the resource start, and the rollout end.
+    /// Lets the resource start, and the promotion end.
     fn finish(&mut self) {
         self.fleet.plan();
         while let Some(process) = self.find_main().and_then(|main| main.process.as_ref()) {
@@ -246,6 +249,7 @@ impl Shop {
         }
     }
 
+    /// Returns the reasons why the planner, which decides the leader's next commands, is waiting.
     fn waiting(&self) -> Vec<String> {
         let fleet = &self.fleet;
         let plan = plan(&fleet.checked.state, &fleet.observations, fleet.now);

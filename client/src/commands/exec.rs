@@ -21,13 +21,13 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::session::Session;
 
-/// How long to retry opening a session. It covers an election or the restart of a node's agent.
+/// How long to retry opening an exec session. It covers an election or a restart of `fleetd`.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long to wait for the node to confirm that the exec session is closed.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long to wait for the `close` message after the command has exited. The message only has to
+/// How long to wait for the `close` message to be sent after the command has exited. It only has to
 /// reach the socket; waiting for its confirmation would cost a round trip.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(5);
 
@@ -47,7 +47,7 @@ pub(super) async fn run(session: &mut Session, options: ExecArgs) -> Result {
     stdio::run(&mut session.console, client, limit).await
 }
 
-/// Connects the standard streams to a running job.
+/// Connects the standard streams to a running job, a one-off command such as that of `fleet run`.
 pub(super) async fn attach(
     session: &mut Session,
     app: &str,
@@ -82,6 +82,8 @@ pub(super) fn argv(words: Vec<String>) -> Vec<String> {
 
 async fn transport(session: &mut Session, name: &str) -> Result<ExecTransport> {
     let connection = session.connection().await?;
+    // Without an explicit app, the cluster uses the app that is named like the current directory if
+    // it exists, and otherwise the app of the context (the saved connection settings).
     let (app, preferred_app) = match session.explicit_app() {
         Some(app) => (app, None),
         None => (session.context_app(), session.directory_name()),

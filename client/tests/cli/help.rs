@@ -14,6 +14,7 @@ fn command_of(words: &[String]) -> Result<String, String> {
     };
     let verbs = std::iter::successors(root.subcommand(), |(_, matches)| matches.subcommand());
     let path = verbs.map(|(name, _)| name).collect::<Vec<_>>().join(" ");
+    // The parser splits the user's `env` into `envs` (environments) and `vars` (variables).
     Ok(path.replace("envs ", "env ").replace("vars ", "env "))
 }
 
@@ -28,6 +29,7 @@ async fn every_page_has_own_flags_first_and_two_examples_of_its_command() {
         let page = fleet(&format!("{path} --help"), &[]).run().await.output;
         let (_, flags) = page.split_once("\nOptions:\n").expect(&path);
         let (own, global) = flags.split_once("\nGlobal options:\n").expect(&path);
+        // `--rack` serves as an example of a global flag.
         assert!(
             !own.contains("--rack") && global.contains("--rack"),
             "{page}"

@@ -1,6 +1,6 @@
 //! Promotions (rolling updates) to releases that are broken in eight ways. Each is refused or
-//! rolled back with a specific error, no request fails, and the environment returns to its previous
-//! state.
+//! rolled back with a specific error, and the environment returns to its previous state. No request
+//! fails, unless the fault appears only after the release has taken over.
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
@@ -18,8 +18,8 @@ services:
     health: {path: /health, interval: 1, timeout: 1, grace: 4}
 ";
 
-/// The variables that cause a fault, and the texts that the error must contain. `|` separates
-/// alternatives.
+/// The variables that make the example app misbehave, and the texts that the error must contain.
+/// `|` separates alternatives.
 const FAULTS: [(&[&str], &[&str]); 3] = [
     (
         &["FAIL=never-listen"],
@@ -127,8 +127,8 @@ async fn expect_rollback(
     expected: &[&str],
     before: &EnvironmentDescription,
 ) -> Result<()> {
-    // Retries after a pause of the machine, which makes a health check time out and so hides the
-    // injected fault.
+    // Retries if the test machine froze for a while, which makes a health check time out and so
+    // hides the injected fault.
     wait::retry_if_paused(async || {
         let output = cli.run(&["releases", "promote", "-a", app::APP]).await?;
         let restored = wait_for_previous_state(cluster, before).await;

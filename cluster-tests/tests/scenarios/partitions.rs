@@ -14,7 +14,8 @@ use fleet_cluster_tests::wait;
 
 const NODES: usize = 5;
 
-/// The time after healing within which all nodes must agree on a leader, with `FLEET_LONG=1`.
+/// The time after healing within which all nodes must agree on a leader. It is enforced only in
+/// long test runs (`FLEET_LONG=1`).
 const AGREED_WITHIN: Duration = Duration::from_secs(15);
 
 /// Without a quorum, a node refuses a command after the proposal timeout at the latest. The rest is

@@ -4,6 +4,9 @@
 //! Standby frontends are those of the old release that keep running without traffic, for a fast
 //! rollback.
 //!
+//! A release is loaded while the state has a [`Loaded`] record for its frontends. A slot is one
+//! numbered position among the frontends of a service, with the history of its failures.
+//!
 //! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
 //! Commands must then have exactly the same results as in that version.
 
@@ -63,8 +66,8 @@ pub(super) fn promote(
     start(state, &environment, &release, actor)
 }
 
-/// Resolves the argument of `promote`: a release by id, the newest build with a git name, or `None`
-/// for the pending changes.
+/// Resolves the argument of `promote`: `active`, `previous`, a release id, or the name of a build
+/// such as `8ef9d2f`. `None` selects the release of [`pending`].
 fn resolve_release(
     state: &mut State,
     environment: &Environment,
@@ -93,8 +96,8 @@ fn resolve_release(
     }
 }
 
-/// Returns the release with all pending changes. Creates it if it does not exist, which can happen
-/// after another release has failed.
+/// Returns the release with the newest build and the environment's current variables. Creates it if
+/// it does not exist, which can happen after another release has failed.
 fn pending(state: &mut State, environment: &Environment, actor: &Arc<str>) -> Option<ReleaseId> {
     if let Some(release) = state.next_release(environment) {
         return Some(release.id.clone());
@@ -130,6 +133,7 @@ fn in_progress(state: &State, environment: &Environment, release: &ReleaseId) ->
     })
 }
 
+/// Handles a promotion of the release that is already active: `force` restarts its frontends.
 fn promote_active(
     state: &mut State,
     environment: &Environment,
@@ -216,7 +220,8 @@ fn start(
             .map(|service| (service, 0_u32))
             .collect()
     };
-    // A rollback does not repeat the release command: the schema may be newer than its code.
+    // The manifest's `release` command, typically a database migration, runs before the first
+    // frontend starts. A rollback does not repeat it: the schema may be newer than its code.
     let is_new = previous_counts.is_none() && !roll.known_good;
     let name = loaded.name.clone();
     let activating = Loaded {
@@ -269,7 +274,7 @@ fn is_known_good(state: &State, release: &ReleaseId) -> bool {
 }
 
 /// Copies the times of the last scaling changes from the outgoing release, so that a promotion does
-/// not reset the autoscaler's grace period.
+/// not reset the time that the autoscaler waits between changes.
 fn inherited_history(
     loaded: &Loaded,
     outgoing: Option<&Loaded>,
@@ -332,8 +337,8 @@ fn refuse_if_stuck(
 }
 
 /// Returns the longest time that replacements may wait for the frontends of the release `stopping`
-/// to stop. It is added to the deadline. The `deployment` bounds are those of the incoming release,
-/// also in a rollback.
+/// to stop. It is added to the deadline of the promotion. The `deployment` bounds are those of the
+/// incoming release, also in a rollback.
 fn max_stop_time(
     incoming: &Loaded,
     targets: &OrdMap<ServiceName, u32>,

@@ -11,7 +11,7 @@ use crate::{
     registry::{self, Login, MAX_LOGIN_BYTES, MAX_MIRRORS, MAX_REGISTRIES, Registry},
 };
 
-/// Settings that are absent or empty stay as they are.
+/// Adds or changes the registry `server`. Settings that are absent or empty stay as they are.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct RegistryChange {
     #[wire(1)]
@@ -20,6 +20,7 @@ pub struct RegistryChange {
     pub login: Option<Login>,
     #[wire(3)]
     pub mirrors: Vec<String>,
+    /// Whether plain HTTP is allowed.
     #[wire(4)]
     pub insecure: Option<bool>,
 }

@@ -28,7 +28,8 @@ pub struct Service {
     /// `ports` and `agent.ports`. They may include the number of `port`.
     #[wire(2200)]
     pub ports: BTreeSet<TransportPort>,
-    /// The services for which it gets `NAME_URL`. Each has a port.
+    /// The services whose addresses it gets in variables, such as `API_URL` for `api`. Each of them
+    /// has a port.
     #[wire(2201)]
     pub links: BTreeSet<ServiceName>,
     /// Not reachable from outside.
@@ -54,9 +55,11 @@ pub struct Service {
     /// The autoscaling targets. Percentages refer to `requests`.
     #[wire(15, with = with::omit_default)]
     pub targets: Targets,
+    /// The source of a number that the app provides for autoscaling, such as a queue length.
     #[wire(2400)]
     pub external_metric: Option<ExternalMetric>,
-    /// Empty after [`Manifest::interpolate`].
+    /// The text of numeric keys such as `scale.memory`, if any of them contains a variable. Empty
+    /// after [`Manifest::interpolate`] has substituted the variables.
     #[wire(2401)]
     pub numbers: NumberTemplates,
     /// The bounds of a rolling update.
@@ -74,7 +77,7 @@ pub struct Service {
     /// An init process reaps orphaned children.
     #[wire(20, with = with::negated)]
     pub init: bool,
-    /// Runs to completion in the frontend's environment before the command starts.
+    /// `initContainer`: a command that must succeed before each frontend starts its own command.
     #[wire(21)]
     pub init_step: Option<Run>,
     #[wire(flatten)]
@@ -85,6 +88,7 @@ pub struct Service {
     #[wire(8)]
     pub termination_grace: Millis,
     /// The maximum time from the removal from the route table to SIGTERM, for requests in flight.
+    /// `None` uses the setting of the environment.
     #[wire(24)]
     pub drain: Option<Millis>,
     /// How long the ingress waits for a response.
@@ -99,7 +103,7 @@ pub struct Service {
     /// Variables declared for this service alone.
     #[wire(28, with = with::omit_default)]
     pub environment: DeclaredVariables,
-    /// The resources that it uses; see [`super::Binding`].
+    /// The databases and caches that it uses; see [`super::Binding`].
     #[wire(29)]
     pub resources: Vec<String>,
     /// The labels that a node must have.
@@ -135,8 +139,8 @@ mod inline_command {
     }
 }
 
-/// Settings that fleet 0.1.0 cannot store, so they need format level 2. Most apply either to plain
-/// processes or to containers.
+/// Settings that the stored format of fleet 0.1.0 (format level 1) lacks, so they need level 2.
+/// Most apply either to plain processes or to containers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct RuntimeOptions {
     /// Where in the artefact a plain process starts; `None` is the root. Set when the build is
@@ -188,7 +192,8 @@ pub struct Build {
     /// The stage of the Dockerfile to build.
     #[wire(6)]
     pub target: Option<String>,
-    /// The build step. `None` uses the source as the artefact.
+    /// The build step: a command that turns the source into the artefact, the files that frontends
+    /// run from. `None` uses the source as it is.
     #[wire(4)]
     pub command: Option<Run>,
 }
@@ -237,7 +242,7 @@ impl Manifest {
     }
 }
 
-/// Bounds of a rolling update, in percent of the count.
+/// Bounds of a rolling update, in percent of the desired number of frontends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub struct Deployment {
     /// The minimum of healthy frontends; 0 to 100.
@@ -249,7 +254,8 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    /// For agents and singletons, which must never overlap with their replacement.
+    /// The default for a service with `agent` or `singleton`, whose frontends must not overlap with
+    /// their replacements.
     pub const ONE_AT_A_TIME: Self = Self {
         minimum: 0,
         maximum: 100,
@@ -265,7 +271,7 @@ impl Default for Deployment {
     }
 }
 
-/// Lifecycle hooks, which run in the frontend's environment.
+/// Lifecycle hooks: commands that run for each frontend, with its files and variables.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Lifecycle {
     /// Runs before SIGTERM, within the termination grace period.

@@ -1,4 +1,7 @@
 //! Queries about ACME certificates and orders.
+//!
+//! `managed` is the ACME state of a certificate. The environments of a certificate are those that
+//! are configured to use it.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -178,9 +181,9 @@ impl State {
         })
     }
 
-    /// Returns the certificates whose renewal window must be queried. There are none at format
-    /// level 1 (that of fleet 0.1.0), because storing a window would raise the level and prevent a
-    /// downgrade.
+    /// Returns the certificates whose renewal window must be queried from the CA (ACME Renewal
+    /// Information). There are none while the state has format level 1, the stored format of fleet
+    /// 0.1.0, because storing a window would raise the level and prevent a downgrade.
     pub fn needs_renewal_info(
         &self,
         now: Time,

@@ -1,5 +1,6 @@
 //! Decides the next step of a rolling upgrade of the cluster's nodes. The agent is the main fleetd
-//! process of a node, and the supervisor starts all its other processes.
+//! process of a node, and the supervisor starts all its other processes. The control process runs
+//! Raft, and the worker runs frontends.
 
 use super::{Problem, ProblemKind, Report, Source};
 use crate::{
@@ -27,7 +28,7 @@ pub enum Upgrade {
 /// What `fleet cluster upgrade` does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UpgradeStep {
-    /// No node has a new program.
+    /// No node is waiting for a restart.
     Done,
     /// This node is next. The program of this version is installed on it.
     Restart(NodeId, String),
@@ -41,14 +42,15 @@ pub enum UpgradeStep {
 pub struct UpgradeView<'a> {
     pub leader: NodeId,
     pub report: &'a dyn Fn(NodeId, Source) -> Option<Report>,
+    /// Whether the ingress of a node is connected to the leader.
     pub has_ingress: &'a dyn Fn(NodeId) -> bool,
     pub problems: &'a [Problem],
 }
 
 impl UpgradeView<'_> {
-    /// Returns the next step. A node restarts only while all nodes work, so at most one is out of
-    /// service. The leader is last, so that there is only one election. `restarted` is the node of
-    /// the previous step.
+    /// Returns the next step. A node restarts only if all nodes are working, so at most one is out
+    /// of service. The leader is last, so that there is only one election. `restarted` is the node
+    /// of the previous step.
     #[must_use]
     pub fn next(&self, state: &State, restarted: Option<NodeId>) -> UpgradeStep {
         let mut pending = Vec::new();
@@ -85,7 +87,8 @@ impl UpgradeView<'_> {
             ))
         };
         let unready_reason = state.nodes.values().find_map(of_node);
-        // A failed snapshot concerns one app, and can last for a day.
+        // Do not wait for a failed data snapshot: it concerns one app, and the problem can last for
+        // a day.
         let mut problems = self.problems.iter();
         let problem = problems.find(|problem| problem.kind != ProblemKind::SnapshotFailed);
         if let Some(unready_reason) = unready_reason.or_else(|| Some(problem?.message(state))) {

@@ -37,6 +37,7 @@ pub fn command() -> impl Strategy<Value = Command> {
             issued,
             expected_route_version: expected_version,
         }),
+        // A new key for TLS session tickets. `sealed` means encrypted.
         1 => (0..3_u64).prop_map(|expected_version| Change::Ticket {
             sealed: [7].into(),
             expected_newest_key_id: expected_version,
@@ -49,6 +50,7 @@ pub fn command() -> impl Strategy<Value = Command> {
 /// Generates the steps of ACME orders, valid or not.
 fn acme() -> impl Strategy<Value = AcmeChange> {
     let name = || select(vec!["a", "b", "c", "d", "e", "f", "self-signed"]).prop_map(Into::into);
+    // The id of an order is the log index at which it began.
     let order = || 0..80_u64;
     let host = || "localhost".to_owned();
     prop_oneof![

@@ -1,8 +1,12 @@
-//! One-minute timers for 30 days, with failing leaders and nodes. The checks use the processes
-//! that workers start, not the history in the state.
+//! Timers (cron schedules) that fire every minute for 30 days, with failing leaders and nodes. Each
+//! run of a timer is a job. The checks use the processes that the simulated nodes (workers) start,
+//! not the history in the state.
 //!
-//! This simulation has no frontends and ingresses, and longer ticks than `World`, so that it
-//! finishes in seconds.
+//! The three timers are named after what they do if the previous job still runs: `allow` starts
+//! another, `forbid` skips the new one, and `replace` stops the old one first.
+//!
+//! This simulation has no frontends and ingresses, and longer ticks than the main one in `run.rs`,
+//! so that it finishes in seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,6 +39,8 @@ struct Worker {
 
 struct Process {
     timer: String,
+    /// It must not overlap with another run, so its worker kills it after losing contact with the
+    /// leader.
     singleton: bool,
     ends: Time,
 }
@@ -239,7 +245,7 @@ impl Simulation {
         }
     }
 
-    /// Returns the phase to report.
+    /// Advances the process of a job. Returns the phase to report, if there is one.
     fn supervise(&mut self, node: NodeId, job: &Job) -> Option<Phase> {
         let (now, stopping) = (self.now, job.stop_reason.is_some());
         match self.workers.get_mut(&node)?.processes.get_mut(&job.id) {

@@ -1,4 +1,5 @@
-//! `fleetd stop`: stops every process of a node. Stopping only the agent leaves them running.
+//! `fleetd stop`: stops every process of a node. Stopping only the agent (the main `fleetd`
+//! process) leaves the others running, because their parent is a separate process, the supervisor.
 
 use std::{path::Path, time::Duration};
 
@@ -20,8 +21,9 @@ const SUPERVISOR_TIMEOUT: Duration = Duration::from_secs(10);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Stops the agent, then all managed processes with their grace periods, and then the supervisor.
-/// Also works if the agent is not running.
+/// Stops the agent, then all processes of the supervisor, and then the supervisor. The supervisor's
+/// processes get `GRACE` instead of their own grace periods. Also works if the agent is not
+/// running.
 ///
 /// # Errors
 /// If the agent does not exit or a call to the supervisor fails.
@@ -66,7 +68,8 @@ async fn stop_agent(paths: &Paths) -> anyhow::Result<()> {
     wait_for_exit(&paths.agent_lock(), AGENT_TIMEOUT, "agent", on_locked).await
 }
 
-/// Waits until a lock is free. Calls `on_locked` with the pid of its owner at each poll.
+/// Waits until the process `name` has exited, which frees its lock file `lock`. Calls `on_locked`
+/// with the pid of the lock's owner at each poll.
 pub(super) async fn wait_for_exit(
     lock: &Path,
     timeout: Duration,

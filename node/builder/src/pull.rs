@@ -21,7 +21,7 @@ pub(crate) fn pull(job: &Job, cache: &Cache, image: &str) -> Result<BuiltImage, 
     let outcome = try_servers(job, image, async |client, reference| {
         pull_from(job, client, reference, &downloads).await
     });
-    // After an error other than a full disk, the partial downloads are kept for the next job.
+    // After an error other than a full disk, partial downloads are kept for the next pull.
     let is_empty = cache::list(&downloads).with_path(&downloads)?.is_empty();
     if is_empty || outcome.as_ref().err().is_none_or(Error::is_disk_full) {
         cache::discard(&downloads).with_path(&downloads)?;
@@ -44,7 +44,8 @@ fn pull_error(image: &str, cause: Error) -> Error {
     }
 }
 
-/// Runs `action` with each mirror and then with the registry, until it succeeds.
+/// Runs `action` with each mirror and then with the registry, until it succeeds. A full disk or a
+/// refused login ends the attempts at once.
 fn try_servers<T>(
     job: &Job,
     image: &str,

@@ -13,6 +13,7 @@ pub enum Error {
     /// The node lacks a program or a kernel feature.
     #[error("{0}")]
     Unsupported(String),
+    /// The program of the command does not exist.
     #[error("{0}")]
     NotFound(String),
     #[error("{0}")]

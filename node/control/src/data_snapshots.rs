@@ -1,9 +1,11 @@
-//! The leader's task that copies data for snapshots and restores of resources and volumes.
-//! `fleet_model` decides what is copied. (Raft's snapshots are in `fleet_raft`.)
+//! The leader's task that copies data for snapshots and restores of resources (databases and
+//! caches) and volumes. `fleet_model` decides what is copied. (Raft's snapshots are in
+//! `fleet_raft`.)
 //!
-//! `TransferId` identifies a snapshot or restore in progress. It has one part for each resource or
-//! volume, and its `Transfer` is the progress of copying the current part. A revision is the log
-//! index of the transfer's last change; the state machine rejects a step that names an older one.
+//! `work`, a `TransferId`, identifies a snapshot or restore in progress. That has one part for each
+//! resource or volume, and its `Transfer` is the progress of copying the current part. A revision
+//! is the log index of the transfer's last change; the state machine rejects a step that names an
+//! older one.
 
 mod copy;
 mod tool;
@@ -95,7 +97,7 @@ async fn attempt(context: Arc<Context>, work: TransferId, transfer: Transfer, ta
     commit(&context, work, revision, step).await;
 }
 
-/// Commits a step and returns its log index.
+/// Commits a step and returns its log index, or `None` if it was rejected or the proposal failed.
 async fn commit(
     context: &Context,
     work: TransferId,

@@ -1,9 +1,10 @@
 //! Starts a new Raft log, either from a backup on a new machine or from this node's own log after
 //! the cluster has lost its quorum. The log epoch counts these restarts.
 //!
-//! The agent calls this module while the control process is stopped. Both procedures write a new
-//! Raft store, read it back and compare the state hash. They take effect only when the agent then
-//! writes an identity with the new epoch. [`super::start`] commits the first entries.
+//! The agent (the main `fleetd` process) calls this module while the control process, which runs
+//! Raft, is stopped. Both procedures write a new Raft store, read it back and compare the state
+//! hash. They take effect only when the agent then writes the node's identity file with the new
+//! epoch. [`super::start`] commits the first entries.
 
 use std::{collections::BTreeMap, io, path::PathBuf};
 
@@ -48,7 +49,9 @@ pub struct SurvivingLog {
     pub damage: Option<Damage>,
     machine: ReplicatedState,
     state: fleet_model::State,
+    /// The position of the last intact log entry.
     at: Position,
+    /// The highest term that this node has seen.
     term: u64,
 }
 
@@ -178,9 +181,9 @@ fn clear(paths: &Paths, log_epoch: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the identity of the first node of a restored cluster. Node ids are log indexes. This
-/// node's id is the index of the empty entry that the new leader appends first, so no other node
-/// can get the same id.
+/// Returns the identity of the first node of a restored cluster. A node that joins gets the log
+/// index of its registration as its id. This node's id is the index of the empty entry that the new
+/// leader appends first, so no other node can get the same id.
 pub fn first_node_identity(
     backup: &Backup,
     cluster_id: String,

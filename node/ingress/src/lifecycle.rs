@@ -21,7 +21,7 @@ pub(crate) enum Phase {
     ClosingTunnels,
     /// All remaining connections are aborted.
     Aborting,
-    /// Only the final report to the control plane remains.
+    /// All connections have ended. The process only has to tell the leader that it has stopped.
     Stopped,
 }
 
@@ -29,7 +29,7 @@ pub(crate) enum Phase {
 #[derive(Debug)]
 pub(crate) struct Lifecycle {
     phase: watch::Sender<Phase>,
-    /// Lets each request check the phase without taking a shared lock.
+    /// Whether the phase is past `Serving`. Each request reads it without taking a shared lock.
     closing: AtomicBool,
     /// Another process has taken over the listeners.
     replaced: AtomicBool,

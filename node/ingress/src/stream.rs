@@ -3,7 +3,7 @@
 //! client address and port.
 //!
 //! A connection or UDP flow is routed like one long request. It counts as in flight at its
-//! upstream, in the load reports, and towards the limits of its environment.
+//! upstream, in the traffic reports to the leader, and towards the limits of its environment.
 
 mod datagram_socket;
 mod forwarder;

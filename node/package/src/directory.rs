@@ -57,6 +57,7 @@ impl Tree for DirectoryTree {
         None
     }
 
+    /// All entries of the archive get the Unix epoch as their modification time.
     fn modified(&self) -> u64 {
         0
     }
@@ -101,7 +102,8 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// Walks the root, or the target of a link that is followed.
+    /// Walks the root, or the target of a symbolic link that leads to a build context or a
+    /// Dockerfile. Other links are not followed.
     fn start(&mut self, path: &Path, real_path: &Path) -> io::Result<()> {
         if git::is_ignored(real_path) {
             self.report.warnings.push(format!(

@@ -1,4 +1,4 @@
-//! Why a source cannot be packed.
+//! Why an app's source, a directory or a Git commit, cannot be packed into an archive for upload.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -18,6 +18,7 @@ pub enum ErrorKind {
     NotFound,
     /// The cluster would refuse the content.
     Invalid,
+    /// Any other error, such as an unreadable file.
     Failed,
 }
 

@@ -1,6 +1,6 @@
 //! Groups concurrent proposals into batches.
 //!
-//! On every node, a batch needs only one message, one fsync and one update of the state that
+//! A whole batch costs each node only one message, one fsync and one update of the state that
 //! readers see. These are most of the cost of a commit. A proposal that finds no batch in progress
 //! is sent at once.
 

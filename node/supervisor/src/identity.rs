@@ -60,7 +60,7 @@ pub(super) struct Stat {
 }
 
 impl Stat {
-    /// Returns whether the process is a zombie.
+    /// Returns whether the process has exited: it is a zombie or is being reaped.
     pub(super) fn is_dead(&self) -> bool {
         matches!(self.state, b'Z' | b'X')
     }

@@ -1,4 +1,4 @@
-//! Other encodings of a field, for `#[wire(N, with = ...)]`.
+//! Alternatives to the default protobuf encoding of a field, for `#[wire(N, with = ...)]`.
 
 use crate::{Error, Field, Fields, OneOf, Result, Value, Wire, Writer};
 

@@ -1,6 +1,7 @@
 //! The goals for fleet's `target` autoscaling policy, relative to the Kubernetes HPA and the
 //! Knative KPA, and whether a simulation reaches them. A minute is "missed" if it violates the
-//! latency goal.
+//! latency goal. A trace is one simulated load pattern. An autoscaler's set point is the
+//! utilisation that it tries to keep.
 
 use std::fmt::Write as _;
 
@@ -12,7 +13,9 @@ use crate::load;
 /// The results of one autoscaler divided by those of another, as geometric means over the traces.
 #[derive(Clone, Copy, Debug)]
 pub struct Ratio {
+    /// The ratio of missed minutes.
     pub missed: f64,
+    /// The ratio of instance-hours: the running times of all frontends, summed.
     pub hours: f64,
 }
 

@@ -5,6 +5,7 @@ use fleet_cluster_tests::ssh::SshClient;
 
 use super::{BUSYBOX, isolated, start_with_hello};
 
+/// The SSH user name is `ENVIRONMENT.APP`. `scp -s` uses SFTP, and `scp -O` the old scp protocol.
 const SCRIPT: &str = r#"
 set -x
 host=prod.hello@node0

@@ -1,5 +1,5 @@
 //! Replaces the supervisor (`fleetd hold`, the parent of the node's other processes) if it runs a
-//! different build than the agent.
+//! different build of `fleetd` than this process, the agent.
 
 use std::{os::fd::OwnedFd, path::Path, time::Duration};
 
@@ -17,8 +17,8 @@ const SUPERVISOR_EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// supervisor.
 ///
 /// The supervisor gets SIGKILL, because SIGTERM would make it stop the frontends. The new
-/// supervisor adopts the running processes as it would after a crash, which works with every
-/// version.
+/// supervisor adopts (takes over) the running processes from their records on disk, as it would
+/// after a crash, which works with every version.
 pub(crate) async fn replace_supervisor(
     supervisor: &fleet_supervisor::Client,
     paths: &Paths,
@@ -67,13 +67,15 @@ fn check_adoption(
             run_dir.join("processes").join(id).exists(),
             "process {id} has no record and would be killed"
         );
-        // Only one-off commands of builds and lifecycle hooks ("steps") have a dot in their id.
-        // Their exit status is their result, so it must not be lost.
+        // Only "steps", which are builds and one-off commands such as lifecycle hooks, have a dot
+        // in their id. Their exit status is their result, so it must not be lost.
         ensure!(
             capabilities.exit_status_after_adoption || !id.contains('.'),
             "step {id} is running, and this kernel would lose its exit status"
         );
         if let Some(pid) = process.pid.filter(|_| is_ingress(process)) {
+            // Tests whether the kernel allows copying a descriptor from the ingress, as the new
+            // supervisor must do with the listening sockets.
             pidfd_getfd(open_process(pid)?, 0, PidfdGetfdFlags::empty())
                 .context("the sockets of the ingress cannot be taken over (pidfd_getfd)")?;
         }

@@ -204,7 +204,7 @@ fn check_full_disk(dir: &Path) {
     let small = store.put(&b"small"[..]).unwrap().digest;
     let error = store.put(io::repeat(7).take(4 << 20)).unwrap_err();
     assert!(matches!(error, Error::ReservedSpace(_)), "{error:?}");
-    // This file fits on the disk, but not without the 10 % that must stay free.
+    // This file would fit on the disk, but would leave less than the 10 % that must stay free.
     let source = tempfile::tempdir().unwrap();
     fs::write(source.path().join("file"), vec![7; 980 << 10]).unwrap();
     let mut tar = Vec::new();

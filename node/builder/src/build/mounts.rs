@@ -1,4 +1,5 @@
-//! The mounts of a build. They are in a private namespace, which ends with the job.
+//! The mounts of a Dockerfile build. They are in a private namespace, which ends with the process
+//! that runs the build.
 
 use std::ffi::CString;
 use std::fs;
@@ -18,8 +19,8 @@ pub(super) fn enter_namespace() -> Result<(), Error> {
     .with_path("/")
 }
 
-/// Keeps runc from moving `RUN` steps to new cgroups, where they would escape the job's limits and
-/// survive when the job is killed.
+/// Keeps runc from moving `RUN` steps to new cgroups, where they would escape the build's limits
+/// and survive when the build is killed.
 pub(super) fn make_cgroups_read_only() -> Result<(), Error> {
     let table = "/proc/thread-self/mounts";
     for line in String::from_utf8_lossy(&fs::read(table).with_path(table)?).lines() {

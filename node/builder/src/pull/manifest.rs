@@ -1,4 +1,5 @@
-//! Resolves a reference to the verified manifest and configuration for this node's platform.
+//! Resolves an image reference to the verified OCI manifest and configuration for this node's
+//! platform.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,8 @@ use crate::{output, sha256};
 const MAX_NESTED_INDEXES: usize = 3;
 
 pub(super) struct Image {
-    /// The digest of what the reference names, which may be an index.
+    /// The SHA-256, in hex and without a prefix, of what the reference names, which may be an
+    /// index.
     pub digest: String,
     pub raw_config: Vec<u8>,
     pub config: ImageConfig,

@@ -63,14 +63,16 @@ impl Apps for Api {
             Ok(name) => name,
             Err(_) => resolve::app(&state, &request.app)?,
         };
+        // Deleting without a final snapshot of the app's data needs format level 2. Level 1, the
+        // stored format of fleet 0.1.0, has no snapshots.
         let command = match request.no_snapshot && state.has_format_level_2() {
             true => SnapshotCommand::DeleteApp(name.clone()).into(),
             false => Command::DeleteApp { app: name.clone() },
         };
         let outcome = self.commit(&id, command).await?;
         let state = self.0.read_after_commit().await;
-        // The app is removed together with its environments, so the client waits until one of those
-        // environments is gone.
+        // The app is removed together with its environments, so the receipt tells the client to
+        // wait until one of those environments is gone.
         let environment_to_await = state
             .environments_of(&name)
             .find(|_| state.is_deleting(&name));

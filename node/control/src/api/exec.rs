@@ -1,5 +1,5 @@
 //! `fleet.v1.Exec`: relays sessions (commands, shells, file copies and port forwards) between
-//! clients and workers.
+//! clients and workers, the nodes that run frontends.
 
 use fleet_exec::{client::Responses, tools::Tool};
 use fleet_model::session::environment_for;
@@ -27,8 +27,8 @@ impl Exec for Api {
         let (mut target, mut open) =
             parse_first_message(requests.message().await?.unwrap_or_default())?;
         let process = match target.process.take() {
-            // Reconnecting to a known process reads no state, so sessions continue without a
-            // quorum.
+            // A client that reconnects names the process that it received in the first response.
+            // That needs no read of the state, so sessions continue without a quorum.
             Some(process) if !exec::starts_command(&open) => process,
             _ => {
                 let request = self.exec_request(target, &open).await?;
@@ -59,12 +59,15 @@ impl Api {
     ) -> Result<exec::Request, Status> {
         request_id(&target.request_id)?;
         let state = self.0.quorum_read().await?;
+        // `preferred_app` is the client's guess, and replaces `app` only if such an app exists.
         let mut apps = state.apps.keys().map(|app| app.as_str());
         let app = apps
             .find(|app| *app == target.preferred_app)
             .unwrap_or(&target.app);
         let mut environment = resolve::environment_or_default(&state, app, &target.environment)?;
         if target.environment.is_empty() {
+            // If the target, or the host of a port forward, names a process in another environment
+            // of the app, use that environment.
             environment = environment_for(&state, environment, &target.name);
             if let Some(Tool::Connect { host, .. }) = exec::tool(open) {
                 environment = environment_for(&state, environment, &host);
@@ -74,6 +77,7 @@ impl Api {
             user: actor(),
             environment,
             target: target.name,
+            // Only sessions that arrive over SSH name a protocol in their event.
             protocol: "",
             id: target.request_id,
         })

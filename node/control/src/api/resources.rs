@@ -86,6 +86,7 @@ impl Resources for Api {
         let outcome = self.commit(&id, command).await?;
         let mut receipt = receipt::of_environment(&outcome, &key.environment);
         if let Some(user) = state.user_of_resource(&key) {
+            // `user` describes a release or a one-off command that needs the resource.
             let notice = format!("{user} uses it, so an empty instance replaces it");
             receipt.notices.push(notice);
         }
@@ -109,7 +110,7 @@ pub(super) fn key(
     })
 }
 
-/// Returns the instances and the external resources of an environment, by name.
+/// Returns the instances and the external resources of an environment, sorted by name.
 pub(super) fn list(state: &State, key: &EnvironmentKey) -> Vec<v1::Resource> {
     let instances = state.visible_resources(key).map(|r| to_api(state, r));
     let externals = externals(state, key).map(|external| external.to_api());
@@ -146,6 +147,7 @@ fn to_api(state: &State, resource: &Resource) -> v1::Resource {
         storage_bytes: definition.storage_bytes,
         node: or_empty(data.map(|volume| volume.node_name.clone()).or_else(node)),
         node_lost: condition == Condition::Lost,
+        // There is one copy of its data, or none if it keeps no data.
         copies: definition.keeps_data().into(),
         process: or_empty(resource.process_name()),
         address: or_empty(resource.address.as_ref()),

@@ -16,7 +16,7 @@ use tokio::{
     process::{Child, Command},
 };
 
-/// The size limit of a pack, and of the files of a commit.
+/// The size limit of a Git pack file, and of all files of a commit together.
 const MAX_BYTES: u64 = 1 << 30;
 const MAX_MEMORY_BYTES: u64 = 2 << 30;
 const MAX_STDOUT_BYTES: u64 = 64 << 20;
@@ -86,6 +86,7 @@ impl Repo {
         Ok(())
     }
 
+    /// Returns the commit that `revision` names, with its nearest ancestors.
     pub(super) async fn commit(&self, revision: &str) -> Result<Commit> {
         let count = format!("--max-count={}", MAX_ANCESTORS + 1);
         let listed = self.git(&["rev-list", &count, revision, "--"]).await?;

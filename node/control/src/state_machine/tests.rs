@@ -58,7 +58,8 @@ fn a_retry_returns_the_first_result_even_after_a_restore() {
 fn an_entry_that_cannot_be_decoded_is_not_skipped() {
     let shop = create_app("shop", None);
     let malformed = vec![0xff, 0xff];
-    // Field 1 is the version. No command has the number 9.
+    // The entries are protobuf. `newer_version` sets field 1, the format version, to 99.
+    // `unknown_command` has version 1 and an empty field 9; no command has that number.
     let newer_version = [&shop[..], b"\x08\x63"].concat();
     let unknown_command = b"\x08\x01\x4a\x00".to_vec();
     for payload in [malformed, newer_version, unknown_command] {
@@ -80,6 +81,7 @@ fn an_invalid_value_is_rejected_and_changes_nothing_but_the_index() {
         },
     };
     let mut payload = codec::encode_command(None, "ada", &command).to_vec();
+    // Turns the environment name `prod` into the invalid `pro!`.
     *payload.last_mut().unwrap() = b'!';
     let results = machine.apply(&[committed(6, &payload)]).unwrap();
     let rejection = codec::decode_result(&results[0]).unwrap().unwrap_err();

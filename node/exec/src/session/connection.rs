@@ -1,4 +1,6 @@
-//! A non-blocking connection from the agent, and what has been sent on it.
+//! A non-blocking connection of the process that runs a remote command, such as that of
+//! `fleet exec`. The peer is the agent (the main `fleetd` process), which relays a client's
+//! messages.
 
 use std::{
     io::{self, Read as _, Write as _},
@@ -26,7 +28,9 @@ pub(super) struct Connection {
 
 #[derive(Default)]
 struct SentProgress {
+    /// The number of bytes of standard input that were acknowledged.
     input_ack: u64,
+    /// The offset of the next byte of output to send.
     output: u64,
     stdout_end: bool,
     exit: bool,

@@ -1,7 +1,8 @@
 //! Singletons (processes that must never run twice in a cluster) stop when their lease is not
 //! renewed, even if the supervisor crashes.
 //!
-//! The lease is a deadline that the worker extends while it has contact with the leader.
+//! The supervisor starts and stops a node's processes. The lease is a deadline that the node
+//! extends while it has contact with the leader.
 
 use std::time::Duration;
 

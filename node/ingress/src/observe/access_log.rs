@@ -14,7 +14,7 @@ use crate::config::AccessLogMode;
 
 /// The queue holds a few megabytes, or the lines of half a second on a very busy machine.
 const QUEUE_LINES: usize = 8_192;
-/// Queued lines are combined into writes of up to this size.
+/// Queued lines are combined into one write until they reach this size.
 const BATCH_BYTES: usize = 64 << 10;
 
 /// A handle to the access log. It is cheap to clone.
@@ -99,7 +99,8 @@ impl AccessLog {
         self.0.counts.lost.load(Ordering::Relaxed)
     }
 
-    /// Blocks until all queued lines are written, or for at most `limit`.
+    /// Blocks until all queued lines are written, or for at most `limit`. Returns at once if the
+    /// queue is full.
     pub(crate) fn flush(&self, limit: Duration) {
         let (done, done_receiver) = sync_channel(1);
         if self.0.queue.try_send(Message::Flush(done)).is_ok() {

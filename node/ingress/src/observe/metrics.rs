@@ -1,4 +1,4 @@
-//! The Prometheus metrics page. A test checks that the manual lists the same metrics.
+//! The Prometheus metrics page. A test checks that docs/metrics.md lists the same metrics.
 //!
 //! `fleet_ingress_*` covers the whole process, and its counters never decrease. `fleet_release_*`
 //! covers the releases that are in use and have had requests. Label values come from the route
@@ -18,6 +18,7 @@ pub(crate) struct RouteMetrics {
     /// `None` before the first table.
     pub(crate) table_age: Option<Duration>,
     pub(crate) upstreams: u64,
+    /// The upstreams that are temporarily not used because of repeated failures.
     pub(crate) ejected: u64,
     pub(crate) in_flight: u64,
     /// Requests that have no available upstream, and wait for a new route table.

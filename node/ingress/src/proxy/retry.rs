@@ -58,6 +58,7 @@ pub(crate) enum ForwardError {
 #[derive(Debug)]
 pub(crate) struct Attempts<'a> {
     pub(crate) router: &'a Router<ConnectionPool>,
+    /// Connects directly to containers on this node.
     pub(crate) handoff: &'a Handoff,
     pub(crate) host: &'a str,
     /// `None` if the client gets no interim responses.
@@ -65,6 +66,7 @@ pub(crate) struct Attempts<'a> {
     /// The longest pause between two reads of the request body.
     pub(crate) body_timeout: Duration,
     pub(crate) client: IpAddr,
+    /// The origin of the clock from which `now_ms` is counted; not the start of the request.
     pub(crate) started: Instant,
 }
 
@@ -76,12 +78,14 @@ struct RetryState {
     retries: u32,
     /// Failed attempts that may have reached an upstream.
     delivered_attempts: u32,
-    /// The last attempt failed, and the retry has not been approved yet.
+    /// The last attempt failed, and `allows_attempt` has not yet allowed and counted the retry.
     retry_pending: bool,
     /// An idle connection has failed, so further attempts use new connections.
     needs_new_connection: bool,
     /// The upstream whose connection broke during the request. The request may have crashed it.
     broken_connection: Option<BrokenConnection>,
+    /// The request has been counted in the environment's retry budget, which limits retries to a
+    /// fraction of all requests.
     has_added_to_budget: bool,
     failure: Option<Failure>,
     /// Set when the request first waits for a new table.
@@ -139,6 +143,8 @@ impl Attempts<'_> {
                 has_body: outgoing.progress.is_some(),
             })
         };
+        // Whether the request may be sent again after an upstream may have received it: it is
+        // idempotent and has no body.
         let retryable = is_safe(Failure::Unreachable);
         loop {
             let (guard, started_at) = self.choose(&mut state, outgoing).await?;
@@ -167,7 +173,7 @@ impl Attempts<'_> {
             let broken_again = failure == Failure::ClosedEarly && state.broken_connection.is_some();
             state.record_failure(id, &failed);
             record.attempt_failed(failure != Failure::NotConnected);
-            // A request without a body can always be rebuilt.
+            // The failed attempt may have consumed the body, but a retryable request has none.
             let resend_body = failed.body.or(retryable.then_some(RequestBody::Absent));
             body = match resend_body {
                 Some(body) if is_safe(failure) && !broken_again => body,

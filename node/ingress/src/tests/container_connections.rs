@@ -1,6 +1,7 @@
-//! Direct connections to containers on the same node. A container's port proxy passes the ingress a
-//! socket that is connected inside the container. The mock port proxy connects to a different
-//! upstream than the route table does, so the response shows which path a request took.
+//! Direct connections to containers on the same node. A container's port proxy, which forwards a
+//! port of the node into the container, passes the ingress a socket that is connected inside the
+//! container. The mock port proxy connects to a different upstream than the route table does, so
+//! the response shows which path a request took.
 
 use std::io::IoSlice;
 use std::mem::MaybeUninit;
@@ -21,6 +22,7 @@ const DIRECT: u64 = 2;
 
 #[derive(Clone, Copy, Debug)]
 enum PortProxy {
+    /// Sends a socket, with this protocol version. The ingress supports only version 1.
     Replies { version: u8 },
     Closes,
     Killed,

@@ -1,4 +1,5 @@
-//! The identity of this node. Init or join writes it, and only a recovery changes it.
+//! The identity of this node. `fleet node init` or `join` writes it. It changes only in a recovery,
+//! which starts a new Raft log after the cluster has lost its quorum.
 
 use std::io;
 use std::path::PathBuf;
@@ -14,7 +15,7 @@ pub struct Identity {
     /// The format version of this file. See [`Identity::VERSION`].
     pub version: u32,
     pub cluster_id: String,
-    /// The name of the cluster. Frontends see it as `RACK`.
+    /// The name of the cluster. Frontends get it in the environment variable `RACK`.
     pub cluster_name: String,
     /// Assigned by the cluster. It is never reused, even after the node has left.
     pub node_id: u64,

@@ -40,7 +40,8 @@ pub struct Settings {
     pub https_port: Option<NonZeroU16>,
     /// `None` disables SSH.
     pub ssh_listen: Option<SocketAddr>,
-    /// The ingress serves its metrics here, and control on the next port. `None` disables both.
+    /// The ingress serves its metrics here, and the control process (which runs Raft and the API)
+    /// on the next port. `None` disables both.
     pub metrics_listen: Option<SocketAddr>,
     pub access_log: AccessLogMode,
     pub access_log_file: PathBuf,
@@ -50,6 +51,8 @@ pub struct Settings {
     pub cluster_name: String,
     pub roles: Roles,
     pub labels: BTreeMap<String, String>,
+    /// The types of databases and caches that this node runs from its installed packages instead of
+    /// container images.
     pub resource_packages: Vec<Engine>,
     pub frontend_ports: Range,
     pub frontend_uids: Range,
@@ -99,7 +102,7 @@ impl Settings {
         Self::resolve(flags, file)
     }
 
-    /// Returns the settings as a file, for the processes that the agent starts.
+    /// Returns the settings as a file, for the processes that the main `fleetd` process starts.
     pub fn to_toml(&self) -> String {
         let file = File {
             data_dir: Some(self.data_dir.clone()),

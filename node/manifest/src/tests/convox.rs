@@ -1,4 +1,4 @@
-//! The forms that Convox accepts, and the differences between the two file names.
+//! The forms that Convox accepts, and the rules that differ between `fleet.yml` and `convox.yml`.
 //!
 //! Convox is a platform whose manifest, `convox.yml`, fleet also accepts.
 
@@ -120,6 +120,7 @@ fn the_number_of_warnings_is_limited() {
 
 #[test]
 fn health_grace_extends_the_deadline_in_convox_yml() {
+    // In `convox.yml`, `grace` is added to the default deadline of 60 s instead of replacing it.
     for (path, seconds) in [("fleet.yml", 5), ("convox.yml", 65)] {
         let manifest = report(path, "services: {www: {health: {grace: 5}}}").manifest;
         let www = manifest.services.values().next().unwrap();

@@ -4,7 +4,7 @@
 //! appends are. So there is exactly one thread. It takes all waiting requests, syncs once, and
 //! completes them in the order of submission. The next batch accumulates during the sync, which
 //! gives group commit without a timer. It also updates the [`Mark`], a separate record of the
-//! highest durable index and term.
+//! highest durable index and term, from which a restarted node learns whether it has lost entries.
 //!
 //! After a failed sync the state of the disk is unknown, and a later successful sync proves
 //! nothing. The failure is latched, all waiting requests fail, and the process is aborted.
@@ -217,9 +217,9 @@ impl FlushThread {
                 }
             }
         }
-        // Write the mark at once if the term changes, because a repair relies on it, as it does on
-        // the index of the last membership entry. The mark must also be lowered before the log is
-        // truncated. In all other cases it may lag.
+        // Write the mark at once for a new term or a membership entry, because a node that has lost
+        // entries needs both to decide which votes are safe. The mark must also be lowered before
+        // the log is truncated. In all other cases it may lag.
         urgent |= self.mark.term != self.written.term;
         let interval_elapsed =
             self.mark != self.written && self.written_at.elapsed() >= MARK_INTERVAL;

@@ -1,4 +1,5 @@
-//! Starts a supervisor that outlives the calling process.
+//! Starts a supervisor (`fleetd hold`, the parent of a node's frontends and other processes) that
+//! outlives the caller, normally the agent (the main `fleetd` process).
 
 use std::{
     ffi::OsString,
@@ -12,8 +13,8 @@ use std::{
 
 use super::{Connection, Error};
 
-/// The time that a new supervisor has to accept connections. It first adopts existing processes, at
-/// about one millisecond each.
+/// The time that a new supervisor has to accept connections. It first takes over the processes of
+/// its predecessor, at about one millisecond each.
 const START_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Pause between attempts to connect to a supervisor that has just been started.
@@ -45,8 +46,8 @@ impl Launcher {
         let start_time = Instant::now();
         loop {
             if let Ok(connection) = Connection::open(run_dir) {
-                // If another supervisor answered, kill the one that was started here. If it starts
-                // slowly, it could otherwise take the lock after the other has shut down.
+                // If another supervisor answered, kill the one that was started here. Otherwise, if
+                // it starts slowly, it could take the lock after the other has shut down.
                 if connection.peer_pid != child.id() {
                     let _ = child.start_kill();
                 }
@@ -113,7 +114,8 @@ fn systemd_service() -> Option<String> {
     }
     let cgroups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
     let names = cgroups.lines().filter_map(|line| line.rsplit('/').next());
-    // In cgroup v1, other hierarchies can end at the service manager of a user.
+    // With cgroup v1, other hierarchies can end at a user's service manager (`user@UID.service`),
+    // so take the last match.
     let mut services = names.filter(|name| name.ends_with(".service"));
     services.next_back().map(str::to_owned)
 }

@@ -1,6 +1,6 @@
-//! Lets a session process (`fleetd session`, which runs a `fleet exec` command or a job) start its
-//! command as the supervisor starts a frontend. Like the supervisor, the caller must have one
-//! thread.
+//! Lets a session process (`fleetd session`, which runs the command of `fleet exec` or a one-off
+//! command such as that of `fleet run`) start its command in the same way as the supervisor, the
+//! parent of a node's processes, starts a frontend. The caller must have only one thread.
 #![allow(unsafe_code)]
 
 use std::{
@@ -38,8 +38,8 @@ impl From<io::Error> for StartError {
 }
 
 /// Starts a child that executes `spec`, or that calls `function` and exits with its result. If
-/// `join` is set to the node's data directory, the child joins the running process `spec.id`: it
-/// shares the limits of that process and is killed when that process ends.
+/// `join` is set to the node's data directory, the child joins the running frontend `spec.id`: it
+/// shares the limits of that frontend and is killed when the frontend ends.
 pub fn start(
     spec: &ProcessSpec,
     join: Option<&Path>,
@@ -55,13 +55,14 @@ pub fn start(
         }
         cgroup = Cgroup::from_record(&record.cgroups);
     }
-    // On nodes without cgroups, an inherited variable marks the processes of each tree.
+    // On nodes without cgroups, the supervisor finds the descendants of a process by an inherited
+    // variable, `NODE/PROCESS_ID`. So `node` is `Some` only on such a node.
     let own_mark = std::env::var(tree::MARKER_VARIABLE).unwrap_or_default();
     let node = own_mark.rsplit_once('/').map(|(node, _)| node);
     let mut env = spec.env.clone();
     env.extend(node.map(|node| (tree::MARKER_VARIABLE.into(), tree::mark(node, &spec.id))));
-    // Restrict signals to the command's own tree, unless it joins a frontend that has a separate
-    // uid. It may then signal that frontend, and the uid protects all other processes.
+    // Let the command signal only its own descendants, unless it joins a frontend that has a
+    // separate uid. It may then signal that frontend, and the uid protects all other processes.
     let scope_signals = join.is_none() || spec.user.is_none();
     let processes = spec.limits.pids.map(u64::from);
     let setup = ChildSetup {
@@ -99,7 +100,7 @@ pub fn catch_sigterm() -> io::Result<OwnedFd> {
     sys::signal_fd(&[libc::SIGTERM])
 }
 
-/// Replaces all variables of this process.
+/// Replaces all environment variables of this process.
 pub fn set_environment(env: &BTreeMap<String, String>) -> io::Result<()> {
     // SAFETY: no other thread reads the environment, and setenv copies its arguments.
     unsafe {

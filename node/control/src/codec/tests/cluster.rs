@@ -1,4 +1,4 @@
-//! A small simulated cluster whose workers and ingresses never fail.
+//! A small simulated cluster whose workers (the nodes that run frontends) and ingresses never fail.
 
 use std::sync::Arc;
 
@@ -15,7 +15,8 @@ use fleet_model::{
 
 use super::arbitrary::{app, digest, environment, service};
 
-/// Returns the commands that create two nodes and an app with an active release and a job.
+/// Returns the commands that create two nodes and an app with an active release and a job (a
+/// one-off command).
 pub(super) fn setup_commands() -> Vec<Command> {
     let environment = environment("shop", "prod");
     let mut commands = vec![Command::InitCluster {
@@ -27,7 +28,8 @@ pub(super) fn setup_commands() -> Vec<Command> {
         Command::RegisterNode(Registration {
             name: format!("n{id}"),
             address: format!("10.0.0.{id}:7400"),
-            // There is only one control node, so a single copy of an artefact is enough.
+            // Only n1 has the first role, `control`, which stores the archives of builds. So a
+            // single copy makes a build available.
             roles: Role::ALL.into_iter().skip(id as usize - 1).collect(),
             labels: [("zone".to_owned(), format!("z{id}"))].into(),
             architecture: "x86_64".to_owned(),
@@ -71,6 +73,7 @@ pub(super) fn setup_commands() -> Vec<Command> {
         }),
         release: "037205f".to_owned(),
     })));
+    // Recycling replaces unhealthy frontends.
     commands.push(Command::Set(Setting::Recycling(environment.clone(), true)));
     commands.push(Command::Activate {
         environment,
@@ -92,6 +95,7 @@ pub(super) fn observations(state: &State) -> Observations {
         ingresses: state
             .nodes
             .keys()
+            // Each node has one ingress process, with the id 1.
             .map(|id| (*id, [(1, ingress.clone())].into()))
             .collect(),
         ..Observations::default()

@@ -32,6 +32,7 @@ use crate::protocol::interim::InterimQueue;
 #[derive(Debug)]
 pub(crate) struct ClientConn {
     socket: UpstreamSocket,
+    /// Bytes that were received but not yet parsed or passed on.
     unread: BytesMut,
     /// The bytes of `unread` that are known not to contain the end of a head.
     searched: usize,
@@ -101,6 +102,7 @@ impl ClientConn {
     /// Starts a request. [`ClientConn::poll_head`] sends it.
     pub(crate) fn start_request(&mut self, outgoing: &UpstreamRequest<'_>, body: RequestBody) {
         self.method.clone_from(&outgoing.method);
+        // `progress` tracks the request body, so it is `None` if there is none.
         let length = match &outgoing.progress {
             None => Length::Bytes(0),
             Some(_) => match outgoing.headers.get(CONTENT_LENGTH) {
@@ -322,8 +324,9 @@ fn write_head(into: &mut BytesMut, outgoing: &UpstreamRequest<'_>, chunked: bool
     into.extend_from_slice(b"\r\n");
 }
 
-/// Returns the announced trailers that are allowed. The framing validator rejects forbidden
-/// trailers from HTTP/1.1 clients, but not from HTTP/2 clients.
+/// Returns the trailers that the `Trailer` header announces, without the forbidden ones. Requests
+/// of HTTP/1.1 clients with forbidden trailers are rejected elsewhere, but not those of HTTP/2
+/// clients.
 fn announced_trailers(headers: &HeaderMap) -> Vec<HeaderName> {
     let lists = headers.get_all(TRAILER).iter();
     let names = lists.flat_map(|list| list.as_bytes().split(|byte| *byte == b','));

@@ -1,4 +1,4 @@
-//! grpc-go and grpc-java as clients of a grpc-go server.
+//! grpc-go and grpc-java as clients of a grpc-go server behind the ingress.
 
 use std::path::Path;
 
@@ -41,11 +41,14 @@ async fn small_messages_and_cancelled_calls_keep_their_connection() {
     );
 }
 
+/// Runs the Go client of the fixture `grpc.go`. It fails if a call fails or it has to reconnect.
 async fn go(program: &Path, mode: &str, ingress: &Ingress) {
     let seconds = if is_long() { "600" } else { "5" };
     output(command(program).args([mode, &ingress.address.to_string(), HOST, seconds])).await;
 }
 
+/// Runs the Java client, which cancels calls while it receives a stream of 5,000 messages on the
+/// same connection, and prints how many arrived.
 async fn java(ingress: &Ingress) {
     if !installed(&["javac", "/usr/share/java/grpc-netty.jar"]) {
         return;

@@ -57,8 +57,8 @@ pub struct Release {
     pub rollback_of: Option<ReleaseId>,
 }
 
-/// How a release went wrong. Its changes are not carried into the next release, and it is not the
-/// default target of a rollback.
+/// How a release went wrong. It is not the default target of a rollback, and the next release omits
+/// its changes, unless there is no other release to return to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum Outcome {
     /// Its build failed, or it failed before it became active.

@@ -55,15 +55,16 @@ impl Credentials {
         let Some((scheme, rest)) = self.url.split_once("://") else {
             return "****".to_owned();
         };
-        let (login, rest) = match rest.rsplit_once('@') {
-            Some(_) if rest.split('?').next().is_some_and(|s| !s.contains('@')) => {
-                return format!("{scheme}://****");
-            }
-            Some((login, rest)) => (login.split(':').next(), rest),
+        let (rest, options) = rest.split_once(['?', ';']).unwrap_or((rest, ""));
+        // This `@` may end the login or be part of an option, so any part can be a password.
+        if options.contains('@') {
+            return format!("{scheme}://****");
+        }
+        let (user, location) = match rest.rsplit_once('@') {
+            Some((login, location)) => (login.split(':').next(), location),
             None => (None, rest),
         };
-        let login = login.map_or_else(String::new, |user| format!("{user}:****@"));
-        let location = rest.split(['?', ';']).next().unwrap_or_default();
+        let login = user.map_or_else(String::new, |user| format!("{user}:****@"));
         format!("{scheme}://{login}{location}")
     }
 }
@@ -138,6 +139,9 @@ mod tests {
             ("postgres://a:se/cr@et@db/x", "postgres://a:****@db/x"),
             ("postgres://db/x?password=secret", "postgres://db/x"),
             ("postgres://db/x?password=se@cret", "postgres://****"),
+            ("postgres://a:p@db/x?password=se@cret", "postgres://****"),
+            ("mssql://db;password=se@cret", "mssql://****"),
+            ("postgres://a:se?cret@db/x", "postgres://****"),
             ("host=db password=secret", "****"),
         ];
         for (url, expected) in cases {

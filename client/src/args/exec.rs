@@ -38,7 +38,7 @@ pub struct ProxyArgs {
     /// LOCAL is a local port (default: PORT; 0: any). HOST is a service, a frontend or an address
     #[arg(required = true, value_name = "[LOCAL:][HOST:]PORT", value_parser = parse_forward)]
     pub forwards: Vec<Forward>,
-    /// The service or frontend to connect from; default: admin, or else the first service
+    /// The service or frontend to connect from; default: the service admin, or else the first one
     #[arg(short, long, value_name = "SERVICE")]
     pub service: Option<String>,
     /// The local address to listen on

@@ -86,7 +86,7 @@ pub struct LogsArgs {
 pub struct LogSettingsArgs {
     #[arg(value_name = "ENV")]
     pub environment: String,
-    /// Delete lines after this time, such as 12h or 7d
+    /// Delete lines older than this, such as 12h or 7d
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub keep: Option<Duration>,
     /// Limit the compressed size on each node, such as 500M or 1G

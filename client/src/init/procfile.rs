@@ -30,7 +30,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Process>> {
             && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
         if !is_valid {
             return Err(invalid(&format!(
-                "a name begins with a letter, and has up to {MAX_NAME} letters, digits and dashes"
+                "a name begins with a letter, and has up to {MAX_NAME} letters, digits and dashes; it must not end with a dash"
             )));
         }
         let command = command.trim().to_owned();

@@ -152,8 +152,7 @@ impl Kind {
     }
 }
 
-/// The allowed number of frontends of one service. The limit is ten times the largest supported
-/// cluster.
+/// The allowed number of frontends of one service. The limit is far above real use.
 pub(super) const COUNT: RangeInclusive<u32> = 0..=10_000;
 
 /// The limit for intervals, timeouts and grace periods, in seconds.

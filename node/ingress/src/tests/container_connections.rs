@@ -23,7 +23,9 @@ const DIRECT: u64 = 2;
 #[derive(Clone, Copy, Debug)]
 enum PortProxy {
     /// Sends a socket, with this protocol version. The ingress supports only version 1.
-    Replies { version: u8 },
+    Replies {
+        version: u8,
+    },
     Closes,
     Killed,
 }

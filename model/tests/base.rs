@@ -252,7 +252,7 @@ fn code_that_was_unloaded_destroyed_or_failed_to_load_is_not_the_base() {
 
 #[test]
 fn an_upgrade_discards_the_release_that_failed_before_it() {
-    let mut shop = Shop(Fleet::at_level_1(2, &[("web", web())]));
+    let mut shop = Shop(Fleet::at_format_level_1(2, &[("web", web())]));
     let bad = shop.deploy("bbbb222");
     shop.fail_rollout();
     assert_eq!(shop.status(&bad), Status::Inactive);
@@ -266,7 +266,7 @@ fn the_whole_name_of_a_build_wins_over_a_newer_build_that_starts_with_it() {
     let services = [("web", web())];
     for (mut fleet, expected) in [
         (Fleet::latest(2, &services), "bbbb222"),
-        (Fleet::at_level_1(2, &services), "bbbb222f"),
+        (Fleet::at_format_level_1(2, &services), "bbbb222f"),
     ] {
         fleet.build("bbbb222", &services);
         fleet.advance(1);

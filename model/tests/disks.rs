@@ -22,7 +22,7 @@ use crate::{
 
 /// Returns a cluster in the stored format of fleet 0.1.0, in which the build `aaaa111` is active.
 fn cluster(nodes: u64) -> Fleet {
-    Fleet::at_level_1(nodes, &[("web", count(1, |_| ()))])
+    Fleet::at_format_level_1(nodes, &[("web", count(1, |_| ()))])
 }
 
 /// Creates the build `bNUMBER`, which has nothing for a worker to build.

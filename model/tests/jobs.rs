@@ -22,7 +22,7 @@ use crate::common::{Fleet, app, change, count, drain, environment, prod, removal
 
 /// Nodes with one core each, and a service `task` without frontends.
 fn cluster(nodes: u64) -> Fleet {
-    let mut fleet = Fleet::at_level_1(nodes, &[("task", count(0, |_| {}))]);
+    let mut fleet = Fleet::at_format_level_1(nodes, &[("task", count(0, |_| {}))]);
     for node in fleet.nodes() {
         let facts = Facts {
             cpu_millicores: 1000,
@@ -135,7 +135,7 @@ fn jobs_wait_for_capacity_and_record_their_exit_status() {
 // Unlike those of `cluster`, this worker does not report `JOBS_CAPABILITY`.
 #[test]
 fn an_old_worker_gets_no_jobs() {
-    let mut fleet = Fleet::at_level_1(1, &[("task", count(0, |_| {}))]);
+    let mut fleet = Fleet::at_format_level_1(1, &[("task", count(0, |_| {}))]);
     let id = submit(&mut fleet, "active", |_| {}).unwrap();
     assert_eq!(find_job(&fleet, id).node, None);
     jump_ahead(&mut fleet, job::START_DEADLINE);
@@ -143,7 +143,7 @@ fn an_old_worker_gets_no_jobs() {
 }
 
 #[test]
-fn a_job_moves_only_before_it_may_start() {
+fn a_job_moves_to_another_node_only_until_it_is_reported_as_starting() {
     let mut fleet = cluster(2);
     fleet.silence(1);
     let id = submit(&mut fleet, "active", |_| {}).unwrap();

@@ -374,7 +374,7 @@ fn containers_get_a_host_name_and_plain_processes_an_address() {
 }
 
 #[test]
-fn a_url_of_the_user_replaces_the_instance() {
+fn setting_the_url_variable_replaces_the_instance_with_an_external_one() {
     let mut shop = Shop::new(1);
     shop.bindings = vec!["main:DATABASE_URL", "main:DB_HOST", "main:DSN"];
     let url = "postgres://ada:x@db.example.org/shop";

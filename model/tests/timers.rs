@@ -44,7 +44,7 @@ fn with_timers(frontends: u32, timers: &[(&str, Timer)]) -> Arc<Manifest> {
 
 /// Three nodes, on which `timers` became active during minute 1.
 pub fn cluster(frontends: u32, timers: &[(&str, Timer)]) -> Fleet {
-    let mut fleet = Fleet::at_level_1(3, &[("web", count(frontends, |_| ()))]);
+    let mut fleet = Fleet::at_format_level_1(3, &[("web", count(frontends, |_| ()))]);
     fleet.commit(Command::RaiseFormatLevel {
         level: FormatLevel::V2,
         confirmed: fleet.nodes().into_iter().collect(),

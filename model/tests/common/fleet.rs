@@ -33,7 +33,7 @@ pub struct Fleet {
 impl Fleet {
     /// Creates a cluster that uses the stored format of fleet 0.1.0 (format level 1), and so
     /// behaves like that version.
-    pub fn at_level_1(nodes: u64, services: &[(&str, Service)]) -> Self {
+    pub fn at_format_level_1(nodes: u64, services: &[(&str, Service)]) -> Self {
         let mut fleet = Self {
             checked: CheckedState::new(),
             now: Time(1_000),
@@ -59,7 +59,7 @@ impl Fleet {
 
     /// Creates a cluster at the latest format level.
     pub fn latest(nodes: u64, services: &[(&str, Service)]) -> Self {
-        let mut fleet = Self::at_level_1(nodes, services);
+        let mut fleet = Self::at_format_level_1(nodes, services);
         fleet.checked.raise_format_level(fleet.now);
         fleet
     }

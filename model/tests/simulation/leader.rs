@@ -3,7 +3,7 @@
 //! True time is the simulation's clock (`World::now`). Cluster time is the leader's, which can be
 //! wrong. A plan is the list of commands that the leader derives from the state and its
 //! observations. A session is one connection of a worker or an ingress to the leader, and
-//! assignments are the frontends that a worker is told to run or stop.
+//! assignments are the frontends that a worker must run or stop.
 
 use std::collections::BTreeMap;
 

@@ -99,7 +99,7 @@ impl World {
             },
             24..31 => Command::Promote {
                 environment: key,
-                reference: on.then_some(some_build),
+                reference: self.random.one_in(2).then_some(some_build),
                 force: false,
             },
             31..33 => Command::Rollback {

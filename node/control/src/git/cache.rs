@@ -26,7 +26,7 @@ use crate::context::Context;
 /// Exclusive access to the cache of one app.
 pub(super) struct Cache {
     pub(super) repo: Repo,
-    /// The commits that were in the cache, with their history, when it was opened.
+    /// The commits that had a ref when the cache was opened. Their ancestors are not listed.
     pub(super) commits: BTreeSet<CommitId>,
     _lock: OwnedMutexGuard<()>,
 }

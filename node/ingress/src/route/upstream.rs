@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn long_lived_requests_are_in_flight_but_not_load() {
+    fn long_lived_requests_are_counted_separately_for_load_balancing() {
         let upstream = upstream();
         upstream.start_request();
         upstream.start_request();

@@ -15,7 +15,7 @@ use super::raw_connection::RawConnection;
 /// A close frame with code 1001.
 const GOING_AWAY: &[u8] = &[0x88, 2, 3, 0xe9];
 /// The drain time: how long a tunnel stays open after its host is routed elsewhere or the ingress
-/// is told to stop. It is long enough for an echo to complete on a busy machine.
+/// begins to stop. It is long enough for an echo to complete on a busy machine.
 const DRAIN: Duration = Duration::from_secs(4);
 
 /// Returns a table with the drain time `DRAIN`.

@@ -70,7 +70,9 @@ pub enum SettingsError {
     Containers(#[from] ContainersError),
     #[error("label {0:?} is not of the form key=value")]
     Label(String),
-    #[error("{0:?} is not a node name: lowercase letters, digits and dashes, at most 63")]
+    #[error(
+        "{0:?} is not a node name: use at most 63 lowercase letters, digits and dashes, and no leading dash"
+    )]
     Name(String),
     #[error("raft timers must satisfy heartbeat x 2 <= election_min < election_max")]
     Timers,

@@ -25,8 +25,8 @@ use crate::types::{TypeConfig, Vote};
 
 /// Bytes per message: large enough for low overhead, small enough for the rate limit.
 const CHUNK: usize = 256 * 1024;
-/// The lowest expected transfer rate. The deadline of a transfer is computed from it, or from the
-/// rate limit if that is lower. Every disk is faster.
+/// The lowest expected rate of sending and storing a snapshot. The deadline of a transfer is
+/// computed from it, or from the rate limit if that is lower.
 const SLOWEST_BYTES_PER_SECOND: u64 = 1 << 20;
 
 impl NetSnapshot<TypeConfig> for Network {

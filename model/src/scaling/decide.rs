@@ -70,9 +70,8 @@ pub enum ScaleDownBlocker {
 /// relevant sample is missing.
 #[must_use]
 pub fn decide(input: &DecisionInput<'_>) -> Decision {
-    let bounds = input.limits();
-    if bounds.clamp(input.desired) != input.desired {
-        let to = bounds.clamp(input.desired);
+    let to = input.bounds.clamp(input.desired);
+    if to != input.desired {
         return input.decision(to, Cause::Bounded, Vec::new());
     }
     if input.ready == 0 {
@@ -85,18 +84,10 @@ pub fn decide(input: &DecisionInput<'_>) -> Decision {
 }
 
 impl DecisionInput<'_> {
-    /// Returns the bounds, with the minimum capped at the maximum.
-    fn limits(&self) -> Limits {
-        Limits {
-            min: self.bounds.min.min(self.bounds.max),
-            max: self.bounds.max,
-        }
-    }
-
     /// Returns the lowest count to scale down to. It is not zero, because a service without
     /// frontends has no metrics that could scale it up again.
     fn lowest(&self) -> u32 {
-        self.limits().clamp(self.bounds.min.max(1))
+        self.bounds.clamp(self.bounds.min.max(1))
     }
 
     fn decision(&self, to: u32, cause: Cause, mut readings: Vec<Reading>) -> Decision {
@@ -124,7 +115,7 @@ impl DecisionInput<'_> {
     }
 
     fn grow(&self, needed: u32, readings: Vec<Reading>) -> Decision {
-        let to = self.limits().clamp(needed);
+        let to = self.bounds.clamp(needed);
         if to <= self.desired {
             return self.hold(Hold::AtMaximum, readings);
         }

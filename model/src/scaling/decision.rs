@@ -3,10 +3,12 @@
 //! There are two policies. `target` divides the total load by a target per frontend. `step` adds or
 //! removes frontends when CPU use crosses a threshold.
 
+use std::mem::discriminant;
+
 use fleet_wire::Wire;
 use imbl::Vector;
 
-use super::PolicyKind;
+use super::{PolicyKind, Size, Totals};
 use crate::{Time, environment::Limits, time::Millis};
 
 /// A decision about the count of a service, with the numbers that explain it.
@@ -106,20 +108,12 @@ pub enum Hold {
     MissingExternalMetric,
 }
 
-impl Hold {
-    /// Whether two holds are equal apart from their numbers.
-    #[must_use]
-    pub fn is_same_kind(self, other: Self) -> bool {
-        std::mem::discriminant(&self) == std::mem::discriminant(&other)
-    }
-}
-
 impl Cause {
     /// Whether two causes are equal apart from their numbers.
     #[must_use]
     pub fn is_same_kind(self, other: Self) -> bool {
         match (self, other) {
-            (Self::Held(a), Self::Held(b)) => a.is_same_kind(b),
+            (Self::Held(a), Self::Held(b)) => discriminant(&a) == discriminant(&b),
             (a, b) => a == b,
         }
     }
@@ -173,6 +167,32 @@ impl Signal {
             Self::Requests => "/s",
             Self::InFlight | Self::External => "",
         }
+    }
+
+    pub(super) fn amount(self, totals: &Totals) -> u64 {
+        match self {
+            Self::Cpu => totals.cpu_usec,
+            Self::Memory => totals.memory_kib_ms,
+            Self::Requests => totals.requests,
+            Self::InFlight => totals.in_flight_ms,
+            Self::External => totals.external_ms,
+        }
+    }
+
+    /// Returns the numerator and denominator that convert an amount per millisecond to thousandths
+    /// of the signal's unit; `None` for memory if `size` has none.
+    pub(super) fn unit_ratio(self, size: Size) -> Option<(u128, u128)> {
+        Some(match self {
+            // usec / ms gives millicores.
+            Self::Cpu => (100_000, u128::from(size.cpu_millicores.max(1))),
+            Self::Memory => (
+                100_000,
+                u128::from(size.memory_bytes?.div_ceil(1024).max(1)),
+            ),
+            Self::Requests => (1_000_000, 1),
+            Self::InFlight => (1000, 1),
+            Self::External => (1, 1),
+        })
     }
 }
 

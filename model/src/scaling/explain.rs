@@ -93,9 +93,8 @@ pub fn explain(
         release.requests(service, settings),
         release.limits(service, settings),
     );
-    let ready = state
-        .group(loaded, service)
-        .map_or(0, |group| group.healthy());
+    let group = state.group(loaded, service);
+    let ready = group.map_or(0, |group| group.healthy());
     let empty = ServiceSignals::default();
     let signals = observations.signals.of(loaded, service).unwrap_or(&empty);
     let ingresses = Ingresses::of(state, observations, now);
@@ -111,7 +110,6 @@ pub fn explain(
     }
     let coverage = autoscaled.as_ref().ok().map(|s| (s.frontends, s.ingresses));
     let (frontends, ingresses) = coverage.unwrap_or_default();
-    let group = state.group(loaded, service);
     let ready_ids = group.into_iter().flat_map(|group| group.ready());
     let history = release.scaling.get(service);
     Some(Explanation {
@@ -163,24 +161,14 @@ fn measures(signals: &ServiceSignals, size: Size, ready: u32, now: Time) -> Vec<
 /// Returns the mean per ready frontend, in thousandths of the signal's unit; `None` if the signal
 /// does not apply.
 fn mean(signal: Signal, totals: &Totals, size: Size, window: Millis, ready: u32) -> Option<u64> {
-    let (amount, numerator, denominator) = match signal {
-        Signal::Cpu => (
-            totals.cpu_usec,
-            100_000,
-            u128::from(size.cpu_millicores.max(1)),
-        ),
-        Signal::Memory => {
-            let request = size.memory_bytes?.div_ceil(1024).max(1);
-            (totals.memory_kib_ms, 100_000, u128::from(request))
-        }
-        Signal::Requests => (totals.requests, 1_000_000, 1),
-        Signal::InFlight => (totals.in_flight_ms, 1000, 1),
-        // A service with an external metric also has a target for it, so the readings of the
-        // decision already show the value.
-        Signal::External => return None,
-    };
+    // A service with an external metric also has a target for it, so the readings of the decision
+    // already show the value.
+    if signal == Signal::External {
+        return None;
+    }
+    let (numerator, denominator) = signal.unit_ratio(size)?;
     let time = u128::from(window.0.max(1)) * u128::from(ready.max(1));
-    let value = u128::from(amount) * numerator / (denominator * time);
+    let value = u128::from(signal.amount(totals)) * numerator / (denominator * time);
     Some(u64::try_from(value).unwrap_or(u64::MAX))
 }
 

@@ -132,9 +132,7 @@ impl Target {
     /// A burst also begins at this CPU use in the fast window, because saturated frontends hide
     /// additional load.
     pub const SATURATED_PERCENT: u32 = 90;
-}
 
-impl Target {
     /// Returns the part of the cooldown for which samples are kept.
     #[must_use]
     pub fn lookback(&self) -> Millis {

@@ -160,8 +160,7 @@ impl ServiceSignals {
             // connected.
             self.first_usage = Some(first.max(at));
         }
-        self.usage_complete_since =
-            Some(self.usage_complete_since.map_or(at, |since| since.max(at)));
+        self.usage_complete_since = self.usage_complete_since.max(Some(at));
     }
 
     /// Returns the time of the first usage sample, and the time since which none is missing.

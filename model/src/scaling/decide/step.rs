@@ -49,7 +49,7 @@ pub(super) fn decide(input: &DecisionInput<'_>, step: &Step) -> Decision {
         let blocking_hold = filling_hold(Step::UP_WINDOW).or_else(|| {
             // At the maximum, report the maximum instead of the grace period, because waiting would
             // not help.
-            let can_grow = input.limits().max > desired;
+            let can_grow = input.bounds.max > desired;
             input
                 .hold_until_elapsed(input.history.changed(), step.grace)
                 .filter(|_| can_grow)

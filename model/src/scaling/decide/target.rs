@@ -18,7 +18,6 @@
 
 use super::{Cause, Coverage, Decision, DecisionInput, Hold};
 use crate::{
-    Time,
     scaling::{Reading, Signal, TOLERANCE_PERCENT, Target, Totals},
     time::Millis,
 };
@@ -99,44 +98,24 @@ struct SignalTarget {
     signal: Signal,
     /// The target per frontend, in thousandths of the signal's unit; never 0.
     limit: u64,
-    unit_ratio: UnitRatio,
+    /// See [`Signal::unit_ratio`].
+    unit_ratio: (u128, u128),
 }
-
-/// The numerator and denominator that convert an amount per millisecond to thousandths of the
-/// signal's unit.
-#[derive(Clone, Copy)]
-struct UnitRatio(u128, u128);
 
 impl SignalTarget {
     fn of(input: &DecisionInput<'_>, target: &Target, signal: Signal) -> Option<Self> {
-        let (limit, unit_ratio) = match signal {
-            // usec / ms gives millicores.
-            Signal::Cpu => {
-                let request = u128::from(input.size.cpu_millicores.max(1));
-                (target.cpu_percent?, UnitRatio(100_000, request))
-            }
-            Signal::Memory => {
-                let request = input.size.memory_bytes?.div_ceil(1024);
-                (
-                    target.memory_percent?,
-                    UnitRatio(100_000, u128::from(request.max(1))),
-                )
-            }
-            // Converts requests per millisecond to thousandths per second.
-            Signal::Requests => (target.rps?, UnitRatio(1_000_000, 1)),
-            Signal::InFlight => (target.concurrency?, UnitRatio(1000, 1)),
-            Signal::External => {
-                return Some(Self {
-                    signal,
-                    limit: target.external?.max(1),
-                    unit_ratio: UnitRatio(1, 1),
-                });
-            }
+        let thousandths = |limit: u32| u64::from(limit.max(1)) * 1000;
+        let limit = match signal {
+            Signal::Cpu => thousandths(target.cpu_percent?),
+            Signal::Memory => thousandths(target.memory_percent?),
+            Signal::Requests => thousandths(target.rps?),
+            Signal::InFlight => thousandths(target.concurrency?),
+            Signal::External => target.external?.max(1),
         };
         Some(Self {
             signal,
-            limit: u64::from(limit.max(1)) * 1000,
-            unit_ratio,
+            limit,
+            unit_ratio: signal.unit_ratio(input.size)?,
         })
     }
 
@@ -172,7 +151,7 @@ impl SignalTarget {
     /// reports.
     fn load(&self, input: &DecisionInput<'_>, window: Millis) -> u64 {
         let totals = input.signals.over(window, input.now);
-        let amount = self.amount(&totals);
+        let amount = self.signal.amount(&totals);
         match self.signal {
             Signal::Cpu | Signal::Memory => {
                 let reported = u128::from(totals.reported_ms);
@@ -205,7 +184,7 @@ impl SignalTarget {
             requests, errors, ..
         } = over(slow, input.now);
         let cpu_usec = self.load(input, slow);
-        let begin = Time(input.now.0.saturating_sub(slow.0));
+        let begin = input.now.minus(slow);
         let in_flight = |now| over(SECOND, now).in_flight_ms / SECOND.0;
         let queued = in_flight(input.now).saturating_sub(in_flight(begin));
         let successful = requests.checked_sub(errors.saturating_add(queued));
@@ -228,16 +207,16 @@ impl SignalTarget {
     /// are kept.
     fn peak(&self, input: &DecisionInput<'_>, lookback: Millis) -> Reading {
         let windows = (Target::SLOW_WINDOW, Target::FAST_WINDOW);
-        let (slow, fast) = input
-            .signals
-            .peaks(windows, lookback, input.now, |totals| self.amount(totals));
+        let (slow, fast) = input.signals.peaks(windows, lookback, input.now, |totals| {
+            self.signal.amount(totals)
+        });
         let slow = self.reading(Target::SLOW_WINDOW, slow);
         let fast = self.reading(Target::FAST_WINDOW, fast);
         if fast.value > slow.value { fast } else { slow }
     }
 
     fn reading(&self, window: Millis, amount: u64) -> Reading {
-        let UnitRatio(numerator, denominator) = self.unit_ratio;
+        let (numerator, denominator) = self.unit_ratio;
         let value = u128::from(amount) * numerator / (denominator * u128::from(window.0.max(1)));
         let value = u64::try_from(value).unwrap_or(u64::MAX);
         let desired = u32::try_from(value.div_ceil(self.limit)).unwrap_or(u32::MAX);
@@ -247,16 +226,6 @@ impl SignalTarget {
             value,
             limit: self.limit,
             desired,
-        }
-    }
-
-    fn amount(&self, totals: &Totals) -> u64 {
-        match self.signal {
-            Signal::Cpu => totals.cpu_usec,
-            Signal::Memory => totals.memory_kib_ms,
-            Signal::Requests => totals.requests,
-            Signal::InFlight => totals.in_flight_ms,
-            Signal::External => totals.external_ms,
         }
     }
 

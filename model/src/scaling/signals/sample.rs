@@ -73,5 +73,5 @@ pub(super) fn usage_between(before: &Sample, after: &Sample) -> Option<(Time, To
         memory_kib_ms: memory_kib.saturating_mul(elapsed.0),
         ..Totals::default()
     };
-    Some((Time(after.at.0.saturating_sub(elapsed.0)), totals))
+    Some((after.at.minus(elapsed), totals))
 }

@@ -183,7 +183,7 @@ impl Certificate {
         let ends = self.issued.as_ref()?.earliest_expiry();
         WARNING_DAYS
             .iter()
-            .map(|days| Time(ends.0.saturating_sub(days_to_millis(*days).0)))
+            .map(|days| ends.minus(days_to_millis(*days)))
             .find(|at| *at > now)
     }
 }

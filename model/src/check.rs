@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     State,
     access::{MAX_RULES, MAX_WHITELISTS, Whitelist},
-    acme::{Account, MAX_ACCOUNTS, MAX_CONCURRENT_ORDERS, ORDERS_PER_WINDOW},
+    acme::{MAX_ACCOUNTS, MAX_CONCURRENT_ORDERS, ORDERS_PER_WINDOW},
     build::{BuildStatus, STEP_ATTEMPTS, STEPS_PER_NODE},
     builtin::{ALLOW_ALL, SELF_SIGNED},
     certificate::{MAX_CERTIFICATES, TICKET_KEYS},
@@ -214,19 +214,12 @@ fn acme_is_consistent(state: &State, problems: &mut Vec<String>) {
             ));
         }
     }
-    let exceeds_limit = |account: &&Account| account.orders_in_window > ORDERS_PER_WINDOW;
-    problems.extend(
-        state
-            .acme_accounts
-            .values()
-            .filter(exceeds_limit)
-            .map(|account| {
-                format!(
-                    "{} orders from {}",
-                    account.orders_in_window, account.directory
-                )
-            }),
-    );
+    for account in state.acme_accounts.values() {
+        let orders = account.orders_in_window;
+        if orders > ORDERS_PER_WINDOW {
+            problems.push(format!("{orders} orders from {}", account.directory));
+        }
+    }
 }
 
 /// Only running builds have a build step (work assigned to a worker), and no worker exceeds its

@@ -82,9 +82,7 @@ impl Environment {
             ..requested
         })
     }
-}
 
-impl Environment {
     /// Returns why creating this environment as a copy of another one failed, if it did.
     #[must_use]
     pub fn clone_failure(&self) -> Option<&str> {

@@ -54,6 +54,12 @@ pub enum Progress {
     Failed(String),
 }
 
+impl Progress {
+    fn pending(phase: &'static str, done: u32, total: u32) -> Self {
+        Self::Pending { phase, done, total }
+    }
+}
+
 impl Goal {
     /// Returns the environment that the goal belongs to, if any.
     #[must_use]
@@ -85,7 +91,9 @@ impl Goal {
             },
             Self::Unloaded(key) => match state.loaded.get(key) {
                 None => Progress::Reached("unloaded".to_owned()),
-                Some(loaded) if loaded.status == LoadedStatus::Unloading => unloading(state, key),
+                Some(loaded) if loaded.status == LoadedStatus::Unloading => {
+                    Progress::pending("unloading", 0, state.frontends_of(key).count() as u32)
+                }
                 Some(_) => Progress::Failed("the release was loaded again".to_owned()),
             },
             Self::Created(key) => snapshots::cloned(state, key),
@@ -94,11 +102,14 @@ impl Goal {
                 Some(environment) if !environment.destroying => {
                     Progress::Failed(format!("environment {} was created again", key.name))
                 }
-                Some(_) => snapshots::final_failure(state, key).unwrap_or(Progress::Pending {
-                    phase: "destroying",
-                    done: 0,
-                    total: state.loaded_in(key).count() as u32,
-                }),
+                Some(_) => {
+                    let loaded = state.loaded_in(key).count() as u32;
+                    snapshots::final_failure(state, key).unwrap_or(Progress::pending(
+                        "destroying",
+                        0,
+                        loaded,
+                    ))
+                }
             },
             Self::CountReached(key) => count(state, key),
             Self::ResourceReady(key) => resource(state, key),
@@ -117,11 +128,7 @@ fn resource(state: &State, key: &ResourceKey) -> Progress {
         }
         Ok(found) => match found.failure(state) {
             Some(failure) => Progress::Failed(failure),
-            None => Progress::Pending {
-                phase: "starting",
-                done: 0,
-                total: 1,
-            },
+            None => Progress::pending("starting", 0, 1),
         },
     }
 }
@@ -147,11 +154,7 @@ fn drained(state: &State, id: NodeId) -> Progress {
             .collect();
         return Progress::Reached(format!("node {} is drained{staying}", node.name));
     }
-    Progress::Pending {
-        phase: "draining",
-        done: 0,
-        total: remaining.len() as u32,
-    }
+    Progress::pending("draining", 0, remaining.len() as u32)
 }
 
 fn build(state: &State, id: &BuildId) -> Progress {
@@ -161,16 +164,14 @@ fn build(state: &State, id: &BuildId) -> Progress {
             Progress::Reached(format!("release {} is AVAILABLE", build.name))
         }
         Some((_, BuildStatus::Failed { reason })) => Progress::Failed(reason.clone()),
-        Some((build, BuildStatus::Running)) if build.step.is_some() => Progress::Pending {
-            phase: "building",
-            done: 0,
-            total: 0,
-        },
-        Some((build, BuildStatus::Running)) => Progress::Pending {
-            phase: "copying",
-            done: build.copies() as u32,
-            total: copies::required_replicas(state) as u32,
-        },
+        Some((build, BuildStatus::Running)) if build.step.is_some() => {
+            Progress::pending("building", 0, 0)
+        }
+        Some((build, BuildStatus::Running)) => Progress::pending(
+            "copying",
+            build.copies() as u32,
+            copies::required_replicas(state) as u32,
+        ),
     }
 }
 
@@ -181,11 +182,7 @@ fn loaded(state: &State, key: &LoadedKey) -> Progress {
     match &loaded.status {
         LoadedStatus::Loading => {
             let progress = warm_up::of(state, key);
-            Progress::Pending {
-                phase: "loading",
-                done: progress.healthy,
-                total: progress.wanted,
-            }
+            Progress::pending("loading", progress.healthy, progress.wanted)
         }
         LoadedStatus::Failed { reason } => Progress::Failed(reason.clone()),
         LoadedStatus::Unloading => Progress::Failed("the release is being unloaded".to_owned()),
@@ -229,11 +226,7 @@ fn stopping(state: &State, rollout: &Rollout, waiting: &[Waiting]) -> Option<Pro
         && !rollout.rolling_update()?.known_good
         && !blocked_by_ingress
         && total > 0)
-        .then_some(Progress::Pending {
-            phase: "stopping",
-            done: 0,
-            total,
-        })
+        .then_some(Progress::pending("stopping", 0, total))
 }
 
 fn rollout(state: &State, rollout: &Rollout) -> Progress {
@@ -243,57 +236,24 @@ fn rollout(state: &State, rollout: &Rollout) -> Progress {
         Phase::Warming => {
             let progress = incoming.map(|key| warm_up::of(state, &key));
             let (done, total) = progress.map_or((0, 0), |w| (w.healthy, w.wanted));
-            Progress::Pending {
-                phase: "warming",
-                done,
-                total,
-            }
+            Progress::pending("warming", done, total)
         }
-        Phase::Switching { .. } => Progress::Pending {
-            phase: "switching",
-            done: 0,
-            total: 0,
-        },
-        Phase::Draining { .. } => Progress::Pending {
-            phase: "draining",
-            done: 0,
-            total: 0,
-        },
+        Phase::Switching { .. } => Progress::pending("switching", 0, 0),
+        Phase::Draining { .. } => Progress::pending("draining", 0, 0),
         Phase::Rolling => {
             let (done, total) = rolling::progress(state, rollout);
-            Progress::Pending {
-                phase: "rolling",
-                done,
-                total,
-            }
+            Progress::pending("rolling", done, total)
         }
-        Phase::Guarding { .. } => Progress::Pending {
-            phase: "watching",
-            done: 0,
-            total: 0,
-        },
+        Phase::Guarding { .. } => Progress::pending("watching", 0, 0),
         Phase::Reverting { .. } => {
             let (done, total) = rolling::progress(state, rollout);
-            Progress::Pending {
-                phase: "going back",
-                done,
-                total,
-            }
+            Progress::pending("going back", done, total)
         }
         Phase::Complete { .. } => Progress::Reached(match name {
             Some(name) => format!("release {name} is ACTIVE"),
             None => "no release is active".to_owned(),
         }),
         Phase::Failed { reason } => Progress::Failed(reason.clone()),
-    }
-}
-
-fn unloading(state: &State, key: &LoadedKey) -> Progress {
-    let remaining = state.frontends_of(key).count() as u32;
-    Progress::Pending {
-        phase: "unloading",
-        done: 0,
-        total: remaining,
     }
 }
 
@@ -310,9 +270,5 @@ fn count(state: &State, key: &LoadedKey) -> Progress {
             state.release_label(&key.release)
         ));
     }
-    Progress::Pending {
-        phase: "scaling",
-        done: progress.healthy,
-        total: desired,
-    }
+    Progress::pending("scaling", progress.healthy, desired)
 }

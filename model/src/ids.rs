@@ -13,6 +13,25 @@ pub struct InvalidName {
     pub problem: &'static str,
 }
 
+/// Implements `as_str` and `Display` for a type that wraps validated text.
+macro_rules! display_as_str {
+    ($type:ident) => {
+        impl $type {
+            #[must_use]
+            pub fn as_str(&self) -> &str {
+                &self.0
+            }
+        }
+
+        impl std::fmt::Display for $type {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.pad(&self.0)
+            }
+        }
+    };
+}
+pub(crate) use display_as_str;
+
 macro_rules! name {
     ($(#[$doc:meta])* $type:ident, $kind:literal, $max_len:literal) => {
         $(#[$doc])*
@@ -29,18 +48,9 @@ macro_rules! name {
                     Some(problem) => Err(InvalidName { kind: $kind, name: name.to_owned(), problem }),
                 }
             }
-
-            #[must_use]
-            pub fn as_str(&self) -> &str {
-                &self.0
-            }
         }
 
-        impl fmt::Display for $type {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.pad(&self.0)
-            }
-        }
+        display_as_str!($type);
 
         impl fmt::Debug for $type {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -134,18 +144,9 @@ macro_rules! letter_id {
                     && letters.bytes().all(|b| b.is_ascii_uppercase());
                 valid.then(|| Self(id.into()))
             }
-
-            #[must_use]
-            pub fn as_str(&self) -> &str {
-                &self.0
-            }
         }
 
-        impl fmt::Display for $type {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.pad(&self.0)
-            }
-        }
+        display_as_str!($type);
 
         impl fmt::Debug for $type {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -272,18 +273,9 @@ impl Digest {
         let valid = hex.len() == 64 && hex.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
         valid.then(|| Self(hex.into()))
     }
-
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
 }
 
-impl fmt::Display for Digest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.0)
-    }
-}
+display_as_str!(Digest);
 
 #[cfg(test)]
 mod tests {

@@ -61,7 +61,7 @@ impl MassFailure {
 
     /// Returns the time of the last loss.
     pub(crate) fn since(&self) -> Time {
-        Time(self.until.0.saturating_sub(THROTTLE_DURATION.0))
+        self.until.minus(THROTTLE_DURATION)
     }
 
     /// Returns how many frontends may be placed now, if placements are throttled.

@@ -68,7 +68,7 @@ pub fn traffic(
     key: &EnvironmentKey,
     now: Time,
 ) -> Option<Traffic> {
-    let end = Time(now.0.saturating_sub(REPORT_DELAY.0));
+    let end = now.minus(REPORT_DELAY);
     let ((first, _), last) = (signals.traffic_since()?, signals.last_traffic()?);
     if end.since(first) < RATE_WINDOW || end.since(last) > RATE_WINDOW {
         return None;

@@ -80,9 +80,8 @@ mod strategy_or_switch {
     }
 
     pub(super) fn read(fields: &Fields<'_>) -> Result<Strategy> {
-        let before = OrdMap::new();
         Ok(Strategy::find(fields)?.unwrap_or(Strategy::Switch {
-            counts_before: before,
+            counts_before: OrdMap::new(),
         }))
     }
 }

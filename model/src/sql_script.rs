@@ -64,8 +64,9 @@ impl SqlScript {
 
     /// Returns the SQL to run.
     ///
-    /// # Errors If the template is invalid, or a value contains a character that could end an SQL
-    /// string literal.
+    /// # Errors
+    /// If the template is invalid, or a value contains a character that could end an SQL string
+    /// literal.
     pub fn render(&self, values: &Values<'_>) -> Result<String, Rejection> {
         template::render(&self.text, values).map_err(|error| {
             let message = format!("script {}, line {}: {}", self.name, error.line, error.what);

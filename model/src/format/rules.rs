@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::FormatLevel;
 use crate::{
     Command, Rejection, State,
-    command::{AcmeChange, BuildStepResult, CertificateChange},
+    command::{AcmeChange, BuildStepResult, CertificateChange, NodeChange},
     ids::NodeId,
     manifest::{Manifest, RuntimeOptions, Service},
     node::Role,
@@ -20,16 +20,9 @@ impl Command {
         match self {
             Self::RaiseFormatLevel { level, .. } => *level,
             Self::Set(setting) => setting.format_level(),
-            Self::Logs(_) => FormatLevel::V2,
-            Self::SetRegistry(_) | Self::RemoveRegistry { .. } => FormatLevel::V2,
-            Self::ChangeNode {
-                change: crate::command::NodeChange::Address(_),
-                ..
-            } => FormatLevel::V2,
             Self::CreateBuild(build) if build.images.is_empty() && build.layers.is_empty() => {
                 build.manifest.format_level()
             }
-            Self::CreateBuild(_) => FormatLevel::V2,
             Self::Certificate(change)
                 if matches!(
                     **change,
@@ -41,19 +34,6 @@ impl Command {
             Self::Observe { reports, .. } if reports.iter().any(|r| !r.ports.is_empty()) => {
                 FormatLevel::V2
             }
-            Self::Resource(..) => FormatLevel::V2,
-            Self::Job(_) => FormatLevel::V2,
-            Self::Volume(_) | Self::SetConfig { .. } => FormatLevel::V2,
-            Self::Snapshot(_) => FormatLevel::V2,
-            Self::Key(_) => FormatLevel::V2,
-            Self::MoveBalancerPort(_) => FormatLevel::V2,
-            Self::Timer(_) => FormatLevel::V2,
-            Self::RecordSession(_) => FormatLevel::V2,
-            Self::Git(..) => FormatLevel::V2,
-            Self::SqlScript(..) | Self::CloneEnvironment { .. } | Self::AdvanceClone(_) => {
-                FormatLevel::V2
-            }
-            Self::SetClock { .. } => FormatLevel::V2,
             Self::ReportBuild(report)
                 if report.end == BuildStepResult::Images
                     || !report.images.is_empty()
@@ -61,6 +41,28 @@ impl Command {
             {
                 FormatLevel::V2
             }
+            Self::ChangeNode {
+                change: NodeChange::Address(_),
+                ..
+            }
+            | Self::CreateBuild(_)
+            | Self::Logs(_)
+            | Self::SetRegistry(_)
+            | Self::RemoveRegistry { .. }
+            | Self::Resource(..)
+            | Self::Job(_)
+            | Self::Volume(_)
+            | Self::SetConfig { .. }
+            | Self::Snapshot(_)
+            | Self::Key(_)
+            | Self::MoveBalancerPort(_)
+            | Self::Timer(_)
+            | Self::RecordSession(_)
+            | Self::Git(..)
+            | Self::SqlScript(..)
+            | Self::CloneEnvironment { .. }
+            | Self::AdvanceClone(_)
+            | Self::SetClock { .. } => FormatLevel::V2,
             _ => FormatLevel::V1,
         }
     }

@@ -1,10 +1,10 @@
 //! Validated branch names, commit ids and remotes. They become arguments of `git` or `ssh`.
 
-use std::{fmt, sync::Arc};
+use std::sync::Arc;
 
 use fleet_wire::{Wire, text_value};
 
-use crate::{Rejection, rejection::Code};
+use crate::{Rejection, ids::display_as_str, rejection::Code};
 
 const MAX_BRANCH: usize = 200;
 const MAX_URL: usize = 1024;
@@ -44,18 +44,9 @@ impl BranchName {
     pub fn from_ref(reference: &str) -> Option<Self> {
         Self::parse(reference.strip_prefix("refs/heads/")?).ok()
     }
-
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
 }
 
-impl fmt::Display for BranchName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.0)
-    }
-}
+display_as_str!(BranchName);
 
 /// The SHA-1 of a commit.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,18 +63,9 @@ impl CommitId {
         let hex = id.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
         (hex && id.len() == Self::NONE.len() && id != Self::NONE).then(|| Self(id.into()))
     }
-
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
 }
 
-impl fmt::Display for CommitId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.0)
-    }
-}
+display_as_str!(CommitId);
 
 /// A repository on a Git server.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]

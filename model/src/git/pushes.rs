@@ -23,5 +23,5 @@ impl Push {
 /// of the active release) is in progress there. `tracker` is the environment's record of the branch
 /// that it follows.
 pub(crate) fn can_start(state: &State, key: &EnvironmentKey, tracker: &Tracker) -> bool {
-    tracker.queued.is_some() && state.rollouts.get(key).is_none_or(|r| r.phase.has_ended())
+    tracker.queued.is_some() && !state.is_rolling(key)
 }

@@ -23,11 +23,11 @@ pub(super) fn verified(state: &State, id: SnapshotId) -> Progress {
     }
     match state.verification_of(id) {
         Some(verification) => loading("verifying", verification),
-        None => Progress::Pending {
-            phase: "creating",
-            done: snapshot.blobs().count() as u32,
-            total: snapshot.parts.len() as u32,
-        },
+        None => Progress::pending(
+            "creating",
+            snapshot.blobs().count() as u32,
+            snapshot.parts.len() as u32,
+        ),
     }
 }
 
@@ -53,8 +53,7 @@ pub(super) fn restored(state: &State, key: &EnvironmentKey, id: RestoreId) -> Pr
     if done == total {
         return Progress::Reached(format!("environment {} is restored", key.name));
     }
-    let phase = "starting";
-    Progress::Pending { phase, done, total }
+    Progress::pending("starting", done, total)
 }
 
 pub(super) fn cloned(state: &State, key: &EnvironmentKey) -> Progress {
@@ -63,11 +62,7 @@ pub(super) fn cloned(state: &State, key: &EnvironmentKey) -> Progress {
         return Progress::Failed(format!("environment {name} was destroyed"));
     };
     let running = || Progress::Reached(format!("environment {name} is RUNNING"));
-    let pending = |phase| Progress::Pending {
-        phase,
-        done: 0,
-        total: 0,
-    };
+    let pending = |phase| Progress::pending(phase, 0, 0);
     let phase = environment.cloning.as_ref().map(|cloning| &cloning.phase);
     match (phase, state.last_restore(key)) {
         (Some(ClonePhase::Failed { reason }), _) => {
@@ -85,11 +80,8 @@ pub(super) fn cloned(state: &State, key: &EnvironmentKey) -> Progress {
 }
 
 fn loading(phase: &'static str, restore: &Restore) -> Progress {
-    Progress::Pending {
-        phase,
-        done: restore.items.iter().filter(|i| !i.is_pending()).count() as u32,
-        total: restore.items.len() as u32,
-    }
+    let done = restore.items.iter().filter(|i| !i.is_pending()).count();
+    Progress::pending(phase, done as u32, restore.items.len() as u32)
 }
 
 /// Returns the failure of a final snapshot (the one taken before destruction) that prevents the

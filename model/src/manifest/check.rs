@@ -8,9 +8,6 @@ pub type Requirement = &'static str;
 
 /// Checks that a path cannot refer to another host or end the request line. It may have at most
 /// 1024 bytes, which the message does not mention.
-///
-/// # Errors
-/// The violated rule.
 pub fn health_path(path: &str) -> Result<(), Requirement> {
     let has_valid_bytes = path
         .bytes()
@@ -23,9 +20,6 @@ pub fn health_path(path: &str) -> Result<(), Requirement> {
 
 /// Checks a host name of at least two labels, the first of which may be `*`. The last label must
 /// not be numeric: browsers and the ingress would treat the name as an IP address.
-///
-/// # Errors
-/// The violated rule.
 pub fn domain(name: &str) -> Result<(), Requirement> {
     // RFC 1035, section 2.3.4: at most 253 characters per name and 63 per label.
     let label = |label: &str| {
@@ -50,9 +44,6 @@ pub fn domain(name: &str) -> Result<(), Requirement> {
 
 /// Validates the domain of a cluster and converts it to lower case without a trailing dot. One
 /// label is enough, because app names are prepended. The domain cannot be changed later.
-///
-/// # Errors
-/// The violated rule.
 pub fn cluster_domain(input: &str) -> Result<String, Requirement> {
     let domain = input.strip_suffix('.').unwrap_or(input);
     let domain = domain.to_ascii_lowercase();
@@ -63,9 +54,6 @@ pub fn cluster_domain(input: &str) -> Result<String, Requirement> {
 }
 
 /// Checks an IP address or a network such as `10.0.0.0/8`.
-///
-/// # Errors
-/// The violated rule.
 pub fn network(text: &str) -> Result<(), Requirement> {
     match text.parse::<Network>() {
         Ok(_) => Ok(()),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Port, Scheme, Service};
+use super::{Port, Scheme, Service, resource::variable_name};
 use crate::{ids::ServiceName, port::TransportPort};
 
 /// The limit for `ports` of one service. A plain process (a frontend without a container) needs a
@@ -65,10 +65,9 @@ impl Service {
 
     /// Returns each service of `links` with the name of its variable, such as `MY_API_URL`.
     pub(crate) fn link_variables(&self) -> impl Iterator<Item = (&ServiceName, String)> {
-        self.links.iter().map(|name| {
-            let prefix = name.as_str().to_ascii_uppercase().replace('-', "_");
-            (name, format!("{prefix}_URL"))
-        })
+        self.links
+            .iter()
+            .map(|name| (name, variable_name(name.as_str(), "URL")))
     }
 
     fn main_port(&self) -> Option<TransportPort> {

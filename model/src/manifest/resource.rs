@@ -135,8 +135,8 @@ impl<'a> Binding<'a> {
     }
 }
 
-fn variable_name(resource: &str, suffix: &str) -> String {
-    format!("{}_{suffix}", resource.to_uppercase().replace('-', "_"))
+pub(super) fn variable_name(name: &str, suffix: &str) -> String {
+    format!("{}_{suffix}", name.to_uppercase().replace('-', "_"))
 }
 
 impl ResourceName {

@@ -81,8 +81,7 @@ impl Subject {
         let waits = waiting.iter();
         let waits = waits.map(|w| (w.since, w.environment.as_ref(), w.reason.to_string()));
         let problems = problems.iter();
-        let problems =
-            problems.map(|p| (Time(now.0.saturating_sub(p.age.0)), None, p.message(state)));
+        let problems = problems.map(|p| (now.minus(p.age), None, p.message(state)));
         let frontends = state
             .frontends
             .values()

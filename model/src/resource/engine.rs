@@ -181,16 +181,14 @@ impl Engine {
             _ => (CheckKind::Command, self.call("ready")),
         };
         HealthCheck {
-            port: None,
-            tls: false,
             kind,
             argv,
-            path: String::new(),
             interval: Duration::from_secs(10),
             timeout: Duration::from_secs(10),
             // Recovery after a crash can take long, and a restart would only repeat it.
             start_deadline: Duration::from_secs(3600),
             retries: 3,
+            ..HealthCheck::default()
         }
     }
 

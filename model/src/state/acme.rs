@@ -10,7 +10,6 @@ use crate::{
     acme::{AcmeState, ChallengeResponse, MAX_NAMES, Method, Order, Progress, names_that_fit},
     certificate::{Certificate, IssuedCertificate},
     environment::Environment,
-    format::FormatLevel,
 };
 
 impl State {
@@ -170,13 +169,10 @@ impl State {
             None => self
                 .order_due(certificate)
                 .map_or(Progress::NoDomains, Progress::Due),
-            Some(Order { placed: None, .. }) => Progress::Placing,
-            Some(Order {
-                placed: Some(placed),
-                ..
-            }) => match placed.ready {
-                true => Progress::Validating,
-                false => Progress::PublishingChallenges,
+            Some(order) => match &order.placed {
+                None => Progress::Placing,
+                Some(placed) if placed.ready => Progress::Validating,
+                Some(_) => Progress::PublishingChallenges,
             },
         })
     }
@@ -190,8 +186,7 @@ impl State {
     ) -> impl Iterator<Item = (&Certificate, &AcmeState)> {
         self.acme_certificates().filter(move |(certificate, _)| {
             let issued = certificate.issued_by_acme();
-            self.format_level() >= FormatLevel::V2
-                && issued.is_some_and(|issued| now < issued.expires)
+            self.has_format_level_2() && issued.is_some_and(|issued| now < issued.expires)
         })
     }
 }

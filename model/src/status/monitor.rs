@@ -277,12 +277,8 @@ fn wrong_clock(node: NodeId, offset: i64) -> Option<Problem> {
     if millis < MAX_CLOCK_OFFSET.0 {
         return None;
     }
-    let (unit, name) = [(86_400_000, "days"), (3_600_000, "h"), (60_000, "min")]
-        .into_iter()
-        .find(|(unit, _)| millis >= 2 * unit)
-        .unwrap_or((1_000, "s"));
-    let count = (millis + unit / 2) / unit;
+    let amount = Millis(millis).rounded();
     let direction = if offset > 0 { "ahead of" } else { "behind" };
-    let detail = format!("its clock is {count} {name} {direction} the other nodes; check NTP");
+    let detail = format!("its clock is {amount} {direction} the other nodes; check NTP");
     Some(Problem::new(node, ProblemKind::ClockOffset, detail))
 }

@@ -66,12 +66,8 @@ pub fn find<'a>(
     let found = active(state, key).find(|timer| timer.name.as_str() == name);
     found.ok_or_else(|| {
         let names = active(state, key).map(|timer| timer.name.as_str());
-        let mut rejection =
-            Rejection::unknown(Code::UnknownTimer, &format!("timer of {key}"), name, names);
-        rejection
-            .hint
-            .get_or_insert("list them: fleet timers".into());
-        rejection
+        Rejection::unknown(Code::UnknownTimer, &format!("timer of {key}"), name, names)
+            .hint_if_none("list them: fleet timers".to_owned())
     })
 }
 

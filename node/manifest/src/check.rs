@@ -3,8 +3,6 @@
 //!
 //! Convox is a platform whose manifest, `convox.yml`, fleet also accepts.
 
-use fleet_model::manifest as model;
-
 use super::{
     ManifestError,
     error::Position,
@@ -73,8 +71,8 @@ fn entry(key: &Key, node: &Node, label: &str) -> Vec<ManifestError> {
             values::path(node, &format!("a {} path", health_check_name(name, label))).err()
         }
         Kind::Count => values::count(node, name).err(),
-        Kind::Domains => values::items(node, name, model::domain).err(),
-        Kind::Networks => values::items(node, name, model::network).err(),
+        Kind::Domains => values::domains(node, name).err(),
+        Kind::Networks => values::networks(node, name).err(),
         Kind::Environment => values::environment(node, name).err(),
         Kind::Texts => values::texts(node, name).err(),
         Kind::Labels => values::labels(node, name).err(),
@@ -89,7 +87,7 @@ fn entry(key: &Key, node: &Node, label: &str) -> Vec<ManifestError> {
         Kind::NamedSections(known) => return named_sections(node, name, known),
         Kind::SectionList(known) => {
             let Value::List(items) = &node.value else {
-                return vec![node.error(format!("{name} must be a list, not {}", node.kind()))];
+                return vec![node.must_be(name, "a list")];
             };
             let label = format!("an entry of {}", nested_label(name, label));
             let errors = |item: &Node| section(item, &label, known, item.at);
@@ -147,5 +145,5 @@ pub(super) fn unknown(key: &node::Key, label: &str, known: &[Key]) -> ManifestEr
             format!("expected one of {}", names.join(", "))
         }
     };
-    ManifestError::at(key.at, format!("unknown key {name:?} in {label}; {advice}"))
+    key.error(format!("unknown key {name:?} in {label}; {advice}"))
 }

@@ -3,7 +3,10 @@
 
 use fleet_model::time::Millis;
 
-use super::node::{Key, Node, Value};
+use super::{
+    ManifestError,
+    node::{Key, Node, Value},
+};
 
 pub(super) struct Fields<'a> {
     entries: &'a [(Key, Node)],
@@ -30,6 +33,23 @@ impl<'a> Fields<'a> {
         found
             .map(|(_, node)| node)
             .filter(|node| !matches!(node.value, Value::Null))
+    }
+
+    /// Reads a key with a function of the module `values`, which may fail.
+    pub(super) fn read<T>(
+        &self,
+        name: &str,
+        read: impl FnOnce(&Node, &str) -> Result<T, ManifestError>,
+    ) -> Result<Option<T>, ManifestError> {
+        self.get(name).map(|node| read(node, name)).transpose()
+    }
+
+    /// Returns the items of a list, or none if the key is missing.
+    pub(super) fn list(&self, name: &str) -> &'a [Node] {
+        match self.get(name).map(|node| &node.value) {
+            Some(Value::List(items)) => items,
+            _ => &[],
+        }
     }
 
     pub(super) fn number(&self, name: &str) -> Option<u32> {

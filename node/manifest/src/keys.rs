@@ -17,7 +17,13 @@ mod top;
 
 use std::ops::RangeInclusive;
 
-pub(super) use self::{security::SECURITY, top::TOP};
+pub(super) use self::{
+    resource::RESOURCE,
+    security::SECURITY,
+    service::SERVICE,
+    timers_and_balancers::{BALANCER, TIMER},
+    top::TOP,
+};
 
 /// One key of a mapping.
 #[derive(Clone, Copy, Debug)]

@@ -60,12 +60,40 @@ impl Node {
         ManifestError::at(self.at, problem)
     }
 
+    /// An error that `what`, the name of this value, must be `expected`, such as "a list".
+    pub(super) fn must_be(&self, what: &str, expected: &str) -> ManifestError {
+        self.error(format!("{what} must be {expected}, not {}", self.kind()))
+    }
+
     /// Returns the entries of a mapping. `what` is its name in the error for other types.
     pub(super) fn entries(&self, what: &str) -> Result<&[(Key, Node)], ManifestError> {
         match &self.value {
             Value::Mapping(entries) => Ok(entries),
-            _ => Err(self.error(format!("{what} must be a mapping, not {}", self.kind()))),
+            _ => Err(self.must_be(what, "a mapping")),
         }
+    }
+
+    /// Returns the items of a list, or else this node as the only item.
+    pub(super) fn one_or_many(&self) -> &[Node] {
+        match &self.value {
+            Value::List(items) => items,
+            _ => std::slice::from_ref(self),
+        }
+    }
+
+    /// Returns a string, or the digits of an integer.
+    pub(super) fn text_or_digits(&self) -> Option<String> {
+        match &self.value {
+            Value::Integer(number) => Some(number.to_string()),
+            Value::Text(text) => Some(text.clone()),
+            _ => None,
+        }
+    }
+}
+
+impl Key {
+    pub(super) fn error(&self, problem: impl Into<String>) -> ManifestError {
+        ManifestError::at(self.at, problem)
     }
 }
 

@@ -21,7 +21,7 @@ pub(super) fn list(node: &Node, name: &str) -> Result<BTreeSet<TransportPort>, M
             Err(node.error(format!("{name} can have at most {MAX_PORTS} entries")))
         }
         Value::List(items) => items.iter().map(|item| entry(item, name)).collect(),
-        _ => Err(node.error(format!("{name} must be a list, not {}", node.kind()))),
+        _ => Err(node.must_be(name, "a list")),
     }
 }
 
@@ -34,11 +34,9 @@ fn entry(node: &Node, name: &str) -> Result<TransportPort, ManifestError> {
         ))
     };
     let number = fields.get("port").unwrap_or(node);
-    let port = match &number.value {
-        Value::Integer(number) => number.to_string().parse(),
-        Value::Text(text) => text.parse(),
-        _ => Err(PortError::Number),
-    };
+    let port = number
+        .text_or_digits()
+        .map_or(Err(PortError::Number), |text| text.parse());
     let mut port: TransportPort = port.map_err(|error| invalid(number, error))?;
     if let Some(node) = fields.get("protocol") {
         let protocol = fields.text("protocol").unwrap_or_default().parse();
@@ -46,13 +44,10 @@ fn entry(node: &Node, name: &str) -> Result<TransportPort, ManifestError> {
     }
     let mut keys = fields.entries().iter().map(|(key, _)| key);
     match keys.find(|key| !matches!(key.name.as_str(), "port" | "protocol")) {
-        Some(key) => Err(ManifestError::at(
-            key.at,
-            format!(
-                "unknown key {:?} in an entry of {name}; expected port or protocol",
-                key.name
-            ),
-        )),
+        Some(key) => Err(key.error(format!(
+            "unknown key {:?} in an entry of {name}; expected port or protocol",
+            key.name
+        ))),
         None => Ok(port),
     }
 }

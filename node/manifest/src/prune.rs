@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{
-    check,
-    keys::{self, Key},
+    check, keys,
     node::{Node, Value},
 };
 
@@ -17,42 +16,38 @@ pub(super) fn prune(root: &mut Node) -> RemovedKeys {
     let Value::Mapping(entries) = &mut root.value else {
         return removed;
     };
-    entries.retain_mut(|(name, node)| {
-        let key = keys::TOP.iter().find(|key| key.name == name.name);
-        let known = key.map_or(&[][..], |key| key.kind.keys());
-        match (name.name.as_str(), &mut node.value) {
-            ("services", Value::Mapping(services)) => {
-                for (name, service) in services {
-                    let removed_keys = prune_service(service, known).into_iter();
-                    removed.extend(removed_keys.map(|key| (name.name.clone(), key)));
-                }
-                true
+    entries.retain_mut(|(name, node)| match (name.name.as_str(), &mut node.value) {
+        ("services", Value::Mapping(services)) => {
+            for (name, service) in services {
+                let removed_keys = prune_service(service).into_iter();
+                removed.extend(removed_keys.map(|key| (name.name.clone(), key)));
             }
-            ("timers", Value::Mapping(timers)) => {
-                timers.retain(|(name, timer)| {
-                    matches!(timer.value, Value::Null)
-                        || check::section(timer, "", known, name.at).is_empty()
-                });
-                true
-            }
-            _ => check::field(name, node, "", keys::TOP).is_empty(),
+            true
         }
+        ("timers", Value::Mapping(timers)) => {
+            timers.retain(|(name, timer)| {
+                matches!(timer.value, Value::Null)
+                    || check::section(timer, "", keys::TIMER, name.at).is_empty()
+            });
+            true
+        }
+        _ => check::field(name, node, "", keys::TOP).is_empty(),
     });
     removed
 }
 
-fn prune_service(service: &mut Node, known: &[Key]) -> Vec<&'static str> {
+fn prune_service(service: &mut Node) -> Vec<&'static str> {
     let mut removed_keys = Vec::new();
     match &mut service.value {
         Value::Null => {}
         Value::Mapping(entries) => entries.retain(|(name, value)| {
-            let is_valid = check::field(name, value, "", known).is_empty();
+            let is_valid = check::field(name, value, "", keys::SERVICE).is_empty();
             if !is_valid {
-                removed_keys.extend(keys::nearest(&name.name, known));
+                removed_keys.extend(keys::nearest(&name.name, keys::SERVICE));
             }
             is_valid
         }),
-        _ => removed_keys.extend(known.iter().map(|key| key.name)),
+        _ => removed_keys.extend(keys::SERVICE.iter().map(|key| key.name)),
     }
     removed_keys
 }

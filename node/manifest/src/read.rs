@@ -27,8 +27,7 @@ pub(super) fn manifest(text: &str, root: &Node, dialect: Dialect, report: &mut R
     let top = Fields::of(root);
     let mut services = BTreeMap::new();
     for (key, node) in top.nested("services").entries() {
-        let name = ServiceName::parse(&key.name)
-            .map_err(|error| ManifestError::at(key.at, error.to_string()));
+        let name = ServiceName::parse(&key.name).map_err(|error| key.error(error.to_string()));
         let name = report.ok_or_record(name);
         let service = service::read(key, node, dialect, report);
         services.extend(name.zip(report.ok_or_record(service)));
@@ -77,8 +76,7 @@ fn release(
 }
 
 fn declared_variables(fields: &Fields<'_>) -> Result<DeclaredVariables, ManifestError> {
-    let variables = fields
-        .get("environment")
-        .map(|node| values::environment(node, "environment"));
-    Ok(variables.transpose()?.unwrap_or_default())
+    Ok(fields
+        .read("environment", values::environment)?
+        .unwrap_or_default())
 }

@@ -2,37 +2,27 @@
 
 use std::fmt::Write as _;
 
-use super::keys::{Effect, Key, Kind, TOP};
+use super::keys::{BALANCER, Effect, Key, Kind, RESOURCE, SERVICE, TIMER, TOP};
 
 /// Every key with its type, default, example and meaning, as Markdown.
 #[must_use]
 pub fn reference() -> String {
     let mut text = String::new();
-    section(&mut text, "Top-level keys", TOP, "");
-    for (title, name) in [
-        ("Keys of a service", "services"),
-        ("Keys of a timer", "timers"),
-        ("Keys of a resource", "resources"),
-        ("Keys of a balancer", "balancers"),
-    ] {
-        let key = TOP.iter().find(|key| key.name == name);
-        section(
-            &mut text,
-            title,
-            key.map(|key| key.kind.keys()).unwrap_or_default(),
-            "",
-        );
-    }
+    section(&mut text, "Top-level keys", TOP);
+    section(&mut text, "Keys of a service", SERVICE);
+    section(&mut text, "Keys of a timer", TIMER);
+    section(&mut text, "Keys of a resource", RESOURCE);
+    section(&mut text, "Keys of a balancer", BALANCER);
     text
 }
 
-fn section(text: &mut String, title: &str, keys: &[Key], prefix: &str) {
+fn section(text: &mut String, title: &str, keys: &[Key]) {
     // Writing to a string cannot fail.
     let _ = write!(
         text,
         "### {title}\n\n| Key | Value | Default | Example | Meaning |\n|---|---|---|---|---|\n"
     );
-    rows(text, keys, prefix);
+    rows(text, keys, "");
     text.push('\n');
 }
 

@@ -50,15 +50,12 @@ fn property(key: &Key) -> Value {
         Effect::Ignored => " (no effect yet)",
         Effect::Unsupported => " (not supported yet: loading the release fails)",
     };
-    schema["description"] = json!(format!("{}{effect}", key.description));
+    let description = format!("{}{effect}", key.description);
     // A null value counts as an absent key.
     if !key.required && !matches!(key.kind, Kind::Anything) {
-        let description = schema["description"].take();
-        if let Some(schema) = schema.as_object_mut() {
-            schema.remove("description");
-        }
-        schema = json!({"description": description, "anyOf": [schema, {"type": "null"}]});
+        return json!({"description": description, "anyOf": [schema, {"type": "null"}]});
     }
+    schema["description"] = json!(description);
     schema
 }
 

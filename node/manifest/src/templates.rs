@@ -6,12 +6,13 @@
 
 use std::collections::BTreeMap;
 
-use fleet_model::manifest::{Health, NumberTemplate, NumberTemplates, variable_names_in};
+use fleet_model::manifest::{Health, NumberTemplate, NumberTemplates};
 
 use super::{
     Dialect,
     keys::{self, COUNT, Key, Kind},
     node::{Node, Value},
+    values::has_variables,
 };
 
 /// Stands for the port until its number is known, because other keys depend on whether a service
@@ -22,13 +23,11 @@ const PLACEHOLDER_PORT: u16 = 1;
 /// Returns the templates by service, and removes the values with variables from `root`. A service
 /// is listed only if one of its numbers has variables, and then also with its constant numbers.
 pub(super) fn extract(root: &mut Node, dialect: Dialect) -> BTreeMap<String, NumberTemplates> {
-    let known = keys::TOP.iter().find(|key| key.name == "services");
-    let known = known.map(|key| key.kind.keys()).unwrap_or_default();
     let sections = entries(root).filter(|(name, _)| *name == "services");
     let mut all = BTreeMap::new();
     for (name, service) in sections.flat_map(|(_, services)| entries(services)) {
         let mut found = NumberTemplates::new();
-        section(service, known, "", &mut found);
+        section(service, keys::SERVICE, "", &mut found);
         // In a `convox.yml`, `health.grace` is added to the default time, in seconds, within which
         // a frontend must become healthy.
         if let (Dialect::Convox, Some(grace)) = (dialect, found.get_mut("health.grace")) {
@@ -67,11 +66,7 @@ fn section(node: &mut Node, known: &[Key], prefix: &str, found: &mut NumberTempl
 /// Returns the template of a value, and removes the value from the manifest if it has variables. A
 /// port is replaced with [`PLACEHOLDER_PORT`] instead.
 fn take(node: &mut Node, key: &Key) -> Option<NumberTemplate> {
-    let mut text = match &node.value {
-        Value::Integer(number) => number.to_string(),
-        Value::Text(text) => text.clone(),
-        _ => return None,
-    };
+    let mut text = node.text_or_digits()?;
     let mut kind = key.kind;
     while let Kind::ShortOrSection(short, _) = kind {
         kind = *short;
@@ -98,8 +93,4 @@ fn take(node: &mut Node, key: &Key) -> Option<NumberTemplate> {
         zero_is_default: key.zero_is_default,
         offset: 0,
     })
-}
-
-fn has_variables(text: &str) -> bool {
-    variable_names_in(text).next().is_some()
 }

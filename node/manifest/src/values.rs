@@ -79,11 +79,7 @@ pub(super) fn choice(node: &Node, name: &str, words: &[&str]) -> Result<String, 
     if words.iter().any(|word| word.eq_ignore_ascii_case(&text)) {
         return Ok(text);
     }
-    Err(node.error(format!(
-        "{name} must be one of {}, not {}",
-        words.join(", "),
-        node.kind()
-    )))
+    Err(node.must_be(name, &format!("one of {}", words.join(", "))))
 }
 
 pub(super) fn run(node: &Node, name: &str) -> Result<Run, ManifestError> {
@@ -97,12 +93,7 @@ pub(super) fn run(node: &Node, name: &str) -> Result<Run, ManifestError> {
             }
             Ok(Run::Argv(words))
         }
-        _ => {
-            let kind = node.kind();
-            Err(node.error(format!(
-                "{name} must be a string or a list of strings, not {kind}"
-            )))
-        }
+        _ => Err(node.must_be(name, "a string or a list of strings")),
     }
 }
 
@@ -187,7 +178,7 @@ pub(super) fn count(node: &Node, name: &str) -> Result<(u32, u32), ManifestError
 /// Reads the URL path of a health check.
 pub(super) fn path(node: &Node, name: &str) -> Result<String, ManifestError> {
     let Value::Text(path) = &node.value else {
-        return Err(node.error(format!("{name} must be a string, not {}", node.kind())));
+        return Err(node.must_be(name, "a string"));
     };
     check_unless_it_has_variables(node, path, manifest::health_path)
         .map_err(|problem| node.error(format!("{name} {problem}, not {}", node.kind())))?;
@@ -201,24 +192,32 @@ fn check_unless_it_has_variables(
     check: fn(&str) -> Result<(), Requirement>,
 ) -> Result<(), Requirement> {
     debug_assert!(matches!(node.value, Value::Text(_)));
-    match variable_names_in(text).next() {
-        Some(_) => Ok(()),
-        None => check(text),
+    match has_variables(text) {
+        true => Ok(()),
+        false => check(text),
     }
 }
 
+pub(super) fn has_variables(text: &str) -> bool {
+    variable_names_in(text).next().is_some()
+}
+
+pub(super) fn domains(node: &Node, name: &str) -> Result<Vec<String>, ManifestError> {
+    items(node, name, manifest::domain)
+}
+
+pub(super) fn networks(node: &Node, name: &str) -> Result<Vec<String>, ManifestError> {
+    items(node, name, manifest::network)
+}
+
 /// Reads a list of strings, or one comma-separated string.
-pub(super) fn items(
+fn items(
     node: &Node,
     name: &str,
     check: fn(&str) -> Result<(), Requirement>,
 ) -> Result<Vec<String>, ManifestError> {
-    let nodes = match &node.value {
-        Value::List(nodes) => nodes.as_slice(),
-        _ => std::slice::from_ref(node),
-    };
     let mut items = Vec::new();
-    for node in nodes {
+    for node in node.one_or_many() {
         let text = text(node, name)?;
         for item in text
             .split(',')
@@ -235,7 +234,7 @@ pub(super) fn items(
 
 pub(super) fn texts(node: &Node, name: &str) -> Result<Vec<String>, ManifestError> {
     let Value::List(nodes) = &node.value else {
-        return Err(node.error(format!("{name} must be a list, not {}", node.kind())));
+        return Err(node.must_be(name, "a list"));
     };
     nodes
         .iter()
@@ -243,7 +242,7 @@ pub(super) fn texts(node: &Node, name: &str) -> Result<Vec<String>, ManifestErro
         .collect()
 }
 
-pub(super) fn labels(node: &Node, name: &str) -> Result<Vec<(String, String)>, ManifestError> {
+pub(super) fn labels(node: &Node, name: &str) -> Result<BTreeMap<String, String>, ManifestError> {
     let entries = node.entries(name)?.iter();
     entries
         .map(|(key, node)| {
@@ -259,10 +258,7 @@ pub(super) fn labels(node: &Node, name: &str) -> Result<Vec<(String, String)>, M
 /// YAML cannot splice the list that an alias refers to into another list.
 pub(super) fn environment(node: &Node, name: &str) -> Result<DeclaredVariables, ManifestError> {
     let Value::List(nodes) = &node.value else {
-        return Err(node.error(format!(
-            "{name} must be a list of NAME or NAME=default, not {}",
-            node.kind()
-        )));
+        return Err(node.must_be(name, "a list of NAME or NAME=default"));
     };
     let mut declared = DeclaredVariables::default();
     for node in nodes {

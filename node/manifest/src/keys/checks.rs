@@ -6,6 +6,13 @@ use super::{HOUR, Key, Kind, key};
 
 const SECONDS: Kind = Kind::Integer(1, HOUR);
 const PORT: Kind = Kind::ShortOrSection(&Kind::Port, super::port::PORT);
+const PORT_KEY: Key = key(
+    "port",
+    PORT,
+    "3000",
+    "the port to check; it need not be in `ports`",
+)
+.defaults_to("the service's port");
 
 pub(super) const HEALTH: &[Key] = &[
     key(
@@ -34,13 +41,7 @@ pub(super) const HEALTH: &[Key] = &[
         "the path to request; a status from 200 to 399 is healthy",
     )
     .defaults_to("/"),
-    key(
-        "port",
-        PORT,
-        "3000",
-        "the port to check; it need not be in `ports`",
-    )
-    .defaults_to("the service's port"),
+    PORT_KEY,
     key("timeout", SECONDS, "1", "seconds to wait for a response")
         .zero_means_default()
         .defaults_to("interval − 1, at least 1"),
@@ -73,13 +74,7 @@ pub(super) const LIVENESS: &[Key] = &[
         "the path to request; a status from 200 to 399 is a success",
     )
     .required(),
-    key(
-        "port",
-        PORT,
-        "3000",
-        "the port to check; it need not be in `ports`",
-    )
-    .defaults_to("the service's port"),
+    PORT_KEY,
     key(
         "successThreshold",
         THRESHOLD,
@@ -117,13 +112,7 @@ pub(super) const STARTUP: &[Key] = &[
         "the path to request; a status from 200 to 399 is a success",
     )
     .defaults_to("a TCP connection to the port"),
-    key(
-        "port",
-        PORT,
-        "3000",
-        "the port to check; it need not be in `ports`",
-    )
-    .defaults_to("the service's port"),
+    PORT_KEY,
     key(
         "successThreshold",
         THRESHOLD,

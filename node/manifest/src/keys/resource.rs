@@ -6,7 +6,7 @@
 
 use super::{Key, Kind, key};
 
-pub(super) const RESOURCE: &[Key] = &[
+pub(crate) const RESOURCE: &[Key] = &[
     key(
         "image",
         Kind::Text,

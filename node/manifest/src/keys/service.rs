@@ -14,9 +14,10 @@ use super::{
     mounts::{CONFIG_MOUNTS, VOLUME_OPTIONS},
     port::PORT,
     scale::{DEPLOYMENT, SCALE},
+    timers_and_balancers::{ANNOTATIONS, NLB},
 };
 
-pub(super) const SERVICE: &[Key] = &[
+pub(crate) const SERVICE: &[Key] = &[
     key("accessControl", Kind::Anything, "{}", "permissions at a cloud provider").ignored(),
     key(
         "agent",
@@ -26,7 +27,7 @@ pub(super) const SERVICE: &[Key] = &[
          `INSTANCE_IP`",
     )
     .defaults_to("false"),
-    key("annotations", Kind::Anything, "[a=b]", "annotations for a provider").ignored(),
+    ANNOTATIONS,
     key(
         "bufferRequests",
         Kind::Flag,
@@ -130,7 +131,7 @@ pub(super) const SERVICE: &[Key] = &[
         "{path: /alive}",
         "the check that decides whether a frontend is stopped and replaced",
     ),
-    key("nlb", Kind::SectionList(super::timers_and_balancers::NLB), "[{port: 5000}]", "TCP ports of the ingress; each becomes the balancer `SERVICE-nlb-PORT`"),
+    key("nlb", Kind::SectionList(NLB), "[{port: 5000}]", "TCP ports of the ingress; each becomes the balancer `SERVICE-nlb-PORT`"),
     key(
         "nodeAffinityLabels",
         Kind::SectionList(AFFINITY),

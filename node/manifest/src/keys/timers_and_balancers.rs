@@ -6,14 +6,16 @@
 
 use super::{Key, Kind, key};
 
-pub(super) const TIMER: &[Key] = &[
-    key(
-        "annotations",
-        Kind::Anything,
-        "[a=b]",
-        "annotations for a provider",
-    )
-    .ignored(),
+pub(super) const ANNOTATIONS: Key = key(
+    "annotations",
+    Kind::Anything,
+    "[a=b]",
+    "annotations for a provider",
+)
+.ignored();
+
+pub(crate) const TIMER: &[Key] = &[
+    ANNOTATIONS,
     key("command", Kind::Command, "./clean", "the command to run").required(),
     key(
         "concurrency",
@@ -45,14 +47,8 @@ pub(super) const TIMER: &[Key] = &[
     .required(),
 ];
 
-pub(super) const BALANCER: &[Key] = &[
-    key(
-        "annotations",
-        Kind::Anything,
-        "[a=b]",
-        "annotations for a provider",
-    )
-    .ignored(),
+pub(crate) const BALANCER: &[Key] = &[
+    ANNOTATIONS,
     key(
         "ports",
         Kind::Anything,

@@ -8,15 +8,14 @@ use std::collections::BTreeMap;
 
 use fleet_model::{
     ids::{BalancerName, ServiceName},
-    manifest::{self, Balancer, MAX_BALANCER_PORTS, MAX_PORTS, Port, Scheme, Service},
+    manifest::{Balancer, MAX_BALANCER_PORTS, MAX_PORTS, Port, Scheme, Service},
     port::{PortError, Protocol, TransportPort},
 };
 
 use super::super::{
     ManifestError, Report,
-    error::Position,
     fields::Fields,
-    node::{Node, Value},
+    node::{Key, Node, Value},
     values,
 };
 
@@ -38,7 +37,7 @@ pub(super) fn read(top: &Fields<'_>, services: &mut Services, report: &mut Repor
     // If no service is valid, that is already reported. Do not add an error for each balancer.
     if !services.is_empty() {
         for (key, node) in top.nested("balancers").entries() {
-            let balancer = balancer(&key.name, key.at, &Fields::of(node), services);
+            let balancer = balancer(key, &Fields::of(node), services);
             found.extend(
                 report
                     .ok_or_record(balancer)
@@ -47,11 +46,7 @@ pub(super) fn read(top: &Fields<'_>, services: &mut Services, report: &mut Repor
         }
     }
     for name in services.keys() {
-        let nlb = top.nested("services").nested(name.as_str()).get("nlb");
-        let Some(Value::List(entries)) = nlb.map(|node| &node.value) else {
-            continue;
-        };
-        for entry in entries {
+        for entry in top.nested("services").nested(name.as_str()).list("nlb") {
             let balancer = report.ok_or_record(nlb_entry(name, entry));
             found.extend(balancer.map(|(name, balancer)| (entry.at, name, balancer)));
         }
@@ -114,12 +109,11 @@ fn add(balancers: &mut Balancers, name: &str, balancer: Balancer) -> Result<(), 
 }
 
 fn balancer(
-    name: &str,
-    at: Position,
+    key: &Key,
     fields: &Fields<'_>,
     services: &Services,
 ) -> Result<Balancer, ManifestError> {
-    let missing = |key: &str| ManifestError::at(at, format!("balancer {name} has no {key}"));
+    let missing = |name: &str| key.error(format!("balancer {} has no {name}", key.name));
     let service = fields.get("service").ok_or_else(|| missing("service"))?;
     let service = values::service(service, services)?;
     let ports = fields.get("ports").map(ports).transpose()?;
@@ -132,10 +126,7 @@ fn balancer(
 }
 
 fn networks(fields: &Fields<'_>, name: &str) -> Result<Vec<String>, ManifestError> {
-    let networks = fields
-        .get(name)
-        .map(|node| values::items(node, name, manifest::network));
-    Ok(networks.transpose()?.unwrap_or_default())
+    Ok(fields.read(name, values::networks)?.unwrap_or_default())
 }
 
 /// Reads a mapping from ports to targets, or a list of `PORT:TARGET`.
@@ -180,24 +171,18 @@ fn target(node: &Node) -> Result<(String, Option<String>), ManifestError> {
             "unknown key {:?} in a port; expected port or protocol",
             key.name
         );
-        return Err(ManifestError::at(key.at, problem));
+        return Err(key.error(problem));
     }
     let fields = Fields::of(node);
     let port = fields.get("port");
     let port =
         port.ok_or_else(|| node.error("the port of the service is missing; add port: 3000"))?;
-    let protocol = fields
-        .get("protocol")
-        .map(|node| values::text(node, "protocol"));
-    Ok((scalar(port)?, protocol.transpose()?))
+    Ok((scalar(port)?, fields.read("protocol", values::text)?))
 }
 
 fn scalar(node: &Node) -> Result<String, ManifestError> {
-    match &node.value {
-        Value::Integer(number) => Ok(number.to_string()),
-        Value::Text(text) => Ok(text.clone()),
-        _ => Err(node.error(format!("a port must be a number, not {}", node.kind()))),
-    }
+    node.text_or_digits()
+        .ok_or_else(|| node.must_be("a port", "a number"))
 }
 
 /// Parses a port and its target. The protocol may be given with either of them, or separately.

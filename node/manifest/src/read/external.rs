@@ -1,9 +1,7 @@
 //! `scale.targets.external`: autoscaling by a number that a command or URL returns, such as the
 //! length of a queue.
 
-use fleet_model::manifest::{
-    ExternalMetric, MAX_EXTERNAL_VALUE, MetricSource, parse_thousandths, variable_names_in,
-};
+use fleet_model::manifest::{ExternalMetric, MAX_EXTERNAL_VALUE, MetricSource, parse_thousandths};
 
 use super::super::{
     ManifestError,
@@ -14,17 +12,13 @@ use super::super::{
 
 /// Returns the external metric of a service, and its target value multiplied by 1,000.
 pub(super) fn read(service: &Fields<'_>) -> Result<Option<(ExternalMetric, u64)>, ManifestError> {
-    let list = service.nested("scale").nested("targets").get("external");
-    let node = match list.map(|node| &node.value) {
-        Some(Value::List(items)) => match items.as_slice() {
-            [] => return Ok(None),
-            [node] => node,
-            [_, second, ..] => {
-                return Err(second
-                    .error("a service can have one external metric; combine them in one command"));
-            }
-        },
-        _ => return Ok(None),
+    let node = match service.nested("scale").nested("targets").list("external") {
+        [] => return Ok(None),
+        [node] => node,
+        [_, second, ..] => {
+            let problem = "a service can have one external metric; combine them in one command";
+            return Err(second.error(problem));
+        }
     };
     let fields = Fields::of(node);
     let source = match (fields.get("command"), fields.get("url")) {
@@ -60,7 +54,7 @@ fn url(node: &Node, service: &Fields<'_>) -> Result<String, ManifestError> {
             None => Err(node.error("url is a path, but the service has no port")),
         };
     }
-    let is_variable = url.starts_with("${") && variable_names_in(&url).next().is_some();
+    let is_variable = url.starts_with("${") && values::has_variables(&url);
     if is_variable || url.starts_with("http://") || url.starts_with("https://") {
         return Ok(url);
     }
@@ -68,16 +62,12 @@ fn url(node: &Node, service: &Fields<'_>) -> Result<String, ManifestError> {
 }
 
 fn thousandths(node: &Node) -> Result<u64, ManifestError> {
-    let text = match &node.value {
-        Value::Integer(number) => number.to_string(),
+    let text = match node.value {
         Value::Float(number) => number.to_string(),
-        Value::Text(text) => text.clone(),
-        _ => String::new(),
+        _ => node.text_or_digits().unwrap_or_default(),
     };
     parse_thousandths(&text).filter(|n| *n > 0).ok_or_else(|| {
-        let kind = node.kind();
-        node.error(format!(
-            "the target must be a number from 0.001 to {MAX_EXTERNAL_VALUE}, not {kind}"
-        ))
+        let range = format!("a number from 0.001 to {MAX_EXTERNAL_VALUE}");
+        node.must_be("the target", &range)
     })
 }

@@ -7,10 +7,7 @@ use std::collections::BTreeMap;
 use fleet_model::{
     assignment::Mount,
     ids::ServiceName,
-    manifest::{
-        MAX_CONFIG_BYTES, MAX_MOUNTS, Service, ServiceMount, Storage, is_storage_id,
-        variable_names_in,
-    },
+    manifest::{MAX_CONFIG_BYTES, MAX_MOUNTS, Service, ServiceMount, Storage, is_storage_id},
     volume::SHARED_DIRECTORY,
 };
 
@@ -38,14 +35,14 @@ const MAX_PATH_BYTES: usize = 255;
 /// Returns the mounts of a service and of its `initContainer`, which share one list.
 pub(super) fn read(service: &str, fields: &Fields<'_>, report: &mut Report) -> Vec<ServiceMount> {
     let mut entries = Vec::new();
-    for node in list(fields, "volumes") {
+    for node in fields.list("volumes") {
         entries.push((node, volume(service, node)));
     }
     for fields in [fields, &fields.nested("initContainer")] {
-        for node in list(fields, "volumeOptions") {
+        for node in fields.list("volumeOptions") {
             entries.push((node, volume_option(service, node, report)));
         }
-        for node in list(fields, "configMounts") {
+        for node in fields.list("configMounts") {
             entries.push((node, config_mount(node)));
         }
     }
@@ -63,13 +60,6 @@ pub(super) fn read(service: &str, fields: &Fields<'_>, report: &mut Report) -> V
         }
     }
     mounts
-}
-
-fn list<'a>(fields: &Fields<'a>, name: &str) -> &'a [Node] {
-    match fields.get(name).map(|node| &node.value) {
-        Some(Value::List(items)) => items,
-        _ => &[],
-    }
 }
 
 fn add(mounts: &mut Vec<ServiceMount>, mut mount: ServiceMount) -> Result<(), String> {
@@ -112,7 +102,7 @@ fn volume(service: &str, node: &Node) -> Result<ServiceMount, ManifestError> {
         [source, target, "ro"] => (Some(source), target, true),
         _ => {
             let forms = "/path, source:/path or source:/path:ro";
-            return Err(node.error(format!("a volume must be {forms}, not {}", node.kind())));
+            return Err(node.must_be("a volume", forms));
         }
     };
     let path = absolute(node, target)?;
@@ -191,7 +181,7 @@ pub(super) fn configs(
     report: &mut Report,
 ) -> BTreeMap<String, String> {
     let mut configs = BTreeMap::new();
-    for node in list(top, "configs") {
+    for node in top.list("configs") {
         let Some((id, value)) = report.ok_or_record(config(node)) else {
             continue;
         };
@@ -217,7 +207,7 @@ fn config(node: &Node) -> Result<(String, Option<String>), ManifestError> {
         Value::Text(_) => Err(value.error(format!(
             "config {id} has more than {MAX_CONFIG_BYTES} bytes"
         ))),
-        _ => Err(value.error(format!("value must be a string, not {}", value.kind()))),
+        _ => Err(value.must_be("value", "a string")),
     }
 }
 
@@ -229,7 +219,7 @@ fn id(node: &Node) -> Result<String, ManifestError> {
 /// Checks the source or path of a mount. Refuses `${VARIABLE}`, because the text names the volume,
 /// so a change of the variable would replace the volume with an empty one.
 fn literal<'a>(node: &Node, text: &'a str) -> Result<&'a str, ManifestError> {
-    let problem = if variable_names_in(text).next().is_some() {
+    let problem = if values::has_variables(text) {
         "cannot contain variables".to_owned()
     } else if text.is_empty() || text.len() > MAX_PATH_BYTES || text.contains(char::is_control) {
         format!("must have 1 to {MAX_PATH_BYTES} bytes and no control characters")
@@ -257,12 +247,9 @@ fn size(node: &Node) -> Result<u64, ManifestError> {
         Value::Text(text) => quantity(text),
         _ => None,
     };
-    bytes.filter(|bytes| *bytes > 0).ok_or_else(|| {
-        let kind = node.kind();
-        node.error(format!(
-            "sizeLimit must be a size such as 64Mi or 2G, not {kind}"
-        ))
-    })
+    bytes
+        .filter(|bytes| *bytes > 0)
+        .ok_or_else(|| node.must_be("sizeLimit", "a size such as 64Mi or 2G"))
 }
 
 fn quantity(text: &str) -> Option<u64> {

@@ -33,7 +33,7 @@ pub(super) fn read(
     for (key, node) in top.nested("resources").entries() {
         if resources.len() == MAX_RESOURCES {
             let problem = format!("an app can have at most {MAX_RESOURCES} resources");
-            report.errors.push(ManifestError::at(key.at, problem));
+            report.errors.push(key.error(problem));
             break;
         }
         let fields = Fields::of(node);
@@ -76,16 +76,15 @@ fn resource(
     fields: &Fields<'_>,
     top: &Fields<'_>,
 ) -> Result<(ResourceName, ResourceSpec), ManifestError> {
-    let error = |problem: String| ManifestError::at(key.at, problem);
-    let name = ResourceName::parse(&key.name).map_err(|invalid| error(invalid.to_string()))?;
+    let name = ResourceName::parse(&key.name).map_err(|invalid| key.error(invalid.to_string()))?;
     let host = format!("resource-{name}");
     if top.nested("services").names().any(|name| name == host) {
-        return Err(error(format!(
+        return Err(key.error(format!(
             "resource {name} has the host name {host}, which is also a service; rename one"
         )));
     }
     let kind = fields.get("type");
-    let kind = kind.ok_or_else(|| error(format!("resource {name} has no type")))?;
+    let kind = kind.ok_or_else(|| key.error(format!("resource {name} has no type")))?;
     let options = fields.nested("options");
     let option = |name| options.get(name).map(|node| scalar(source, node, name));
     let size = |name| option(name).transpose().map(Option::unwrap_or_default);
@@ -104,9 +103,9 @@ fn resource(
     };
     check_type(&name, &spec).map_err(|problem| kind.error(problem))?;
     // Sizes with variables are checked when a release supplies their values.
-    let literal = |text: &String| match variable_names_in(text).next() {
-        Some(_) => String::new(),
-        None => text.clone(),
+    let literal = |text: &String| match values::has_variables(text) {
+        true => String::new(),
+        false => text.clone(),
     };
     let sizes = ResourceSpec {
         storage: literal(&spec.storage),
@@ -115,14 +114,14 @@ fn resource(
         ..ResourceSpec::default()
     };
     let sizes = sizes.sizes();
-    sizes.map_err(|problem| error(format!("resource {name}: {problem}")))?;
+    sizes.map_err(|problem| key.error(format!("resource {name}: {problem}")))?;
     Ok((name, spec))
 }
 
 fn check_type(name: &ResourceName, spec: &ResourceSpec) -> Result<(), String> {
     // A type with variables is not known yet. A cloud provider's type, such as `rds-postgres`, is
     // valid if the user sets the resource's URL in a variable, which only the cluster can check.
-    if variable_names_in(&spec.kind).next().is_some() || spec.cloud_engine().is_some() {
+    if values::has_variables(&spec.kind) || spec.cloud_engine().is_some() {
         return Ok(());
     }
     spec.check_type(name)
@@ -170,14 +169,8 @@ fn path(node: &Node) -> Result<String, ManifestError> {
 pub(super) fn check_references(top: &Fields<'_>, report: &mut Report) {
     let known: Vec<_> = top.nested("resources").names().collect();
     for (_, service) in top.nested("services").entries() {
-        let entries = match Fields::of(service).get("resources") {
-            Some(Node {
-                value: Value::List(items),
-                ..
-            }) => items.as_slice(),
-            other => other.map(std::slice::from_ref).unwrap_or_default(),
-        };
-        for node in entries {
+        let entries = Fields::of(service).get("resources");
+        for node in entries.map(Node::one_or_many).unwrap_or_default() {
             let Value::Text(text) = &node.value else {
                 continue;
             };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_model::manifest::{
     self, Affinity, Build, DEFAULT_TERMINATION_GRACE, Deployment, Health, Lifecycle, MAX_PORTS,
-    Run, RuntimeOptions, Service,
+    RuntimeOptions, Service,
 };
 use fleet_model::port::TransportPort;
 
@@ -32,10 +32,9 @@ pub(super) fn read(
     let internal_router = fields.flag("internalRouter").unwrap_or(false);
     if internal && internal_router {
         let problem = format!("{what} has both internal and internalRouter; choose one");
-        report.errors.push(ManifestError::at(key.at, problem));
+        report.errors.push(key.error(problem));
     }
-    let port = fields.get("port").map(|node| values::port(node, "port"));
-    let port = port.transpose()?;
+    let port = fields.read("port", values::port)?;
     let singleton = fields.flag("singleton").unwrap_or(false);
     let agent = agent(&fields);
     let liveness = checks::liveness(&fields, port.as_ref())?;
@@ -54,7 +53,7 @@ pub(super) fn read(
         .flatten()
         .unzip();
     Ok(Service {
-        command: run(&fields, "command")?,
+        command: fields.read("command", values::run)?,
         image: fields.text("image"),
         runtime: RuntimeOptions {
             mounts: mounts::read(&key.name, &fields, report),
@@ -83,7 +82,9 @@ pub(super) fn read(
         agent,
         sticky: fields.flag("sticky").unwrap_or(false),
         init: fields.flag("init").unwrap_or(true),
-        init_step: run(&fields.nested("initContainer"), "command")?,
+        init_step: fields
+            .nested("initContainer")
+            .read("command", values::run)?,
         lifecycle: lifecycle(&fields.nested("lifecycle"))?,
         termination_grace: fields
             .nested("termination")
@@ -91,15 +92,20 @@ pub(super) fn read(
             .unwrap_or(DEFAULT_TERMINATION_GRACE),
         drain: fields.seconds("drain"),
         timeout: fields.seconds("timeout"),
-        domains: items(&fields, "domain", manifest::domain)?,
-        whitelist: items(&fields, "whitelist", manifest::network)?,
+        domains: fields.read("domain", values::domains)?.unwrap_or_default(),
+        whitelist: fields
+            .read("whitelist", values::networks)?
+            .unwrap_or_default(),
         environment: declared_variables(&fields)?,
         resources: texts(&fields, "resources")?,
-        node_selector: node_selector(&fields)?,
-        node_affinity: fields
-            .get("nodeAffinityLabels")
-            .map(affinity)
+        node_selector: fields
+            .read("nodeSelectorLabels", values::labels)?
             .unwrap_or_default(),
+        node_affinity: fields
+            .list("nodeAffinityLabels")
+            .iter()
+            .map(affinity)
+            .collect(),
         unsupported_keys: unsupported::keys(node),
         ports: extra_ports(&fields)?,
         links: BTreeSet::new(),
@@ -118,12 +124,6 @@ fn extra_ports(fields: &Fields<'_>) -> Result<BTreeSet<TransportPort>, ManifestE
         }
     }
     Ok(all)
-}
-
-fn node_selector(fields: &Fields<'_>) -> Result<BTreeMap<String, String>, ManifestError> {
-    let name = "nodeSelectorLabels";
-    let labels = fields.get(name).map(|node| values::labels(node, name));
-    Ok(labels.transpose()?.into_iter().flatten().collect())
 }
 
 fn runtime(fields: &Fields<'_>, port: Option<&manifest::Port>) -> RuntimeOptions {
@@ -147,32 +147,13 @@ fn runtime(fields: &Fields<'_>, port: Option<&manifest::Port>) -> RuntimeOptions
 
 fn lifecycle(fields: &Fields<'_>) -> Result<Lifecycle, ManifestError> {
     Ok(Lifecycle {
-        pre_stop: run(fields, "preStop")?,
-        post_start: run(fields, "postStart")?,
+        pre_stop: fields.read("preStop", values::run)?,
+        post_start: fields.read("postStart", values::run)?,
     })
 }
 
 fn texts(fields: &Fields<'_>, name: &str) -> Result<Vec<String>, ManifestError> {
-    let texts = fields.get(name).map(|node| values::texts(node, name));
-    Ok(texts.transpose()?.unwrap_or_default())
-}
-
-fn run(fields: &Fields<'_>, name: &str) -> Result<Option<Run>, ManifestError> {
-    fields
-        .get(name)
-        .map(|node| values::run(node, name))
-        .transpose()
-}
-
-fn items(
-    fields: &Fields<'_>,
-    name: &str,
-    check: fn(&str) -> Result<(), manifest::Requirement>,
-) -> Result<Vec<String>, ManifestError> {
-    let items = fields
-        .get(name)
-        .map(|node| values::items(node, name, check));
-    Ok(items.transpose()?.unwrap_or_default())
+    Ok(fields.read(name, values::texts)?.unwrap_or_default())
 }
 
 /// Whether this is an agent service, which runs one frontend on each node.
@@ -209,7 +190,7 @@ fn build(node: &Node) -> Result<Build, ManifestError> {
         args: args.into_iter().map(pair).collect(),
         secrets: texts(&fields, "secrets")?.into_iter().collect(),
         target: fields.text("target"),
-        command: run(&fields, "command")?,
+        command: fields.read("command", values::run)?,
     })
 }
 
@@ -225,17 +206,11 @@ fn deployment(fields: &Fields<'_>, one_at_a_time: bool) -> Deployment {
     }
 }
 
-fn affinity(node: &Node) -> Vec<Affinity> {
-    let Value::List(items) = &node.value else {
-        return Vec::new();
-    };
-    let one = |item: &Node| {
-        let fields = Fields::of(item);
-        Affinity {
-            weight: fields.number("weight").unwrap_or(1),
-            label: fields.text("label").unwrap_or_default(),
-            value: fields.text("value").unwrap_or_default(),
-        }
-    };
-    items.iter().map(one).collect()
+fn affinity(node: &Node) -> Affinity {
+    let fields = Fields::of(node);
+    Affinity {
+        weight: fields.number("weight").unwrap_or(1),
+        label: fields.text("label").unwrap_or_default(),
+        value: fields.text("value").unwrap_or_default(),
+    }
 }

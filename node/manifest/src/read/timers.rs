@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use fleet_model::{
     ids::{ServiceName, TimerName},
-    manifest::{Concurrency, MAX_TIMERS, Parallelism, Service, Timer, variable_names_in},
+    manifest::{Concurrency, MAX_TIMERS, Parallelism, Service, Timer},
     timer::Schedule,
 };
 
@@ -26,11 +26,10 @@ pub(super) fn read(
     for (key, node) in top.nested("timers").entries() {
         if timers.len() == MAX_TIMERS {
             let problem = format!("an app can have at most {MAX_TIMERS} timers");
-            report.errors.push(ManifestError::at(key.at, problem));
+            report.errors.push(key.error(problem));
             break;
         }
-        let name = TimerName::parse(&key.name)
-            .map_err(|error| ManifestError::at(key.at, error.to_string()));
+        let name = TimerName::parse(&key.name).map_err(|error| key.error(error.to_string()));
         let name = report.ok_or_record(name);
         timers.extend(name.zip(timer(key, &Fields::of(node), services, report)));
     }
@@ -44,7 +43,7 @@ fn timer(
     report: &mut Report,
 ) -> Option<Timer> {
     let required = |name: &str| {
-        let missing = || ManifestError::at(key.at, format!("timer {} has no {name}", key.name));
+        let missing = || key.error(format!("timer {} has no {name}", key.name));
         fields.get(name).ok_or_else(missing)
     };
     let schedule = report.ok_or_record(required("schedule").and_then(schedule));
@@ -74,7 +73,7 @@ fn timer(
 fn schedule(node: &Node) -> Result<Schedule, ManifestError> {
     let text = values::text(node, "schedule")?;
     // A schedule with variables is checked later, when a release supplies their values.
-    if variable_names_in(&text).next().is_some() {
+    if values::has_variables(&text) {
         return Ok(Schedule::unchecked(text));
     }
     Schedule::parse(&text).map_err(|error| node.error(format!("schedule {error}")))

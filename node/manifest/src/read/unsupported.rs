@@ -4,16 +4,14 @@ use std::collections::BTreeSet;
 
 use super::super::{
     fields::Fields,
-    keys::{Effect, Key, Kind, TOP},
+    keys::{Effect, Key, Kind, SERVICE},
     node::{Node, Value},
 };
 
 /// Returns the paths of those keys, such as `scale.targets.custom`.
 pub(super) fn keys(service: &Node) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    let services = TOP.iter().find(|key| key.name == "services");
-    let known = services.map(|key| key.kind.keys()).unwrap_or_default();
-    collect(service, known, "", &mut found);
+    collect(service, SERVICE, "", &mut found);
     found
 }
 

@@ -9,11 +9,10 @@
 use std::{
     ffi::OsString,
     fs::{self, File},
-    io::{self, BufRead as _, BufReader, IoSlice, IoSliceMut, Write as _},
-    mem::MaybeUninit,
+    io::{self, BufRead as _, BufReader, Write as _},
     net::Shutdown,
     os::{
-        fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd},
+        fd::{AsFd as _, BorrowedFd, OwnedFd},
         unix::{fs::FileExt as _, net::UnixStream, process::ExitStatusExt as _},
     },
     path::{Path, PathBuf},
@@ -23,10 +22,6 @@ use std::{
 
 use rustix::{
     fs::{MemfdFlags, memfd_create},
-    net::{
-        RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
-        SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
-    },
     process::Pid,
 };
 use tokio::{
@@ -34,7 +29,12 @@ use tokio::{
     net::UnixListener,
 };
 
-use crate::{Error, error::Context as _, keeper};
+use crate::{
+    Error,
+    error::Context as _,
+    keeper,
+    unix_socket::{receive_descriptor, send_descriptor, short_path},
+};
 
 /// `fleetd keep-exec DIRECTORY PROGRAM [ARGUMENT]...` ends with the status of the command.
 pub const SUBCOMMAND: &str = "keep-exec";
@@ -120,16 +120,7 @@ async fn run(
 async fn call(directory: &Path, argv: &[String], output: BorrowedFd<'_>) -> io::Result<Reply> {
     let directory = File::open(directory)?;
     let mut stream = tokio::net::UnixStream::connect(short_path(&directory).join(SOCKET)).await?;
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-    let descriptors = [output];
-    let mut control = SendAncillaryBuffer::new(&mut space);
-    control.push(SendAncillaryMessage::ScmRights(&descriptors));
-    sendmsg(
-        &stream,
-        &[IoSlice::new(&[VERSION])],
-        &mut control,
-        SendFlags::NOSIGNAL,
-    )?;
+    send_descriptor(&stream, VERSION, output)?;
     let line = serde_json::to_string(argv)? + "\n";
     stream.write_all(line.as_bytes()).await?;
     let mut reply = Vec::new();
@@ -150,12 +141,6 @@ pub(crate) fn wait_for_keeper(directory: &Path) -> io::Result<Pid> {
     stream.shutdown(Shutdown::Write)?;
     io::copy(&mut stream, &mut io::sink())?;
     Ok(rustix::net::sockopt::socket_peercred(&stream)?.pid)
-}
-
-/// Returns a short path to `directory`. A socket address is limited to 107 bytes, and the real path
-/// may be longer.
-fn short_path(directory: &File) -> PathBuf {
-    format!("/proc/self/fd/{}", directory.as_raw_fd()).into()
 }
 
 pub(crate) fn listen(directory: &Path) -> io::Result<UnixListener> {
@@ -179,25 +164,6 @@ pub(crate) fn receive(client: &UnixStream) -> io::Result<(Vec<String>, OwnedFd)>
     BufReader::new(client).read_line(&mut line)?;
     client.set_nonblocking(true)?;
     Ok((serde_json::from_str(&line)?, output))
-}
-
-/// Reads one byte and the descriptor that was sent with it.
-pub(crate) fn receive_descriptor(client: &UnixStream) -> io::Result<(u8, Option<OwnedFd>)> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-    let mut control = RecvAncillaryBuffer::new(&mut space);
-    let mut byte = [0];
-    rustix::io::retry_on_intr(|| {
-        recvmsg(
-            client,
-            &mut [IoSliceMut::new(&mut byte)],
-            &mut control,
-            RecvFlags::CMSG_CLOEXEC,
-        )
-    })?;
-    match control.drain().next() {
-        Some(RecvAncillaryMessage::ScmRights(mut descriptors)) => Ok((byte[0], descriptors.next())),
-        _ => Ok((byte[0], None)),
-    }
 }
 
 /// Sends the reply. Errors are ignored, because the client may have disconnected.

@@ -13,6 +13,7 @@ mod probe;
 pub mod proxy;
 mod signal;
 mod spec;
+mod unix_socket;
 
 use std::{
     env,

@@ -16,11 +16,11 @@ use fleet_images::tree;
 use libc::{MOUNT_ATTR_NODEV, MOUNT_ATTR_NOSUID, MOUNT_ATTR_RDONLY};
 use rustix::{
     fs::{CWD, FileType, Mode, mknodat},
-    mount::{MountFlags, MoveMountFlags, OpenTreeFlags, move_mount, open_tree},
+    mount::{MountFlags, OpenTreeFlags, open_tree},
 };
 
 use super::{
-    mounts::{BUNDLE, id_mapping, mount_new},
+    mounts::{BUNDLE, attach, id_mapping, mount_new},
     user::User,
 };
 use crate::{
@@ -118,13 +118,7 @@ fn mount(bind: &Bind, idmap: Option<&File>, at: &Path) -> io::Result<()> {
         true => fs::create_dir(at)?,
         false => drop(File::create(at)?),
     }
-    Ok(move_mount(
-        tree,
-        "",
-        CWD,
-        at,
-        MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH,
-    )?)
+    attach(tree, at)
 }
 
 /// Creates a device file that every user of the container may open. The node's device file often

@@ -15,7 +15,7 @@ use rustix::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::exec;
+use crate::unix_socket::receive_descriptor;
 
 const VARIABLE: &str = "FLEET_KEEPER_CONSOLE";
 
@@ -45,7 +45,7 @@ impl Console {
         rustix::io::retry_on_intr(|| poll(&mut events, None))?;
         listener.set_nonblocking(true)?;
         match listener.accept() {
-            Ok((socket, _)) => Ok(exec::receive_descriptor(&socket)?.1),
+            Ok((socket, _)) => Ok(receive_descriptor(&socket)?.1),
             Err(_) => Ok(None),
         }
     }

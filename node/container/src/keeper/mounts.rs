@@ -4,7 +4,10 @@ use std::{
     collections::BTreeSet,
     ffi::CString,
     fs, io,
-    os::unix::fs::{DirBuilderExt as _, chown, symlink},
+    os::{
+        fd::OwnedFd,
+        unix::fs::{DirBuilderExt as _, chown, symlink},
+    },
     path::{Path, PathBuf},
 };
 
@@ -102,6 +105,12 @@ pub(super) fn mount_new(
     )?)
 }
 
+/// Mounts a detached tree from `open_tree`.
+pub(super) fn attach(tree: OwnedFd, at: &Path) -> io::Result<()> {
+    let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
+    Ok(move_mount(tree, "", CWD, at, flags)?)
+}
+
 fn create_writable_layer(spec: &Spec) -> io::Result<()> {
     match fs::remove_dir_all(&spec.directory) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -138,13 +147,7 @@ fn mount_layer_store(spec: &Spec) -> Result<(), Error> {
         let store = open_tree(CWD, &spec.layer_store, flags)?;
         sys::set_read_only(&store, idmap.as_ref())?;
         fs::create_dir("layers")?;
-        Ok(move_mount(
-            store,
-            "",
-            CWD,
-            "layers",
-            MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH,
-        )?)
+        attach(store, "layers".as_ref())
     };
     mount().map_err(|cause| overlay_error(spec, cause))
 }

@@ -7,14 +7,14 @@
 //! The client is `node/ingress/src/proxy/upstream/handoff.rs`.
 
 use std::fs::{self, DirBuilder, File, Permissions};
-use std::io::{self, IoSlice};
-use std::mem::MaybeUninit;
-use std::os::fd::{AsFd, AsRawFd};
+use std::io;
+use std::os::fd::AsFd;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use tokio::net::{TcpStream, UnixListener, UnixStream};
+
+use crate::unix_socket::{send_descriptor, short_path};
 
 const VERSION: u8 = 1;
 
@@ -30,11 +30,8 @@ impl Handoff {
         let path = directory.join(node_port.to_string());
         // A killed proxy leaves its socket file behind.
         let _ = fs::remove_file(&path);
-        // Bind through `/proc`, because a socket address holds 108 bytes and the directory's path
-        // may be longer.
         let directory = File::open(directory)?;
-        let short_path = format!("/proc/self/fd/{}/{node_port}", directory.as_raw_fd());
-        let listener = UnixListener::bind(short_path)?;
+        let listener = UnixListener::bind(short_path(&directory).join(node_port.to_string()))?;
         fs::set_permissions(&path, Permissions::from_mode(0o600))?;
         Ok(Self { listener, path })
     }
@@ -53,10 +50,5 @@ impl Drop for Handoff {
 /// Sends `connection` to the client. This never blocks, because one byte always fits into a new
 /// socket. After an error the client falls back to the node port.
 pub(super) fn send(client: &UnixStream, connection: &TcpStream) {
-    let descriptors = [connection.as_fd()];
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-    let mut control = SendAncillaryBuffer::new(&mut space);
-    control.push(SendAncillaryMessage::ScmRights(&descriptors));
-    let data = [IoSlice::new(&[VERSION])];
-    let _ = sendmsg(client, &data, &mut control, SendFlags::NOSIGNAL);
+    let _ = send_descriptor(client, VERSION, connection.as_fd());
 }

@@ -23,8 +23,8 @@ use rustix::{
 use self::{directory::Root, extract::extract};
 pub use crate::{Error, stream::MAX_LAYER_BYTES};
 use crate::{
-    stream::{BUFFER, VerifyingReader, for_each_chunk, read_up_to},
-    tar_entry::{Entry, padding},
+    stream::{BUFFER, VerifyingReader, for_each_chunk},
+    tar_entry::for_each_entry,
 };
 
 /// Distinguishes layers from other blobs. It is a skippable frame, so `zstd -d` reads the blob.
@@ -80,19 +80,13 @@ pub fn unpack(blob: impl Read, expected: &Digest, directory: &Path) -> Result<()
     let root = Root::open(staging.path()).map_err(failed)?;
     let tar = VerifyingReader::new(blob, expected).map_err(failed)?;
     let mut tar = BufReader::with_capacity(BUFFER, tar);
-    let mut entries = 0;
-    while let Some(entry) = Entry::read(&mut tar).map_err(failed)? {
-        let mut content = tar.by_ref().take(entry.size);
-        extract(&root, &entry, &mut content).map_err(|error| {
+    // The digest covers the end blocks too, and is checked at the end of the stream.
+    let entries = for_each_entry(&mut tar, failed, |entry, content| {
+        extract(&root, &entry, content).map_err(|error| {
             let path = &entry.path;
             Error::io(format!("unpack {path:?} of layer {expected:.12}"), error)
-        })?;
-        io::copy(&mut content, &mut io::sink()).map_err(failed)?;
-        read_up_to(&mut tar, padding(entry.size)).map_err(failed)?;
-        entries += 1;
-    }
-    // The digest covers the end blocks too, and is checked at the end of the stream.
-    io::copy(&mut tar, &mut io::sink()).map_err(failed)?;
+        })
+    })?;
     publish(&root, entries, &directory).map_err(failed)?;
     File::open(parent)
         .and_then(|parent| parent.sync_all())

@@ -5,7 +5,7 @@
 
 use std::{
     ffi::OsStr,
-    io::{self, Read},
+    io::{self, Read, Take},
     os::unix::ffi::OsStrExt as _,
     path::{Component, Path, PathBuf},
     str::FromStr,
@@ -14,7 +14,7 @@ use std::{
 use rustix::fs::Timespec;
 use tar::{EntryType, Header};
 
-use crate::{error::invalid, stream::read_up_to};
+use crate::{Error, error::invalid, stream::read_up_to};
 
 const BLOCK: usize = 512;
 const MAX_EXTENSION: u64 = 1 << 20;
@@ -106,6 +106,26 @@ impl Entry {
         }
         Ok(())
     }
+}
+
+/// Passes each entry and its content to `visit`, and returns the number of entries. Reads `tar` to
+/// its end, past the end blocks. `failed` converts the errors of reading.
+pub(crate) fn for_each_entry<R: Read>(
+    tar: &mut R,
+    failed: impl Fn(io::Error) -> Error,
+    mut visit: impl FnMut(Entry, &mut Take<&mut R>) -> Result<(), Error>,
+) -> Result<u64, Error> {
+    let mut entries = 0;
+    while let Some(entry) = Entry::read(tar).map_err(&failed)? {
+        let size = entry.size;
+        let mut content = Read::take(&mut *tar, size);
+        visit(entry, &mut content)?;
+        io::copy(&mut content, &mut io::sink()).map_err(&failed)?;
+        read_up_to(&mut *tar, padding(size)).map_err(&failed)?;
+        entries += 1;
+    }
+    io::copy(tar, &mut io::sink()).map_err(failed)?;
+    Ok(entries)
 }
 
 /// The bytes between content of this size and the next header.

@@ -18,8 +18,8 @@ use crate::{
     Error,
     error::invalid,
     layer::{self, directory::Root, extract::write_entry, metadata},
-    stream::{BUFFER, read_up_to},
-    tar_entry::{Entry, normalize, padding},
+    stream::BUFFER,
+    tar_entry::{Entry, for_each_entry, normalize},
 };
 
 /// The uid of the root directory of an unpacked volume whose files have lost their original owners.
@@ -33,16 +33,10 @@ pub fn unpack(archive: impl Read, directory: &Path) -> Result<(), Error> {
     let failed = |error| Error::io("unpack the volume", error);
     let root = Root::open(directory).map_err(failed)?;
     let mut tar = BufReader::with_capacity(BUFFER, archive);
-    let mut entries = 0;
-    while let Some(mut entry) = Entry::read(&mut tar).map_err(failed)? {
-        let mut content = tar.by_ref().take(entry.size);
-        extract(&root, &mut entry, &mut content)
-            .map_err(|error| Error::io(format!("unpack {:?}", entry.path), error))?;
-        io::copy(&mut content, &mut io::sink()).map_err(failed)?;
-        read_up_to(&mut tar, padding(entry.size)).map_err(failed)?;
-        entries += 1;
-    }
-    io::copy(&mut tar, &mut io::sink()).map_err(failed)?;
+    let entries = for_each_entry(&mut tar, failed, |mut entry, content| {
+        extract(&root, &mut entry, content)
+            .map_err(|error| Error::io(format!("unpack {:?}", entry.path), error))
+    })?;
     layer::sync(&root, entries).map_err(failed)
 }
 

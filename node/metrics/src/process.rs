@@ -37,12 +37,7 @@ const STARTED: Family = unlabelled(
 );
 
 const fn unlabelled(kind: Kind, name: &'static str, help: &'static str) -> Family {
-    Family {
-        name,
-        kind,
-        labels: &[],
-        help,
-    }
+    Family::new(kind, name, &[], help)
 }
 
 /// Collects the metrics of this process.

@@ -5,10 +5,10 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
+use super::connection_stats::Counter;
 use super::log_file::LogFile;
 use crate::config::AccessLogMode;
 
@@ -30,8 +30,8 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Counts {
-    written: AtomicU64,
-    lost: AtomicU64,
+    written: Counter,
+    lost: Counter,
 }
 
 #[derive(Debug)]
@@ -87,16 +87,16 @@ impl AccessLog {
 
     pub(super) fn write(&self, line: String) {
         if self.0.queue.try_send(Message::Line(line)).is_err() {
-            self.0.counts.lost.fetch_add(1, Ordering::Relaxed);
+            self.0.counts.lost.increment();
         }
     }
 
     pub(super) fn written(&self) -> u64 {
-        self.0.counts.written.load(Ordering::Relaxed)
+        self.0.counts.written.get()
     }
 
     pub(super) fn lost(&self) -> u64 {
-        self.0.counts.lost.load(Ordering::Relaxed)
+        self.0.counts.lost.get()
     }
 
     /// Blocks until all queued lines are written, or for at most `limit`. Returns at once if the
@@ -115,20 +115,17 @@ impl Queue {
     fn write_to(self, mut file: LogFile) {
         let mut batch = Batch::default();
         while let Ok(first) = self.messages.recv() {
-            let mut next = Ok(first);
-            loop {
-                match next {
-                    Ok(Message::Line(line)) => batch.add(&line),
-                    Ok(Message::Flush(done)) => {
+            for message in std::iter::once(first).chain(self.messages.try_iter()) {
+                match message {
+                    Message::Line(line) => batch.add(&line),
+                    Message::Flush(done) => {
                         self.write_batch(&mut batch, &mut file);
                         let _ = done.try_send(());
                     }
-                    Err(TryRecvError::Empty | TryRecvError::Disconnected) => break,
                 }
                 if batch.text.len() >= BATCH_BYTES {
                     self.write_batch(&mut batch, &mut file);
                 }
-                next = self.messages.try_recv();
             }
             self.write_batch(&mut batch, &mut file);
         }
@@ -142,7 +139,7 @@ impl Queue {
             true => &self.counts.written,
             false => &self.counts.lost,
         };
-        count.fetch_add(batch.lines, Ordering::Relaxed);
+        count.add(batch.lines);
         batch.text.clear();
         batch.lines = 0;
     }
@@ -151,7 +148,7 @@ impl Queue {
 #[derive(Debug, Default)]
 struct Batch {
     text: String,
-    lines: u64,
+    lines: usize,
 }
 
 impl Batch {

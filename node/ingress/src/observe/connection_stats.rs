@@ -15,7 +15,7 @@ pub(crate) struct ConnectionStats {
     /// Request bodies that should have been read completely before forwarding, but were streamed
     /// for lack of buffer space.
     pub(crate) unbuffered: Counter,
-    handshakes: [Counter; HandshakeResult::ALL.len()],
+    handshakes: [Counter; HandshakeResult::LABELS.len()],
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,15 +43,8 @@ impl Counter {
 }
 
 impl HandshakeResult {
-    const ALL: [Self; 3] = [Self::Full, Self::Resumed, Self::Failed];
-
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Full => "full",
-            Self::Resumed => "resumed",
-            Self::Failed => "failed",
-        }
-    }
+    /// The label of each variant, in their order.
+    const LABELS: [&'static str; 3] = ["full", "resumed", "failed"];
 }
 
 impl ConnectionStats {
@@ -60,7 +53,7 @@ impl ConnectionStats {
     }
 
     pub(super) fn handshakes(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        let counts = HandshakeResult::ALL.iter().zip(&self.handshakes);
-        counts.map(|(result, count)| (result.as_str(), count.get()))
+        let counts = self.handshakes.iter().map(Counter::get);
+        HandshakeResult::LABELS.into_iter().zip(counts)
     }
 }

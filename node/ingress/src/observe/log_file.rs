@@ -84,11 +84,9 @@ impl LogFile {
                 self.open = None;
             }
         }
-        if self.open.is_none() {
-            self.open = Some(open(&self.path)?);
-        }
-        let Some(open) = &mut self.open else {
-            return Ok(());
+        let open = match &mut self.open {
+            Some(open) => open,
+            closed => closed.insert(open(&self.path)?),
         };
         if self.partial_line {
             open.file.write_all(b"\n")?;

@@ -105,59 +105,51 @@ const CONNECTIONS: Family = Family::new(
 
 type Value = fn(&PortMetrics) -> u64;
 
+/// A family with one series for each port.
+const fn scalar(
+    kind: Kind,
+    name: &'static str,
+    help: &'static str,
+    value: Value,
+) -> (Family, Value) {
+    (Family::new(kind, name, PORT_LABELS, help), value)
+}
+
 const SCALARS: [(Family, Value); 6] = [
-    (
-        Family::new(
-            Kind::Gauge,
-            "fleet_balancer_connections_open",
-            PORT_LABELS,
-            "TCP connections and UDP flows that are being forwarded",
-        ),
+    scalar(
+        Kind::Gauge,
+        "fleet_balancer_connections_open",
+        "TCP connections and UDP flows that are being forwarded",
         |port| port.stats.open(),
     ),
-    (
-        Family::new(
-            Kind::Counter,
-            "fleet_balancer_received_bytes_total",
-            PORT_LABELS,
-            "bytes forwarded from clients",
-        ),
+    scalar(
+        Kind::Counter,
+        "fleet_balancer_received_bytes_total",
+        "bytes forwarded from clients",
         |port| port.stats.received.get(),
     ),
-    (
-        Family::new(
-            Kind::Counter,
-            "fleet_balancer_sent_bytes_total",
-            PORT_LABELS,
-            "bytes forwarded to clients",
-        ),
+    scalar(
+        Kind::Counter,
+        "fleet_balancer_sent_bytes_total",
+        "bytes forwarded to clients",
         |port| port.stats.sent.get(),
     ),
-    (
-        Family::new(
-            Kind::Counter,
-            "fleet_balancer_connect_errors_total",
-            PORT_LABELS,
-            "connections and flows that a frontend did not accept",
-        ),
+    scalar(
+        Kind::Counter,
+        "fleet_balancer_connect_errors_total",
+        "connections and flows that a frontend did not accept",
         |port| port.stats.connect_errors.get(),
     ),
-    (
-        Family::new(
-            Kind::Counter,
-            "fleet_balancer_dropped_datagrams_total",
-            PORT_LABELS,
-            "datagrams of open flows that could not be queued or sent",
-        ),
+    scalar(
+        Kind::Counter,
+        "fleet_balancer_dropped_datagrams_total",
+        "datagrams of open flows that could not be queued or sent",
         |port| port.stats.dropped_datagrams.get(),
     ),
-    (
-        Family::new(
-            Kind::Gauge,
-            "fleet_balancer_listening",
-            PORT_LABELS,
-            "1 if the port is open, 0 if it could not be opened",
-        ),
+    scalar(
+        Kind::Gauge,
+        "fleet_balancer_listening",
+        "1 if the port is open, 0 if it could not be opened",
         |port| port.listening.into(),
     ),
 ];

@@ -1,7 +1,7 @@
 //! The record of one request, from its arrival to the end of its response.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use http::HeaderValue;
 
@@ -24,18 +24,9 @@ struct Inner {
     /// The counters of the request's release.
     shard: ShardRef,
     started_at: Instant,
-    /// The status of the response, and the time until its head.
-    head: Option<(u16, Duration)>,
-    /// For an error page, the index of its reason in `error_page::REASON_LABELS`.
-    reason: Option<usize>,
+    /// Until the end, its `received` lacks the bytes of the request body, which `body` counts.
+    summary: RequestSummary,
     body: Option<Arc<dyn ByteCounter>>,
-    /// Bytes from the client through a tunnel. `body` counts those of the request body.
-    received: u64,
-    /// Bytes to the client.
-    sent: u64,
-    retries: u32,
-    /// The retries of a request that an upstream may already have received.
-    resends: u32,
     /// Set after a failed attempt: whether the upstream may have received the request.
     previous_attempt_sent: Option<bool>,
     completion: Completion,
@@ -57,13 +48,8 @@ impl RequestRecord {
         Self(Some(Inner {
             shard: Arc::clone(shard),
             started_at: clock::now(),
-            head: None,
-            reason: None,
+            summary: RequestSummary::default(),
             body: None,
-            received: 0,
-            sent: 0,
-            retries: 0,
-            resends: 0,
             previous_attempt_sent: None,
             completion: Completion::Incomplete,
             log_entry,
@@ -104,8 +90,8 @@ impl RequestRecord {
         self.update(|inner| {
             inner.switch_stats(stats);
             if let Some(maybe_received) = inner.previous_attempt_sent.take() {
-                inner.retries += 1;
-                inner.resends += u32::from(maybe_received);
+                inner.summary.retries += 1;
+                inner.summary.resends += u32::from(maybe_received);
             }
             if let Some(log_entry) = &mut inner.log_entry {
                 log_entry.upstream = Some(ChosenUpstream {
@@ -136,7 +122,8 @@ impl RequestRecord {
     /// Records the response head.
     pub(crate) fn responded(&mut self, status: u16) {
         self.update(|inner| {
-            inner.head = Some((status, clock::now().duration_since(inner.started_at)))
+            inner.summary.status = status;
+            inner.summary.latency = Some(clock::now().duration_since(inner.started_at));
         });
     }
 
@@ -144,7 +131,7 @@ impl RequestRecord {
     pub(super) fn responded_with_page(&mut self, status: u16, reason: &'static str) {
         self.responded(status);
         self.update(|inner| {
-            inner.reason = error_page::REASON_LABELS
+            inner.summary.reason = error_page::REASON_LABELS
                 .iter()
                 .position(|name| *name == reason);
             inner.completion = Completion::Complete;
@@ -153,13 +140,13 @@ impl RequestRecord {
 
     /// Adds body bytes that were sent to the client.
     pub(crate) fn add_sent(&mut self, bytes: u64) {
-        self.update(|inner| inner.sent += bytes);
+        self.update(|inner| inner.summary.sent += bytes);
     }
 
     /// Adds bytes that the client sent through a tunnel: an upgraded connection, such as a
     /// WebSocket.
     pub(crate) fn add_received(&mut self, bytes: u64) {
-        self.update(|inner| inner.received += bytes);
+        self.update(|inner| inner.summary.received += bytes);
     }
 
     pub(crate) fn completed(&mut self) {
@@ -186,17 +173,8 @@ impl Inner {
     }
 
     fn finish(mut self) {
-        let body = self.body.as_ref().map_or(0, |body| body.bytes());
-        let summary = RequestSummary {
-            status: self.head.map_or(0, |(status, _)| status),
-            latency: self.head.map(|(_, latency)| latency),
-            received: self.received + body,
-            sent: self.sent,
-            retries: self.retries,
-            resends: self.resends,
-            reason: self.reason,
-        };
-        self.shard.0.record(&summary);
+        self.summary.received += self.body.as_ref().map_or(0, |body| body.bytes());
+        self.shard.0.record(&self.summary);
         if let Some(log_entry) = self.log_entry.take() {
             let aborted_by = match self.completion {
                 Completion::Complete => None,
@@ -204,7 +182,7 @@ impl Inner {
                 Completion::Incomplete => Some("client"),
             };
             log_entry.finish(&FinishedRequest {
-                summary,
+                summary: self.summary,
                 duration: self.started_at.elapsed(),
                 aborted_by,
             });

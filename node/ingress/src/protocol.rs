@@ -15,3 +15,12 @@ pub(crate) mod x_forwarded_for;
 
 /// The path of the ingress's own health check. It is answered before routing, for any host or none.
 pub(crate) const HEALTH_PATH: &str = "/.well-known/fleet/ready";
+
+/// Returns how many of `bytes` belong to a body or frame that has `remaining` bytes left, and
+/// subtracts them from `remaining`.
+#[inline]
+fn consume(remaining: &mut u64, bytes: &[u8]) -> usize {
+    let step = (*remaining).min(bytes.len() as u64);
+    *remaining -= step;
+    step as usize
+}

@@ -1,6 +1,5 @@
 //! Per-thread shards, each on its own cache lines, so that threads do not contend for counters.
 
-use std::cell::Cell;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -52,12 +51,7 @@ fn count() -> usize {
 pub(crate) fn current_shard() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     thread_local! {
-        static SHARD: Cell<usize> = const { Cell::new(usize::MAX) };
+        static SHARD: usize = NEXT.fetch_add(1, Ordering::Relaxed) % count();
     }
-    SHARD.with(|shard| {
-        if shard.get() == usize::MAX {
-            shard.set(NEXT.fetch_add(1, Ordering::Relaxed) % count());
-        }
-        shard.get()
-    })
+    SHARD.with(|shard| *shard)
 }

@@ -9,6 +9,7 @@ use bytes::BytesMut;
 use fleet_trust::WebStream;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::io::{AsyncRead, ReadBuf};
+use tokio::net::TcpStream;
 
 use super::maybe_tls::MaybeTls;
 use super::write_timeout::PeerClosed;
@@ -40,27 +41,20 @@ impl ClientStream {
             Self::Tls(stream) => stream.version(),
         }
     }
+
+    pub(crate) fn tcp(&self) -> &TcpStream {
+        match self {
+            Self::Plain(stream) => stream,
+            Self::Tls(stream) => stream.tcp(),
+        }
+    }
 }
 
 impl PeerClosed for ClientStream {
     fn peer_closed(&self) -> bool {
-        let tcp = match self {
-            Self::Plain(stream) => stream,
-            Self::Tls(stream) => stream.tcp(),
-        };
         let closed = PollFlags::RDHUP | PollFlags::HUP | PollFlags::ERR;
-        let mut fds = [PollFd::new(tcp, closed)];
+        let mut fds = [PollFd::new(self.tcp(), closed)];
         let polled = poll(&mut fds, Some(&Timespec::default()));
         polled.is_ok() && fds[0].revents().intersects(closed)
-    }
-}
-
-impl ClientStream {
-    /// Returns `Ready` when the TCP socket is readable or closed.
-    pub(crate) fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self {
-            Self::Plain(stream) => stream.poll_read_ready(cx),
-            Self::Tls(stream) => stream.tcp().poll_read_ready(cx),
-        }
     }
 }

@@ -198,7 +198,7 @@ impl ConnState {
         // This is polled often and is nearly always pending, so check the socket before TLS does
         // any work.
         if let Ok(client) = self.stream()
-            && client.stream.poll_read_ready(cx).is_pending()
+            && client.stream.tcp().poll_read_ready(cx).is_pending()
         {
             return Poll::Pending;
         }

@@ -20,9 +20,6 @@ pub enum Command {
 }
 
 /// Watches for signals until the returned task handle is dropped.
-///
-/// # Errors
-/// If a signal handler cannot be installed.
 pub(crate) fn watch_signals() -> io::Result<(watch::Receiver<Command>, AbortOnDropHandle<()>)> {
     let mut retire = signal(SignalKind::user_defined1())?;
     let mut terminate = signal(SignalKind::terminate())?;

@@ -116,6 +116,10 @@ pub(crate) fn filter_for_client(headers: &mut HeaderMap) {
 /// Removes the headers that `is_dropped` matches and those that `Connection` lists.
 fn strip(headers: &mut HeaderMap, is_dropped: impl Fn(&str) -> bool) {
     strip_connection_options(headers);
+    remove_matching(headers, is_dropped);
+}
+
+fn remove_matching(headers: &mut HeaderMap, is_dropped: impl Fn(&str) -> bool) {
     let dropped = headers.keys().filter(|name| is_dropped(name.as_str()));
     let dropped: Vec<HeaderName> = dropped.cloned().collect();
     for name in dropped {
@@ -216,32 +220,29 @@ pub(crate) fn is_allowed_trailer(name: &str) -> bool {
 
 /// Removes the trailers that are not allowed in a request.
 pub(crate) fn filter_request_trailers(trailers: &mut HeaderMap) {
-    let dropped = trailers
-        .keys()
-        .filter(|name| !is_allowed_trailer(name.as_str()));
-    let dropped: Vec<HeaderName> = dropped.cloned().collect();
-    for name in dropped {
-        trailers.remove(name);
-    }
+    remove_matching(trailers, |name| !is_allowed_trailer(name));
 }
 
 pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
-    let kind = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
-    kind.is_some_and(|kind| kind.starts_with(b"application/grpc"))
+    content_type(headers).starts_with(b"application/grpc")
 }
 
 /// Returns whether the app may have to respond before the request body ends: gRPC, gRPC-Web and
 /// Connect streams.
 pub(crate) fn is_streaming_call(headers: &HeaderMap) -> bool {
-    let kind = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
-    let kinds = [&b"application/grpc"[..], b"application/connect+"];
-    kind.is_some_and(|kind| kinds.iter().any(|prefix| kind.starts_with(prefix)))
+    is_grpc(headers) || content_type(headers).starts_with(b"application/connect+")
 }
 
 /// Returns whether a response is a stream of server-sent events, which has no natural end.
 pub(crate) fn is_event_stream(headers: &HeaderMap) -> bool {
-    let kind = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
-    kind.is_some_and(|kind| kind.starts_with(b"text/event-stream"))
+    content_type(headers).starts_with(b"text/event-stream")
+}
+
+fn content_type(headers: &HeaderMap) -> &[u8] {
+    headers
+        .get(CONTENT_TYPE)
+        .map(HeaderValue::as_bytes)
+        .unwrap_or_default()
 }
 
 /// Parses a decimal number without a sign or whitespace.
@@ -257,7 +258,7 @@ pub(crate) fn parse_length_list(value: &HeaderValue) -> Option<u64> {
     numbers.all(|other| other == Some(first)).then_some(first)
 }
 
-fn decimal(bytes: &[u8]) -> Option<u64> {
+pub(super) fn decimal(bytes: &[u8]) -> Option<u64> {
     let push_digit = |number: u64, byte: &u8| {
         let digit = byte.is_ascii_digit().then(|| u64::from(byte - b'0'))?;
         number.checked_mul(10)?.checked_add(digit)

@@ -53,12 +53,7 @@ impl FrameTracker {
     /// Consumes one header byte or the available payload, and returns the number of bytes.
     fn step(&mut self, bytes: &[u8]) -> usize {
         if self.payload_remaining > 0 {
-            let step = usize::try_from(self.payload_remaining)
-                .map_or(bytes.len(), |payload_remaining| {
-                    payload_remaining.min(bytes.len())
-                });
-            self.payload_remaining -= step as u64;
-            return step;
+            return super::consume(&mut self.payload_remaining, bytes);
         }
         self.head[self.head_len] = bytes[0];
         self.head_len += 1;

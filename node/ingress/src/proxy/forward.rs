@@ -11,7 +11,7 @@ use http_body::Body as _;
 use hyper::upgrade::OnUpgrade;
 
 use super::Proxy;
-use super::response_body::ResponseBody;
+use super::response_body::{ResponseBody, error_response};
 use super::retry::policy::Failure;
 use super::retry::{Attempts, ForwardError, UpstreamResponse};
 use super::tunnel::{self, Protocol};
@@ -27,7 +27,7 @@ use crate::limit;
 use crate::limit::env_limits::Permit;
 use crate::limit::rate_limit::RetryAfter;
 use crate::observe::{ByteCounter, RequestRecord};
-use crate::protocol::error_page::{self, Reason};
+use crate::protocol::error_page::Reason;
 use crate::protocol::forwarded_headers::{Client, ForwardedHeaders};
 use crate::protocol::headers;
 use crate::protocol::interim::InterimQueue;
@@ -66,11 +66,12 @@ impl Proxy {
     ) -> Result<Response<ResponseBody>, Response<ResponseBody>> {
         let permit = self.acquire_permit(client, target).map_err(|retry_after| {
             let reason = Reason::TooManyRequests(&target.host, retry_after.seconds());
-            page(reason, request.headers())
+            error_response(reason, request.headers())
         })?;
         let max_body = permit.as_ref().and_then(|permit| permit.max_body);
         if max_body.is_some_and(|max_body| !request.body().limit(max_body.get())) {
-            return Err(page(Reason::TooLarge(&target.host), request.headers()));
+            let reason = Reason::TooLarge(&target.host);
+            return Err(error_response(reason, request.headers()));
         }
         let version = request.version();
         let mut body = std::mem::take(request.body_mut());
@@ -88,21 +89,18 @@ impl Proxy {
             body = buffered.map_err(|failure| failure_page(failure, &outgoing.headers))?;
         }
         let attempts = Attempts {
-            router: &self.router,
-            handoff: &self.handoff,
+            proxy: self,
             host: &target.host,
             interim,
-            body_timeout: self.timeouts.body,
             client: client.address.ip(),
-            started: self.started,
         };
         let response = attempts.run(&outgoing, body, record).await;
         let mut response = response.map_err(|failure| failure_page(failure, &outgoing.headers))?;
         response.exchange.set_permit(permit);
         if response.head.status == StatusCode::SWITCHING_PROTOCOLS {
-            return self
-                .start_tunnel(client, target, response, upgrade, record)
-                .ok_or_else(|| page(Reason::BadGateway(&target.host), &outgoing.headers));
+            let tunnel = self.start_tunnel(client, target, response, upgrade, record);
+            let reason = Reason::BadGateway(&target.host);
+            return tunnel.ok_or_else(|| error_response(reason, &outgoing.headers));
         }
         let UpstreamResponse {
             mut head,
@@ -142,10 +140,8 @@ impl Proxy {
         }
         let table = self.router.current.load();
         table.lookup(&target.host).is_some_and(|route| {
-            let routes = &route.environment.routes;
-            !routes.pools[route.pool].streams_requests
-                && !routes.maintenance
-                && route.environment.allows(route.pool, client.address.ip())
+            let pool = &route.environment.routes.pools[route.pool];
+            !pool.streams_requests && route.admits(client.address.ip())
         })
     }
 
@@ -279,7 +275,7 @@ fn invalid_target_page(
         InvalidTarget::Headers => Reason::TooManyHeaders,
         _ => Reason::BadRequest(&message),
     };
-    let mut page = page(reason, request.headers());
+    let mut page = error_response(reason, request.headers());
     if request.version() < Version::HTTP_2 {
         set_connection_close(&mut page);
     }
@@ -299,15 +295,11 @@ fn error_page_for(
         Some(body) if body.has_failed() => Reason::BadRequest("its body is incomplete"),
         _ => failure.reason(host),
     };
-    let mut page = page(reason, request_headers);
+    let mut page = error_response(reason, request_headers);
     if failure == ForwardError::Failed(Failure::ClientTimedOut) && version < Version::HTTP_2 {
         set_connection_close(&mut page);
     }
     page
-}
-
-fn page(reason: Reason<'_>, request_headers: &HeaderMap) -> Response<ResponseBody> {
-    error_page::page(reason, request_headers).map(ResponseBody::page)
 }
 
 /// Adds `Connection: close`.

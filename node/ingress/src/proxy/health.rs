@@ -2,11 +2,11 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use http::header::CACHE_CONTROL;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 
 use super::Proxy;
-use super::response_body::ResponseBody;
+use super::response_body::{ResponseBody, text_response};
 use crate::clock::now_ms;
 use crate::protocol::HEALTH_PATH;
 
@@ -42,10 +42,8 @@ impl Health {
         } else {
             (StatusCode::OK, "ready\n")
         };
-        let mut response = Response::new(ResponseBody::page(text.to_owned()));
-        *response.status_mut() = status;
+        let mut response = text_response(status, "text/plain", text.to_owned());
         let headers = response.headers_mut();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         response
     }

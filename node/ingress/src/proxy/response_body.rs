@@ -4,11 +4,14 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 
 use super::upstream::Exchange;
 use super::upstream::error::UpstreamError;
 use crate::observe::RequestRecord;
+use crate::protocol::error_page::{self, Reason};
 
 #[derive(Debug)]
 pub(crate) enum ResponseBody {
@@ -34,6 +37,25 @@ impl ResponseBody {
             ended: false,
         }
     }
+}
+
+pub(crate) fn error_response(
+    reason: Reason<'_>,
+    request_headers: &HeaderMap,
+) -> Response<ResponseBody> {
+    error_page::page(reason, request_headers).map(ResponseBody::page)
+}
+
+pub(crate) fn text_response(
+    status: StatusCode,
+    content_type: &'static str,
+    text: String,
+) -> Response<ResponseBody> {
+    let mut response = Response::new(ResponseBody::page(text));
+    *response.status_mut() = status;
+    let content_type = HeaderValue::from_static(content_type);
+    response.headers_mut().insert(CONTENT_TYPE, content_type);
+    response
 }
 
 impl Body for ResponseBody {

@@ -17,8 +17,8 @@ use tokio::sync::watch;
 
 use self::policy::{Failure, RetryFacts};
 use self::response_timeout::ResponseTimeout;
+use super::Proxy;
 use super::upstream::error::{SendError, UpstreamError};
-use super::upstream::handoff::Handoff;
 use super::upstream::request::UpstreamRequest;
 use super::upstream::{Connection, ConnectionPool, ConnectionRequirements, Exchange, RequestGuard};
 use crate::body::{Progress, RequestBody};
@@ -31,7 +31,7 @@ use crate::protocol::interim::InterimQueue;
 use crate::route::environment::Environment;
 use crate::route::load::Outcome;
 use crate::route::request_guard::{RouteRequest, Selection};
-use crate::route::router::{Destination, Router};
+use crate::route::router::Destination;
 use crate::route::upstream::UpstreamId;
 
 /// A response head, and the exchange from which the body is read. The request counts as in flight
@@ -57,17 +57,11 @@ pub(crate) enum ForwardError {
 /// The inputs that all attempts of one request share.
 #[derive(Debug)]
 pub(crate) struct Attempts<'a> {
-    pub(crate) router: &'a Router<ConnectionPool>,
-    /// Connects directly to containers on this node.
-    pub(crate) handoff: &'a Handoff,
+    pub(crate) proxy: &'a Proxy,
     pub(crate) host: &'a str,
     /// `None` if the client gets no interim responses.
     pub(crate) interim: Option<&'a InterimQueue>,
-    /// The longest pause between two reads of the request body.
-    pub(crate) body_timeout: Duration,
     pub(crate) client: IpAddr,
-    /// The origin of the clock from which `now_ms` is counted; not the start of the request.
-    pub(crate) started: Instant,
 }
 
 /// The state that is carried from one attempt to the next.
@@ -158,10 +152,7 @@ impl Attempts<'_> {
                 retryable,
                 now: started_at,
             };
-            let failed = match self
-                .attempt((guard, started_at), outgoing, body, requirements)
-                .await
-            {
+            let failed = match self.attempt(guard, outgoing, body, requirements).await {
                 Attempt::Responded(response) => return Ok(response),
                 Attempt::NotSent(unsent) => {
                     body = unsent;
@@ -191,8 +182,8 @@ impl Attempts<'_> {
     ) -> Result<(RequestGuard, Instant), ForwardError> {
         loop {
             let now = clock::now();
-            let now_ms = millis(now.duration_since(self.started));
-            let selection = self.router.acquire(&RouteRequest {
+            let now_ms = millis(now.duration_since(self.proxy.started));
+            let selection = self.proxy.router.acquire(&RouteRequest {
                 host: self.host,
                 client: self.client,
                 headers: &outgoing.headers,
@@ -221,7 +212,7 @@ impl Attempts<'_> {
                 Selection::Upstream(_) => Duration::ZERO,
                 Selection::Forbidden => return Err(ForwardError::Forbidden),
                 Selection::Maintenance => return Err(ForwardError::Maintenance),
-                Selection::UnknownHost if self.router.has_table() => {
+                Selection::UnknownHost if self.proxy.router.has_table() => {
                     return Err(ForwardError::UnknownHost);
                 }
                 Selection::UnknownHost => return Err(ForwardError::NoTable),
@@ -236,35 +227,34 @@ impl Attempts<'_> {
 
     async fn attempt(
         &self,
-        (guard, started_at): (RequestGuard, Instant),
+        guard: RequestGuard,
         outgoing: &UpstreamRequest<'_>,
         body: RequestBody,
         requirements: ConnectionRequirements,
     ) -> Attempt {
-        let mut connection = match Connection::get(&guard.upstream, requirements, self.handoff)
-            .await
-        {
+        let (handoff, started_at) = (&self.proxy.handoff, requirements.now);
+        let mut connection = match Connection::get(&guard.upstream, requirements, handoff).await {
             Ok(connection) => connection,
             Err(error) => {
                 tracing::debug!(frontend = guard.upstream.id, %error, "failed to connect to an upstream");
                 if !error.is_local() {
                     guard
                         .upstream
-                        .attempt_ended(Outcome::Failed, now_ms(self.started));
+                        .attempt_ended(Outcome::Failed, now_ms(self.proxy.started));
                 }
                 return Attempt::Failed(FailedAttempt::not_sent(body));
             }
         };
         guard.upstream.attempt_started();
         connection.start_request(outgoing, body);
-        let head = guard.response_timeout();
+        let (head, body_timeout) = (guard.response_timeout(), self.proxy.timeouts.body);
         let timeout = ResponseTimeout {
             head,
             // Use the longer timeout for gRPC, where both sides of a stream may be idle from the
             // start.
             body: match outgoing.progress.is_some() && is_grpc(&outgoing.headers) {
-                true => self.body_timeout.max(head),
-                false => self.body_timeout,
+                true => body_timeout.max(head),
+                false => body_timeout,
             },
             retryable: requirements.retryable,
         };
@@ -273,7 +263,7 @@ impl Attempts<'_> {
             .wait(&mut connection, progress, self.interim, started_at)
             .await;
         let ended_at = clock::now();
-        let now = millis(ended_at.duration_since(self.started));
+        let now = millis(ended_at.duration_since(self.proxy.started));
         let error = match result {
             Ok(head) => {
                 let (status, latency) = (head.status.as_u16(), ended_at.duration_since(started_at));
@@ -291,15 +281,9 @@ impl Attempts<'_> {
             // One refusal is normal when a connection is full or closing, so the same upstream may
             // be tried again.
             SendError::Refused(body) => {
-                let (is_stale_connection, failed) =
-                    (!requirements.must_be_new, FailedAttempt::not_sent(body));
-                (
-                    FailedAttempt {
-                        is_stale_connection,
-                        ..failed
-                    },
-                    !is_stale_connection,
-                )
+                let mut failed = FailedAttempt::not_sent(body);
+                failed.is_stale_connection = !requirements.must_be_new;
+                (failed, requirements.must_be_new)
             }
             SendError::Failed(error) => {
                 tracing::debug!(frontend = guard.upstream.id, %error, "no response from an upstream");
@@ -433,13 +417,14 @@ impl RetryState {
     async fn wait_for_routes(&mut self, attempts: &Attempts<'_>, hold: Duration) -> bool {
         let now = tokio::time::Instant::now();
         let until = *self.hold_deadline.get_or_insert(now + hold);
+        let router = &attempts.proxy.router;
         let host = Destination::Host(attempts.host.to_owned());
         // Only the revision is needed, so any upstream id can be passed.
-        let revision = || attempts.router.resolve(&host, 0).revision;
+        let revision = || router.resolve(&host, 0).revision;
         let Some(table_wait) = &mut self.table_wait else {
             // Selecting once more covers a table that arrived before this subscription.
             self.table_wait = Some(TableWait {
-                changes: Some(attempts.router.changes()),
+                changes: Some(router.changes()),
                 revision: revision(),
             });
             return true;
@@ -451,9 +436,7 @@ impl RetryState {
             .revision
             .as_ref()
             .map(|old| Arc::as_ptr(old).addr());
-        let changes = table_wait
-            .changes
-            .get_or_insert_with(|| attempts.router.changes());
+        let changes = table_wait.changes.get_or_insert_with(|| router.changes());
         // This also detects a table that arrived during the last attempt.
         let changed = async {
             while revision().map(|new| Arc::as_ptr(&new).addr()) == old_address {

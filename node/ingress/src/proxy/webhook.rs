@@ -6,14 +6,13 @@ use fleet_proto::WEBHOOK_PATH;
 use fleet_proto::internal::webhooks_client::WebhooksClient;
 use fleet_proto::internal::{WebhookRequest, WebhookResponse};
 use fleet_trust::ExpectedPeer;
-use http::header::CONTENT_TYPE;
-use http::{HeaderValue, Method, Request, Response, StatusCode};
+use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 use tonic::transport::Endpoint;
 
-use super::response_body::ResponseBody;
+use super::response_body::{ResponseBody, text_response};
 use crate::body::{BodyError, RequestBody};
 use crate::config::Node;
 
@@ -64,11 +63,7 @@ impl WebhookRelay {
             Ok(response) => response,
             Err(status) => (status, status.to_string()),
         };
-        let mut response = Response::new(ResponseBody::page(text + "\n"));
-        *response.status_mut() = status;
-        let plain = HeaderValue::from_static("text/plain; charset=utf-8");
-        response.headers_mut().insert(CONTENT_TYPE, plain);
-        response
+        text_response(status, "text/plain; charset=utf-8", text + "\n")
     }
 
     async fn relay(

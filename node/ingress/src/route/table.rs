@@ -138,15 +138,14 @@ impl<C> Table<C> {
         if !self.any_limits {
             return Ok(None);
         }
-        let Some(Route { environment, pool }) = self.lookup(host) else {
+        let Some(route) = self.lookup(host) else {
             return Ok(None);
         };
-        let routes = &environment.routes;
-        if !has_limits(routes) || routes.maintenance || !environment.allows(*pool, client) {
+        let (routes, usage) = (&route.environment.routes, &route.environment.usage);
+        if !has_limits(routes) || !route.admits(client) {
             return Ok(None);
         }
-        let permit = environment.usage.acquire(routes, per_ip, client, now_ns());
-        permit.map(Some)
+        usage.acquire(routes, per_ip, client, now_ns()).map(Some)
     }
 }
 

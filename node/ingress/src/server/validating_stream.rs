@@ -16,6 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
 use crate::body::http2_reader::Http2Counters;
+use crate::clock::millis;
 use crate::limit;
 use crate::net::client_stream::poll_read_unbuffered;
 use crate::net::write_timeout::{Deadline, PeerClosed, WriteTimeout};
@@ -173,8 +174,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ValidatingStream<S> {
                     responses,
                     counters.body_chunks_sent.swap(0, Ordering::Relaxed),
                 );
-                let now_ms =
-                    u64::try_from(self.started_at.elapsed().as_millis()).unwrap_or(u64::MAX);
+                let now_ms = millis(self.started_at.elapsed());
                 let written = self.stream.written().load(Ordering::Relaxed);
                 let new_bytes = written - self.credited;
                 self.credited = written;

@@ -96,9 +96,8 @@ fn line(bytes: &mut BytesMut) -> Result<Option<BytesMut>, MalformedResponse> {
             Ok(None)
         };
     };
-    let line = bytes.split_to(end);
+    let mut line = bytes.split_to(end);
     bytes.advance(1);
-    let mut line = line;
     if line.last() != Some(&b'\r') {
         return Err(MalformedResponse::Chunk);
     }

@@ -11,6 +11,7 @@ use httparse::{Header, Status};
 use hyper::ext::ReasonPhrase;
 
 use crate::limit::MAX_HEADERS;
+use crate::protocol::consume;
 use crate::protocol::headers::{parse_length, parse_length_list};
 
 /// The headers that determine where a response ends and whether the connection can be reused.
@@ -160,9 +161,7 @@ pub(crate) fn trailers(bytes: &mut BytesMut) -> Result<Option<HeaderMap>, Malfor
 
 /// Removes up to `remaining` bytes from `bytes`, and subtracts them from `remaining`.
 pub(crate) fn take_up_to(bytes: &mut BytesMut, remaining: &mut u64) -> Bytes {
-    let step =
-        usize::try_from(*remaining).map_or(bytes.len(), |remaining| remaining.min(bytes.len()));
-    *remaining -= step as u64;
+    let step = consume(remaining, bytes);
     bytes.split_to(step).freeze()
 }
 

@@ -7,7 +7,8 @@
 
 use std::mem;
 
-use crate::protocol::HEALTH_PATH;
+use crate::protocol::headers::decimal;
+use crate::protocol::{HEALTH_PATH, consume};
 
 /// The first invalid line in the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,14 +122,14 @@ impl FramingValidator {
             at += match &mut self.state {
                 State::Opaque => rest.len(),
                 State::Fixed(remaining) => {
-                    let step = skip(remaining, rest);
+                    let step = consume(remaining, rest);
                     if *remaining == 0 {
                         self.state = State::Idle;
                     }
                     step
                 }
                 State::ChunkData(remaining) => {
-                    let step = skip(remaining, rest);
+                    let step = consume(remaining, rest);
                     if *remaining == 0 {
                         self.state = State::ChunkEnd;
                     }
@@ -262,17 +263,10 @@ impl FramingValidator {
                 return Err(Violation::Encoding);
             }
             // A leading zero is rejected, because some parsers read such a number as octal.
-            let is_plain_number = match value {
-                [b'0', _, ..] | [] => false,
-                value => value.iter().all(u8::is_ascii_digit),
-            };
-            let number = std::str::from_utf8(value)
-                .ok()
-                .and_then(|text| text.parse().ok());
-            match (head.length, number) {
-                (None, Some(number)) if is_plain_number => head.length = Some(number),
-                _ => return Err(Violation::Length),
+            if head.length.is_some() || matches!(value, [b'0', _, ..]) {
+                return Err(Violation::Length);
             }
+            head.length = Some(decimal(value).ok_or(Violation::Length)?);
         } else if name.eq_ignore_ascii_case(b"transfer-encoding") {
             let may_be_chunked = !head.http_10 && !head.chunked && head.length.is_none();
             if !may_be_chunked || !value.eq_ignore_ascii_case(b"chunked") {
@@ -447,14 +441,6 @@ fn trim_start(mut bytes: &[u8]) -> &[u8] {
         bytes = rest;
     }
     bytes
-}
-
-fn skip(remaining: &mut u64, bytes: &[u8]) -> usize {
-    let step = usize::try_from(*remaining)
-        .unwrap_or(usize::MAX)
-        .min(bytes.len());
-    *remaining -= step as u64;
-    step
 }
 
 #[cfg(test)]

@@ -40,15 +40,11 @@ impl ResponseTimeout {
             let waiting_for_client = progress.is_some_and(Progress::waits_for_client);
             let last_activity =
                 progress.map_or(started_at, |body| body.last_activity().max(started_at));
-            (
-                last_activity
-                    + if waiting_for_client {
-                        self.body
-                    } else {
-                        self.head
-                    },
-                waiting_for_client,
-            )
+            let timeout = match waiting_for_client {
+                true => self.body,
+                false => self.head,
+            };
+            (last_activity + timeout, waiting_for_client)
         };
         let mut checked_at = started_at;
         // Set the TCP user timeout only after `SLOW_RESPONSE`. Most responses arrive sooner, which

@@ -1,14 +1,14 @@
 //! Responses that depend on the transport and precede routing: ACME challenges, redirects to HTTPS,
 //! and 421 for a request on the wrong TLS connection.
 
-use http::header::{CONTENT_TYPE, HOST, LOCATION};
-use http::{HeaderMap, HeaderValue, Request, Response};
+use http::header::{HOST, LOCATION};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 
-use crate::protocol::error_page::{self, Reason};
+use crate::protocol::error_page::Reason;
 use crate::protocol::forwarded_headers::Client;
 use crate::protocol::host;
 use crate::protocol::target::RequestTarget;
-use crate::proxy::response_body::ResponseBody;
+use crate::proxy::response_body::{ResponseBody, error_response, text_response};
 use crate::route::router::Router;
 use crate::route::table::Table;
 use crate::route::upstream::Connections;
@@ -65,18 +65,20 @@ impl Transport {
             .challenges
             .http_response(request.method(), request.uri())
         {
-            return Some(acme_response(key_authorisation));
+            let (content_type, text) = ("application/octet-stream", key_authorisation.to_owned());
+            return Some(text_response(StatusCode::OK, content_type, text));
         }
         if !self.needs_check(&table, request.headers()) {
             return None;
         }
         // An invalid target is rejected later, by the proxy.
         let target = RequestTarget::parse(request, client.scheme).ok()?;
+        let page = |reason| error_response(reason, request.headers());
         match self.decide(&table, client.proto, &target) {
             Decision::Proceed => None,
-            Decision::Misdirected => Some(page(Reason::Misdirected(&target.host), request)),
+            Decision::Misdirected => Some(page(Reason::Misdirected(&target.host))),
             Decision::Redirect(location) => {
-                let mut page = page(Reason::Redirected(&target.host), request);
+                let mut page = page(Reason::Redirected(&target.host));
                 page.headers_mut().insert(LOCATION, location);
                 Some(page)
             }
@@ -147,19 +149,6 @@ fn location(target: &RequestTarget, port: u16) -> Option<HeaderValue> {
             .map_or("/", |path| path.as_str()),
     };
     HeaderValue::try_from(format!("https://{}{port}{path}", target.host)).ok()
-}
-
-fn page<B>(reason: Reason<'_>, request: &Request<B>) -> Response<ResponseBody> {
-    error_page::page(reason, request.headers()).map(ResponseBody::page)
-}
-
-fn acme_response(key_authorisation: &str) -> Response<ResponseBody> {
-    let mut page = Response::new(ResponseBody::page(key_authorisation.to_owned()));
-    page.headers_mut().insert(
-        CONTENT_TYPE,
-        HeaderValue::from_static("application/octet-stream"),
-    );
-    page
 }
 
 #[cfg(test)]

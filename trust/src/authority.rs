@@ -142,8 +142,12 @@ impl Authority {
 /// Returns the parameters of a cluster's authority. All its authorities have the same name and
 /// differ only in their keys.
 fn issuer(cluster: &str) -> CertificateParams {
+    authority_params(&format!("fleet authority of {cluster}"))
+}
+
+pub(crate) fn authority_params(name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
-    params.distinguished_name = common_name(&format!("fleet authority of {cluster}"));
+    params.distinguished_name = common_name(name);
     // It may sign only leaf certificates.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];

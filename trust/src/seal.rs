@@ -72,20 +72,17 @@ impl ClusterKey {
     /// # Errors
     /// If it was not sealed with this key for this purpose.
     pub fn open(&self, purpose: &str, sealed: &[u8]) -> Result<Vec<u8>, SealError> {
-        let rest = sealed
-            .strip_prefix(&[VERSION])
-            .ok_or(SealError::Undecryptable)?;
-        let (nonce, text) = rest
-            .split_at_checked(NONCE_LEN)
-            .ok_or(SealError::Undecryptable)?;
-        let nonce =
-            Nonce::try_assume_unique_for_key(nonce).map_err(|_| SealError::Undecryptable)?;
-        let mut text = text.to_vec();
-        let key = self.key().ok_or(SealError::Undecryptable)?;
+        self.decrypt(purpose, sealed)
+            .ok_or(SealError::Undecryptable)
+    }
+
+    fn decrypt(&self, purpose: &str, sealed: &[u8]) -> Option<Vec<u8>> {
+        let rest = sealed.strip_prefix(&[VERSION])?;
+        let (nonce, text) = rest.split_first_chunk::<NONCE_LEN>()?;
+        let nonce = Nonce::assume_unique_for_key(*nonce);
+        let (key, mut text) = (self.key()?, text.to_vec());
         let plain = key.open_in_place(nonce, Aad::from(purpose), &mut text);
-        plain
-            .map(|plain| plain.to_vec())
-            .map_err(|_| SealError::Undecryptable)
+        Some(plain.ok()?.to_vec())
     }
 
     /// Derives a secret that is the same on all control nodes and reveals nothing about this key.

@@ -36,15 +36,11 @@ pub(crate) fn is_server(arguments: &[String]) -> bool {
 
 /// Returns all flags as one string, and the remaining arguments.
 fn split_flags(arguments: &[String]) -> (String, &[String]) {
-    let count = arguments.iter().position(|word| word == "--").map_or_else(
-        || {
-            arguments
-                .iter()
-                .take_while(|word| word.starts_with('-'))
-                .count()
-        },
-        |position| position + 1,
-    );
+    let is_flag = |word: &&String| word.starts_with('-');
+    let count = match arguments.iter().position(|word| word == "--") {
+        Some(position) => position + 1,
+        None => arguments.iter().take_while(is_flag).count(),
+    };
     (arguments[..count].concat(), &arguments[count..])
 }
 

@@ -40,18 +40,21 @@ struct Section {
 
 impl Blocks {
     pub(super) fn sections(&self) -> Result<Sections, InvalidCertificate> {
-        let mut certificates = certificates(&self.certificate, Block::Certificate)?;
-        let found = certificates.len();
+        let mut all = certificates(&self.certificate, Block::Certificate)?;
+        let found = all.len();
         if found == 0 {
             return Err(Block::Certificate.with_fault(Fault::Empty));
         }
-        let chain = certificates_or_none(&self.chain)?;
+        let chain = match self.chain.trim_ascii().is_empty() {
+            true => Vec::new(),
+            false => certificates(&self.chain, Block::Chain)?,
+        };
         if found > 1 && !chain.is_empty() {
             return Err(Block::Certificate.with_fault(Fault::SeveralCertificates(found)));
         }
-        certificates.extend(chain);
+        all.extend(chain);
         Ok(Sections {
-            certificates,
+            certificates: all,
             chain_start: found,
             key: key(&self.key)?,
         })
@@ -61,13 +64,6 @@ impl Blocks {
 impl std::fmt::Debug for Blocks {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Blocks(…)")
-    }
-}
-
-fn certificates_or_none(chain: &[u8]) -> Result<Vec<Vec<u8>>, InvalidCertificate> {
-    match chain.trim_ascii().is_empty() {
-        true => Ok(Vec::new()),
-        false => certificates(chain, Block::Chain),
     }
 }
 

@@ -42,17 +42,12 @@ impl WebCertificate {
             chain_start,
             key,
         } = blocks.sections()?;
-        // `chain_start` is the number of certificates that came from the certificate block.
-        let block_of = |at: usize| match at < chain_start {
-            true => Block::Certificate,
-            false => Block::Chain,
-        };
         let mut fields = Vec::new();
         for (at, der) in certificates.iter().enumerate() {
-            let section = if at < chain_start {
-                at
-            } else {
-                at - chain_start
+            // `chain_start` is the number of certificates that came from the certificate block.
+            let (block, section) = match at < chain_start {
+                true => (Block::Certificate, at),
+                false => (Block::Chain, at - chain_start),
             };
             let certificate = CertificateDer::from(&**der);
             let parsed = EndEntityCert::try_from(&certificate);
@@ -61,7 +56,7 @@ impl WebCertificate {
                 _ => Fault::NotX509(section + 1),
             };
             let entry = der::fields(der).filter(|_| parsed.is_ok());
-            fields.push(entry.ok_or_else(|| block_of(at).with_fault(fault))?);
+            fields.push(entry.ok_or_else(|| block.with_fault(fault))?);
         }
         // Check the key first, because a weak key would otherwise be reported as a bad signature.
         check_key(&certificates, &key).map_err(|fault| {

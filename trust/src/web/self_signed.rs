@@ -8,13 +8,13 @@
 use std::time::{Duration, SystemTime};
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
-    GeneralSubtree, IsCa, Issuer, KeyUsagePurpose, NameConstraints, SanType,
+    CertificateParams, DistinguishedName, ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer,
+    KeyUsagePurpose, NameConstraints, SanType,
 };
 
 use super::content::WebCertificate;
 use super::identity::Identity;
-use crate::authority::{BACKDATE_MARGIN, set_validity};
+use crate::authority::{BACKDATE_MARGIN, authority_params, set_validity};
 use crate::{AuthorityError, NodeKey};
 
 /// The lifetime of the authority. It is long, because users install it in trust stores. The cluster
@@ -115,13 +115,7 @@ impl SelfSignedIssuer {
 }
 
 fn issuer(domain: &str) -> CertificateParams {
-    let mut params = CertificateParams::default();
-    params.distinguished_name = DistinguishedName::new();
-    params
-        .distinguished_name
-        .push(DnType::CommonName, common_name(domain));
-    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    let mut params = authority_params(&common_name(domain));
     params.name_constraints = Some(NameConstraints {
         permitted_subtrees: vec![GeneralSubtree::DnsName(domain.to_owned())],
         excluded_subtrees: Vec::new(),

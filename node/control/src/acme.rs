@@ -170,8 +170,7 @@ impl AcmeClient {
 
     async fn step(&self, pending: &PendingOrder) -> Result<(), AcmeError> {
         // A quorum read, so that a deposed leader does not contact the CA.
-        let state = self.context.quorum_read().await;
-        let state = state.map_err(|error| AcmeError::Local(error.to_string()))?;
+        let state = self.context.quorum_read().await.map_err(AcmeError::local)?;
         let mut orders = state.orders();
         let found = orders.find(|(certificate, _, order)| {
             certificate.name == pending.name && order.id == pending.order
@@ -196,7 +195,7 @@ impl AcmeClient {
             Err(CommandError::Rejected(rejection)) => {
                 Err(AcmeError::order_failed(rejection.message))
             }
-            Err(error) => Err(AcmeError::Local(error.to_string())),
+            Err(error) => Err(AcmeError::local(error)),
         }
     }
 }

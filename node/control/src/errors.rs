@@ -148,6 +148,12 @@ pub(super) fn with_hint(message: &str, hint: &str) -> String {
     }
 }
 
+/// Formats an error followed by its causes, separated by colons.
+pub(super) fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
+    let causes = anyhow::Chain::new(error).map(ToString::to_string);
+    causes.collect::<Vec<_>>().join(": ")
+}
+
 fn detail(reason: &str, hint: &str) -> v1::ErrorDetail {
     v1::ErrorDetail {
         reason: reason.to_owned(),

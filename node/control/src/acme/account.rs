@@ -46,18 +46,18 @@ impl AcmeClient {
         &self,
         managed: &AcmeState,
     ) -> Result<AccountClient, AcmeError> {
-        let cluster_key = self.context.cluster_key();
-        let cluster_key = cluster_key.map_err(|error| AcmeError::Local(error.to_string()))?;
+        let cluster_key = self.context.cluster_key().map_err(AcmeError::local)?;
         let _lock = self.account_lock.lock().await;
         let stored = self.stored_account(managed)?;
         let retry_after = RetryAfter::default();
         let http = Http::new(connector(&stored)?, retry_after.clone());
         let builder = Account::builder_with_http(Box::new(http));
+        let failed =
+            |error: instant_acme::Error| AcmeError::from_response(&error, retry_after.until());
         let account = match &stored.sealed_credentials {
             Some(sealed) => {
-                builder
-                    .from_credentials(credentials(&cluster_key, sealed)?)
-                    .await
+                let restored = builder.from_credentials(credentials(&cluster_key, sealed)?);
+                restored.await.map_err(failed)?
             }
             None => {
                 let contact = format!("mailto:{}", stored.email);
@@ -74,13 +74,11 @@ impl AcmeClient {
                 let created = builder
                     .create(&new_account, stored.directory.to_string(), None)
                     .await
-                    .map_err(|error| AcmeError::from_response(&error, retry_after.until()))?;
+                    .map_err(failed)?;
                 self.register(&stored, &cluster_key, &created.1).await?;
-                Ok(created.0)
+                created.0
             }
         };
-        let account =
-            account.map_err(|error| AcmeError::from_response(&error, retry_after.until()))?;
         Ok(AccountClient {
             account,
             retry_after,
@@ -102,8 +100,7 @@ impl AcmeClient {
         cluster_key: &ClusterKey,
         credentials: &AccountCredentials,
     ) -> Result<(), AcmeError> {
-        let text = serde_json::to_vec(credentials);
-        let text = text.map_err(|error| AcmeError::Local(error.to_string()))?;
+        let text = serde_json::to_vec(credentials).map_err(AcmeError::local)?;
         self.commit(AcmeChange::Register {
             directory: stored.directory.clone(),
             sealed: cluster_key.seal(ACME_ACCOUNT_PURPOSE, &text).into(),
@@ -145,5 +142,5 @@ pub(super) fn connector(stored: &StoredAccount) -> Result<WebConnector, AcmeErro
              CA of the directory with --directory-ca",
         ));
     }
-    WebConnector::new(roots).map_err(|error| AcmeError::Local(error.to_string()))
+    WebConnector::new(roots).map_err(AcmeError::local)
 }

@@ -7,6 +7,7 @@ use fleet_model::Time;
 use instant_acme::{Error, Identifier, Problem};
 
 use super::http::{self, format_problem};
+use crate::errors::with_causes;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum AcmeError {
@@ -40,6 +41,10 @@ const RATE_LIMITED: &str = "urn:ietf:params:acme:error:rateLimited";
 const BAD_NONCE: &str = "urn:ietf:params:acme:error:badNonce";
 
 impl AcmeError {
+    pub(super) fn local(error: impl ToString) -> Self {
+        Self::Local(error.to_string())
+    }
+
     pub(super) fn order_failed(problem: impl Into<String>) -> Self {
         Self::hosts_refused(problem, BTreeSet::new())
     }
@@ -108,16 +113,6 @@ fn refused_hosts(problem: &Problem) -> BTreeSet<String> {
             _ => None,
         })
         .collect()
-}
-
-fn with_causes(error: &Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = std::error::Error::source(error);
-    while let Some(error) = cause {
-        text = format!("{text}: {error}");
-        cause = error.source();
-    }
-    text
 }
 
 #[cfg(test)]

@@ -48,7 +48,7 @@ impl AcmeClient {
             AcmeError::from_new_order(&error, client.retry_after.until(), &order.names)
         })?;
         let challenges = challenge_responses(&client, &mut placed, managed.method).await?;
-        let key = new_key()?;
+        let key = NodeKey::generate().map_err(AcmeError::local)?;
         Ok(AcmeChange::Place {
             name: certificate.name.clone(),
             order: order.id,
@@ -143,10 +143,6 @@ async fn new_order(
         }
     }
     client.account.new_order(&NewOrder::new(identifiers)).await
-}
-
-fn new_key() -> Result<NodeKey, AcmeError> {
-    NodeKey::generate().map_err(|error| AcmeError::Local(error.to_string()))
 }
 
 fn challenge_type(method: Method) -> ChallengeType {

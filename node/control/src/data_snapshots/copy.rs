@@ -22,6 +22,7 @@ use super::tool;
 use crate::{
     context::Context,
     copies::{self, CopyError},
+    errors::with_causes,
     workers::volumes,
 };
 
@@ -40,19 +41,14 @@ pub(super) enum Error {
     Script { name: String, source: tool::Error },
     #[error("{}", .0.message())]
     Worker(#[from] Status),
-    #[error("the leader cannot store it: {}", format_causes(.0))]
+    #[error("the leader cannot store it: {}", with_causes(.0))]
     Store(#[from] store::Error),
-    #[error("the leader cannot fetch the snapshot: {}", format_causes(.0))]
+    #[error("the leader cannot fetch the snapshot: {}", with_causes(.0))]
     Fetch(#[from] CopyError),
     #[error("the leader cannot read the snapshot: {0}")]
     Read(#[from] io::Error),
     #[error("it sent no data for {} min", STALL_TIMEOUT.as_secs() / 60)]
     Stalled,
-}
-
-fn format_causes(error: &(dyn std::error::Error + 'static)) -> String {
-    let causes = anyhow::Chain::new(error).map(ToString::to_string);
-    causes.collect::<Vec<_>>().join(": ")
 }
 
 impl Error {

@@ -182,6 +182,6 @@ fn service_settings(policy: Policy, environment: &Autoscaling) -> v1::Autoscalin
     settings(&merged)
 }
 
-fn seconds(span: Millis) -> u32 {
+pub(super) fn seconds(span: Millis) -> u32 {
     u32::try_from(span.0 / 1000).unwrap_or(u32::MAX)
 }

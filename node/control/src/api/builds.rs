@@ -143,8 +143,7 @@ impl Builds for Api {
     type LogsStream = logs::Lines;
 
     async fn logs(&self, call: Request<v1::BuildLogsRequest>) -> Reply<Self::LogsStream> {
-        let lines = logs::follow(&self.0, message(call)).await?;
-        reply(lines)
+        reply(logs::follow(&self.0, message(call)).await?)
     }
 
     async fn destroy(

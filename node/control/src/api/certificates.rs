@@ -147,26 +147,24 @@ fn to_api(state: &State, certificate: &Certificate) -> v1::Certificate {
             .environments_with_certificate(&certificate.name)
             .map(|e| &e.key),
     );
-    let acme = acme::to_api(state, certificate);
+    let unissued = v1::Certificate {
+        name: certificate.name.to_string(),
+        environments,
+        acme: acme::to_api(state, certificate),
+        ..v1::Certificate::default()
+    };
     let Some(issued) = certificate.issued.as_deref() else {
-        return v1::Certificate {
-            name: certificate.name.to_string(),
-            environments,
-            acme,
-            ..v1::Certificate::default()
-        };
+        return unissued;
     };
     let leaf = issued.chain.first();
     v1::Certificate {
-        name: certificate.name.to_string(),
         common_name: issued.common_name.clone(),
         organization: issued.organization.clone(),
         names: issued.names.clone(),
         begins: Some(instant(issued.begins)),
         expires: Some(instant(issued.earliest_expiry())),
         uploaded: Some(instant(certificate.uploaded)),
-        environments,
         issuer: leaf.map(|der| issuer_common_name(der)).unwrap_or_default(),
-        acme,
+        ..unissued
     }
 }

@@ -54,11 +54,8 @@ impl Clones for Api {
         let command = Command::CloneEnvironment { clone, options };
         let outcome = self.commit(&id, command).await?;
         let mut receipt = receipt::of_environment(&outcome, &key);
-        let (goal, since) = (
-            WaitGoal::EnvironmentRunning,
-            receipt::index_before(&outcome),
-        );
-        receipt.wait = Some(receipt::wait(goal, &key, "", 0, since));
+        let goal = WaitGoal::EnvironmentRunning;
+        receipt.wait = Some(receipt::wait_from(&outcome, goal, &key, ""));
         match &inheritance {
             Some(inheritance) => add_notices(&mut receipt, &key, inheritance),
             None if request.no_source_environment => {}

@@ -110,8 +110,7 @@ impl Cluster for Api {
     type BackupStream = backup::Parts;
 
     async fn backup(&self, call: Request<v1::BackupRequest>) -> Reply<Self::BackupStream> {
-        let parts = backup::take(&self.0, message(call).with_artefacts).await?;
-        reply(parts)
+        reply(backup::take(&self.0, message(call).with_artefacts).await?)
     }
 
     async fn set_backup_schedule(

@@ -19,7 +19,7 @@ use fleet_proto::v1::{
     self, EnvironmentStatus, PreviousReleaseState, RolloutPhase, RolloutStrategy,
 };
 
-use super::{autoscaling, instant, or_empty};
+use super::{autoscaling, instant, or_empty, resolve::active_key};
 use crate::{context::Context, forward};
 
 /// Returns a row of `env list`.
@@ -62,7 +62,7 @@ pub(super) fn description(
     waiting: Vec<v1::Waiting>,
     ssh_port: Option<u16>,
 ) -> v1::EnvironmentDescription {
-    let key = &environment.key;
+    let (key, settings) = (&environment.key, &environment.settings);
     let mut releases: Vec<_> = state.loaded_in(key).collect();
     releases.sort_by(|(_, a), (_, b)| (b.loaded, &b.name).cmp(&(a.loaded, &a.name)));
     let rollout = state
@@ -71,30 +71,26 @@ pub(super) fn description(
         .filter(|rollout| !rollout.phase.has_ended());
     v1::EnvironmentDescription {
         environment: Some(self::environment(state, environment)),
-        whitelist: environment.settings.whitelist.clone(),
+        whitelist: settings.whitelist.clone(),
         resources: super::resources::list(state, key),
         // Whether unhealthy frontends are replaced.
-        recycling: environment.settings.recycling,
-        maintenance: environment.settings.maintenance,
-        nfs: environment.settings.nfs,
+        recycling: settings.recycling,
+        maintenance: settings.maintenance,
+        nfs: settings.nfs,
         volumes: (super::volumes::list(state, key).into_iter())
             .filter(|volume| volume.kind() != v1::VolumeKind::Resource)
             .collect(),
-        no_redirect: !environment.settings.redirect,
-        requests: limit(environment.settings.request_limits.all),
-        address_requests: limit(environment.settings.request_limits.per_address),
-        body_bytes: environment
-            .settings
-            .request_limits
-            .max_body_bytes
-            .unwrap_or_default(),
+        no_redirect: !settings.redirect,
+        requests: limit(settings.request_limits.all),
+        address_requests: limit(settings.request_limits.per_address),
+        body_bytes: settings.request_limits.max_body_bytes.unwrap_or_default(),
         // The time after a promotion in which a failure causes a rollback.
-        guard_seconds: u32::try_from(environment.settings.guard.0 / 1000).unwrap_or(u32::MAX),
-        drain_seconds: u32::try_from(environment.settings.drain.0 / 1000).ok(),
+        guard_seconds: autoscaling::seconds(settings.guard),
+        drain_seconds: u32::try_from(settings.drain.0 / 1000).ok(),
         previous_release: Some(previous(state, environment)),
-        autoscaling_min: environment.settings.limits.min,
-        autoscaling_max: environment.settings.limits.max,
-        tracked_branches: environment.settings.tracked_branches.clone(),
+        autoscaling_min: settings.limits.min,
+        autoscaling_max: settings.limits.max,
+        tracked_branches: settings.tracked_branches.clone(),
         releases: releases
             .into_iter()
             .map(|(key, l)| loaded(state, environment, key, l))
@@ -103,16 +99,14 @@ pub(super) fn description(
         waiting,
         rollout: rollout.map(|rollout| self::rollout(state, rollout)),
         failure: or_empty(environment.clone_failure()),
-        snapshot_schedule: Some(super::snapshots::view::schedule(
-            environment.settings.snapshots,
-        )),
+        snapshot_schedule: Some(super::snapshots::view::schedule(settings.snapshots)),
         snapshot_failure: or_empty(
             state
                 .snapshot_histories
                 .get(key)
                 .and_then(|h| h.failure.as_ref()),
         ),
-        autoscaling: Some(autoscaling::settings(&environment.settings.autoscaling)),
+        autoscaling: Some(autoscaling::settings(&settings.autoscaling)),
     }
 }
 
@@ -217,12 +211,8 @@ fn service(
 }
 
 fn endpoints(state: &State, environment: &Environment, ssh_port: Option<u16>) -> Vec<v1::Endpoint> {
-    let Some(active) = &environment.active else {
+    let Some(key) = active_key(environment) else {
         return Vec::new();
-    };
-    let key = LoadedKey {
-        environment: environment.key.clone(),
-        release: active.clone(),
     };
     let services = state
         .loaded
@@ -328,7 +318,7 @@ fn local_waiting(context: &Context, key: &EnvironmentKey) -> Vec<v1::Waiting> {
         .collect()
 }
 
-pub(super) fn waiting_to_api(waiting: &Waiting) -> v1::Waiting {
+fn waiting_to_api(waiting: &Waiting) -> v1::Waiting {
     let reason = match waiting.reason {
         Reason::Starting { .. } => "FRONTENDS_STARTING",
         Reason::NoNode { .. } | Reason::NoNodeForJob { .. } | Reason::NoNodeForResource { .. } => {

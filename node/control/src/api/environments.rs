@@ -8,8 +8,9 @@ mod change;
 use fleet_model::{
     Command, Detail, State,
     access::Rate,
-    command::SnapshotCommand,
-    command::{AccessChange, CertificateChange, EnvironmentOptions, LimitChange, Setting},
+    command::{
+        AccessChange, CertificateChange, EnvironmentOptions, LimitChange, Setting, SnapshotCommand,
+    },
     environment::Limits,
     ids::EnvironmentKey,
     reference,
@@ -216,16 +217,14 @@ impl Environments for Api {
 
     async fn set_protected(&self, call: Request<v1::SwitchRequest>) -> EnvironmentReply {
         let (request, environment, change) = self.begin(call).await?;
-        let on = request.on;
-        let command = Command::Set(Setting::Protected(environment, on));
+        let command = Command::Set(Setting::Protected(environment, request.on));
         change.commit(command, Wait::None).await
     }
 
     async fn set_recycling(&self, call: Request<v1::SwitchRequest>) -> EnvironmentReply {
         let (request, environment, change) = self.begin(call).await?;
-        let on = request.on;
         // Recycling replaces unhealthy frontends.
-        let command = Command::Set(Setting::Recycling(environment, on));
+        let command = Command::Set(Setting::Recycling(environment, request.on));
         change.commit(command, Wait::None).await
     }
 
@@ -300,8 +299,7 @@ impl Environments for Api {
 
     async fn set_maintenance(&self, call: Request<v1::SwitchRequest>) -> EnvironmentReply {
         let (request, environment, change) = self.begin(call).await?;
-        let on = request.on;
-        let command = Command::Set(Setting::Maintenance(environment, on));
+        let command = Command::Set(Setting::Maintenance(environment, request.on));
         change.commit(command, Wait::ROUTES).await
     }
 }

@@ -134,7 +134,7 @@ impl Api {
             requests_per_second: traffic.map(|traffic| rate(traffic.requests)),
             errors_per_second: traffic.map(|traffic| rate(traffic.errors)),
             deployed: rollout.map(|rollout| instant(rollout.started)),
-            deployed_by: rollout.map_or(String::new(), |rollout| rollout.user.to_string()),
+            deployed_by: or_empty(rollout.map(|rollout| &rollout.user)),
             deploying: rollout.is_some_and(|rollout| !rollout.phase.has_ended()),
             problems: overview::problems(state, &self.0.waiting.borrow(), environment),
         }
@@ -164,8 +164,8 @@ fn explanation(item: Explanation) -> v1::Explanation {
         at: Some(instant(item.at)),
         // Only past events have an actor: the user or part of fleet that caused them.
         current: item.actor.is_none(),
-        app: key.map_or(String::new(), |key| key.app.to_string()),
-        environment: key.map_or(String::new(), |key| key.name.to_string()),
+        app: or_empty(key.map(|key| &key.app)),
+        environment: or_empty(key.map(|key| &key.name)),
         text: item.text,
         user: item.actor.unwrap_or_default().to_string(),
     }

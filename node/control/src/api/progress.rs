@@ -22,7 +22,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status};
 
 use self::{steps::StartSteps, target::Target};
-use super::{Api, Reply, describe, events, instant, message, reply};
+use super::{Api, Reply, events, instant, message, reply};
 use crate::{builds::log::Reader, context::Context, errors::leader_changed, forward};
 
 /// The number of lines buffered for a slow client.
@@ -195,7 +195,7 @@ fn waiting_line(
         .filter(|waiting| waiting.environment.as_ref() == goal.environment());
     let waiting_for: Vec<String> = match goal.remaining(state) {
         Some(remaining) => remaining,
-        None => relevant.map(|w| describe::waiting_to_api(w).text).collect(),
+        None => relevant.map(|w| w.reason.to_string()).collect(),
     };
     let (done, total) = match progress {
         Progress::Pending { done, total, .. } => (*done, *total),

@@ -7,6 +7,7 @@ use fleet_model::{
 };
 use fleet_proto::v1::{Receipt, WaitGoal, WaitTarget};
 
+use super::or_empty;
 use crate::context::CommandOutcome;
 
 pub(super) fn new(outcome: &CommandOutcome) -> Receipt {
@@ -46,10 +47,7 @@ pub(super) fn of_release(
 ) -> Receipt {
     let (release_id, release, rollout) = match &outcome.detail {
         Detail::Loaded { release, name } => (release.to_string(), name.clone(), 0),
-        Detail::Rollout { id, release, name } => {
-            let release = release.as_ref().map(ToString::to_string);
-            (release.unwrap_or_default(), name.clone(), id.0)
-        }
+        Detail::Rollout { id, release, name } => (or_empty(release.as_ref()), name.clone(), id.0),
         _ => Default::default(),
     };
     Receipt {
@@ -84,6 +82,16 @@ pub(super) fn wait(
         since_index,
         ..WaitTarget::default()
     }
+}
+
+/// Like [`wait`], for a goal without a rollout. The progress includes the command's own events.
+pub(super) fn wait_from(
+    outcome: &CommandOutcome,
+    goal: WaitGoal,
+    key: &EnvironmentKey,
+    release: &str,
+) -> WaitTarget {
+    wait(goal, key, release, 0, index_before(outcome))
 }
 
 /// Adds a warning, also as a notice, because older clients show only notices.

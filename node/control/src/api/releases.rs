@@ -201,7 +201,7 @@ fn existing_promotion_response(
             log_index: state.index,
             app: key.app.to_string(),
             environment: key.name.to_string(),
-            release_id: wait.as_ref().map(|w| w.release.clone()).unwrap_or_default(),
+            release_id: or_empty(rollout.incoming.as_ref()),
             notices: vec![notice.to_owned()],
             unchanged: ended,
             wait,
@@ -220,8 +220,7 @@ fn add_restart_wait(
 ) {
     let active = state.environments.get(key).and_then(|e| e.active.as_ref());
     receipt.release_id = or_empty(active);
-    let since = receipt::index_before(outcome);
-    let wait = receipt::wait(WaitGoal::Restarted, key, &receipt.release_id, 0, since);
+    let wait = receipt::wait_from(outcome, WaitGoal::Restarted, key, &receipt.release_id);
     receipt.wait = Some(wait);
 }
 

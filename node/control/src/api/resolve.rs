@@ -127,3 +127,11 @@ pub(super) fn existing_environment<'a>(
     let key = environment_or_default(state, app, name)?;
     reference::environment(state, &key).map_err(rejected)
 }
+
+/// Returns the key of the environment's active release, if it has one.
+pub(super) fn active_key(environment: &Environment) -> Option<LoadedKey> {
+    Some(LoadedKey {
+        release: environment.active.clone()?,
+        environment: environment.key.clone(),
+    })
+}

@@ -4,8 +4,9 @@
 use fleet_model::{
     Command, State,
     command::ResourceCommand,
+    environment::Loaded,
     frontend::Phase,
-    ids::{EnvironmentKey, LoadedKey, ResourceName},
+    ids::{EnvironmentKey, ResourceName},
     manifest::ResourceSpec,
     plan::placement::Placer,
     report::Reason,
@@ -181,9 +182,7 @@ fn reason(state: &State, resource: &Resource) -> Option<String> {
         return Some(Reason::NoNodeForResource { resource, refusals }.to_string());
     }
     let replaced_by_url = || {
-        let active = state
-            .loaded
-            .get(&active_release_key(state, &resource.key.environment)?)?;
+        let active = active_release(state, &resource.key.environment)?;
         name.external_url(&active.variables)?;
         Some(format!(
             "is not used, because {} is set",
@@ -228,15 +227,13 @@ struct External<'a> {
     services: Vec<String>,
 }
 
-fn active_release_key(state: &State, key: &EnvironmentKey) -> Option<LoadedKey> {
-    Some(LoadedKey {
-        environment: key.clone(),
-        release: state.environments.get(key)?.active.clone()?,
-    })
+fn active_release<'a>(state: &'a State, key: &EnvironmentKey) -> Option<&'a Loaded> {
+    let active = resolve::active_key(state.environments.get(key)?)?;
+    state.loaded.get(&active)
 }
 
 fn externals<'a>(state: &'a State, key: &'a EnvironmentKey) -> impl Iterator<Item = External<'a>> {
-    let active = active_release_key(state, key).and_then(|key| state.loaded.get(&key));
+    let active = active_release(state, key);
     active.into_iter().flat_map(move |loaded| {
         let manifest = &loaded.manifest;
         manifest.resources.iter().filter_map(move |(name, spec)| {

@@ -90,9 +90,8 @@ impl Api {
         if active.is_some() && matches!(outcome.detail, Detail::Done) {
             // The condition that the client can wait for. `Restarted` also covers a change of the
             // number of frontends, and the restart after a change of CPU or memory.
-            let (goal, since) = (WaitGoal::Restarted, receipt::index_before(&outcome));
-            // The 0 is in place of a rollout id: the wait is not tied to a particular deploy.
-            receipt.wait = Some(receipt::wait(goal, key, &receipt.release_id, 0, since));
+            let wait = receipt::wait_from(&outcome, WaitGoal::Restarted, key, &receipt.release_id);
+            receipt.wait = Some(wait);
         }
         let receipt = Some(receipt);
         reply(v1::ServicesResponse { receipt })

@@ -73,10 +73,9 @@ impl Snapshots for Api {
             _ => None,
         };
         let mut receipt = receipt::of_environment(&outcome, &key);
-        let since = receipt::index_before(&outcome);
         receipt.wait = snapshot.map(|snapshot| v1::WaitTarget {
             snapshot: snapshot.name.to_string(),
-            ..receipt::wait(WaitGoal::SnapshotVerified, &key, "", 0, since)
+            ..receipt::wait_from(&outcome, WaitGoal::SnapshotVerified, &key, "")
         });
         for source in state.snapshot_sources(&key) {
             let outage = state.source_outage(&source);
@@ -163,10 +162,9 @@ impl Snapshots for Api {
         for warning in warnings {
             receipt::warn(&mut receipt, warning);
         }
-        let since = receipt::index_before(&outcome);
         receipt.wait = Some(v1::WaitTarget {
             restore: restore.0,
-            ..receipt::wait(WaitGoal::Restored, &key, "", 0, since)
+            ..receipt::wait_from(&outcome, WaitGoal::Restored, &key, "")
         });
         let state = self.0.read_after_commit().await;
         let items = state

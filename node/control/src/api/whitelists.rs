@@ -78,15 +78,10 @@ impl Api {
     /// client wait until every live ingress has applied the change.
     async fn change_whitelist(&self, id: &str, name: &str, change: AccessChange) -> WhitelistReply {
         let id = request_id(id)?;
-        let rule = match &change {
-            AccessChange::Allow { network, .. } | AccessChange::Revoke { network, .. } => {
-                network.to_string()
-            }
-            _ => String::new(),
-        };
-        let revoked = match &change {
-            AccessChange::Revoke { network, .. } => Some(*network),
-            _ => None,
+        let (rule, revoked) = match &change {
+            AccessChange::Allow { network, .. } => (network.to_string(), None),
+            AccessChange::Revoke { network, .. } => (network.to_string(), Some(*network)),
+            _ => (String::new(), None),
         };
         let command = Command::Access(Box::new(change));
         let outcome = self.commit(&id, command).await?;

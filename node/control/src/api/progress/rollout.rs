@@ -6,7 +6,7 @@ use fleet_local::config::Settings;
 use fleet_model::{
     State,
     environment::Environment,
-    ids::{LoadedKey, ServiceName},
+    ids::ServiceName,
     manifest::Service,
     plan::{ingress::Ingresses, standby},
     release::differing,
@@ -32,11 +32,13 @@ pub(super) fn progress(
     let settings = &context.node.settings;
     let (rolling_update, key) = (rollout.rolling_update()?, rollout.incoming_key()?);
     let environment = state.environments.get(&key.environment)?;
+    let manifest = state.loaded.get(&key).map(|loaded| &loaded.manifest);
     let service = |(name, desired): (&ServiceName, &u32)| ServiceProgress {
         name: name.to_string(),
         healthy: state.group(&key, name).map_or(0, Group::healthy),
         desired: *desired,
-        url: manifest_service(state, &key, name)
+        url: manifest
+            .and_then(|manifest| manifest.services.get(name))
             .filter(|service| service.public())
             .map(|service| url(state, environment, name, service, settings))
             .unwrap_or_default(),
@@ -51,7 +53,6 @@ pub(super) fn progress(
         Phase::Guarding { until, .. } => until.since(rollout.since).0,
         _ => 0,
     };
-    let manifest = state.loaded.get(&key).map(|loaded| &loaded.manifest);
     let mut warnings = standby::warnings(state, rollout);
     let resources = state.visible_resources(&key.environment);
     warnings.extend(resources.filter_map(|resource| data_path_warning(state, resource)));
@@ -86,14 +87,6 @@ fn unresponsive_ingresses(context: &Context, state: &State) -> Vec<String> {
         )
     };
     nodes.into_iter().map(describe).collect()
-}
-
-fn manifest_service<'a>(
-    state: &'a State,
-    key: &LoadedKey,
-    name: &ServiceName,
-) -> Option<&'a Service> {
-    state.loaded.get(key)?.manifest.services.get(name)
 }
 
 /// Returns the public URL of a service.

@@ -90,13 +90,8 @@ impl SentAssignments {
     /// Returns all assignments of `node`, for the first message after its worker has connected.
     pub(super) fn full(state: &State, node: NodeId) -> (Self, Order) {
         let mut sent = Self::default();
-        let AssignmentDelta { upserts, .. } = sent.update(state, node);
-        (
-            sent,
-            Order::Full(FullAssignments {
-                assignments: upserts,
-            }),
-        )
+        let assignments = sent.update(state, node).upserts;
+        (sent, Order::Full(FullAssignments { assignments }))
     }
 
     /// Returns the changes since the last message to the worker, if there are any.

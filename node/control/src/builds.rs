@@ -5,3 +5,23 @@ pub(super) mod ended;
 pub(super) mod log;
 pub(super) mod orders;
 pub(super) mod output;
+
+use fleet_model::{
+    State,
+    build::BuildStep,
+    ids::{BuildId, NodeId},
+};
+
+pub(super) fn is_running(state: &State, build: &BuildId) -> bool {
+    pending_step(state, build).is_some()
+}
+
+/// Returns whether the build still waits for this attempt of `node`.
+pub(super) fn awaits_attempt(state: &State, build: &BuildId, node: NodeId, attempt: u32) -> bool {
+    pending_step(state, build)
+        .is_some_and(|step| step.node == Some(node) && step.attempt == attempt)
+}
+
+fn pending_step<'a>(state: &'a State, build: &BuildId) -> Option<&'a BuildStep> {
+    state.builds.get(build)?.pending_step()
+}

@@ -63,8 +63,8 @@ pub(super) async fn run(context: Arc<Context>) {
             let reader = reader.unwrap_or_else(|| Reader::start(&context, &key, &metric.source));
             let last = reader.last.borrow().clone();
             if let Some(reading) = last {
-                let observations = &context.observations;
-                observations.record_external(&state, &key, context.now(), reading);
+                let (observations, now) = (&context.observations, context.now());
+                observations.measure(|signals| signals.record_external(&state, &key, now, reading));
             }
             readers.insert(key, reader);
         }

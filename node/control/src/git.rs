@@ -50,14 +50,8 @@ async fn propose(
     change: GitChange,
 ) -> anyhow::Result<u64> {
     let (id, command) = (request_id(), Command::Git(app.clone(), Box::new(change)));
-    let done = retry(|| async {
-        context
-            .submit(&id, user, &command)
-            .await
-            .map_err(Status::from)
-    })
-    .await?;
-    Ok(done.index)
+    let submit = || async { Ok::<_, Status>(context.submit(&id, user, &command).await?) };
+    Ok(retry(submit).await?.index)
 }
 
 fn request_id() -> RequestId {

@@ -3,7 +3,7 @@
 use std::{
     collections::HashMap,
     net::IpAddr,
-    sync::Mutex,
+    sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -22,10 +22,7 @@ pub(super) struct JoinRateLimit(Mutex<HashMap<IpAddr, (Instant, u32)>>);
 impl JoinRateLimit {
     /// Counts an attempt. Returns false if the address is over the limit.
     pub(super) fn allow(&self, address: IpAddr, now: Instant) -> bool {
-        let mut windows = self
-            .0
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut windows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if windows.len() >= MAX_ADDRESSES {
             windows.retain(|_, (began, _)| now.duration_since(*began) < WINDOW);
         }

@@ -148,8 +148,7 @@ async fn run_control(node: &config::Node) -> anyhow::Result<()> {
 /// permissions. Each restore or recovery begins a new log with its own directories; `log_epoch` is
 /// the number of the current one.
 fn restrict_permissions(paths: &config::Paths, log_epoch: u64) -> io::Result<()> {
-    let logs =
-        (0..=log_epoch).flat_map(|e| [paths.raft_of_epoch(e), paths.raft_snapshots_of_epoch(e)]);
+    let logs = (0..=log_epoch).flat_map(|epoch| recovery::epoch_directories(paths, epoch));
     for directory in logs.chain([paths.blobs()]) {
         match fs::set_permissions(&directory, Permissions::from_mode(0o700)) {
             // Owned by another user, as a mounted volume can be.

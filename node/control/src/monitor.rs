@@ -101,8 +101,7 @@ fn view(context: &Context, state: &State) -> View {
         };
         (NodeId(*id), follower)
     };
-    let connected =
-        |id: &NodeId| matches!(context.observations.ingress_status(*id), Some((_, true)));
+    let connected = |id: &NodeId| context.observations.is_ingress_connected(*id);
     View {
         local_node: context.id(),
         leader: leadership.leader.map(|peer| NodeId(peer.id)),

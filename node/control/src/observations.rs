@@ -16,7 +16,7 @@ use fleet_model::{
     ids::{BuildId, LoadedKey, NodeId},
     node::{LOST_AFTER, SUSPECT_AFTER},
     plan::{IngressObservation, Observations, ResponseCounts},
-    scaling::{FrontendTraffic, FrontendUsage, ServiceKey, Signals},
+    scaling::Signals,
 };
 use fleet_proto::internal::VolumeStatus;
 use tokio::sync::{Notify, watch};
@@ -115,41 +115,9 @@ impl ObservationStore {
         }
     }
 
-    /// Records the resource usage of a worker's frontends.
-    pub(crate) fn record_usage(
-        &self,
-        state: &State,
-        node: NodeId,
-        at: Time,
-        usage: &[FrontendUsage],
-    ) {
-        self.measure(|signals| signals.record_usage(state, node, at, usage));
-    }
-
-    /// Records the traffic that an ingress process has sent to each frontend.
-    pub(crate) fn record_traffic(
-        &self,
-        state: &State,
-        (node, process): (NodeId, u64),
-        at: Time,
-        counts: &[FrontendTraffic],
-    ) {
-        self.measure(|signals| signals.record_traffic(state, node, process, at, counts));
-    }
-
-    /// Records the value of an external metric (a number that the app provides for autoscaling) in
-    /// thousandths, or why it has none.
-    pub(crate) fn record_external(
-        &self,
-        state: &State,
-        key: &ServiceKey,
-        at: Time,
-        reading: Result<u64, String>,
-    ) {
-        self.measure(|signals| signals.record_external(state, key, at, reading));
-    }
-
-    fn measure(&self, record: impl FnOnce(&mut Signals)) {
+    /// Records a measurement for the autoscaler: resource usage, traffic or an external metric.
+    /// `record` runs while the store is locked.
+    pub(crate) fn measure(&self, record: impl FnOnce(&mut Signals)) {
         let mut reports = self.lock();
         record(&mut reports.data.signals);
         let changed = reports.data.signals.has_updates();
@@ -362,6 +330,10 @@ impl ObservationStore {
             .max_by_key(|(_, observation)| observation.last_seen)?;
         let connected = reports.connected.contains(&(node, *process));
         Some((observation.clone(), connected))
+    }
+
+    pub(crate) fn is_ingress_connected(&self, node: NodeId) -> bool {
+        matches!(self.ingress_status(node), Some((_, true)))
     }
 
     fn lock(&self) -> MutexGuard<'_, Reports> {

@@ -169,10 +169,7 @@ fn write_and_verify(
 }
 
 fn clear(paths: &Paths, log_epoch: u64) -> io::Result<()> {
-    for directory in [
-        paths.raft_of_epoch(log_epoch),
-        paths.raft_snapshots_of_epoch(log_epoch),
-    ] {
+    for directory in epoch_directories(paths, log_epoch) {
         match std::fs::remove_dir_all(&directory) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
@@ -204,8 +201,12 @@ pub fn first_node_identity(
 
 /// Returns the directories of the log epoch of `node`, which are unused after a recovery.
 pub fn log_directories(node: &Node) -> Vec<PathBuf> {
-    let (paths, epoch) = (node.paths(), node.identity.log_epoch);
-    vec![
+    epoch_directories(&node.paths(), node.identity.log_epoch).into()
+}
+
+/// Returns the directories of the Raft log and of the Raft snapshots of a log epoch.
+pub(crate) fn epoch_directories(paths: &Paths, epoch: u64) -> [PathBuf; 2] {
+    [
         paths.raft_of_epoch(epoch),
         paths.raft_snapshots_of_epoch(epoch),
     ]

@@ -86,7 +86,7 @@ fn options(node: &config::Node) -> Options {
             ..Timers::default()
         },
         snapshot_every: RAFT_SNAPSHOT_EVERY,
-        state_format: fleet_model::format::FormatLevel::LATEST.0,
+        state_format: FormatLevel::LATEST.0,
         ..store_options(settings, &node.identity)
     }
 }
@@ -145,23 +145,17 @@ async fn create_cluster(context: &Context) -> anyhow::Result<()> {
         name: identity.cluster_name.clone(),
         domain: identity.domain.clone(),
     };
-    commit_if(
-        context,
-        &cluster,
-        context.local_state().cluster.id.is_empty(),
-    )
-    .await?;
-    format::raise(
-        context,
-        &context.local_state(),
-        "fleet",
-        FormatLevel::LATEST,
-    )
-    .await
-    .context("failed setting the format level")?;
-    let registration = Command::RegisterNode(registration(&context.node));
-    let known = context.local_state().nodes.contains_key(&context.id());
-    commit_if(context, &registration, !known).await
+    if context.local_state().cluster.id.is_empty() {
+        commit(context, &cluster).await?;
+    }
+    let state = context.local_state();
+    format::raise(context, &state, "fleet", FormatLevel::LATEST)
+        .await
+        .context("failed setting the format level")?;
+    if !context.local_state().nodes.contains_key(&context.id()) {
+        commit(context, &Command::RegisterNode(registration(&context.node))).await?;
+    }
+    Ok(())
 }
 
 /// Commits the CA that this node has generated and the digest of the operator token, unless the
@@ -188,7 +182,7 @@ async fn commit_authority(context: &Context) -> anyhow::Result<()> {
         expires: to_model_time(node_certificate.expires),
     };
     for change in [issue, init] {
-        commit_if(context, &Command::Trust(Box::new(change)), true).await?;
+        commit(context, &Command::Trust(Box::new(change))).await?;
     }
     Ok(())
 }
@@ -205,7 +199,10 @@ async fn start_new_epoch(context: &Context) -> anyhow::Result<()> {
             log_epoch,
             survivor: context.id(),
         });
-        return commit_if(context, &recover, needed).await;
+        if needed {
+            commit(context, &recover).await?;
+        }
+        return Ok(());
     }
     let stored = context
         .blobs
@@ -219,10 +216,12 @@ async fn start_new_epoch(context: &Context) -> anyhow::Result<()> {
         first_node: registration(&context.node),
         artefacts: stored.by_ref().take(MAX_ARTEFACTS_PER_COMMAND).collect(),
     });
-    commit_if(context, &restore, needed).await?;
+    if needed {
+        commit(context, &restore).await?;
+    }
     for digest in stored {
         let node = context.id();
-        commit_if(context, &Command::RecordCopy { digest, node }, true).await?;
+        commit(context, &Command::RecordCopy { digest, node }).await?;
     }
     Ok(())
 }
@@ -236,13 +235,9 @@ async fn wait_for_leadership(context: &Context) -> anyhow::Result<()> {
         .context("consensus stopped while creating the cluster")
 }
 
-async fn commit_if(context: &Context, command: &Command, needed: bool) -> anyhow::Result<()> {
-    if needed {
-        let done = context.propose(command).await;
-        done.map(|_| ()).context("failed creating the cluster")
-    } else {
-        Ok(())
-    }
+async fn commit(context: &Context, command: &Command) -> anyhow::Result<()> {
+    let done = context.propose(command).await;
+    done.map(|_| ()).context("failed creating the cluster")
 }
 
 fn registration(node: &config::Node) -> Registration {

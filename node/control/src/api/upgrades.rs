@@ -17,7 +17,7 @@ use fleet_proto::v1::{
 use tokio::time::{sleep, timeout};
 use tonic::Request;
 
-use super::{Api, Reply, message, reply};
+use super::{Api, Reply, message, or_empty, reply, resolve};
 use crate::{errors::unavailable, forward, monitor};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -37,7 +37,7 @@ impl Upgrades for Api {
         self.wait_for_new_reports(&self.0.local_state()).await;
         let state = self.0.quorum_read().await?;
         let report = |node, source| self.0.monitor.report(node, source);
-        let ingress = |node| matches!(self.0.observations.ingress_status(node), Some((_, true)));
+        let ingress = |node| self.0.observations.is_ingress_connected(node);
         let view = UpgradeView {
             leader: self.0.id(),
             problems: &monitor::problems(&self.0),
@@ -51,8 +51,8 @@ impl Upgrades for Api {
             UpgradeStep::Stop(reason) => Some(Step::Stop(reason)),
             UpgradeStep::Restart(id, installed_version) => Some(Step::Restart(v1::NodeUpgrade {
                 node_id: id.0,
-                name: super::or_empty(state.nodes.get(&id).map(|node| &node.name)),
-                running_version: super::or_empty(report(id, Source::Agent).map(|r| r.build)),
+                name: resolve::node_name(&state, id),
+                running_version: or_empty(report(id, Source::Agent).map(|r| r.build)),
                 installed_version,
             })),
         };

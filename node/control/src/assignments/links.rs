@@ -46,7 +46,7 @@ impl SentLinks {
                 let (changed, links) = match before.remove(group) {
                     Some(sent) if sent.route_version == route_version => (false, sent.links),
                     sent => {
-                        let links = links(state, *id);
+                        let links = links(state, group, *id).unwrap_or_default();
                         (sent.is_some_and(|sent| sent.links != links), links)
                     }
                 };
@@ -88,32 +88,30 @@ fn link_group(state: &State, id: FrontendId) -> Option<LinkGroup> {
     })
 }
 
-fn links(state: &State, id: FrontendId) -> Vec<Link> {
-    let links = link_group(state, id).and_then(|group| {
-        let (build, manifest, variables) = match state.loaded.get(&group.release) {
-            Some(loaded) => {
-                let build = state.builds.get(&loaded.build)?;
-                (build, loaded.manifest.clone(), &loaded.variables)
-            }
-            None => {
-                let job = state.jobs.get(id)?;
-                let variables = &state.releases.get(&job.release)?.variables;
-                (job.build(state)?, job.manifest(state)?, variables)
-            }
-        };
-        let release = Dependencies {
-            environment: &group.release.environment,
-            manifest: &manifest,
-            variables,
-        };
-        let mut links = match build.has_own_network(&group.service) {
-            true => release.links(state, &group.service),
-            false => Vec::new(),
-        };
-        links.extend(group.links(state, build, &manifest));
-        Some(links)
-    });
-    links.unwrap_or_default()
+/// Returns the links of `group`, to which the frontend or job `id` belongs.
+fn links(state: &State, group: &LinkGroup, id: FrontendId) -> Option<Vec<Link>> {
+    let (build, manifest, variables) = match state.loaded.get(&group.release) {
+        Some(loaded) => {
+            let build = state.builds.get(&loaded.build)?;
+            (build, loaded.manifest.clone(), &loaded.variables)
+        }
+        None => {
+            let job = state.jobs.get(id)?;
+            let variables = &state.releases.get(&job.release)?.variables;
+            (job.build(state)?, job.manifest(state)?, variables)
+        }
+    };
+    let release = Dependencies {
+        environment: &group.release.environment,
+        manifest: &manifest,
+        variables,
+    };
+    let mut links = match build.has_own_network(&group.service) {
+        true => release.links(state, &group.service),
+        false => Vec::new(),
+    };
+    links.extend(group.links(state, build, &manifest));
+    Some(links)
 }
 
 #[cfg(test)]

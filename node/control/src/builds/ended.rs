@@ -6,7 +6,6 @@ use std::time::Duration;
 use fleet_blobs::{receive::blocking, store};
 use fleet_model::{
     Command,
-    build::BuildStep,
     command::{BuildReport, BuildStepResult},
     ids::{BuildId, Digest, NodeId},
     plan::copies,
@@ -16,6 +15,7 @@ use fleet_raft::MAX_PROPOSAL_BYTES;
 use fleet_wire::Wire as _;
 use tonic::Status;
 
+use super::awaits_attempt;
 use crate::{context::Context, errors::CommandError};
 
 /// The delay before a proposal that found no quorum is repeated.
@@ -35,7 +35,7 @@ pub(crate) async fn commit_result(
         .map(|report| with_orphaned_layers(context, report))
         .map(within_limit)
         .ok_or_else(|| Status::invalid_argument("the result of a build step is invalid"))?;
-    while is_awaited(context, &report) {
+    while awaits_attempt(&context.local_state(), &report.build, node, report.attempt) {
         let artefact = match &report.end {
             BuildStepResult::Artefact { digest, .. } => Some(digest),
             BuildStepResult::Images | BuildStepResult::Failed { .. } => None,
@@ -92,17 +92,6 @@ fn within_limit(report: BuildReport) -> BuildReport {
         layers: Vec::new(),
         ..report
     }
-}
-
-/// Returns whether the build still waits for this attempt.
-fn is_awaited(context: &Context, report: &BuildReport) -> bool {
-    let state = context.local_state();
-    let pending_step = state
-        .builds
-        .get(&report.build)
-        .and_then(|build| build.pending_step());
-    let attempt_of = |step: &BuildStep| (step.node, step.attempt);
-    pending_step.is_some_and(|step| attempt_of(step) == (Some(report.node), report.attempt))
 }
 
 /// Returns whether this node stores the file with `digest`, and resets its age so that it is not

@@ -18,7 +18,7 @@ use crate::{Context, assignments::artefact, copies, registries};
 
 /// The builds and attempts last sent to a worker. The rest of a `BuildOrder` does not change,
 /// except for how its download addresses are sorted.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 pub(crate) struct SentBuilds(Option<BTreeSet<(BuildId, u32)>>);
 
 impl SentBuilds {
@@ -36,16 +36,14 @@ impl SentBuilds {
             .filter_map(|build| Some((build, build.pending_step()?)))
             .filter(|(_, step)| step.node == Some(node))
             .collect();
-        let current = Self(Some(
-            steps
-                .iter()
-                .map(|(build, step)| (build.id.clone(), step.attempt))
-                .collect(),
-        ));
-        if *self == current {
+        let attempts = steps
+            .iter()
+            .map(|(build, step)| (build.id.clone(), step.attempt));
+        let current = Some(attempts.collect::<BTreeSet<_>>());
+        if self.0 == current {
             return None;
         }
-        *self = current;
+        self.0 = current;
         let builds = steps
             .into_iter()
             .map(|(build, step)| order(context, state, build, step).encode().into());

@@ -74,14 +74,10 @@ impl Outputs {
 impl Tail {
     /// If the buffer is too large, drops the excess and the rest of the line that it ends in.
     fn trim(&mut self) {
-        let Some(excess) = self
-            .data
-            .len()
-            .checked_sub(BUFFER_BYTES)
-            .filter(|excess| *excess > 0)
-        else {
+        let excess = self.data.len().saturating_sub(BUFFER_BYTES);
+        if excess == 0 {
             return;
-        };
+        }
         let line = self.data[excess..].iter().position(|byte| *byte == b'\n');
         let cut = line.map_or(self.data.len(), |line| excess + line + 1);
         self.data.drain(..cut);

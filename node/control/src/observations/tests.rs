@@ -5,6 +5,7 @@
 use fleet_model::{
     environment::{Environment, Previous, Settings},
     ids::{EnvironmentName, FrontendId, ServiceName},
+    scaling::FrontendUsage,
 };
 use futures::FutureExt as _;
 
@@ -175,13 +176,16 @@ fn only_measurements_of_autoscaled_services_wake_the_planner() {
     };
     let wakes = || observations.wait_for_measurement().now_or_never().is_some();
     let mut state = state("plain");
-    observations.record_usage(&state, NodeId(1), Time(1_000), &[reading(1_000)]);
+    observations
+        .measure(|signals| signals.record_usage(&state, NodeId(1), Time(1_000), &[reading(1_000)]));
     assert!(!wakes(), "no service is autoscaled");
 
     enable_autoscaling(&mut state);
-    observations.record_usage(&state, NodeId(2), Time(1_500), &[reading(1_500)]);
+    observations
+        .measure(|signals| signals.record_usage(&state, NodeId(2), Time(1_500), &[reading(1_500)]));
     assert!(!wakes(), "it runs on another node");
-    observations.record_usage(&state, NodeId(1), Time(2_000), &[reading(2_000)]);
+    observations
+        .measure(|signals| signals.record_usage(&state, NodeId(1), Time(2_000), &[reading(2_000)]));
     assert!(wakes());
     let services_to_evaluate_count =
         |data: &Observations| data.signals.services_to_evaluate().count();

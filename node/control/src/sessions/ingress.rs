@@ -4,7 +4,7 @@
 //! `generation`. An order's `fence` (Raft term and log index) lets the ingress reject orders from a
 //! former leader.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use fleet_model::{
     State,
@@ -56,9 +56,14 @@ impl IngressSessions for Sessions {
         tracing::info!(%node, process, generation = hello.applied_generation, "ingress session opened");
         let (orders, outgoing) = mpsc::channel(QUEUE_CAPACITY);
         tokio::spawn(async move {
-            context
-                .observations
-                .ingress_opened(node, process, hello_observation(&context, &hello));
+            let observations = &context.observations;
+            let first = observe(
+                &context,
+                hello.applied_generation,
+                &hello.busy,
+                &hello.outdated,
+            );
+            observations.ingress_opened(node, process, first);
             let full_table_requested = Notify::new();
             let mut clean_exit = false;
             let end = tokio::select! {
@@ -67,9 +72,7 @@ impl IngressSessions for Sessions {
                 status = receive_reports(&context, node, &hello, reports, &full_table_requested, &mut clean_exit) => status,
                 () = send_orders(&context, &hello, &full_table_requested, orders.clone()) => None,
             };
-            context
-                .observations
-                .ingress_closed(node, process, clean_exit);
+            observations.ingress_closed(node, process, clean_exit);
             tracing::info!(%node, process, clean_exit, "ingress session ended");
             if let Some(status) = end {
                 let _ = orders.send(Err(status)).await;
@@ -88,7 +91,7 @@ async fn receive_reports(
     full_table_requested: &Notify,
     clean_exit: &mut bool,
 ) -> Option<Status> {
-    let process = hello.process_nonce;
+    let (observations, process) = (&context.observations, hello.process_nonce);
     while let Some(report) = reports.next().await {
         let status = match report {
             Ok(report) => match report.report {
@@ -113,24 +116,20 @@ async fn receive_reports(
         if !status.stopping {
             let support =
                 IngressSupport::new(hello.supports_tls_and_balancers, &status.listen_errors);
-            context.observations.record_ingress_support(node, support);
+            observations.record_ingress_support(node, support);
         }
         let state = context.local_state();
-        let observation = status_observation(context, &status);
-        let responses = response_counts(&state, &status);
-        context
-            .observations
-            .record_responses(&state, responses, observation.last_seen);
-        let process_key = (node, process);
-        context.observations.record_traffic(
-            &state,
-            process_key,
-            observation.last_seen,
-            &traffic(&status),
+        let observation = observe(
+            context,
+            status.applied_generation,
+            &status.busy,
+            &status.outdated,
         );
-        context
-            .observations
-            .record_ingress_status(node, process, observation);
+        let now = observation.last_seen;
+        observations.record_responses(&state, response_counts(&state, &status), now);
+        let counts = traffic(&status);
+        observations.measure(|signals| signals.record_traffic(&state, node, process, now, &counts));
+        observations.record_ingress_status(node, process, observation);
     }
     None
 }
@@ -189,21 +188,18 @@ async fn send_orders(
     }
 }
 
-fn hello_observation(context: &Context, hello: &IngressHello) -> IngressObservation {
+/// Converts the fields that a hello and a status share.
+fn observe(
+    context: &Context,
+    applied_route_version: u64,
+    busy: &[u64],
+    outdated: &[OldestRoutes],
+) -> IngressObservation {
     IngressObservation {
         last_seen: context.now(),
-        applied_route_version: hello.applied_generation,
-        busy_frontends: hello.busy.iter().copied().map(FrontendId).collect(),
-        oldest_in_flight_versions: oldest_in_flight_versions(&hello.outdated),
-    }
-}
-
-fn status_observation(context: &Context, status: &IngressStatus) -> IngressObservation {
-    IngressObservation {
-        last_seen: context.now(),
-        applied_route_version: status.applied_generation,
-        busy_frontends: status.busy.iter().copied().map(FrontendId).collect(),
-        oldest_in_flight_versions: oldest_in_flight_versions(&status.outdated),
+        applied_route_version,
+        busy_frontends: busy.iter().copied().map(FrontendId).collect(),
+        oldest_in_flight_versions: oldest_in_flight_versions(outdated),
     }
 }
 
@@ -239,9 +235,7 @@ fn traffic(status: &IngressStatus) -> Vec<FrontendTraffic> {
 }
 
 /// Returns, for each environment, the oldest route version that a request in flight still uses.
-fn oldest_in_flight_versions(
-    routes: &[OldestRoutes],
-) -> std::collections::BTreeMap<EnvironmentKey, u64> {
+fn oldest_in_flight_versions(routes: &[OldestRoutes]) -> BTreeMap<EnvironmentKey, u64> {
     routes
         .iter()
         .filter_map(|routes| {

@@ -34,7 +34,7 @@ use super::{
 use crate::{
     Context,
     assignments::SentAssignments,
-    builds::{ended, orders::SentBuilds, output::Output},
+    builds::{awaits_attempt, ended, is_running, orders::SentBuilds, output::Output},
     context::control_addresses,
     observations::{DuplicateNode, Incarnation},
 };
@@ -153,9 +153,8 @@ async fn receive_reports(
     mut reports: Streaming<WorkerReport>,
     queues: Queues,
 ) -> Option<Status> {
-    context
-        .observations
-        .record_worker_message(node, context.now());
+    let observations = &context.observations;
+    observations.record_worker_message(node, context.now());
     record_facts(context, node, facts(hello, &hello.capabilities)).await;
     while let Some(report) = reports.next().await {
         let report = match report {
@@ -165,9 +164,7 @@ async fn receive_reports(
                 return None;
             }
         };
-        context
-            .observations
-            .record_worker_message(node, context.now());
+        observations.record_worker_message(node, context.now());
         match report {
             Some(worker_report::Report::Observed(observed)) => {
                 queues.observations.send(observed.frontends).ok()?;
@@ -191,12 +188,11 @@ async fn receive_reports(
             }
             Some(worker_report::Report::Usage(usage)) => {
                 let (state, now) = (context.local_state(), context.now());
-                context
-                    .observations
-                    .record_usage(&state, node, now, &samples(&usage));
+                let usage = samples(&usage);
+                observations.measure(|signals| signals.record_usage(&state, node, now, &usage));
             }
             Some(worker_report::Report::Volumes(report)) => {
-                context.observations.record_volumes(node, report.volumes);
+                observations.record_volumes(node, report.volumes);
                 queues.deleted_volumes.send_replace(report.deleted);
             }
             None => {}
@@ -236,11 +232,7 @@ fn record_output(context: &Context, node: NodeId, output: BuildOutput) {
     let Some(build) = BuildId::parse(&output.build_id) else {
         return;
     };
-    let step = state
-        .builds
-        .get(&build)
-        .and_then(|build| build.pending_step());
-    if step.is_some_and(|step| (step.node, step.attempt) == (Some(node), output.attempt)) {
+    if awaits_attempt(&state, &build, node, output.attempt) {
         context.observations.append_output(Output {
             build,
             attempt: output.attempt,
@@ -249,13 +241,9 @@ fn record_output(context: &Context, node: NodeId, output: BuildOutput) {
             first: output.first,
         });
     }
-    let is_running = |build: &BuildId| {
-        state
-            .builds
-            .get(build)
-            .is_some_and(|b| b.pending_step().is_some())
-    };
-    context.observations.prune_output(is_running);
+    context
+        .observations
+        .prune_output(|build| is_running(&state, build));
 }
 
 /// Commits build results. An invalid result ends the session.

@@ -12,7 +12,10 @@ use tonic::Status;
 use super::super::progress::lost_leadership;
 use crate::{
     api::{instant, resolve},
-    builds::log::{Line, Reader, has_log},
+    builds::{
+        is_running,
+        log::{Line, Reader, has_log},
+    },
     context::Context,
     errors::{leader_changed, rejected},
     forward,
@@ -80,10 +83,7 @@ async fn read(
     loop {
         output_changes.borrow_and_update();
         let state = states.borrow_and_update().clone();
-        let running = state
-            .builds
-            .get(&build)
-            .is_some_and(|b| b.pending_step().is_some());
+        let running = is_running(&state, &build);
         let lines = reader.next(&state).await;
         let message = match lines.last() {
             Some(last) => Some(response(&lines, last.end)),

@@ -5,7 +5,6 @@
 //! state.
 
 use std::collections::VecDeque;
-use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
@@ -35,9 +34,9 @@ impl Checkpoint {
     pub(super) async fn hash(self: Arc<Self>) -> Option<Bytes> {
         let task = tokio::task::spawn_blocking(move || {
             let compute = || {
-                let mut hasher = Hasher(Sha256::new());
+                let mut hasher = Sha256::new();
                 self.view.write(&mut hasher).ok()?;
-                Some(Bytes::copy_from_slice(&hasher.0.finalize()))
+                Some(Bytes::copy_from_slice(&hasher.finalize()))
             };
             self.hash.get_or_init(compute).clone()
         });
@@ -69,18 +68,5 @@ impl Checkpoints {
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<Checkpoint>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-struct Hasher(Sha256);
-
-impl io::Write for Hasher {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.update(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }

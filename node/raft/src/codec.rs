@@ -66,6 +66,11 @@ pub(super) fn from_value<M: Message + Default>(mut value: Bytes) -> Result<M, De
     M::decode(body).map_err(|error| DecodeError::Malformed(error.to_string()))
 }
 
+/// Decodes a log entry of the database.
+pub(super) fn entry_from_value(value: Bytes) -> Result<Entry, DecodeError> {
+    entry_from_proto(from_value(value)?)
+}
+
 // === vote ===
 
 pub(super) fn vote_to_proto(vote: &Vote) -> proto::RaftVote {

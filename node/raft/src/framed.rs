@@ -165,15 +165,15 @@ impl<R: Read, H: Header> Reader<R, H> {
             hash: Sha256::new(),
         };
         let mut head = vec![0; 16];
-        match input.fill(&mut head[..8], "header") {
+        match input.fill::<H>(&mut head[..8], "header") {
             // The file is too short to have a magic number.
-            Err(ReadFailure::Damaged(_)) => return Err(Error::WrongMagic(H::KIND)),
-            read => read.map_err(damaged::<H>)?,
+            Err(Error::Damaged { .. }) => return Err(Error::WrongMagic(H::KIND)),
+            read => read?,
         }
         if &head[..8] != H::MAGIC {
             return Err(Error::WrongMagic(H::KIND));
         }
-        input.fill(&mut head[8..], "header").map_err(damaged::<H>)?;
+        input.fill::<H>(&mut head[8..], "header")?;
         let found = u32_at(&head, 8);
         if found != H::VERSION {
             let (kind, known) = (H::KIND, H::VERSION);
@@ -185,11 +185,9 @@ impl<R: Read, H: Header> Reader<R, H> {
         }
         let end = 16 + length as usize;
         head.resize(end, 0);
-        input
-            .fill(&mut head[16..], "header")
-            .map_err(damaged::<H>)?;
+        input.fill::<H>(&mut head[16..], "header")?;
         let mut sum = [0; 4];
-        input.fill(&mut sum, "header").map_err(damaged::<H>)?;
+        input.fill::<H>(&mut sum, "header")?;
         if u32::from_le_bytes(sum) != crc32c::crc32c(&head) {
             return Err(damaged::<H>("header checksum"));
         }
@@ -218,14 +216,14 @@ impl<R: Read, H: Header> Reader<R, H> {
             return Ok(false);
         }
         let mut word = [0; 4];
-        self.input.fill(&mut word, "block").map_err(damaged::<H>)?;
+        self.input.fill::<H>(&mut word, "block")?;
         let stored = u32::from_le_bytes(word) as usize;
         if stored == 0 {
             self.check_trailer()?;
             return Ok(false);
         }
         let mut sizes = [0; 8];
-        self.input.fill(&mut sizes, "block").map_err(damaged::<H>)?;
+        self.input.fill::<H>(&mut sizes, "block")?;
         let (raw_bytes, sum) = (u32_at(&sizes, 0) as usize, u32_at(&sizes, 4));
         // zstd slightly enlarges incompressible data.
         if raw_bytes == 0 || raw_bytes > BLOCK || stored > 2 * BLOCK {
@@ -235,7 +233,7 @@ impl<R: Read, H: Header> Reader<R, H> {
             )));
         }
         let mut bytes = vec![0; stored];
-        self.input.fill(&mut bytes, "block").map_err(damaged::<H>)?;
+        self.input.fill::<H>(&mut bytes, "block")?;
         if crc32c::crc32c(&bytes) != sum {
             return Err(damaged::<H>(format!("block {} checksum", self.blocks)));
         }
@@ -255,14 +253,10 @@ impl<R: Read, H: Header> Reader<R, H> {
 
     fn check_trailer(&mut self) -> Result<(), Error> {
         let mut counts = [0; 16];
-        self.input
-            .fill(&mut counts, "trailer")
-            .map_err(damaged::<H>)?;
+        self.input.fill::<H>(&mut counts, "trailer")?;
         let hash = self.input.hash.clone().finalize();
         let mut rest = [0; 40];
-        self.input
-            .fill(&mut rest, "trailer")
-            .map_err(damaged::<H>)?;
+        self.input.fill::<H>(&mut rest, "trailer")?;
         if u64_at(&counts, 0) != self.blocks || u64_at(&counts, 8) != self.raw_bytes {
             return Err(damaged::<H>("blocks are missing or added"));
         }
@@ -311,14 +305,13 @@ impl<W: Write> Hashing<W> {
 }
 
 impl<R: Read> Hashing<R> {
-    fn fill(&mut self, bytes: &mut [u8], part: &str) -> Result<(), ReadFailure> {
+    /// Fills `bytes` from the named `part` of a file of kind `H`.
+    fn fill<H: Header>(&mut self, bytes: &mut [u8], part: &str) -> Result<(), Error> {
         self.inner
             .read_exact(bytes)
             .map_err(|error| match error.kind() {
-                io::ErrorKind::UnexpectedEof => {
-                    ReadFailure::from(format!("it ends within its {part}"))
-                }
-                _ => ReadFailure::Io(error),
+                io::ErrorKind::UnexpectedEof => damaged::<H>(format!("it ends within its {part}")),
+                _ => Error::Io(error),
             })?;
         self.hash.update(&*bytes);
         Ok(())
@@ -337,25 +330,10 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(word)
 }
 
-/// An error that does not yet name the kind of file.
-enum ReadFailure {
-    Io(io::Error),
-    Damaged(String),
-}
-
-impl<T: Into<String>> From<T> for ReadFailure {
-    fn from(what: T) -> Self {
-        Self::Damaged(what.into())
-    }
-}
-
-fn damaged<H: Header>(failure: impl Into<ReadFailure>) -> Error {
-    match failure.into() {
-        ReadFailure::Io(error) => Error::Io(error),
-        ReadFailure::Damaged(what) => Error::Damaged {
-            kind: H::KIND,
-            what,
-        },
+fn damaged<H: Header>(what: impl Into<String>) -> Error {
+    Error::Damaged {
+        kind: H::KIND,
+        what: what.into(),
     }
 }
 

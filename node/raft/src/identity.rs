@@ -11,15 +11,12 @@ use std::path::Path;
 use fleet_proto::internal::RaftIdentity;
 
 use super::codec;
-use super::log_store::{LogIo, MetaKey, Op, Summary};
+use super::log_store::{self, LogIo, MetaKey, Op, Summary};
 use super::{OpenError, Options};
 
 /// Reads the identity of a store. Returns `None` if its creation was not completed.
 pub(super) fn read(io: &dyn LogIo) -> io::Result<Option<RaftIdentity>> {
-    match io.meta(MetaKey::Identity)? {
-        None => Ok(None),
-        Some(value) => Ok(Some(codec::from_value(value)?)),
-    }
+    log_store::read_meta(io, MetaKey::Identity)
 }
 
 /// Writes the identity of a new store durably.

@@ -19,13 +19,13 @@ mod rocks;
 use std::convert::Infallible;
 use std::io::Result;
 use std::ops::Deref;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use fleet_proto::internal as proto;
 use openraft::OptionalSend;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::vote::RaftLeaderId;
+use prost::Message;
 use tokio::sync::{mpsc, oneshot};
 
 pub use flusher::Counters;
@@ -156,15 +156,13 @@ impl LogStore {
             status,
             io,
         });
-        Ok((
-            Self {
-                shared,
-                flusher,
-                on_fatal,
-                closed: Some(closed),
-            },
-            summary,
-        ))
+        let store = Self {
+            shared,
+            flusher,
+            on_fatal,
+            closed: Some(closed),
+        };
+        Ok((store, summary))
     }
 
     /// Returns a [`CloseWaiter`] for this store. Only the first call gets one that really waits.
@@ -216,8 +214,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<()> {
-        let value = codec::to_value(&codec::vote_to_proto(vote));
-        self.write(vec![Op::PutMeta(MetaKey::Vote, value)])?;
+        self.write(vec![Op::put_vote(vote)])?;
         let term = vote.leader_id().term();
         self.submit_and_wait(|done| Request::Vote { term, done })
             .await?;
@@ -231,8 +228,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         };
         // No fsync: the commit index is only a hint for the next start, and becomes durable with
         // the next sync.
-        let value = codec::to_value(&codec::log_id_to_proto(&committed));
-        self.write(vec![Op::PutMeta(MetaKey::Committed, value)])
+        self.write(vec![Op::put_log_id(MetaKey::Committed, &committed)])
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>> {
@@ -250,15 +246,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             return Ok(());
         };
         self.shared.lock().check_contiguous(&entries)?;
-        let put = |entry: &Entry| {
-            Op::PutEntry(
-                entry.index(),
-                codec::to_value(&codec::entry_to_proto(entry)),
-            )
-        };
         let has_membership = entries.iter().any(|entry| entry.get_membership().is_some());
         let count = entries.len() as u64;
-        self.write(entries.iter().map(put).collect())?;
+        self.write(entries.iter().map(Op::put_entry).collect())?;
         self.shared.lock().append(entries);
         self.flusher.submit(Request::Append {
             last_index: last.index,
@@ -295,9 +285,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
             log.first_index
         };
-        let purged = codec::to_value(&codec::log_id_to_proto(&upto));
         self.write(vec![
-            Op::PutMeta(MetaKey::Purged, purged),
+            Op::put_log_id(MetaKey::Purged, &upto),
             Op::PurgeEntries(first..upto.index + 1),
         ])?;
         self.shared.lock().purge(upto);
@@ -307,9 +296,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, Log> {
-        self.log
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The id of the entry just before `index`, if there is one.
@@ -371,17 +358,11 @@ impl Log {
 }
 
 fn load(io: &dyn LogIo) -> Result<Log> {
-    let vote = match io.meta(MetaKey::Vote)? {
-        None => None,
-        Some(value) => {
-            let vote: proto::RaftVote = codec::from_value(value)?;
-            Some(codec::vote_from_proto(&vote))
-        }
-    };
+    let vote = read_meta(io, MetaKey::Vote)?.map(|vote| codec::vote_from_proto(&vote));
     let purged = log_id(io, MetaKey::Purged)?;
     let last = match io.last()? {
         None => None,
-        Some((_, value)) => Some(codec::entry_from_proto(codec::from_value(value)?)?.log_id),
+        Some((_, value)) => Some(codec::entry_from_value(value)?.log_id),
     };
     let mut first_index = purged.map_or(0, |id| id.index + 1);
     io.scan(first_index..u64::MAX, &mut |index, _| {
@@ -429,9 +410,9 @@ fn summary_of(log: &Log, mark: Mark) -> Summary {
 }
 
 pub(super) fn log_id(io: &dyn LogIo, key: MetaKey) -> Result<Option<LogId>> {
-    let Some(value) = io.meta(key)? else {
-        return Ok(None);
-    };
-    let id: proto::RaftLogId = codec::from_value(value)?;
-    Ok(Some(codec::log_id_from_proto(&id)))
+    Ok(read_meta(io, key)?.map(|id| codec::log_id_from_proto(&id)))
+}
+
+pub(super) fn read_meta<M: Message + Default>(io: &dyn LogIo, key: MetaKey) -> Result<Option<M>> {
+    Ok(io.meta(key)?.map(codec::from_value).transpose()?)
 }

@@ -13,11 +13,10 @@ use std::io;
 use openraft::impls::BasicNode;
 use openraft::vote::RaftLeaderId;
 
-use super::codec;
 use super::identity;
 use super::log_store::{LogIo, Mark, MetaKey, Op, Rocks};
 use super::machine::{SnapshotView, StateMachine};
-use super::snapshot::{SnapshotDir, SnapshotError};
+use super::snapshot::SnapshotDir;
 use super::types::{LeaderId, LogId, Membership, Payload, SnapshotMeta, StoredMembership, Vote};
 use super::{OpenError, Options, applier, salvage, storage};
 
@@ -97,12 +96,10 @@ pub fn create_from_state(
     // The snapshot must be durable before the purge point.
     snapshots.write(&meta, view).map_err(failed)?;
     let term = highest_term.max(at.term) + TERMS_SKIPPED;
-    let vote = Vote::new(term, options.node_id);
-    let id = codec::to_value(&codec::log_id_to_proto(&last));
     let ops = vec![
-        Op::PutMeta(MetaKey::Vote, codec::to_value(&codec::vote_to_proto(&vote))),
-        Op::PutMeta(MetaKey::Committed, id.clone()),
-        Op::PutMeta(MetaKey::Purged, id),
+        Op::put_vote(&Vote::new(term, options.node_id)),
+        Op::put_log_id(MetaKey::Committed, &last),
+        Op::put_log_id(MetaKey::Purged, &last),
     ];
     rocks.write(ops).map_err(failed)?;
     // Written after the data, because a store without an identity (its cluster id and node id)
@@ -138,10 +135,7 @@ pub fn read_stored_state(
         let mut body = file.body().map_err(|error| damaged(options, &error))?;
         machine
             .restore(&mut body)
-            .map_err(|error| OpenError::Corrupt {
-                dir: options.snapshot_dir.clone(),
-                what: error.to_string(),
-            })?;
+            .map_err(|error| damaged(options, &error))?;
         membership = meta.last_membership.membership().clone();
     }
     let replayed = prefix.for_each(|entry| {
@@ -172,7 +166,7 @@ pub fn read_stored_state(
     })
 }
 
-fn damaged(options: &Options, error: &SnapshotError) -> OpenError {
+fn damaged(options: &Options, error: &impl ToString) -> OpenError {
     OpenError::Corrupt {
         dir: options.snapshot_dir.clone(),
         what: error.to_string(),

@@ -20,10 +20,7 @@ use super::{Fault, Handle, codec};
 
 /// The last repair of a store.
 pub(super) fn read_last(io: &dyn LogIo) -> io::Result<Option<RaftRepair>> {
-    Ok(io
-        .meta(MetaKey::Repair)?
-        .map(codec::from_value)
-        .transpose()?)
+    log_store::read_meta(io, MetaKey::Repair)
 }
 
 /// The last repair of a store, unless it is complete.
@@ -103,12 +100,6 @@ async fn is_ahead(handle: &Handle, node: u64, address: &str, last: Option<LogId>
     };
     let call = client.pre_vote(core.call_metadata.request(node, probe));
     let answer = timeout(core.timers.election_max, call).await.ok()?.ok()?;
-    Some(
-        answer
-            .get_ref()
-            .last_log_id
-            .as_ref()
-            .map(codec::log_id_from_proto)
-            > last,
-    )
+    let their_last = answer.get_ref().last_log_id.as_ref();
+    Some(their_last.map(codec::log_id_from_proto) > last)
 }

@@ -115,23 +115,19 @@ fn rebuild(options: &Options, prefix: &Prefix) -> io::Result<()> {
     // The new term is above that of every vote that the node may have lost. The vote is for node 0,
     // which does not exist, so any candidate of the new term ranks higher.
     let term = prefix.term + 1;
-    let vote = codec::vote_to_proto(&Vote::new(term, 0));
     let mut ops = vec![
-        Op::PutMeta(MetaKey::Vote, codec::to_value(&vote)),
+        Op::put_vote(&Vote::new(term, 0)),
         Op::PutMeta(MetaKey::Repair, codec::to_value(&repair)),
     ];
     for (key, id) in [
         (MetaKey::Purged, prefix.snapshot_end()),
         (MetaKey::Committed, prefix.committed),
     ] {
-        ops.extend(id.map(|id| Op::PutMeta(key, codec::to_value(&codec::log_id_to_proto(&id)))));
+        ops.extend(id.map(|id| Op::put_log_id(key, &id)));
     }
     rocks.write(ops)?;
     identity::write(&rocks, &options.cluster_id, options.node_id)?;
-    prefix.for_each(|entry| {
-        let value = codec::to_value(&codec::entry_to_proto(&entry));
-        rocks.write(vec![Op::PutEntry(entry.log_id.index, value)])
-    })?;
+    prefix.for_each(|entry| rocks.write(vec![Op::put_entry(&entry)]))?;
     rocks.sync()?;
     let index = prefix.last_index();
     rocks.write_mark(Mark { index, term })

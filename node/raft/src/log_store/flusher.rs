@@ -11,8 +11,8 @@
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use openraft::storage::IOFlushed;
@@ -127,10 +127,7 @@ impl Flusher {
 
     /// Queues a request after all earlier ones. Its data must already be written.
     pub(super) fn submit(&self, request: Request) -> io::Result<()> {
-        let queue = self
-            .queue
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner());
+        let queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
         queue
             .send(request)
             .map_err(|_| io::Error::other("the flusher has stopped"))
@@ -178,12 +175,7 @@ impl FlushThread {
             Err(RecvTimeoutError::Timeout) => return true,
             Err(RecvTimeoutError::Disconnected) => return false,
         }
-        while batch.len() < MAX_BATCH {
-            match requests.try_recv() {
-                Ok(request) => batch.push(request),
-                Err(TryRecvError::Empty | TryRecvError::Disconnected) => break,
-            }
-        }
+        batch.extend(requests.try_iter().take(MAX_BATCH - batch.len()));
         true
     }
 

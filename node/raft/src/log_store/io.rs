@@ -9,6 +9,9 @@ use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 
+use crate::codec;
+use crate::types::{Entry, LogId, Vote};
+
 /// The keys of the metadata that is stored with the log. Their names on disk never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MetaKey {
@@ -47,6 +50,21 @@ pub enum Op {
     PurgeEntries(Range<u64>),
     /// Stores a metadata value.
     PutMeta(MetaKey, Bytes),
+}
+
+impl Op {
+    pub(crate) fn put_entry(entry: &Entry) -> Self {
+        let value = codec::to_value(&codec::entry_to_proto(entry));
+        Self::PutEntry(entry.log_id.index, value)
+    }
+
+    pub(crate) fn put_vote(vote: &Vote) -> Self {
+        Self::PutMeta(MetaKey::Vote, codec::to_value(&codec::vote_to_proto(vote)))
+    }
+
+    pub(crate) fn put_log_id(key: MetaKey, id: &LogId) -> Self {
+        Self::PutMeta(key, codec::to_value(&codec::log_id_to_proto(id)))
+    }
 }
 
 /// The highest durable index and term. It is stored apart from the log, so that a node detects a

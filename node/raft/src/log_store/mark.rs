@@ -14,7 +14,7 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::Mutex;
+use std::sync::{Mutex, PoisonError};
 
 use super::io::Mark;
 
@@ -52,17 +52,11 @@ impl MarkFile {
     }
 
     pub(super) fn read(&self) -> Mark {
-        self.state
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner())
-            .1
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).1
     }
 
     pub(super) fn write(&self, mark: Mark) -> io::Result<()> {
-        let mut state = self
-            .state
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let sequence = state.0 + 1;
         let slot = sequence as usize % 2;
         self.file

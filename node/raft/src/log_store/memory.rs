@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::{ControlFlow, Range};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
@@ -103,7 +103,7 @@ impl MemoryDisk {
         self.shared
             .state
             .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner())
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -120,7 +120,7 @@ impl LogIo for MemoryDisk {
             .shared
             .syncs_unblocked
             .wait_while(self.lock(), |state| state.syncs_blocked);
-        let mut state = state.unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut state = state.unwrap_or_else(PoisonError::into_inner);
         if let Some(remaining) = state.fail_after {
             if remaining == 0 {
                 state.fail_after = None;

@@ -91,7 +91,7 @@ fn from_disk(shared: &Shared, start: u64, end: u64, max_bytes: usize) -> io::Res
                 last.log_id.index
             )));
         }
-        let entry = codec::entry_from_proto(codec::from_value(value)?)?;
+        let entry = codec::entry_from_value(value)?;
         if entry.log_id.index != index {
             return Err(damaged(format!(
                 "entry {} stored at {index}",

@@ -152,7 +152,7 @@ pub(super) fn scan(
 ) -> io::Result<()> {
     let next = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
     io.scan(next(previous)..u64::MAX, &mut |index, value| {
-        let entry = codec::entry_from_proto(codec::from_value(value)?)?;
+        let entry = codec::entry_from_value(value)?;
         if index != next(previous) || Some(entry.log_id) < previous {
             let what = format!(
                 "entry {} is neither in the log nor in a snapshot",

@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
@@ -13,11 +12,11 @@ use crate::types::SnapshotMeta;
 /// A file being received. Dropping it unfinished removes it.
 pub(crate) struct Incoming {
     dir: SnapshotDir,
-    path: PathBuf,
-    file: Option<File>,
+    /// Its length is the announced one.
+    snapshot: SnapshotFile,
     hash: Sha256,
-    length: u64,
-    expected_length: u64,
+    received: u64,
+    finished: bool,
 }
 
 impl Incoming {
@@ -31,25 +30,25 @@ impl Incoming {
             .open(&path)?;
         Ok(Self {
             dir: dir.clone(),
-            path,
-            file: Some(file),
+            snapshot: SnapshotFile {
+                file: Arc::new(file),
+                path,
+                length: expected_length,
+            },
             hash: Sha256::new(),
-            length: 0,
-            expected_length,
+            received: 0,
+            finished: false,
         })
     }
 
     /// Appends bytes. Fails if the file becomes longer than announced.
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
-        self.length += bytes.len() as u64;
-        if self.length > self.expected_length {
+        self.received += bytes.len() as u64;
+        if self.received > self.snapshot.length {
             return Err(SnapshotError::Damaged("longer than announced".to_owned()));
         }
         self.hash.update(bytes);
-        if let Some(file) = &mut self.file {
-            file.write_all(bytes)?;
-        }
-        Ok(())
+        Ok(self.snapshot.file.write_all(bytes)?)
     }
 
     /// Checks the length and the hash, syncs the file, and verifies that it is a snapshot of this
@@ -58,40 +57,27 @@ impl Incoming {
         mut self,
         sha256: &[u8],
     ) -> Result<(SnapshotMeta, SnapshotFile), SnapshotError> {
-        if self.length != self.expected_length {
+        if self.received != self.snapshot.length {
             return Err(SnapshotError::Damaged(format!(
                 "{} bytes of {} arrived",
-                self.length, self.expected_length
+                self.received, self.snapshot.length
             )));
         }
         if self.hash.finalize_reset()[..] != *sha256 {
             return Err(SnapshotError::Damaged("the hash does not match".to_owned()));
         }
-        let Some(file) = self.file.as_ref() else {
-            return Err(SnapshotError::Damaged("already finished".to_owned()));
-        };
-        file.sync_all()?;
-        let meta = self.dir.verify(file)?;
-        let Some(file) = self.file.take() else {
-            return Err(SnapshotError::Damaged("already finished".to_owned()));
-        };
-        let path = std::mem::take(&mut self.path);
-        Ok((
-            meta,
-            SnapshotFile {
-                file: Arc::new(file),
-                path,
-                length: self.length,
-            },
-        ))
+        self.snapshot.file.sync_all()?;
+        let meta = self.dir.verify(&self.snapshot.file)?;
+        self.finished = true;
+        Ok((meta, self.snapshot.clone()))
     }
 }
 
 impl Drop for Incoming {
     fn drop(&mut self) {
-        if self.file.is_some() {
+        if !self.finished {
             // Best effort: leftovers are removed when the process next starts.
-            let _ = std::fs::remove_file(&self.path);
+            let _ = std::fs::remove_file(&self.snapshot.path);
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use fleet_proto::internal::RaftSnapshotHeader;
 
@@ -46,11 +46,7 @@ impl SnapshotDir {
         let mut names = Vec::new();
         for entry in fs::read_dir(dir)? {
             let path = entry?.path();
-            let name = path
-                .file_name()
-                .unwrap_or_default()
-                .to_string_lossy()
-                .into_owned();
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
             if name.ends_with(TEMPORARY_SUFFIX) {
                 fs::remove_file(&path)?;
             } else if name.ends_with(SUFFIX) {
@@ -61,7 +57,7 @@ impl SnapshotDir {
         names.sort();
         let this = Self::empty(dir, cluster_id);
         let newest = this.keep_newest_intact(names, purged)?;
-        this.set(newest);
+        *this.lock() = newest;
         Ok(this)
     }
 
@@ -235,15 +231,11 @@ impl SnapshotDir {
         Ok(found)
     }
 
-    fn set(&self, snapshot: Option<(SnapshotMeta, SnapshotFile)>) {
-        *self.lock() = snapshot;
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Option<(SnapshotMeta, SnapshotFile)>> {
+    fn lock(&self) -> MutexGuard<'_, Option<(SnapshotMeta, SnapshotFile)>> {
         self.inner
             .current
             .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner())
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -44,7 +44,7 @@ impl NetStreamAppend<TypeConfig> for Network {
             let mut client = self.client(self.purpose)?;
             let (requests, sent_permits) = one_at_a_time(input);
             let messages = requests.map(append_to_proto);
-            let request = self.call_metadata.request(self.target, messages);
+            let request = self.request(messages);
             let opening = timeout(option.soft_ttl(), client.append(request)).await;
             let open_result = match opening {
                 Ok(Ok(response)) => Ok(response.into_inner()),
@@ -141,7 +141,7 @@ impl Responses<'_> {
     }
 
     async fn receive(&mut self) -> Result<Option<StreamAppendResult<TypeConfig>>, String> {
-        let append_timeout = self.network.append_timeout;
+        let append_timeout = self.network.common.append_timeout;
         // A stream without a pending request may be idle for any time.
         let overdue = async {
             self.last_permit = self.sent_permits.recv().await;

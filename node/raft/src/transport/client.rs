@@ -10,7 +10,7 @@ use openraft::impls::BasicNode;
 use openraft::network::{Backoff, NetBackoff, NetTransferLeader, NetVote, RPCOption};
 use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse};
 use tonic::transport::Channel;
-use tonic::{Response, Status};
+use tonic::{Request, Response, Status};
 
 use super::message::{transfer_response_from_proto, transfer_to_proto, vote_response_from_proto};
 use super::{CallMetadata, Pool, Purpose, Voters};
@@ -18,7 +18,8 @@ use crate::types::TypeConfig;
 
 pub(super) type RpcError = RPCError<TypeConfig>;
 
-/// Creates the clients for openraft.
+/// Creates the clients for openraft, and holds what they have in common.
+#[derive(Clone)]
 pub(crate) struct NetworkFactory {
     pub(crate) pool: Pool,
     /// Adds the list of voters to vote requests.
@@ -37,11 +38,7 @@ pub(crate) struct Network {
     pub(super) target: u64,
     pub(super) address: String,
     pub(super) purpose: Purpose,
-    pub(super) pool: Pool,
-    voters: Voters,
-    pub(super) call_metadata: CallMetadata,
-    pub(super) append_timeout: Duration,
-    pub(super) snapshot_bytes_per_second: u64,
+    pub(super) common: NetworkFactory,
     /// The number of consecutive failures to open a stream.
     pub(super) open_failures: u32,
 }
@@ -52,11 +49,7 @@ impl NetworkFactory {
             target,
             address: node.addr.clone(),
             purpose,
-            pool: self.pool.clone(),
-            voters: self.voters.clone(),
-            call_metadata: self.call_metadata.clone(),
-            append_timeout: self.append_timeout,
-            snapshot_bytes_per_second: self.snapshot_bytes_per_second,
+            common: self.clone(),
             open_failures: 0,
         }
     }
@@ -80,9 +73,14 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
 
 impl Network {
     pub(super) fn client(&self, purpose: Purpose) -> Result<RaftClient<Channel>, RpcError> {
-        self.pool
+        self.common
+            .pool
             .client(self.target, &self.address, purpose)
             .map_err(|error| self.unreachable(error))
+    }
+
+    pub(super) fn request<M>(&self, message: M) -> Request<M> {
+        self.common.call_metadata.request(self.target, message)
     }
 
     /// Makes a call with a deadline. Every failure is reported as unreachable, because openraft
@@ -112,9 +110,7 @@ impl NetVote<TypeConfig> for Network {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let mut client = self.client(Purpose::Control)?;
-        let request = self
-            .call_metadata
-            .request(self.target, self.voters.encode(&request));
+        let request = self.request(self.common.voters.encode(&request));
         let response = self.call(option.soft_ttl(), client.vote(request)).await?;
         vote_response_from_proto(&response).map_err(|error| self.unreachable(error))
     }
@@ -125,9 +121,7 @@ impl NetVote<TypeConfig> for Network {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let mut client = self.client(Purpose::Control)?;
-        let request = self
-            .call_metadata
-            .request(self.target, self.voters.encode(&request));
+        let request = self.request(self.common.voters.encode(&request));
         let response = self
             .call(option.soft_ttl(), client.pre_vote(request))
             .await?;
@@ -142,9 +136,7 @@ impl NetTransferLeader<TypeConfig> for Network {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
         let mut client = self.client(Purpose::Control)?;
-        let request = self
-            .call_metadata
-            .request(self.target, transfer_to_proto(&request));
+        let request = self.request(transfer_to_proto(&request));
         let response = self
             .call(option.soft_ttl(), client.transfer_leader(request))
             .await?;

@@ -13,7 +13,7 @@ use tonic::Status;
 
 use crate::codec::{
     DecodeError, entry_from_proto, entry_to_proto, log_id_from_proto, log_id_to_proto,
-    vote_required, vote_to_proto,
+    vote_from_proto, vote_required, vote_to_proto,
 };
 use crate::types::{LogId, TypeConfig};
 
@@ -70,8 +70,7 @@ pub(super) fn append_response_from_proto(
         Some(Outcome::Matched(matched)) => Ok(Ok(id_from_proto(matched.log_id.as_ref()))),
         Some(Outcome::Conflict(id)) => Ok(Err(StreamAppendError::Conflict(log_id_from_proto(&id)))),
         Some(Outcome::HigherVote(vote)) => {
-            let vote = vote_required(Some(&vote), "RaftAppendResponse")?;
-            Ok(Err(StreamAppendError::HigherVote(vote)))
+            Ok(Err(StreamAppendError::HigherVote(vote_from_proto(&vote))))
         }
     }
 }

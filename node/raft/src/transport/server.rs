@@ -1,7 +1,7 @@
 //! The gRPC service that other control nodes call.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use fleet_proto::internal::raft_server::{Raft as RaftRpc, RaftServer};
 use fleet_proto::internal::{
@@ -96,15 +96,10 @@ impl RaftRpc for Service {
             watch: LeaderWatch::new(self.handle.clone(), caller.node),
         };
         let requests = decode_requests(requests, sender, failure.clone());
-        let answers = self
-            .handle
-            .core()
-            .raft
+        let raft = &self.handle.core().raft;
+        let answers = raft
             .stream_append(requests)
-            .map(|answer| match answer {
-                Ok(result) => Ok(append_response_to_proto(result)),
-                Err(fatal) => Err(Status::unavailable(fatal.to_string())),
-            });
+            .map(|answer| answer.map(append_response_to_proto).map_err(stopped));
         let last = futures::stream::once(async move { take_failure(&failure) })
             .filter_map(|failure| async move { failure.map(Err) });
         Ok(Response::new(Box::pin(answers.chain(last))))
@@ -138,13 +133,8 @@ impl RaftRpc for Service {
     ) -> Result<Response<RaftVoteResponse>, Status> {
         let message = self.check_caller(request)?;
         let request = vote_request_from_proto(&message).map_err(malformed)?;
-        let mut response = self
-            .handle
-            .core()
-            .raft
-            .pre_vote(request)
-            .await
-            .map_err(stopped)?;
+        let raft = &self.handle.core().raft;
+        let mut response = raft.pre_vote(request).await.map_err(stopped)?;
         response.vote_granted =
             response.vote_granted && repair::may_vote(&self.handle, &message).await;
         Ok(Response::new(vote_response_to_proto(&response)))
@@ -279,9 +269,7 @@ fn decode_requests(
             }
             Err(status) => status,
         };
-        *failure
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner()) = Some(status);
+        *failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(status);
         None
     })
 }
@@ -289,7 +277,7 @@ fn decode_requests(
 fn take_failure(failure: &Mutex<Option<Status>>) -> Option<Status> {
     failure
         .lock()
-        .unwrap_or_else(|poisoned| poisoned.into_inner())
+        .unwrap_or_else(PoisonError::into_inner)
         .take()
 }
 

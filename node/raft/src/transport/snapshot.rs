@@ -40,11 +40,12 @@ impl NetSnapshot<TypeConfig> for Network {
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let file = snapshot.snapshot;
-        let slowest = SLOWEST_BYTES_PER_SECOND.min(self.snapshot_bytes_per_second.max(1));
+        let rate = self.common.snapshot_bytes_per_second;
+        let slowest = SLOWEST_BYTES_PER_SECOND.min(rate.max(1));
         let deadline = option.hard_ttl() + Duration::from_secs(file.length / slowest);
-        let parts = parts(&vote, file, self.snapshot_bytes_per_second);
+        let parts = parts(&vote, file, rate);
         let mut client = self.client(Purpose::Snapshot)?;
-        let request = self.call_metadata.request(self.target, parts);
+        let request = self.request(parts);
         let response = tokio::select! {
             closed = cancel => return Err(closed.into()),
             response = tokio::time::timeout(deadline, client.snapshot(request)) => response,

@@ -111,15 +111,6 @@ impl Client {
         store: &Store,
     ) -> Result<(), Error> {
         let _lock = self.locks.lock(&object.digest).await;
-        self.fetch_locked(object, replicas, store).await
-    }
-
-    async fn fetch_locked(
-        &self,
-        object: &Object,
-        replicas: &[String],
-        store: &Store,
-    ) -> Result<(), Error> {
         let (local, digest) = (store.clone(), object.digest.clone());
         let has_intact_copy =
             move || Ok(local.open_verified(&digest)?.is_some() && local.touch_if_present(&digest)?);

@@ -63,7 +63,7 @@ impl Blobs for Service {
             Ok(present)
         })
         .await
-        .map_err(|error| status(&error))?;
+        .map_err(status)?;
         Ok(Response::new(HasResponse { held: present }))
     }
 
@@ -78,7 +78,7 @@ impl Blobs for Service {
         let store = self.store.clone();
         let download = blocking(move || Download::open(store, digest, offset))
             .await
-            .map_err(|error| status(&error))?;
+            .map_err(status)?;
         let Some(download) = download else {
             return Err(Status::not_found("this node does not have the object"));
         };
@@ -90,7 +90,7 @@ impl Blobs for Service {
         let chunks = stream::try_unfold(download, |mut download| async move {
             let (chunk, download) = blocking(move || Ok((download.next()?, download)))
                 .await
-                .map_err(|error| status(&error))?;
+                .map_err(status)?;
             match chunk {
                 NextMessage::Chunk(chunk) => Ok(Some((chunk, download))),
                 NextMessage::End => Ok(None),
@@ -194,7 +194,7 @@ fn parse(text: &str) -> Result<Digest, Status> {
 }
 
 /// Converts a store error to a gRPC status.
-fn status(error: &store::Error) -> Status {
+fn status(error: store::Error) -> Status {
     tracing::warn!(%error, "the artefact store failed");
     match error {
         store::Error::NoSpace { .. } | store::Error::TooLarge { .. } => {

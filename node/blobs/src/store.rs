@@ -97,11 +97,9 @@ impl Store {
             fs::create_dir_all(part).map_err(Error::io("create", part))?;
         }
         for leftover in entries(&inner.incoming)? {
-            let name = leftover.file_name().and_then(|name| name.to_str());
-            if name.and_then(Digest::parse).is_some() {
-                continue;
+            if digest_in_name(&leftover).is_none() {
+                fs::remove_file(&leftover).map_err(Error::io("remove", &leftover))?;
             }
-            fs::remove_file(&leftover).map_err(Error::io("remove", &leftover))?;
         }
         sync_directory(dir)?;
         Ok(Self {
@@ -154,19 +152,14 @@ impl Store {
     /// Returns the size of an object in bytes, or `None` if it is missing.
     pub fn size(&self, digest: &Digest) -> Result<Option<u64>, Error> {
         let path = self.path(digest);
-        match fs::metadata(&path) {
-            Ok(metadata) => Ok(Some(metadata.len())),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(Error::io("stat", &path)(error)),
-        }
+        Ok(if_exists(fs::metadata(&path), "stat", &path)?.map(|metadata| metadata.len()))
     }
 
     /// All objects, in the order of their names.
     pub fn list(&self) -> Result<Vec<Object>, Error> {
         let mut found = Vec::new();
         for path in entries(&self.inner.objects)? {
-            let name = path.file_name().and_then(|name| name.to_str());
-            let Some(digest) = name.and_then(Digest::parse) else {
+            let Some(digest) = digest_in_name(&path) else {
                 continue;
             };
             if let Some(size) = self.size(&digest)? {
@@ -180,11 +173,7 @@ impl Store {
     /// Opens an object without verifying it. The caller must verify what it reads.
     pub fn open_unverified(&self, digest: &Digest) -> Result<Option<File>, Error> {
         let path = self.path(digest);
-        match File::open(&path) {
-            Ok(file) => Ok(Some(file)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(Error::io("open", &path)(error)),
-        }
+        if_exists(File::open(&path), "open", &path)
     }
 
     /// Verifies an object and returns the same open file, rewound. A damaged object is quarantined
@@ -222,11 +211,7 @@ impl Store {
     pub fn remove(&self, digest: &Digest) -> Result<bool, Error> {
         let _objects_guard = self.lock_objects();
         let path = self.path(digest);
-        match fs::remove_file(&path) {
-            Ok(()) => Ok(true),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            Err(error) => Err(Error::io("remove", &path)(error)),
-        }
+        Ok(if_exists(fs::remove_file(&path), "remove", &path)?.is_some())
     }
 
     /// Returns the size limit for an image layer or for another object.
@@ -278,6 +263,23 @@ fn entries(dir: &Path) -> Result<Vec<PathBuf>, Error> {
         .map_err(Error::io("list", dir))
 }
 
+fn digest_in_name(path: &Path) -> Option<Digest> {
+    Digest::parse(path.file_name()?.to_str()?)
+}
+
+/// Turns `NotFound` into `None`, and adds the action and the path to other errors.
+fn if_exists<T>(
+    result: io::Result<T>,
+    action: &'static str,
+    path: &Path,
+) -> Result<Option<T>, Error> {
+    match result {
+        Ok(value) => Ok(Some(value)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(Error::io(action, path)(error)),
+    }
+}
+
 /// Hashes the rest of `file`.
 fn hash(file: &mut File) -> io::Result<Hasher> {
     let mut hasher = Hasher::default();
@@ -308,9 +310,7 @@ fn touch(path: &Path) -> Result<(), Error> {
 
 /// Makes the entries of `dir` durable.
 fn sync_directory(dir: &Path) -> Result<(), Error> {
-    File::open(dir)
-        .and_then(|dir| dir.sync_all())
-        .map_err(Error::io("sync", dir))
+    fleet_local::config::sync_directory(dir).map_err(Error::io("sync", dir))
 }
 
 #[cfg(test)]

@@ -87,11 +87,11 @@ impl Name {
 /// because entries below a link are refused. In `a/..`, `a` could be another link, and its parent
 /// could be outside the root.
 pub(super) fn check_target(name: &Name, target: &[u8]) -> Result<(), Refusal> {
-    let printable_target = || printable(target);
+    let outside = || Refusal::LinkOutsideArchive {
+        target: printable(target),
+    };
     if target.is_empty() || target.starts_with(b"/") {
-        return Err(Refusal::LinkOutsideArchive {
-            target: printable_target(),
-        });
+        return Err(outside());
     }
     if target.contains(&0) {
         return Err(Refusal::Nul);
@@ -107,7 +107,7 @@ pub(super) fn check_target(name: &Name, target: &[u8]) -> Result<(), Refusal> {
             b"" | b"." => {}
             b".." if has_name_before => {
                 return Err(Refusal::LinkWithInnerParent {
-                    target: printable_target(),
+                    target: printable(target),
                 });
             }
             b".." => levels_up += 1,
@@ -115,9 +115,7 @@ pub(super) fn check_target(name: &Name, target: &[u8]) -> Result<(), Refusal> {
         }
     }
     if levels_up > name.depth() {
-        return Err(Refusal::LinkOutsideArchive {
-            target: printable_target(),
-        });
+        return Err(outside());
     }
     Ok(())
 }

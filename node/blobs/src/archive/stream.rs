@@ -50,9 +50,7 @@ impl<'a> Stream<'a> {
     /// Reads a whole body and its padding. The caller must have limited `size`.
     pub(super) fn small_body(&mut self, size: usize) -> Result<Vec<u8>, Error> {
         let mut body = vec![0; size.next_multiple_of(BLOCK)];
-        if self.fill(&mut body)? < body.len() {
-            return Err(self.truncated());
-        }
+        self.fill_exact(&mut body)?;
         body.truncate(size);
         Ok(body)
     }
@@ -78,6 +76,14 @@ impl<'a> Stream<'a> {
             }
         }
         Ok(filled)
+    }
+
+    /// Like [`Stream::fill`], but an early end means that the archive is truncated.
+    pub(super) fn fill_exact(&mut self, buffer: &mut [u8]) -> Result<(), Error> {
+        if self.fill(buffer)? < buffer.len() {
+            return Err(self.truncated());
+        }
+        Ok(())
     }
 
     pub(super) fn truncated(&self) -> Error {
@@ -141,9 +147,7 @@ impl<'s, 'a> Body<'s, 'a> {
     pub(super) fn read(&mut self, buffer: &mut [u8]) -> Result<usize, Error> {
         let wanted = usize::try_from(self.remaining)
             .map_or(buffer.len(), |remaining| remaining.min(buffer.len()));
-        if self.stream.fill(&mut buffer[..wanted])? < wanted {
-            return Err(self.stream.truncated());
-        }
+        self.stream.fill_exact(&mut buffer[..wanted])?;
         self.remaining -= wanted as u64;
         Ok(wanted)
     }

@@ -16,6 +16,7 @@ use std::{
 };
 
 use fleet_images::space;
+use fleet_local::config::sync_directory;
 use rustix::fs::{AtFlags, CWD, Mode as Permissions, OFlags, Timespec, Timestamps};
 
 use super::{
@@ -54,7 +55,7 @@ pub fn unpack(reader: impl Read, dir: &Path, limits: &Limits) -> Result<Totals, 
         Err(error) => return Err(failed("rename")(error)),
     }
     unfinished.keep();
-    sync_parent(dir).map_err(failed("sync"))?;
+    sync_directory(parent(dir)).map_err(failed("sync"))?;
     Ok(totals)
 }
 
@@ -116,10 +117,6 @@ fn parent(dir: &Path) -> &Path {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
     }
-}
-
-fn sync_parent(dir: &Path) -> io::Result<()> {
-    fs::File::open(parent(dir))?.sync_all()
 }
 
 const DIRECTORY_MODE: Permissions = Permissions::from_raw_mode(0o755);

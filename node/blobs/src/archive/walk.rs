@@ -270,8 +270,5 @@ impl Entry {
 fn skip_padding(stream: &mut Stream<'_>, size: u64) -> Result<(), Error> {
     // Less than one block, so the cast is safe.
     let padding = (size.next_multiple_of(BLOCK as u64) - size) as usize;
-    if stream.fill(&mut [0; BLOCK][..padding])? < padding {
-        return Err(stream.truncated());
-    }
-    Ok(())
+    stream.fill_exact(&mut [0; BLOCK][..padding])
 }

@@ -12,7 +12,9 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use super::{Digest, Error, Store, Upload, collect::is_older_than, entries, hash};
+use super::{
+    Digest, Error, Store, Upload, collect::is_older_than, digest_in_name, entries, hash, if_exists,
+};
 
 /// How long a partial upload is kept, so that a user can resume it on the next day.
 pub const PARTIAL_RETENTION: Duration = Duration::from_secs(24 * 3600);
@@ -25,10 +27,8 @@ impl Store {
     /// Returns the number of durable bytes of a partial upload.
     pub fn partial_upload_size(&self, digest: &Digest) -> Result<u64, Error> {
         let path = self.inner.incoming.join(digest.as_str());
-        let file = match File::open(&path) {
-            Ok(file) => file,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
-            Err(error) => return Err(Error::io("open", &path)(error)),
+        let Some(file) = if_exists(File::open(&path), "open", &path)? else {
+            return Ok(0);
         };
         // Read the length first, because bytes that are appended later may not be synced.
         let length = file.metadata().map_err(Error::io("stat", &path))?.len();
@@ -82,10 +82,7 @@ impl Store {
     /// Removes expired partial uploads.
     pub(super) fn collect_partial(&self, now: SystemTime) -> Result<(), Error> {
         for path in entries(&self.inner.incoming)? {
-            let name = path.file_name().and_then(|name| name.to_str());
-            if name.and_then(Digest::parse).is_some()
-                && is_older_than(&path, PARTIAL_RETENTION, now)?
-            {
+            if digest_in_name(&path).is_some() && is_older_than(&path, PARTIAL_RETENTION, now)? {
                 fs::remove_file(&path).map_err(Error::io("remove", &path))?;
             }
         }

@@ -57,34 +57,27 @@ pub(super) async fn init(
         node_id: FIRST_NODE,
         name,
         domain,
-        roles: settings
-            .roles
-            .iter()
-            .map(|role| role.as_str().to_owned())
-            .collect(),
+        roles: settings.roles.names(),
         log_epoch: 0,
     };
-    let control = vec![settings.advertise.clone()];
-    let (certificate, authority) = create_credentials(agent, &identity, &ClusterKey::generate())?;
-    become_member(
+    create_cluster(
         agent,
         identity,
-        &certificate,
-        &[authority.certificate().clone()],
-        control,
+        &ClusterKey::generate(),
         FirstStart::Bootstrap,
     )
 }
 
-/// Generates the CA, this node's certificate and the operator token, which authenticates API
-/// clients. Stores the token, the CA and `cluster_key`, the secret that control nodes share. The
-/// node's certificate is only returned. The CA key is written encrypted with `cluster_key`; the
+/// Makes this node the only member of a new cluster. Generates and stores the CA, this node's
+/// certificate and the operator token, which authenticates API clients. Also stores `cluster_key`,
+/// the secret that control nodes share. The CA key is written encrypted with `cluster_key`; the
 /// control process later moves it into the replicated state.
-pub(super) fn create_credentials(
+pub(super) fn create_cluster(
     agent: &Agent,
-    identity: &Identity,
+    identity: Identity,
     cluster_key: &ClusterKey,
-) -> Result<(CertificateWithKey, Authority), MembershipError> {
+    first_start: FirstStart,
+) -> Result<Arc<Node>, MembershipError> {
     let now = SystemTime::now();
     let authority = Authority::generate(&identity.cluster_id, now)?;
     let key = NodeKey::generate().map_err(fleet_trust::AuthorityError::from)?;
@@ -100,7 +93,16 @@ pub(super) fn create_credentials(
         begins: signed.begins,
         expires: signed.expires,
     };
-    Ok((certificate, authority))
+    let authorities = [authority.certificate().clone()];
+    let control = vec![agent.settings.advertise.clone()];
+    become_member(
+        agent,
+        identity,
+        &certificate,
+        &authorities,
+        control,
+        first_start,
+    )
 }
 
 /// 256 random bits.

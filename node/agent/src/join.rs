@@ -1,13 +1,13 @@
 //! Joins an existing cluster.
 
-use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use fleet_local::{
-    config::{Endpoint, FirstStart, Identity, Node, Roles, write_atomic},
+    config::{Endpoint, FirstStart, Identity, Node, Peers, Roles, write_atomic},
     trust::{self, CertificateWithKey},
 };
 use fleet_model::{format::FormatLevel, node::Role};
-use fleet_proto::{internal as wire, internal::membership_client::MembershipClient};
+use fleet_proto::{internal as wire, internal::membership_client::MembershipClient, v1};
 use fleet_trust::{CertificateDer, ExpectedPeer, JoinToken, connector, pinned_client_config};
 use tonic::{
     Code, Request, Status,
@@ -22,22 +22,11 @@ use super::{
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The arguments of `fleet node join`.
-#[derive(Clone, Debug)]
-pub(super) struct JoinOptions {
-    pub(super) request_id: String,
-    pub(super) addresses: Vec<String>,
-    pub(super) token: String,
-    /// If the name or the roles are empty, those of fleetd's settings are used.
-    pub(super) name: String,
-    pub(super) roles: Vec<Role>,
-    pub(super) labels: BTreeMap<String, String>,
-}
-
-/// Registers this node with the cluster and stores the identity that it receives.
+/// Registers this node with the cluster and stores the identity that it receives. If the name or
+/// the roles in `options` are empty, those of fleetd's settings are used.
 pub(super) async fn join(
     agent: &Agent,
-    options: JoinOptions,
+    options: v1::JoinRequest,
 ) -> Result<Arc<Node>, MembershipError> {
     let _lock = agent.membership_lock.lock().await;
     if let Some(node) = agent.node.borrow().clone() {
@@ -45,14 +34,11 @@ pub(super) async fn join(
     }
     let settings = &agent.settings;
     let token: JoinToken = options.token.parse()?;
-    let addresses: Vec<Endpoint> = options
-        .addresses
-        .iter()
-        .filter_map(|address| address.parse().ok())
-        .collect();
-    let roles = match options.roles.is_empty() {
+    let addresses = Peers::parse(&options.addresses).control;
+    let roles: Vec<Role> = options.roles().filter_map(requested_role).collect();
+    let roles = match roles.is_empty() {
         true => settings.roles.clone(),
-        false => Roles::new(options.roles)?,
+        false => Roles::new(roles)?,
     };
     let name = match options.name.is_empty() {
         true => settings.name.clone(),
@@ -108,15 +94,11 @@ pub(super) async fn join(
         node_id: response.node_id,
         name,
         domain: response.domain,
-        roles: roles.iter().map(|role| role.as_str().to_owned()).collect(),
+        roles: roles.names(),
         // The number of times that a restore or recovery has started a new Raft log.
         log_epoch: response.generation,
     };
-    let mut control: Vec<Endpoint> = response
-        .control_addresses
-        .iter()
-        .filter_map(|address| address.parse().ok())
-        .collect();
+    let mut control = Peers::parse(&response.control_addresses).control;
     if control.is_empty() {
         control = addresses;
     }
@@ -218,6 +200,15 @@ async fn connect(address: &Endpoint, token: &JoinToken) -> Result<Channel, Statu
     let connector = connector(ExpectedPeer::Control, move || config.clone());
     let connected = transport.connect_with_connector(connector).await;
     connected.map_err(|error| Status::unavailable(format!("{:#}", anyhow::Error::from(error))))
+}
+
+fn requested_role(role: v1::NodeRole) -> Option<Role> {
+    match role {
+        v1::NodeRole::Unspecified => None,
+        v1::NodeRole::Control => Some(Role::Control),
+        v1::NodeRole::Worker => Some(Role::Worker),
+        v1::NodeRole::Ingress => Some(Role::Ingress),
+    }
 }
 
 fn wire_role(role: Role) -> wire::NodeRole {

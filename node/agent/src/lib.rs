@@ -80,8 +80,7 @@ async fn run_agent(settings: Settings) -> anyhow::Result<ExitReason> {
     // Every health check in progress needs a socket.
     fleet_local::descriptors::raise_limit();
     let paths = settings.paths();
-    make_directories(&paths)
-        .with_context(|| format!("failed preparing {}", paths.root().display()))?;
+    make_directories(&paths)?;
     // If the disk is full, first free the emergency space (disk space that a file reserves for this
     // case), because writing the lock file needs space.
     emergency_space::adjust(&paths);
@@ -144,8 +143,7 @@ async fn run_agent(settings: Settings) -> anyhow::Result<ExitReason> {
 /// If the directory has no node identity or its agent is running.
 pub fn accept_moved_data_dir(settings: &Settings) -> anyhow::Result<()> {
     let paths = settings.paths();
-    make_directories(&paths)
-        .with_context(|| format!("failed preparing {}", paths.root().display()))?;
+    make_directories(&paths)?;
     let _lock = Lock::take(&paths.agent_lock())?;
     let identity = DataDirLocation::accept_move(&paths)?;
     tracing::info!(
@@ -195,12 +193,13 @@ async fn run_worker(agent: &Agent, node: &Node) -> anyhow::Result<()> {
 
 /// Creates the directories that several processes use. Frontends must be able to traverse the root
 /// to reach their code, so directories with secrets have their own permissions.
-fn make_directories(paths: &Paths) -> std::io::Result<()> {
+fn make_directories(paths: &Paths) -> anyhow::Result<()> {
     let make = |path: PathBuf, mode| {
         std::fs::DirBuilder::new()
             .recursive(true)
             .mode(mode)
             .create(path)
+            .with_context(|| format!("failed preparing {}", paths.root().display()))
     };
     make(paths.root().to_owned(), 0o755)?;
     make(paths.worker(), 0o755)?;

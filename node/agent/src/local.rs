@@ -23,9 +23,9 @@ use tonic::{Code, Request, Response, Status, transport::Server};
 
 use super::{
     Agent, disk_usage, init,
-    join::{JoinOptions, join},
+    join::join,
     leave::leave,
-    membership::{MembershipError, check_name},
+    membership::{MembershipError, check_name, require_member},
     progress::Progress,
     ready,
     reconnect::reconnect,
@@ -82,15 +82,7 @@ impl Local for Service {
     ) -> Result<Response<v1::JoinResponse>, Status> {
         let request = call.into_inner();
         check_name(&request.name).map_err(status)?;
-        let options = JoinOptions {
-            roles: request.roles().filter_map(role).collect(),
-            request_id: request.request_id,
-            addresses: request.addresses,
-            token: request.token,
-            name: request.name,
-            labels: request.labels,
-        };
-        let node = join(&self.0, options).await.map_err(status)?;
+        let node = join(&self.0, request).await.map_err(status)?;
         wait_ready(&node).await;
         let address = match node.settings.roles.has(Role::Control) {
             true => node.settings.advertise.to_string(),
@@ -224,8 +216,7 @@ impl Local for Service {
         &self,
         call: Request<v1::ReconnectRequest>,
     ) -> Result<Response<Self::ReconnectStream>, Status> {
-        let node = self.0.node.borrow().clone();
-        let node = node.ok_or_else(|| status(MembershipError::NotAMember))?;
+        let node = require_member(&self.0).map_err(status)?;
         Ok(stream_progress(async move |progress| {
             reconnect(&node, &call.get_ref().addresses, &progress).await
         }))
@@ -237,8 +228,7 @@ impl Local for Service {
         &self,
         _: Request<v1::ReplaceIngressRequest>,
     ) -> Result<Response<Self::ReplaceIngressStream>, Status> {
-        let node = self.0.node.borrow().clone();
-        let node = node.ok_or_else(|| status(MembershipError::NotAMember))?;
+        let node = require_member(&self.0).map_err(status)?;
         if !node.settings.roles.has(Role::Ingress) {
             return Err(Status::failed_precondition("this node has no ingress"));
         }
@@ -353,15 +343,6 @@ fn managed_process(process: &ProcessInfo) -> v1::LocalProcess {
         pid: process.pid.unwrap_or_default(),
         state: state.to_owned(),
         restarts: process.starts.saturating_sub(1),
-    }
-}
-
-fn role(role: v1::NodeRole) -> Option<Role> {
-    match role {
-        v1::NodeRole::Unspecified => None,
-        v1::NodeRole::Control => Some(Role::Control),
-        v1::NodeRole::Worker => Some(Role::Worker),
-        v1::NodeRole::Ingress => Some(Role::Ingress),
     }
 }
 

@@ -6,7 +6,7 @@ use fleet_control::backup::BackupError;
 use fleet_local::{
     config::{
         DataDirLocation, Endpoint, FirstStart, Identity, IdentityError, LocationError, Node,
-        NodeError, Peers, RolesError,
+        NodeError, Peers, RolesError, is_node_name,
     },
     trust::{CertificateWithKey, FilesError, write_authorities},
 };
@@ -89,8 +89,7 @@ fn quorum_message(responding: &[String], voters: usize) -> String {
 
 /// Checks the name that the user has chosen for this node. An empty name selects the default.
 pub(super) fn check_name(name: &str) -> Result<(), MembershipError> {
-    let legal = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    match name.len() <= 63 && !name.starts_with('-') && name.chars().all(legal) {
+    match name.is_empty() || is_node_name(name) {
         true => Ok(()),
         false => Err(MembershipError::Name(name.to_owned())),
     }
@@ -122,6 +121,11 @@ pub(super) fn become_member(
     let node = Arc::new(Node::load(agent.settings.clone())?);
     agent.node.send_replace(Some(node.clone()));
     Ok(node)
+}
+
+pub(super) fn require_member(agent: &Agent) -> Result<Arc<Node>, MembershipError> {
+    let node = agent.node.borrow().clone();
+    node.ok_or(MembershipError::NotAMember)
 }
 
 pub(super) fn already_member(node: &Node) -> MembershipError {

@@ -316,12 +316,8 @@ impl ManagedProcesses {
 /// Returns the environment of a managed process. The version and the settings digest are included
 /// only so that the spec changes when they do, which replaces the process.
 fn environment(settings: &str) -> BTreeMap<String, String> {
-    let digest = Sha256::digest(settings.as_bytes());
-    let digest: String = digest
-        .iter()
-        .take(8)
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
+    let mut digest = format!("{:x}", Sha256::digest(settings.as_bytes()));
+    digest.truncate(16);
     let mut environment = BTreeMap::from([
         ("PATH".to_owned(), "/usr/local/bin:/usr/bin:/bin".to_owned()),
         (

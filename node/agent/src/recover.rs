@@ -16,7 +16,11 @@ use fleet_model::node::Role;
 use fleet_raft::Damage;
 use futures::future::join_all;
 
-use super::{Agent, membership::MembershipError, ready};
+use super::{
+    Agent,
+    membership::{MembershipError, require_member},
+    ready,
+};
 
 pub(super) struct RecoverySummary {
     pub(super) node: Arc<Node>,
@@ -37,11 +41,7 @@ pub(super) struct RecoverySummary {
 /// (this node's Raft member) runs with the old store.
 pub(super) async fn recover(agent: &Agent) -> Result<RecoverySummary, MembershipError> {
     let _lock = agent.membership_lock.lock().await;
-    let node = agent
-        .node
-        .borrow()
-        .clone()
-        .ok_or(MembershipError::NotAMember)?;
+    let node = require_member(agent)?;
     if !node.settings.roles.has(Role::Control) {
         return Err(MembershipError::NoControl);
     }

@@ -18,8 +18,8 @@ use tonic::{Status, Streaming};
 
 use super::{
     Agent,
-    init::{create_credentials, new_cluster_id},
-    membership::{MembershipError, already_member, become_member, check_name},
+    init::{create_cluster, new_cluster_id},
+    membership::{MembershipError, already_member, check_name},
 };
 
 pub(super) struct RestoredCluster {
@@ -47,7 +47,7 @@ pub(super) async fn restore(
     let file = agent.paths.restore_upload();
     let received = receive(&file, parts).await;
     let result = match received {
-        Ok(name) => create_cluster(agent, &file, &name).await,
+        Ok(name) => restore_file(agent, &file, &name).await,
         Err(status) => Err(MembershipError::Refused(Box::new(status))),
     };
     // If this fails, the next restore overwrites the file.
@@ -90,7 +90,7 @@ async fn receive(path: &Path, mut parts: Streaming<RestoreRequest>) -> Result<St
     Ok(name)
 }
 
-async fn create_cluster(
+async fn restore_file(
     agent: &Agent,
     file: &Path,
     name: &str,
@@ -104,9 +104,8 @@ async fn create_cluster(
     let file = file.to_owned();
     let task = tokio::task::spawn_blocking(move || -> Result<_, MembershipError> {
         let mut backup = Backup::open(&file)?;
-        let roles = settings.roles.iter().map(|role| role.as_str().to_owned());
-        let identity =
-            recovery::first_node_identity(&backup, new_cluster_id(), name, roles.collect());
+        let roles = settings.roles.names();
+        let identity = recovery::first_node_identity(&backup, new_cluster_id(), name, roles);
         let restored = recovery::restore(&settings, &identity, &mut backup);
         let restored = restored.map_err(MembershipError::NewLog)?;
         Ok((identity, restored, backup.header))
@@ -114,7 +113,6 @@ async fn create_cluster(
     let (identity, restored, header) = task
         .await
         .map_err(|error| MembershipError::NewLog(error.into()))??;
-    let control = vec![agent.settings.advertise.clone()];
     // The log epoch counts how often a restore or a recovery has replaced the Raft log.
     let log_epoch = identity.log_epoch;
     let first_start = FirstStart::Recovery { log_epoch };
@@ -122,16 +120,7 @@ async fn create_cluster(
     // has copied the old cluster key here, it is kept, because it decrypts the certificate keys in
     // the backup.
     let cluster_key = read_cluster_key(&agent.paths).unwrap_or_else(|_| ClusterKey::generate());
-    let (certificate, authority) = create_credentials(agent, &identity, &cluster_key)?;
-    let authorities = [authority.certificate().clone()];
-    let node = become_member(
-        agent,
-        identity,
-        &certificate,
-        &authorities,
-        control,
-        first_start,
-    )?;
+    let node = create_cluster(agent, identity, &cluster_key, first_start)?;
     Ok(RestoredCluster {
         node,
         restored_from: header.cluster_id,

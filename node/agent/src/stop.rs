@@ -16,7 +16,7 @@ const GRACE: Duration = Duration::from_secs(35);
 /// Short, because the agent has no work to finish.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The time for the supervisor to exit after all of its processes have exited.
+/// The time for the supervisor to exit after all of its processes have exited, or after SIGKILL.
 const SUPERVISOR_TIMEOUT: Duration = Duration::from_secs(10);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -38,13 +38,7 @@ pub async fn stop(paths: &Paths) -> anyhow::Result<()> {
                 .context("the supervisor could not stop all processes")?;
             // The supervisor responds before it exits, but it must be gone when this command
             // returns.
-            wait_for_exit(
-                &paths.supervisor_lock(),
-                SUPERVISOR_TIMEOUT,
-                "supervisor",
-                |_| Ok(()),
-            )
-            .await?;
+            wait_for_supervisor_exit(paths).await?;
             fleet_container::network::cleanup();
             tracing::info!("all processes of this node have stopped");
         }
@@ -68,9 +62,14 @@ async fn stop_agent(paths: &Paths) -> anyhow::Result<()> {
     wait_for_exit(&paths.agent_lock(), AGENT_TIMEOUT, "agent", on_locked).await
 }
 
+pub(super) async fn wait_for_supervisor_exit(paths: &Paths) -> anyhow::Result<()> {
+    let lock = paths.supervisor_lock();
+    wait_for_exit(&lock, SUPERVISOR_TIMEOUT, "supervisor", |_| Ok(())).await
+}
+
 /// Waits until the process `name` has exited, which frees its lock file `lock`. Calls `on_locked`
 /// with the pid of the lock's owner at each poll.
-pub(super) async fn wait_for_exit(
+async fn wait_for_exit(
     lock: &Path,
     timeout: Duration,
     name: &str,

@@ -1,7 +1,7 @@
 //! Reads the clocks. Code that makes decisions receives the time as an argument.
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use fleet_model::{Time, time::Millis};
 use tokio::time::Instant;
@@ -43,9 +43,11 @@ impl BootTime {
 
 /// Milliseconds since 1970 by the wall clock; 0 before that.
 pub fn unix_ms() -> u64 {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or(Duration::ZERO);
+    to_unix_ms(SystemTime::now())
+}
+
+pub(crate) fn to_unix_ms(at: SystemTime) -> u64 {
+    let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 

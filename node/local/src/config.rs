@@ -38,7 +38,7 @@ pub use paths::Paths;
 pub use peers::Peers;
 pub use range::{Range, RangeError};
 pub use roles::{Roles, RolesError};
-pub use settings::{RaftTimers, Settings};
+pub use settings::{RaftTimers, Settings, is_node_name};
 
 use fleet_model::node::Role;
 

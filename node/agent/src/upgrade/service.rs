@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use fleet_model::{ids::NodeId, node::Role, status::Upgrade};
+use fleet_model::{node::Role, status::Upgrade};
 use fleet_proto::internal::{
     AgentUpgradeRequest, AgentUpgradeResponse,
     agent_upgrade_server::{AgentUpgrade, AgentUpgradeServer},
@@ -51,11 +51,9 @@ impl AgentUpgrade for Service {
                 None => true,
             };
         let complete = state == Upgrade::Complete && control_responds().await;
-        // Only the texts of the problems are used, so the node id does not matter.
-        let problems = self.0.alarms.problems(NodeId(0)).into_iter();
         Ok(Response::new(AgentUpgradeResponse {
             complete,
-            problems: problems.map(|problem| problem.detail).collect(),
+            problems: self.0.alarms.details(),
         }))
     }
 }

@@ -1,7 +1,7 @@
 //! Replaces the supervisor (`fleetd hold`, the parent of the node's other processes) if it runs a
 //! different build of `fleetd` than this process, the agent.
 
-use std::{os::fd::OwnedFd, path::Path, time::Duration};
+use std::{os::fd::OwnedFd, path::Path};
 
 use anyhow::{Context as _, ensure};
 use fleet_local::config::Paths;
@@ -10,8 +10,6 @@ use rustix::process::{
 };
 
 use crate::{executable::runs_other_build, processes::is_ingress, stop};
-
-const SUPERVISOR_EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Replaces a supervisor of a different build. Must be called before anything else uses the
 /// supervisor.
@@ -38,13 +36,7 @@ pub(crate) async fn replace_supervisor(
         "the supervisor runs another build: replacing it"
     );
     pidfd_send_signal(&process, Signal::KILL)?;
-    stop::wait_for_exit(
-        &paths.supervisor_lock(),
-        SUPERVISOR_EXIT_TIMEOUT,
-        "supervisor",
-        |_| Ok(()),
-    )
-    .await?;
+    stop::wait_for_supervisor_exit(paths).await?;
     // The client starts a supervisor if none responds.
     supervisor.ping().await?;
     Ok(())

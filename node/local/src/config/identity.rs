@@ -96,14 +96,9 @@ impl Identity {
     /// Writes the identity, unless the data directory already has one.
     pub fn write(&self, paths: &Paths) -> Result<(), IdentityError> {
         if let Some(existing) = Self::read(paths)? {
-            let Self {
-                cluster_id,
-                node_id,
-                ..
-            } = existing;
             return Err(IdentityError::Taken {
-                cluster_id,
-                node_id,
+                cluster_id: existing.cluster_id,
+                node_id: existing.node_id,
             });
         }
         self.replace(paths)

@@ -34,6 +34,10 @@ impl Roles {
     pub fn iter(&self) -> impl Iterator<Item = Role> {
         self.0.iter().copied()
     }
+
+    pub fn names(&self) -> Vec<String> {
+        self.iter().map(|role| role.as_str().to_owned()).collect()
+    }
 }
 
 impl Default for Roles {
@@ -58,7 +62,6 @@ impl FromStr for Roles {
 
 impl fmt::Display for Roles {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names: Vec<_> = self.iter().map(Role::as_str).collect();
-        f.write_str(&names.join(","))
+        f.write_str(&self.names().join(","))
     }
 }

@@ -134,12 +134,7 @@ impl Settings {
             access_log_file: Some(self.access_log_file.clone()),
             domain: Some(self.domain.clone()),
             cluster_name: Some(self.cluster_name.clone()),
-            roles: Some(
-                self.roles
-                    .iter()
-                    .map(|role| role.as_str().to_owned())
-                    .collect(),
-            ),
+            roles: Some(self.roles.names()),
             resource_packages: packages::format(&self.resource_packages),
             frontend_ports: Some(self.frontend_ports.to_string()),
             frontend_uids: Some(self.frontend_uids.to_string()),
@@ -299,12 +294,14 @@ fn metrics_address(value: &str) -> Result<SocketAddr, SettingsError> {
     }
 }
 
-/// Validates a node name, which is used in tables and file names.
-fn name(text: String) -> Result<String, SettingsError> {
+/// Node names are restricted, because they are used in tables and file names.
+pub fn is_node_name(text: &str) -> bool {
     let legal = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    let is_valid =
-        (1..=63).contains(&text.len()) && !text.starts_with('-') && text.chars().all(legal);
-    if is_valid {
+    (1..=63).contains(&text.len()) && !text.starts_with('-') && text.chars().all(legal)
+}
+
+fn name(text: String) -> Result<String, SettingsError> {
+    if is_node_name(&text) {
         Ok(text)
     } else {
         Err(SettingsError::Name(text))

@@ -15,6 +15,7 @@ use fleet_trust::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::clock::to_unix_ms;
 use crate::config::{Paths, write_atomic};
 
 #[derive(Debug, thiserror::Error)]
@@ -75,8 +76,8 @@ impl CertificateWithKey {
 
     pub fn write(&self, paths: &Paths) -> Result<(), FilesError> {
         let file = CertificateFile {
-            begins_unix_ms: unix_ms(self.begins),
-            expires_unix_ms: unix_ms(self.expires),
+            begins_unix_ms: to_unix_ms(self.begins),
+            expires_unix_ms: to_unix_ms(self.expires),
             certificate: certificates_to_pem([&self.certificate]),
             key: key_to_pem(&self.key),
         };
@@ -236,9 +237,4 @@ fn read(path: &Path) -> Result<String, FilesError> {
         path: path.to_owned(),
         source,
     })
-}
-
-pub(super) fn unix_ms(at: SystemTime) -> u64 {
-    let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

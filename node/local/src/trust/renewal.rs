@@ -8,8 +8,9 @@ use fleet_trust::{CertificateDer, ExpectedPeer, NodeKey};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-use super::files::{read_or_create_key, unix_ms};
+use super::files::read_or_create_key;
 use super::{CertificateWithKey, FilesError, TrustError, write_authorities};
+use crate::clock::to_unix_ms;
 use crate::config::Node;
 
 #[derive(Debug, thiserror::Error)]
@@ -66,8 +67,8 @@ pub(super) async fn renew_expired(node: &Node, control: &Endpoint) -> Result<(),
     let current = CertificateWithKey::read(&paths)?;
     let expired = wire::NodeCertificate {
         certificate: current.certificate.to_vec().into(),
-        begins_unix_ms: unix_ms(current.begins),
-        expires_unix_ms: unix_ms(current.expires),
+        begins_unix_ms: to_unix_ms(current.begins),
+        expires_unix_ms: to_unix_ms(current.expires),
     };
     let channel = node
         .trust

@@ -18,11 +18,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use rustix::process::Signal;
+
 pub(super) use self::{
     hierarchy::{CgroupError, Hierarchy},
     usage::UsageSample,
 };
-use super::spec::Limits;
+use super::{disk::ignore_absent, identity, spec::Limits};
 
 /// Period of the CPU quota in microseconds; the default of the kernel.
 const PERIOD_USEC: u64 = 100_000;
@@ -62,11 +64,7 @@ impl Cgroup {
     /// Creates the directories and sets the limits. Kills a leftover cgroup with the same name, and
     /// fails with `ResourceBusy` until that cgroup is empty.
     pub(super) fn create(hierarchy: &Hierarchy, name: &str, limits: &Limits) -> io::Result<Self> {
-        let dirs = hierarchy
-            .roots()
-            .map(|(kind, root)| (kind, root.join(name)))
-            .collect();
-        let cgroup = Self { dirs };
+        let cgroup = hierarchy.cgroup(name);
         if cgroup.exists() {
             cgroup.kill()?;
             cgroup.remove()?;
@@ -134,17 +132,11 @@ impl Cgroup {
             // empty.
             Err(error) if error.kind() == io::ErrorKind::NotFound && dir.exists() => {
                 for pid in members(dir)? {
-                    if let Some(pid) = i32::try_from(pid)
-                        .ok()
-                        .and_then(rustix::process::Pid::from_raw)
-                    {
-                        let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
-                    }
+                    identity::send_signal(pid, Signal::KILL);
                 }
                 Ok(())
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            result => result,
+            result => ignore_absent(result),
         }
     }
 
@@ -180,16 +172,14 @@ impl Cgroup {
     /// Removes the directories. Fails with `ResourceBusy` until all members have been reaped.
     pub(super) fn remove(&self) -> io::Result<()> {
         for (_, dir) in &self.dirs {
-            match fs::remove_dir(dir) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
+            ignore_absent(fs::remove_dir(dir))?;
         }
         Ok(())
     }
 
     fn limit(&self, hierarchy: &Hierarchy, limits: &Limits) -> io::Result<()> {
-        if let (Some(bytes), Some(dir)) = (limits.memory_bytes, hierarchy.memory_dir(self)) {
+        let controller = |kind: Kind| self.controller_dir(kind).filter(|_| hierarchy.has(kind));
+        if let (Some(bytes), Some((_, dir))) = (limits.memory_bytes, controller(Kind::Memory)) {
             self.limit_memory(dir, bytes)?;
         }
         let quota = limits
@@ -197,7 +187,7 @@ impl Cgroup {
             .map(|millicores| u64::from(millicores) * PERIOD_USEC / 1000);
         // The kernel rejects a quota below one millisecond.
         let quota = quota.map(|quota| quota.max(1000));
-        match (limits.cpu_weight, hierarchy.cpu_dir(self)) {
+        match (limits.cpu_weight, controller(Kind::Cpu)) {
             (Some(weight), Some((Kind::Unified, dir))) => {
                 write(&dir.join("cpu.weight"), &weight.to_string())?;
             }
@@ -207,7 +197,7 @@ impl Cgroup {
             }
             _ => {}
         }
-        match (quota, hierarchy.cpu_dir(self)) {
+        match (quota, controller(Kind::Cpu)) {
             (Some(quota), Some((Kind::Unified, dir))) => {
                 write(&dir.join("cpu.max"), &format!("{quota} {PERIOD_USEC}"))?;
             }
@@ -217,7 +207,7 @@ impl Cgroup {
             }
             _ => {}
         }
-        if let (Some(pids), Some(dir)) = (limits.pids, hierarchy.pids_dir(self)) {
+        if let (Some(pids), Some((_, dir))) = (limits.pids, controller(Kind::Pids)) {
             write(&dir.join("pids.max"), &pids.to_string())?;
         }
         Ok(())

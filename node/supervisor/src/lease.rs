@@ -9,7 +9,7 @@
 //! The lease uses `CLOCK_BOOTTIME`, which includes suspend. It is written to disk, so that the next
 //! supervisor neither shortens nor extends it.
 
-use std::{io, os::fd::OwnedFd, path::PathBuf};
+use std::{io, os::fd::OwnedFd, path::PathBuf, time::Duration};
 
 use fleet_model::{
     node::{SINGLETONS_KILLED_AFTER, SINGLETONS_STOP_AFTER},
@@ -96,17 +96,9 @@ impl Lease {
         let next = [self.until, self.until.plus(GRACE)].map(|at| at.0);
         // Zero disarms the timer.
         let at = next.into_iter().find(|at| *at > now.0).unwrap_or(0);
-        let at = Timespec {
-            tv_sec: (at / 1000).cast_signed(),
-            tv_nsec: (at % 1000).cast_signed() * 1_000_000,
-        };
-        let never = Timespec {
-            tv_sec: 0,
-            tv_nsec: 0,
-        };
         let timer = Itimerspec {
-            it_interval: never,
-            it_value: at,
+            it_interval: Timespec::default(),
+            it_value: Timespec::try_from(Duration::from_millis(at)).map_err(io::Error::other)?,
         };
         timerfd_settime(&self.timer, TimerfdTimerFlags::ABSTIME, &timer)?;
         Ok(())

@@ -28,6 +28,7 @@ mod capabilities;
 mod cgroup;
 mod client;
 mod clock;
+pub mod disk;
 mod fifos;
 mod framing;
 mod identity;
@@ -54,6 +55,7 @@ pub use fleet_model::assignment::Limits;
 pub use self::{
     capabilities::{Capabilities, Cgroups, Feature, Verdict},
     client::{Client, Error, Frozen},
+    identity::boot_id,
     logs::{LOG_WRITER, read_labels, run_log_writer, write_labels},
     protocol::{MAX_FREEZE, Refusal, Refused, Version},
     record::Record,

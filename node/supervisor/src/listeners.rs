@@ -117,7 +117,9 @@ impl Listeners {
         let mut open_sockets = open_sockets.map(|socket| socket.bound);
         let conflict = open_sockets.find(|bound| overlap(*bound, address));
         let failed = |source: io::Error| match conflict {
-            Some(bound) if is_address_in_use(&source) => Error::Overlaps { bound, requested },
+            Some(bound) if source.kind() == io::ErrorKind::AddrInUse => {
+                Error::Overlaps { bound, requested }
+            }
             _ => Error::Bind { address, source },
         };
         let fd = bind(address).map_err(failed)?;
@@ -163,12 +165,7 @@ impl Listeners {
     /// Recovers sockets from a process that the previous supervisor started and that still has them
     /// open.
     pub(super) fn recover(&mut self, pid: u32, pidfd: &OwnedFd) {
-        let mut missing: Vec<_> = self
-            .unrecovered
-            .iter()
-            .filter(|entry| !self.sockets.contains_key(&entry.name))
-            .cloned()
-            .collect();
+        let mut missing: Vec<_> = self.missing().cloned().collect();
         for number in descriptors(pid) {
             if missing.is_empty() {
                 return;
@@ -184,15 +181,12 @@ impl Listeners {
             };
             let entry = missing.swap_remove(found);
             let requested = entry.requested.parse().unwrap_or(address);
-            let bound = address;
-            if let Err(error) = self.insert(
-                &entry.name,
-                Socket {
-                    requested,
-                    bound,
-                    fd,
-                },
-            ) {
+            let socket = Socket {
+                requested,
+                bound: address,
+                fd,
+            };
+            if let Err(error) = self.insert(&entry.name, socket) {
                 tracing::warn!(%error, "list of listeners cannot be written");
             }
         }
@@ -213,6 +207,12 @@ impl Listeners {
         }
     }
 
+    /// Returns the listeners of the previous supervisor for which no socket is open.
+    fn missing(&self) -> impl Iterator<Item = &ListenerRecord> {
+        let unrecovered = self.unrecovered.iter();
+        unrecovered.filter(|entry| !self.sockets.contains_key(&entry.name))
+    }
+
     fn insert(&mut self, name: &str, socket: Socket) -> io::Result<()> {
         let previous = self.sockets.insert(name.to_owned(), socket);
         let previous = previous.map(|socket| (name.to_owned(), socket, Instant::now()));
@@ -227,20 +227,12 @@ impl Listeners {
             bound: socket.bound.to_string(),
         });
         let mut listeners: Vec<_> = listeners.collect();
-        listeners.extend(
-            self.unrecovered
-                .iter()
-                .filter(|entry| !self.sockets.contains_key(&entry.name))
-                .cloned(),
-        );
-        record::replace(
-            &self.path,
-            &ListenerList {
-                version: record::VERSION,
-                listeners,
-            }
-            .encode(),
-        )
+        listeners.extend(self.missing().cloned());
+        let list = ListenerList {
+            version: record::VERSION,
+            listeners,
+        };
+        record::replace(&self.path, &list.encode())
     }
 }
 
@@ -258,10 +250,6 @@ fn bind(address: SocketAddr) -> io::Result<OwnedFd> {
     rustix::net::bind(&fd, &address)?;
     rustix::net::listen(&fd, BACKLOG)?;
     Ok(fd)
-}
-
-fn is_address_in_use(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::AddrInUse
 }
 
 /// Returns whether the two addresses cannot be bound at the same time.

@@ -73,18 +73,10 @@ impl Poll {
         token: Token,
         want: bool,
     ) -> io::Result<()> {
-        let write = if want {
-            epoll::EventFlags::OUT
-        } else {
-            epoll::EventFlags::empty()
-        };
+        let mut flags = epoll::EventFlags::IN;
+        flags.set(epoll::EventFlags::OUT, want);
         let data = epoll::EventData::new_u64(token.0);
-        Ok(epoll::modify(
-            &self.epoll,
-            fd,
-            data,
-            epoll::EventFlags::IN | write,
-        )?)
+        Ok(epoll::modify(&self.epoll, fd, data, flags)?)
     }
 
     /// Pauses or resumes read events. A paused descriptor is reported only when its other end is
@@ -107,13 +99,9 @@ impl Poll {
     /// Returns the ready descriptors. Waits until `deadline` at most.
     pub(super) fn wait(&mut self, deadline: Option<Instant>) -> io::Result<Vec<(Token, Source)>> {
         // Round up, so that the deadline has passed on wake-up.
-        let timeout = deadline.map(|at| {
-            let remaining =
-                at.saturating_duration_since(Instant::now()) + Duration::from_micros(999);
-            Timespec {
-                tv_sec: remaining.as_secs().cast_signed(),
-                tv_nsec: i64::from(remaining.subsec_nanos()),
-            }
+        let timeout = deadline.and_then(|at| {
+            let remaining = at.saturating_duration_since(Instant::now());
+            Timespec::try_from(remaining + Duration::from_micros(999)).ok()
         });
         let mut events = Vec::with_capacity(64);
         match epoll::wait(

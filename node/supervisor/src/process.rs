@@ -18,6 +18,7 @@ use super::{
     identity::Identity,
     logs::Log,
     poll::Token,
+    protocol::Refused,
     record::{self, Record},
     spec::{ProcessId, ProcessSpec, Restart},
     status::{ExitStatus, Phase, ProcessExit, ProcessInfo},
@@ -73,7 +74,7 @@ pub(super) struct Process {
     /// The number of OOM kills in the tree.
     pub(super) oom_kills: u64,
     /// Why the latest exec failed.
-    pub(super) exec_failure: Option<ExecFailure>,
+    pub(super) exec_failure: Option<Refused>,
     /// When to send SIGKILL.
     pub(super) kill_at: Option<Instant>,
     /// When to check again whether the killed tree is gone, and the current backoff delay.
@@ -93,11 +94,6 @@ pub(super) struct MainProcess {
     pub(super) exec_result_pipe: Option<(OwnedFd, Token)>,
     /// Watches for the exit of an adopted process.
     pub(super) exit_watch: Option<Token>,
-}
-
-pub(super) struct ExecFailure {
-    pub(super) message: String,
-    pub(super) errno: i32,
 }
 
 /// A request to the supervisor whose reply is pending.

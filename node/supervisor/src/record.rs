@@ -7,7 +7,7 @@
 use std::{
     fs::{self, File},
     io::{self, Write as _},
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
 };
 
@@ -15,6 +15,7 @@ use fleet_model::Time;
 use fleet_wire::{Wire, with};
 
 use super::{
+    disk::{create_private_dir, ignore_absent},
     spec::{ProcessId, ProcessSpec},
     status::{Phase, ProcessExit},
 };
@@ -104,10 +105,7 @@ pub(super) struct Records {
 
 impl Records {
     pub(super) fn open(dir: PathBuf) -> io::Result<Self> {
-        fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&dir)?;
+        create_private_dir(&dir)?;
         Ok(Self { dir })
     }
 
@@ -116,10 +114,7 @@ impl Records {
     }
 
     pub(super) fn remove(&self, id: &ProcessId) -> io::Result<()> {
-        match fs::remove_file(self.dir.join(id.as_str())) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        }
+        ignore_absent(fs::remove_file(self.dir.join(id.as_str())))
     }
 
     /// Reads all records, and lists the files that cannot be decoded or have a higher version.

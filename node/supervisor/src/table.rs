@@ -29,12 +29,12 @@ use super::{
     capabilities::Capabilities,
     cgroup::{Hierarchy, UsageSample},
     clock::Now,
+    disk::ignore_absent,
     fifos::Fifos,
     lease::Lease,
     listeners::Listeners,
     logs,
-    poll::Poll,
-    poll::Source,
+    poll::{Poll, Source},
     process::{Caller, Process, WaitCondition},
     protocol::{Refusal, Refused, Response, refuse},
     record::Records,
@@ -175,13 +175,10 @@ impl Table {
             return Ok(());
         }
         let logs = self.paths.logs.join(id.as_str());
-        match std::fs::remove_dir_all(&logs) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(refuse(
-                Refusal::Internal,
-                format!("{} cannot be removed: {error}", logs.display()),
-            )),
-            _ => Ok(()),
-        }
+        ignore_absent(std::fs::remove_dir_all(&logs)).map_err(|error| {
+            let text = format!("{} cannot be removed: {error}", logs.display());
+            refuse(Refusal::Internal, text)
+        })
     }
 
     /// Returns the last lines of the process's own log file. A process whose output goes to the
@@ -215,13 +212,7 @@ impl Table {
             self.end_freeze();
         }
         let is_due = |process: &Process| process.next_deadline().is_some_and(|at| at <= now.mono);
-        let ids: Vec<ProcessId> = self
-            .processes
-            .values()
-            .filter(|process| is_due(process))
-            .map(|process| process.spec.id.clone())
-            .collect();
-        for id in ids {
+        for id in self.ids_where(is_due) {
             self.tick_kill(&id, now);
             self.tick_replacement(&id, now);
             self.tick_clearing(&id, now);
@@ -254,6 +245,12 @@ impl Table {
             }
         }
         done
+    }
+
+    /// Returns a copy of the ids, so that the caller can change the table while it iterates.
+    fn ids_where(&self, is_wanted: impl Fn(&Process) -> bool) -> Vec<ProcessId> {
+        let wanted = self.processes.values().filter(|process| is_wanted(process));
+        wanted.map(|process| process.spec.id.clone()).collect()
     }
 
     fn reply(&mut self, caller: Caller, result: Result<&ProcessInfo, Refused>) {

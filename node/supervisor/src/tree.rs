@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, fs};
 
-use rustix::process::{Pid, Signal};
+use rustix::process::Signal;
 
 use super::{cgroup::UsageSample, identity, spec::ProcessId, sys};
 
@@ -49,7 +49,7 @@ fn marks(pid: u32) -> Vec<String> {
 /// Sends SIGKILL to the tree. The next call finds processes that were forked meanwhile.
 pub(super) fn kill(mark: &str, main: Option<u32>) {
     for pid in pids(mark, main) {
-        send(pid, Signal::KILL);
+        identity::send_signal(pid, Signal::KILL);
     }
 }
 
@@ -59,15 +59,9 @@ pub(super) fn set_stopped(mark: &str, main: Option<u32>, stopped: bool) -> bool 
     let mut all_stopped = true;
     for pid in pids(mark, main) {
         all_stopped &= identity::stat(pid).is_ok_and(|stat| stat.state == b'T');
-        send(pid, if stopped { Signal::STOP } else { Signal::CONT });
+        identity::send_signal(pid, if stopped { Signal::STOP } else { Signal::CONT });
     }
     all_stopped
-}
-
-fn send(pid: u32, signal: Signal) {
-    if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
-        let _ = rustix::process::kill_process(pid, signal);
-    }
 }
 
 /// Returns the usage of each tree, in order, from one scan of `/proc`. A tree is given as its mark

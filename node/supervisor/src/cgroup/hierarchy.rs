@@ -93,12 +93,9 @@ impl Hierarchy {
 
     /// Returns the cgroup with this name, which may not exist.
     pub(in super::super) fn cgroup(&self, name: &str) -> Cgroup {
-        Cgroup {
-            dirs: self
-                .roots()
-                .map(|(kind, root)| (kind, root.join(name)))
-                .collect(),
-        }
+        let roots = self.roots.iter();
+        let dirs = roots.map(|(kind, root)| (*kind, root.join(name))).collect();
+        Cgroup { dirs }
     }
 
     /// Removes the directories if they are empty.
@@ -106,32 +103,6 @@ impl Hierarchy {
         for (_, root) in &self.roots {
             let _ = fs::remove_dir(root);
         }
-    }
-
-    pub(super) fn roots(&self) -> impl Iterator<Item = (Kind, &Path)> {
-        self.roots
-            .iter()
-            .map(|(kind, root)| (*kind, root.as_path()))
-    }
-
-    pub(super) fn memory_dir<'a>(&self, cgroup: &'a Cgroup) -> Option<&'a Path> {
-        self.has(Kind::Memory)
-            .then(|| cgroup.controller_dir(Kind::Memory))
-            .flatten()
-            .map(|(_, dir)| dir)
-    }
-
-    pub(super) fn cpu_dir<'a>(&self, cgroup: &'a Cgroup) -> Option<(Kind, &'a Path)> {
-        self.has(Kind::Cpu)
-            .then(|| cgroup.controller_dir(Kind::Cpu))
-            .flatten()
-    }
-
-    pub(super) fn pids_dir<'a>(&self, cgroup: &'a Cgroup) -> Option<&'a Path> {
-        self.has(Kind::Pids)
-            .then(|| cgroup.controller_dir(Kind::Pids))
-            .flatten()
-            .map(|(_, dir)| dir)
     }
 }
 

@@ -5,13 +5,14 @@ use std::{
     ffi::OsString,
     fs::File,
     io,
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     process::Stdio,
     time::{Duration, Instant},
 };
 
 use super::{Connection, Error};
+use crate::disk::create_private_dir;
 
 /// The time that a new supervisor has to accept connections. It first takes over the processes of
 /// its predecessor, at about one millisecond each.
@@ -74,10 +75,7 @@ impl Launcher {
 
     fn spawn(&self) -> io::Result<tokio::process::Child> {
         let logs = self.data_dir.join("logs");
-        std::fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&logs)?;
+        create_private_dir(&logs)?;
         let log = File::options()
             .create(true)
             .append(true)

@@ -8,13 +8,13 @@
 use std::{
     fs::{self, File},
     io::{self, Write as _},
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     time::SystemTime,
 };
 
 use super::Stream;
-use crate::clock;
+use crate::{clock, disk::create_private_dir};
 
 pub(super) struct Files {
     pub(super) dir: PathBuf,
@@ -27,10 +27,7 @@ pub(super) struct Files {
 
 impl Files {
     pub(super) fn open(dir: &Path, limit: u64) -> io::Result<Self> {
-        fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(dir)?;
+        create_private_dir(dir)?;
         let mut files = Self {
             dir: dir.to_owned(),
             limit,

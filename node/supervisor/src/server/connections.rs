@@ -14,6 +14,7 @@ use fleet_wire::Wire as _;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, sockopt};
 
 use super::super::{
+    disk::ignore_absent,
     framing::{self, MAX_PACKET, Reassembler},
     poll::{Poll, Source, Token},
     process::Caller,
@@ -51,10 +52,7 @@ impl Connections {
     /// Opens the socket. Only the supervisor's user can connect.
     pub(super) fn listen(&mut self, run_dir: &Path, poll: &mut Poll) -> io::Result<()> {
         let path = run_dir.join(framing::SOCKET);
-        match fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        ignore_absent(fs::remove_file(&path))?;
         let (_dir, address) = framing::address(run_dir)?;
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let fd = rustix::net::socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;

@@ -8,7 +8,7 @@ use super::{
         cgroup::Cgroup,
         clock::Now,
         identity::Identity,
-        logs::{FILE_LIMIT, Log},
+        logs::{FILE_LIMIT, Log, Stream},
         poll::Source,
         process::{MainProcess, Process},
         record::Record,
@@ -56,7 +56,8 @@ impl Table {
             return Ok(());
         }
         if !same_boot {
-            return self.handle_exit_by_reboot(process, now);
+            self.handle_exit_by_reboot(process, now);
+            return Ok(());
         }
         process.cgroup = Cgroup::from_record(&record.cgroups);
         let identity = Identity {
@@ -66,15 +67,12 @@ impl Table {
         };
         let pidfd = identity.open(&self.boot_id);
         // The FIFOs of an exited process may contain unread output.
-        if process
-            .fifos
-            .output(super::super::logs::Stream::Out)
-            .exists()
-        {
+        if process.fifos.output(Stream::Out).exists() {
             self.open_fifos(&mut process)?;
         }
         let Some(pidfd) = pidfd else {
-            return self.handle_exit_while_down(process, record.phase, now);
+            self.handle_exit_while_down(process, record.phase, now);
+            return Ok(());
         };
         self.listeners.recover(identity.pid, &pidfd);
         let exit_token = self.poll.watch(&pidfd, Source::Exit(id.clone()))?;
@@ -130,35 +128,23 @@ impl Table {
     /// Handles a process that exited while no supervisor was running, and kills its remaining
     /// descendants. A process that was already waiting for its restart (`BackingOff`) is restarted
     /// at once.
-    fn handle_exit_while_down(
-        &mut self,
-        process: Process,
-        phase: Phase,
-        now: Now,
-    ) -> Result<(), Box<dyn std::error::Error>> {
+    fn handle_exit_while_down(&mut self, mut process: Process, phase: Phase, now: Now) {
         let id = process.spec.id.clone();
-
-        self.processes.insert(id.clone(), process);
         if phase == Phase::BackingOff {
-            if let Some(process) = self.processes.get_mut(&id) {
-                process.phase = Phase::BackingOff;
-                process.restart_at = Some(now.mono);
-            }
-            return Ok(());
+            process.phase = Phase::BackingOff;
+            process.restart_at = Some(now.mono);
+            self.processes.insert(id, process);
+            return;
         }
+        self.processes.insert(id.clone(), process);
         self.handle_main_exit(&id, ExitStatus::Unknown, now);
         self.kill_remaining_tree(&id, now);
-        Ok(())
     }
 
     /// Handles a process from before a reboot. Those with `Restart::Always`, the control process
     /// and the ingress, are forgotten, and the agent (the node's main daemon) starts them again.
     /// Other processes are reported as exited, so that they are started again or replaced.
-    fn handle_exit_by_reboot(
-        &mut self,
-        mut process: Process,
-        now: Now,
-    ) -> Result<(), Box<dyn std::error::Error>> {
+    fn handle_exit_by_reboot(&mut self, mut process: Process, now: Now) {
         let id = process.spec.id.clone();
         let restart = process.spec.restart;
         process.exit = Some(ProcessExit {
@@ -174,7 +160,6 @@ impl Table {
             Restart::Always => self.drop_process(&id),
             Restart::Never => self.save(&id),
         }
-        Ok(())
     }
 
     /// Kills cgroups without a record. Their supervisor died between creating and recording them.

@@ -19,7 +19,7 @@ use super::{
         status::{EventKind, ExitStatus, Phase, ProcessExit},
         sys, tree,
     },
-    Refusal, Refused, Table, refuse,
+    Refusal, Table, refuse,
 };
 
 /// The time that the parent of an adopted process (usually init) has to reap it. The kernel reports
@@ -40,14 +40,7 @@ impl Table {
                 self.handle_main_exit(&id, decode(status), now);
             }
         }
-        let clearing = self
-            .processes
-            .values()
-            .filter(|process| process.phase == Phase::Clearing);
-        for id in clearing
-            .map(|process| process.spec.id.clone())
-            .collect::<Vec<_>>()
-        {
+        for id in self.ids_where(|process| process.phase == Phase::Clearing) {
             self.kill_remaining_tree(&id, now);
         }
     }
@@ -168,11 +161,7 @@ impl Table {
             output,
             lease_expired: process.lease_expired,
         });
-        let refused = failure.map(|failure| Refused {
-            errno: Some(failure.errno),
-            ..refuse(Refusal::Spawn, failure.message)
-        });
-        match refused {
+        match failure {
             // The program never ran: fail the calls that wait for it, and free the id.
             Some(refused) if has_start_waiter => {
                 for until in [

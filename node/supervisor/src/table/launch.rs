@@ -13,14 +13,14 @@ use super::{
         logs::Stream,
         poll::Source,
         port_redirect::{self, LANDLOCK_PORTS_ABI},
-        process::{ExecFailure, MainProcess, Process},
+        process::{MainProcess, Process},
         sandbox,
         spawn::{self, ChildSetup},
         spec::{ProcessId, ProcessSpec, Sandbox},
         status::Phase,
         tmpfs, tree,
     },
-    Table,
+    Refusal, Refused, Table, refuse,
 };
 
 impl Table {
@@ -183,10 +183,9 @@ impl Table {
             Ok(()) => self.handle_exec_success(id, now),
             // The child exits by itself. The failure is reported after it has been reaped.
             Err(failed) => {
-                let message = failed.describe(&process.spec);
-                process.exec_failure = Some(ExecFailure {
-                    message,
-                    errno: failed.errno,
+                process.exec_failure = Some(Refused {
+                    errno: Some(failed.errno),
+                    ..refuse(Refusal::Spawn, failed.describe(&process.spec))
                 });
             }
         }

@@ -22,12 +22,7 @@ impl Table {
     /// Stops all singletons if the lease has expired.
     pub(in super::super) fn check_lease(&mut self, now: Now) {
         if let LeaseState::Expired(grace) = self.lease.state(now.boot) {
-            let singleton = self
-                .processes
-                .values()
-                .filter(|process| process.spec.singleton && process.main.is_some());
-            let ids: Vec<ProcessId> = singleton.map(|process| process.spec.id.clone()).collect();
-            for id in ids {
+            for id in self.ids_where(|process| process.spec.singleton && process.main.is_some()) {
                 tracing::warn!(%id, "the singleton lease expired; stopping the process");
                 if let Some(process) = self.processes.get_mut(&id) {
                     process.lease_expired = true;

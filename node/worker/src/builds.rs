@@ -29,6 +29,7 @@ use std::{
 };
 
 use fleet_model::image::Image;
+use fleet_supervisor::disk::ignore_absent;
 use tokio::{sync::watch, task::JoinHandle};
 
 pub(crate) use self::{order::AssignedBuild, report::report};
@@ -219,10 +220,8 @@ async fn try_remove_unlisted<R: BuildRuntime, S: Source>(
     for key in found.iter().filter(|key| !listed.contains(key)) {
         let closed = shared.runtime.close(key).await;
         closed.map_err(|error| error_chain(&error))?;
-        match tokio::fs::remove_dir_all(directory(&shared.root, key)).await {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.to_string()),
-            Ok(()) | Err(_) => {}
-        }
+        let removed = tokio::fs::remove_dir_all(directory(&shared.root, key)).await;
+        ignore_absent(removed).map_err(|error| error.to_string())?;
     }
     Ok(())
 }

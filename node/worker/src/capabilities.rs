@@ -103,52 +103,35 @@ impl Prober {
         let containers = self
             .containers
             .run(|| fleet_container::probe(&self.settings.fleetd, &self.scratch));
-        let mut all = self.static_capabilities.clone();
-        all.push(capability_from_result(
-            CONTAINERS_CAPABILITY,
-            containers.clone(),
-        ));
+        let mut results = vec![(CONTAINERS_CAPABILITY, containers.clone())];
         if containers.is_ok() {
             let network = fleet_container::network::maintain(&self.settings.network);
-            all.push(capability_from_result("container network", network));
-            let gpus = match fleet_container::gpu::detect(&self.settings.cdi_dirs) {
-                Ok(gpus) => gpus.into_iter().map(|gpu| Ok(gpu.name)).collect(),
-                Err(error) => vec![Err(error.to_string())],
-            };
-            all.extend(
-                gpus.into_iter()
-                    .map(|gpu| capability_from_result(GPU_CAPABILITY, gpu)),
-            );
+            results.push(("container network", network));
+            match fleet_container::gpu::detect(&self.settings.cdi_dirs) {
+                Ok(gpus) => {
+                    results.extend(gpus.into_iter().map(|gpu| (GPU_CAPABILITY, Ok(gpu.name))))
+                }
+                Err(error) => results.push((GPU_CAPABILITY, Err(error.to_string()))),
+            }
         }
-        let server = nfs::server::detect(&self.volumes);
-        all.push(capability_from_result(NFS_SERVER_CAPABILITY, server));
-        all.push(capability_from_result(
-            NFS_CLIENT_CAPABILITY,
-            nfs::client::detect(),
-        ));
-        all.push(capability_from_result(
-            BUILDER_CAPABILITY,
-            self.builder.run(fleet_builder::detect),
-        ));
-        all.push(capability_from_result(
-            JOBS_CAPABILITY,
-            Ok("one-off commands and timers".to_owned()),
-        ));
-        all.push(capability_from_result(
-            PORTS_CAPABILITY,
-            Ok("extra TCP and UDP ports, and links to resources and services".to_owned()),
-        ));
+        let ports = "extra TCP and UDP ports, and links to resources and services";
+        results.extend([
+            (NFS_SERVER_CAPABILITY, nfs::server::detect(&self.volumes)),
+            (NFS_CLIENT_CAPABILITY, nfs::client::detect()),
+            (BUILDER_CAPABILITY, self.builder.run(fleet_builder::detect)),
+            (JOBS_CAPABILITY, Ok("one-off commands and timers".into())),
+            (PORTS_CAPABILITY, Ok(ports.into())),
+        ]);
         for (engine, check) in &mut self.packages {
             let versions = check.run(|| packages::versions(*engine));
-            all.push(capability_from_result(
-                engine.packages_capability(),
-                versions,
-            ));
+            results.push((engine.packages_capability(), versions));
         }
-        all.push(capability_from_result(
-            TLS_CHECKS_CAPABILITY,
-            Ok("health checks of https and secure-grpc ports".to_owned()),
-        ));
+        let tls_checks = "health checks of https and secure-grpc ports";
+        results.push((TLS_CHECKS_CAPABILITY, Ok(tls_checks.into())));
+        let mut all = self.static_capabilities.clone();
+        for (name, result) in results {
+            all.push(capability_from_result(name, result));
+        }
         all
     }
 }

@@ -11,7 +11,6 @@ pub(super) mod service;
 
 use std::{
     fs::File,
-    io,
     os::fd::AsRawFd as _,
     path::{Path, PathBuf},
     process::ExitStatus,
@@ -25,7 +24,7 @@ use tokio::{net::UnixStream, sync::Mutex};
 
 use self::config::{Config, Kind};
 use super::error::RuntimeError;
-use fleet_supervisor::{ProcessId, ProcessInfo, ProcessSpec};
+use fleet_supervisor::{ProcessId, ProcessInfo, ProcessSpec, disk::ignore_absent};
 
 /// The maximum number of sessions on one node, not counting jobs.
 const MAX_SESSIONS: usize = 256;
@@ -196,11 +195,9 @@ impl Sessions {
 
     /// Removes the files of a session that has ended, if there are any.
     pub(super) async fn remove(&self, id: &ProcessId) {
-        match tokio::fs::remove_dir_all(directory(&self.data_dir, id)).await {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(%id, %error, "cannot remove the directory of a session");
-            }
-            _ => {}
+        let removed = tokio::fs::remove_dir_all(directory(&self.data_dir, id)).await;
+        if let Err(error) = ignore_absent(removed) {
+            tracing::warn!(%id, %error, "cannot remove the directory of a session");
         }
     }
 }

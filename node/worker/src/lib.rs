@@ -30,6 +30,7 @@ mod order;
 mod packages;
 mod probe;
 mod reconcile;
+mod report;
 mod runtime;
 mod session;
 mod tunnels;
@@ -116,13 +117,13 @@ pub async fn run_processes(
     .await;
     let (builds, executor) = open_directories(node, &runtime)?;
 
-    let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")
-        .context("failed reading the boot id of the kernel")?;
+    let boot_id =
+        fleet_supervisor::boot_id().context("failed reading the boot id of the kernel")?;
     let config = WorkerConfig {
         cluster_id: node.identity.cluster_id.clone(),
         cluster_name: node.identity.cluster_name.clone(),
         node_id: node.identity.node_id,
-        boot_id: boot_id.trim().to_owned(),
+        boot_id,
         host: settings.advertise.host().to_owned(),
         ports: settings.frontend_ports,
     };

@@ -68,7 +68,7 @@ pub(crate) struct WorkerConfig {
 /// A handle to the event loop, which ends when the last handle is dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct Reconciler {
-    orders: mpsc::Sender<(Order, oneshot::Sender<Result<(), StaleOrder>>)>,
+    orders: mpsc::Sender<(Order, Reply)>,
     lookups: mpsc::Sender<Lookup>,
     /// The end of the singleton lease, as last confirmed by the leader.
     confirmed: Arc<watch::Sender<BootTime>>,

@@ -23,6 +23,7 @@ use tokio::sync::watch;
 use self::connection::{SessionEnd, run_session};
 use super::builds::Builds;
 use super::reconcile::{Reconciler, View};
+use super::report;
 use super::volumes::Volumes;
 use fleet_local::config::{Endpoint, Paths, Peers};
 use fleet_local::leader::{Backoff, LeaderSearch};
@@ -109,13 +110,12 @@ impl Session {
     }
 
     fn hello(&self, view: &View) -> wire::WorkerReport {
-        let NodeInfo { capabilities, .. } = &self.node;
-        report(wire::worker_report::Report::Hello(wire::WorkerHello {
+        report::message(wire::worker_report::Report::Hello(wire::WorkerHello {
             cluster_id: self.node.cluster_id.clone(),
             node_id: self.node.node_id,
             boot_id: self.node.boot_id.clone(),
             session_nonce: self.node.nonce,
-            capabilities: capabilities.borrow().clone(),
+            capabilities: self.node.capabilities.borrow().clone(),
             architecture: std::env::consts::ARCH.to_owned(),
             cpu_millicores: self.node.cpu_millicores,
             memory_bytes: self.node.memory_bytes,
@@ -132,12 +132,6 @@ impl Session {
             advertise_host: self.node.host.clone(),
             version: fleet_local::version::get().to_owned(),
         }))
-    }
-}
-
-fn report(report: wire::worker_report::Report) -> wire::WorkerReport {
-    wire::WorkerReport {
-        report: Some(report),
     }
 }
 

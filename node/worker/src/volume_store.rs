@@ -15,7 +15,7 @@ use std::{
     collections::BTreeSet,
     fs::{self, Permissions},
     io::{self, Read},
-    os::unix::fs::{DirBuilderExt as _, PermissionsExt as _},
+    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     sync::{Mutex, MutexGuard, PoisonError},
 };
@@ -23,6 +23,7 @@ use std::{
 use fleet_images::{tree, volume::Packer};
 use fleet_local::config::{sync_directory, write_atomic};
 use fleet_model::ids::VolumeId;
+use fleet_supervisor::disk::{create_private_dir, ignore_absent};
 use tempfile::TempDir;
 
 use crate::error::VolumeError;
@@ -229,10 +230,7 @@ impl Store {
 
 /// Creates `directory`, which must be two levels below the data directory, and syncs both parents.
 fn create_durably(directory: &Path) -> io::Result<()> {
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(directory)?;
+    create_private_dir(directory)?;
     directory
         .ancestors()
         .skip(1)
@@ -254,13 +252,6 @@ fn remove_tree(path: &Path) -> io::Result<()> {
 fn names(directory: &Path) -> impl Iterator<Item = String> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().into_string().ok())
-}
-
-fn ignore_absent(result: io::Result<()>) -> io::Result<()> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result,
-    }
 }
 
 fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> VolumeError {

@@ -1,15 +1,14 @@
 //! Image layers from the control nodes, unpacked for overlayfs.
 
 use std::{
-    fs::DirBuilder,
     io,
-    os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use fleet_images::layer;
 use fleet_model::assignment::Artefact;
+use fleet_supervisor::disk::create_private_dir;
 use tokio::sync::Semaphore;
 
 use super::{Artefacts, FetchError, Replicas, Source};
@@ -28,10 +27,7 @@ impl Layers {
     pub(crate) fn cache(root: PathBuf, replicas: Replicas) -> io::Result<Artefacts<Self>> {
         // Only root may enter the cache, because layers contain set-user-id programs that root
         // owns.
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&root)?;
+        create_private_dir(&root)?;
         let permits = Semaphore::new(CONCURRENT_FETCHES);
         Artefacts::open(root, Self { replicas, permits })
     }

@@ -15,7 +15,7 @@ use std::{
 
 use fleet_blobs::{Object, archive, digest};
 use fleet_model::assignment::{BuildCommand, BuildOrder, Limits};
-use fleet_supervisor::ProcessExit;
+use fleet_supervisor::{ProcessExit, disk::ignore_absent};
 
 use super::{
     BlobFile, BuildResult, Failure, Output, RETRY, Shared, Stage, directory,
@@ -92,7 +92,7 @@ async fn attempt<R: BuildRuntime, S: Source>(
     let log = log_path(&directory);
     let mut build_log = blocking(move || BuildLog::create(&log))
         .await
-        .map_err(|error| AttemptError::Transient(format!("cannot write the build log: {error}")))?;
+        .map_err(log_failed)?;
     // Images come first: the image builder runs as root and must not follow symlinks that a build
     // command has created.
     let mut output = Output::default();
@@ -116,21 +116,13 @@ async fn prepare<R: BuildRuntime, S: Source>(
     order: &BuildOrder,
     directory: &Path,
 ) -> Result<(), AttemptError> {
-    let started = shared.runtime.started().await;
-    if started
-        .map_err(|error| AttemptError::Transient(error_chain(&error)))?
-        .contains(key)
-    {
+    let started = shared.runtime.started().await.map_err(runtime_failed)?;
+    if started.contains(key) {
         return Ok(());
     }
     let directory_error =
         |error: io::Error| AttemptError::Transient(format!("{}: {error}", directory.display()));
-    match tokio::fs::remove_dir_all(directory).await {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            return Err(directory_error(error));
-        }
-        Ok(()) | Err(_) => {}
-    }
+    ignore_absent(tokio::fs::remove_dir_all(directory).await).map_err(directory_error)?;
     // Create the directory synchronously: a background thread could recreate it after a cancelled
     // build was removed. Steps can traverse the directory but not change it, so they cannot replace
     // their tree with a link.
@@ -147,7 +139,7 @@ async fn prepare<R: BuildRuntime, S: Source>(
     }
     // Makes the user that runs the steps the owner of the tree.
     let opened = shared.runtime.open(key, directory).await;
-    opened.map_err(|error| AttemptError::Transient(error_chain(&error)))
+    opened.map_err(runtime_failed)
 }
 
 async fn run_command<R: BuildRuntime, S: Source>(
@@ -195,7 +187,7 @@ async fn run<R: BuildRuntime, S: Source>(
     let exit = process.await;
     let build_log = follower_task.end().await.map_err(log_failed)?;
     let exit = exit.map_err(|error| match error.is_transient() {
-        true => AttemptError::Transient(error_chain(&error)),
+        true => runtime_failed(error),
         false => failed(format!(
             "{name} could not be started: {}",
             error_chain(&error)
@@ -203,13 +195,16 @@ async fn run<R: BuildRuntime, S: Source>(
     })?;
     if exit.is_unobserved() {
         // The step's exit status is unknown, so the whole build starts again.
-        let closed = shared.runtime.close(key).await;
-        closed.map_err(|error| AttemptError::Transient(error_chain(&error)))?;
+        shared.runtime.close(key).await.map_err(runtime_failed)?;
         return Err(AttemptError::Transient(
             "the exit status of its step is unknown".to_owned(),
         ));
     }
     Ok((build_log, exit))
+}
+
+fn runtime_failed(error: RuntimeError) -> AttemptError {
+    AttemptError::Transient(error_chain(&error))
 }
 
 fn log_failed(error: io::Error) -> AttemptError {

@@ -27,9 +27,6 @@ const MAX_CHUNK_BYTES: u64 = 64 << 10;
 /// A new session sends at most this much of the existing output of a build, from its end.
 const MAX_RESENT_BYTES: u64 = 1 << 20;
 
-/// The session ends if the leader accepts no report for this long.
-const SEND_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// Reports builds to the leader at `address` until the session fails. Returns the reason.
 pub(crate) async fn report(
     builds: Builds,
@@ -203,13 +200,7 @@ impl Reporter<'_> {
     }
 
     async fn send(&self, report: Report) -> Result<(), ReportError> {
-        let report = wire::WorkerReport {
-            report: Some(report),
-        };
-        match timeout(SEND_TIMEOUT, self.reports.send(report)).await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) => Err(ReportError::Closed("the connection is closed".to_owned())),
-            Err(_) => Err(ReportError::Closed("timed out sending a report".to_owned())),
-        }
+        let sent = crate::report::send(&self.reports, report).await;
+        sent.map_err(ReportError::Closed)
     }
 }

@@ -11,10 +11,7 @@ use std::{
     io::{self, Write as _},
     os::{
         fd::{AsFd as _, OwnedFd},
-        unix::{
-            fs::{DirBuilderExt as _, fchown},
-            net::UnixListener,
-        },
+        unix::{fs::fchown, net::UnixListener},
     },
     path::Path,
     process::{ExitCode, ExitStatus},
@@ -35,7 +32,9 @@ use super::{
     config::{Config, Kind},
     short_path,
 };
-use fleet_supervisor::{ProcessSpec, session as child, session::StartError};
+use fleet_supervisor::{
+    ProcessSpec, disk::create_private_dir, session as child, session::StartError,
+};
 
 /// The exit code if the session itself fails, as in `docker run`.
 const INTERNAL_ERROR: u8 = 125;
@@ -95,10 +94,7 @@ fn run() -> anyhow::Result<ExitStatus> {
 }
 
 fn listen(path: &Path) -> io::Result<(File, UnixListener)> {
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(path)?;
+    create_private_dir(path)?;
     let directory = File::open(path)?;
     let listener = UnixListener::bind(short_path(&directory, SOCKET))?;
     Ok((directory, listener))

@@ -23,6 +23,7 @@ use super::{
     stage::Outcome,
 };
 use crate::{
+    artefacts::FetchError,
     executor::{Executor, StartResult},
     launch::{Launch, Step},
 };
@@ -82,10 +83,7 @@ impl<E: Executor> EventLoop<E> {
                 self.spawn(id, async move |executor| {
                     match executor.fetch(&assignment).await {
                         Ok(()) => Outcome::Fetched,
-                        Err(error) => Outcome::FetchFailed {
-                            reason: error.reason,
-                            permanent: error.permanent,
-                        },
+                        Err(error) => Outcome::FetchFailed(error),
                     }
                 });
             }
@@ -179,11 +177,11 @@ impl<E: Executor> EventLoop<E> {
         for (id, action) in std::mem::take(&mut self.pending) {
             match action {
                 Action::Fetch => {
-                    let reason = reason.to_owned();
-                    self.spawn(id, async move |_| Outcome::FetchFailed {
-                        reason,
+                    let error = FetchError {
+                        reason: reason.to_owned(),
                         permanent: true,
-                    });
+                    };
+                    self.spawn(id, async move |_| Outcome::FetchFailed(error));
                 }
                 Action::Probe(_) => self.execute(id, action),
                 _ => self.pending.push((id, action)),
@@ -225,10 +223,10 @@ impl<E: Executor> EventLoop<E> {
         self.tasks.spawn(async move {
             let outcome = call.await;
             if let Outcome::StopFailed { reason }
-            | Outcome::FetchFailed {
+            | Outcome::FetchFailed(FetchError {
                 reason,
                 permanent: false,
-            }
+            })
             | Outcome::CleanFailed { reason }
             | Outcome::ResetFailed { reason } = &outcome
             {

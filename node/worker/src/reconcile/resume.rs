@@ -10,7 +10,6 @@ use fleet_model::{
     assignment::{Assignment, FrontendStatus},
     frontend::Phase,
 };
-use fleet_supervisor::ProcessExit;
 
 use super::{
     action::StopReason,
@@ -129,9 +128,10 @@ fn stage(
             pid,
             started_unix_ms,
         }) => running(pid, started_unix_ms, phase, &status.reason, assignment, now),
-        Some(InventoryState::Exited(exit)) => {
-            Stage::Ended(end_from_exit(phase, &status.reason, exit))
-        }
+        Some(InventoryState::Exited(exit)) => Stage::Ended(match phase {
+            Phase::Stopping => stop_reason(&status.reason).end(exit),
+            _ => End::unrequested(exit),
+        }),
         // The frontend was stopping, and its init step or a hook (a command that runs beside the
         // main process) still has to be stopped.
         Some(InventoryState::OnlyStep { .. }) if phase == Phase::Stopping => {
@@ -185,13 +185,9 @@ fn running(
 /// Repeats a stop that the previous agent began, because the control plane may not request it
 /// again.
 fn stopping(pid: Option<u32>, reason: &str, now: Now) -> Stage {
-    let stop_reason = match reason {
-        "" => StopReason::Requested,
-        reason => StopReason::Failed(reason.to_owned()),
-    };
     Stage::Stopping {
         pid,
-        stop_reason,
+        stop_reason: stop_reason(reason),
         attempt: StopAttempt::RetryAt(now.instant),
         exited: None,
     }
@@ -199,11 +195,10 @@ fn stopping(pid: Option<u32>, reason: &str, now: Now) -> Stage {
 
 /// In phase `Stopping`, an empty `reason` means that the stop was requested; otherwise it names the
 /// failure that caused the stop.
-fn end_from_exit(phase: Phase, reason: &str, exit: ProcessExit) -> End {
-    match (phase, reason) {
-        (Phase::Stopping, "") => End::stopped("", Some(exit)),
-        (Phase::Stopping, reason) => End::failed(reason.to_owned(), Some(exit)),
-        _ => End::unrequested(exit),
+fn stop_reason(reason: &str) -> StopReason {
+    match reason {
+        "" => StopReason::Requested,
+        reason => StopReason::Failed(reason.to_owned()),
     }
 }
 

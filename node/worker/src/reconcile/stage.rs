@@ -22,7 +22,7 @@ use super::{
     end::End,
     running::Running,
 };
-use crate::launch::Step;
+use crate::{artefacts::FetchError, launch::Step};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Stage {
@@ -91,11 +91,7 @@ pub(crate) enum StopAttempt {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Outcome {
     Fetched,
-    /// `permanent` is set if a retry would fail too.
-    FetchFailed {
-        reason: String,
-        permanent: bool,
-    },
+    FetchFailed(FetchError),
     Started {
         pid: u32,
     },
@@ -145,27 +141,14 @@ impl Stage {
                 restart_at: now.instant + RETRY,
             },
             (Stage::Fetching { .. }, Outcome::Fetched) => Stage::Fetched,
-            (
-                Stage::Fetching { .. },
-                Outcome::FetchFailed {
-                    reason,
-                    permanent: true,
-                },
-            ) => Stage::Ended(End::failed(reason, None)),
-            (
-                Stage::Fetching { attempt },
-                Outcome::FetchFailed {
-                    reason,
-                    permanent: false,
-                },
-            ) => {
-                let retry_at = now.instant + fetch_pause(attempt);
-                Stage::FetchFailed {
-                    attempt,
-                    reason,
-                    retry_at,
-                }
+            (Stage::Fetching { .. }, Outcome::FetchFailed(error)) if error.permanent => {
+                Stage::Ended(End::failed(error.reason, None))
             }
+            (Stage::Fetching { attempt }, Outcome::FetchFailed(error)) => Stage::FetchFailed {
+                attempt,
+                reason: error.reason,
+                retry_at: now.instant + fetch_pause(attempt),
+            },
             (Stage::Initialising { .. }, Outcome::InitEnded(ended)) => stage_after_init(ended),
             (Stage::Initialising { .. }, Outcome::StartFailed { reason, exit }) => {
                 Stage::Ended(End::failed(reason, exit))

@@ -37,7 +37,7 @@ use crate::{
 /// The reported status of each frontend. Cheap to clone.
 pub(crate) type StatusMap = Arc<BTreeMap<FrontendId, Arc<FrontendStatus>>>;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct WorkerState {
     /// This node's advertised host, which is part of the reported addresses.
     host: String,
@@ -72,21 +72,6 @@ pub(crate) struct StaleOrder {
 }
 
 impl WorkerState {
-    pub(crate) fn new(host: &str) -> Self {
-        Self {
-            host: host.to_owned(),
-            applied: Fence::default(),
-            frontends: BTreeMap::new(),
-            invalid: BTreeMap::new(),
-            unrecorded: BTreeMap::new(),
-            orphans: Vec::new(),
-            changed_links: BTreeSet::new(),
-            statuses: BTreeMap::new(),
-            lease: None,
-            dirty: false,
-        }
-    }
-
     /// Restores the state from the ledger and the runtime's inventory.
     pub(crate) fn resume(
         host: &str,
@@ -95,8 +80,11 @@ impl WorkerState {
         same_boot: bool,
         now: Now,
     ) -> Self {
-        let mut state = Self::new(host);
-        state.applied = ledger.applied;
+        let mut state = Self {
+            host: host.to_owned(),
+            applied: ledger.applied,
+            ..Self::default()
+        };
         for entry in ledger.frontends {
             let id = entry.assignment.id;
             let found = found.remove(&id);

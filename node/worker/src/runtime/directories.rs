@@ -2,12 +2,15 @@
 
 use std::{
     fs, io,
-    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _},
+    os::unix::fs::{MetadataExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
 };
 
 use fleet_model::ids::FrontendId;
-use fleet_supervisor::{ProcessId, User};
+use fleet_supervisor::{
+    ProcessId, User,
+    disk::{create_private_dir, ignore_absent},
+};
 
 use crate::error::RuntimeError;
 
@@ -134,20 +137,11 @@ impl Directories {
 
 /// Removes a directory tree. Asynchronous, because a frontend may have written any number of files.
 pub(super) async fn remove_tree(dir: &Path) -> Result<(), RuntimeError> {
-    match tokio::fs::remove_dir_all(dir).await {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(failed("remove directory", dir)(error))
-        }
-        _ => Ok(()),
-    }
+    ignore_absent(tokio::fs::remove_dir_all(dir).await).map_err(failed("remove directory", dir))
 }
 
 pub(super) fn make_dir(dir: &Path) -> Result<(), RuntimeError> {
-    let result = fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(dir);
-    result.map_err(failed("create directory", dir))
+    create_private_dir(dir).map_err(failed("create directory", dir))
 }
 
 /// Makes fleetd the owner of a directory and lets others only traverse it. Earlier versions gave it
@@ -184,10 +178,7 @@ pub(super) fn remove_owned(dir: &Path, uid: u32) -> io::Result<()> {
             Ok(_) => fs::remove_file(entry.path()),
             Err(error) => Err(error),
         };
-        match removed {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            Ok(()) | Err(_) => {}
-        }
+        ignore_absent(removed)?;
     }
     Ok(())
 }

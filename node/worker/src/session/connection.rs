@@ -15,12 +15,13 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
 use super::heartbeats::Heartbeats;
-use super::{Session, changed_statuses, report};
+use super::{Session, changed_statuses};
 use crate::builds::{self, AssignedBuild};
 use crate::error::error_chain;
 use crate::nfs::server::Exports;
 use crate::order::Order;
 use crate::reconcile::{ApplyError, View};
+use crate::report;
 use fleet_local::clock::BootTime;
 use fleet_local::config::{Endpoint, Peers};
 use fleet_local::leader::{self, Backoff};
@@ -31,10 +32,6 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeouts for the connection and for the response to the worker's first message.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The session ends if the leader accepts no report for this long. By then the leader considers
-/// this node suspect, and gives it no new frontends.
-const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How a session ended.
 #[derive(Debug)]
@@ -203,7 +200,7 @@ async fn send_reports(
                 // Drop the sample if the queue is full. The values are counters, so the next sample
                 // covers it.
                 if let Ok(permit) = reports.try_reserve() {
-                    permit.send(report(Report::Usage(latest)));
+                    permit.send(report::message(Report::Usage(latest)));
                 }
                 continue;
             }
@@ -217,10 +214,8 @@ async fn send_reports(
                 Report::Heartbeat(wire::WorkerHeartbeat { sequence })
             }
         };
-        match timeout(SEND_TIMEOUT, reports.send(report(next))).await {
-            Ok(Ok(())) => {}
-            Ok(Err(_)) => return "the connection is closed".to_owned(),
-            Err(_) => return "timed out sending a report".to_owned(),
+        if let Err(reason) = report::send(&reports, next).await {
+            return reason;
         }
     }
 }

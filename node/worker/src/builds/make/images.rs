@@ -1,16 +1,12 @@
 //! Builds or pulls one image in a process of its own, and collects the result. A [`Job`], written
 //! to a file, describes the work to that process.
 
-use std::{
-    fs::{self, DirBuilder},
-    io,
-    os::unix::fs::DirBuilderExt as _,
-    path::Path,
-};
+use std::{fs, io, path::Path};
 
 use fleet_blobs::Object;
 use fleet_builder::{BuiltImage, Dockerfile, Job, Registry, Source as JobSource};
 use fleet_model::assignment::{BuildOrder, ImageInput, Limits, RegistryAccess};
+use fleet_supervisor::disk::create_private_dir;
 
 use super::{AttemptError, LIMITS, failed, log_failed, run};
 use crate::{
@@ -124,10 +120,7 @@ fn limits() -> Limits {
 /// The job has secrets, so its directory is private. The file is replaced atomically, because a
 /// builder process from before a restart of the agent (this process) may be reading it.
 fn write_job(job: &Job, file: &Path) -> io::Result<()> {
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(&job.output)?;
+    create_private_dir(&job.output)?;
     let new = file.with_extension("new");
     fs::write(&new, serde_json::to_vec(job)?)?;
     fs::rename(new, file)

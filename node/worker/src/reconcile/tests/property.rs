@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use super::fake::exit;
 use crate::{
+    artefacts::FetchError,
     assignment::testing::{assignment, check},
     reconcile::{
         action::{Action, Next, ProbeKind},
@@ -182,14 +183,14 @@ impl Simulation {
 
     fn complete(&mut self, selector: u8) {
         let outcome = match (self.call.take(), selector % 4) {
-            (Some(Action::Fetch), 0) => Outcome::FetchFailed {
+            (Some(Action::Fetch), 0) => Outcome::FetchFailed(FetchError {
                 reason: "away".into(),
                 permanent: false,
-            },
-            (Some(Action::Fetch), 1) if selector == 1 => Outcome::FetchFailed {
+            }),
+            (Some(Action::Fetch), 1) if selector == 1 => Outcome::FetchFailed(FetchError {
                 reason: "bad".into(),
                 permanent: true,
-            },
+            }),
             (Some(Action::Fetch), _) => Outcome::Fetched,
             (Some(Action::Start), 0) => Outcome::StartFailed {
                 reason: "no".into(),

@@ -8,6 +8,7 @@ use fleet_local::clock::{self, Now};
 use tokio::time::Instant;
 
 use crate::{
+    artefacts::FetchError,
     assignment::testing::assignment,
     probe::{Health, Verdict},
     reconcile::{
@@ -167,10 +168,10 @@ fn outcomes_that_come_late_change_nothing() {
     let end = Stage::Ended(End::never_started());
     let late = [
         Outcome::Fetched,
-        Outcome::FetchFailed {
+        Outcome::FetchFailed(FetchError {
             reason: "x".into(),
             permanent: true,
-        },
+        }),
         Outcome::Started { pid: 9 },
         Outcome::StartFailed {
             reason: "x".into(),
@@ -200,10 +201,10 @@ fn pauses_between_fetches_grow_to_half_a_minute() {
     let now = clock::now();
     let assignment = assignment(1);
     let pauses = (0..8).map(|attempt| {
-        let failed = Outcome::FetchFailed {
+        let failed = Outcome::FetchFailed(FetchError {
             reason: "x".into(),
             permanent: false,
-        };
+        });
         match (Stage::Fetching { attempt }).after(failed, &assignment, now) {
             Stage::FetchFailed { retry_at, .. } => (retry_at - now.instant).as_secs(),
             other => panic!("{other:?}"),

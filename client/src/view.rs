@@ -133,6 +133,17 @@ fn paragraph(title: &str, text: &str) -> String {
     )
 }
 
+/// Returns one escaped line for each item, as ` - item`.
+fn bullets(items: &[impl AsRef<str>]) -> String {
+    let line = |item: &str| format!(" - {}\n", crate::output::escape(item));
+    items.iter().map(|item| line(item.as_ref())).collect()
+}
+
+/// Converts a string of the API, in which empty means absent.
+fn non_empty(text: &str) -> Option<String> {
+    (!text.is_empty()).then(|| text.to_owned())
+}
+
 fn yes_no(yes: bool) -> &'static str {
     if yes { "yes" } else { "no" }
 }

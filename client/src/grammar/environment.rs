@@ -41,12 +41,7 @@ fn is_used_as_name(verb: &str, line: &Line, flags: &GlobalFlags) -> bool {
 /// Handles `VERB ENV ...` after `env` or `envs`.
 pub(super) fn verb_first(line: Line, flags: &GlobalFlags) -> Result<Vec<String>, SyntaxError> {
     let Some(first) = line.first().map(str::to_owned) else {
-        let verb: &[&str] = if line.asks_help() {
-            &["envs"]
-        } else {
-            &["envs", "list"]
-        };
-        return Ok(prefixed(verb, line));
+        return Ok(without_verb("envs", line));
     };
     let verb = find(&ENVIRONMENT_VERBS, &first).ok_or_else(|| unknown("env", &first))?;
     environments(verb, line.without_first(), None, flags)
@@ -55,12 +50,7 @@ pub(super) fn verb_first(line: Line, flags: &GlobalFlags) -> Result<Vec<String>,
 /// Handles `VERB ...` after `vars`, and variable verbs after `env`.
 pub(super) fn variables(line: Line) -> Result<Vec<String>, SyntaxError> {
     let Some(first) = line.first().map(str::to_owned) else {
-        let verb: &[&str] = if line.asks_help() {
-            &["vars"]
-        } else {
-            &["vars", "list"]
-        };
-        return Ok(prefixed(verb, line));
+        return Ok(without_verb("vars", line));
     };
     if first == "list" {
         return Ok(line.with_first("vars".to_owned()).into_tokens());
@@ -69,6 +59,13 @@ pub(super) fn variables(line: Line) -> Result<Vec<String>, SyntaxError> {
     let line = line.without_first();
     check_count(verb, format!("env {}", verb.word), &line)?;
     Ok(prefixed(&["vars", verb.canonical], line))
+}
+
+fn without_verb(noun: &str, line: Line) -> Vec<String> {
+    match line.asks_help() {
+        true => prefixed(&[noun], line),
+        false => prefixed(&[noun, "list"], line),
+    }
 }
 
 /// Handles `NAME` and `NAME VERB ...`.
@@ -115,19 +112,11 @@ fn environments(
         line = line.without_first();
     }
     let command_name = format!("env {}", words[1..].join(" "));
-    if !verb.available {
-        return Err(SyntaxError::NotAvailable {
-            command: command_name,
-        });
-    }
+    check_available(verb, &command_name)?;
     if let Some(name) = name {
-        check_same_environment(&name, flags)?;
+        flags.check_environment(&name)?;
         if verb.max == 0 {
-            return Err(SyntaxError::TooMany {
-                usage: verb.usage(&command_name),
-                verb: command_name,
-                extra: name,
-            });
+            return Err(too_many(verb, command_name, name));
         }
         line = line.with_first(name);
     } else if let Some(flag) = flags.environment()
@@ -149,16 +138,8 @@ fn missing_subverb(verb: &Verb, words: Vec<&str>, line: Line) -> Result<Vec<Stri
         return Ok(prefixed(&words, line));
     }
     let command_name = format!("env {}", verb.word);
-    if verb.available {
-        Err(SyntaxError::TooFew {
-            usage: verb.usage(&command_name),
-            verb: command_name,
-        })
-    } else {
-        Err(SyntaxError::NotAvailable {
-            command: command_name,
-        })
-    }
+    check_available(verb, &command_name)?;
+    Err(too_few(verb, command_name))
 }
 
 /// Inserts `flag`, the value of `-e`, after the verb, unless it is already there. Fails if the line
@@ -181,16 +162,6 @@ fn is_other_argument(word: &str) -> bool {
     is_release_reference(word) || !has_name_syntax(word)
 }
 
-fn check_same_environment(name: &str, flags: &GlobalFlags) -> Result<(), SyntaxError> {
-    match flags.environment() {
-        Some(flag) if flag != name => Err(SyntaxError::TwoEnvironments {
-            name: name.to_owned(),
-            flag: flag.to_owned(),
-        }),
-        _ => Ok(()),
-    }
-}
-
 /// Checks that the first word after a verb is an environment name. A common mistake is to put the
 /// release there.
 fn check_order(verb: &Verb, command_name: &str, line: &Line) -> Result<(), SyntaxError> {
@@ -203,16 +174,11 @@ fn check_order(verb: &Verb, command_name: &str, line: &Line) -> Result<(), Synta
     if has_name_syntax(first) && !is_release_reference(first) {
         return Ok(());
     }
+    let usage = verb.usage(command_name);
     let hint = if line.count() < verb.min {
-        format!(
-            "which environment? usage: fleet {}",
-            verb.usage(command_name)
-        )
+        format!("which environment? usage: fleet {usage}")
     } else {
-        format!(
-            "the environment comes first: fleet {}",
-            verb.usage(command_name)
-        )
+        format!("the environment comes first: fleet {usage}")
     };
     Err(SyntaxError::NotAName {
         word: first.to_owned(),
@@ -241,28 +207,40 @@ fn check_name(word: &str) -> Result<(), SyntaxError> {
 }
 
 fn check_count(verb: &Verb, command_name: String, line: &Line) -> Result<(), SyntaxError> {
-    if !verb.available {
-        return Err(SyntaxError::NotAvailable {
-            command: command_name,
-        });
-    }
+    check_available(verb, &command_name)?;
     if line.asks_help() {
         return Ok(());
     }
     if line.count() < verb.min {
-        return Err(SyntaxError::TooFew {
-            usage: verb.usage(&command_name),
-            verb: command_name,
-        });
+        return Err(too_few(verb, command_name));
     }
     if let Some(extra) = line.positional(verb.max) {
-        return Err(SyntaxError::TooMany {
-            usage: verb.usage(&command_name),
-            verb: command_name,
-            extra: extra.to_owned(),
-        });
+        return Err(too_many(verb, command_name, extra.to_owned()));
     }
     Ok(())
+}
+
+fn check_available(verb: &Verb, command_name: &str) -> Result<(), SyntaxError> {
+    if verb.available {
+        return Ok(());
+    }
+    let command = command_name.to_owned();
+    Err(SyntaxError::NotAvailable { command })
+}
+
+fn too_few(verb: &Verb, command_name: String) -> SyntaxError {
+    SyntaxError::TooFew {
+        usage: verb.usage(&command_name),
+        verb: command_name,
+    }
+}
+
+fn too_many(verb: &Verb, command_name: String, extra: String) -> SyntaxError {
+    SyntaxError::TooMany {
+        usage: verb.usage(&command_name),
+        verb: command_name,
+        extra,
+    }
 }
 
 /// Returns the error for two words of which neither is a verb, and guesses which one is misspelt.

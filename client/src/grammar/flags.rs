@@ -66,15 +66,21 @@ impl GlobalFlags {
             .map(|(_, value)| value.as_str())
     }
 
-    /// Sets `-e`, or checks that it already has this value.
-    pub(super) fn set_environment(&mut self, name: String) -> Result<(), SyntaxError> {
+    /// Fails if `-e` names another environment.
+    pub(super) fn check_environment(&self, name: &str) -> Result<(), SyntaxError> {
         match self.environment() {
             Some(flag) if flag != name => Err(SyntaxError::TwoEnvironments {
-                name,
+                name: name.to_owned(),
                 flag: flag.to_owned(),
             }),
-            _ => self.set("--env", name),
+            _ => Ok(()),
         }
+    }
+
+    /// Sets `-e`, or checks that it already has this value.
+    pub(super) fn set_environment(&mut self, name: String) -> Result<(), SyntaxError> {
+        self.check_environment(&name)?;
+        self.set("--env", name)
     }
 
     /// Returns the flags in the canonical form `--flag=value`.

@@ -12,7 +12,8 @@ use fleet_proto::v1::{
 use serde::Serialize;
 
 use super::local::InitView;
-use crate::output::{Block, Table, Time, escape};
+use super::{bullets, non_empty};
+use crate::output::{Block, Table, Time};
 
 /// `cluster backup FILE`.
 #[derive(Debug, Serialize)]
@@ -94,13 +95,12 @@ impl From<&TakenBackup> for BackupRow {
 impl From<&ListBackupsResponse> for BackupList {
     fn from(response: &ListBackupsResponse) -> Self {
         let schedule = response.schedule.as_ref();
-        let directory = schedule.map(|schedule| schedule.directory.clone());
         Self {
             every_ms: schedule.map(|schedule| schedule.every_ms),
             keep: schedule.map(|schedule| schedule.keep),
-            directory: directory.filter(|directory| !directory.is_empty()),
+            directory: schedule.and_then(|schedule| non_empty(&schedule.directory)),
             next: Time(response.next),
-            failure: Some(response.failure.clone()).filter(|failure| !failure.is_empty()),
+            failure: non_empty(&response.failure),
             backups: response.backups.iter().map(BackupRow::from).collect(),
         }
     }
@@ -192,9 +192,7 @@ impl RestoredView {
             out.push_str(
                 "\nThe artefacts of these builds are lost. Upload the same content to restore them:\n",
             );
-            for build in &self.lost {
-                out.push_str(&format!(" - {}\n", escape(build)));
-            }
+            out.push_str(&bullets(&self.lost));
         }
         out
     }

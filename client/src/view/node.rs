@@ -4,8 +4,8 @@ use fleet_proto::v1::{Capability, IngressState, Node, NodeDescription};
 use serde::Serialize;
 
 use super::problem::{self, ProblemView};
-use super::{List, enum_name, role_names};
-use crate::output::{Block, Table, Time, escape};
+use super::{List, bullets, enum_name, role_names};
+use crate::output::{Block, Table, Time};
 
 /// `node list`.
 pub(crate) type NodeList = List<NodeView>;
@@ -174,9 +174,7 @@ impl NodeDescriptionView {
         }
         if !self.left.is_empty() {
             out.push_str("\nRemaining frontends:\n");
-            self.left
-                .iter()
-                .for_each(|frontend| out.push_str(&format!(" - {}\n", escape(frontend))));
+            out.push_str(&bullets(&self.left));
         }
         out + &problem::section(&self.node.problem_details, &self.problems)
     }

@@ -36,9 +36,7 @@ pub(super) fn section<'a>(
         let (message, since) = (escape(&problem.message), problem.since);
         lines += &format!(" - {message} (since {since})\n");
     }
-    for message in others {
-        lines += &format!(" - {}\n", escape(message));
-    }
+    lines += &super::bullets(&others);
     if !lines.is_empty() {
         lines.insert_str(0, "\nProblems:\n");
     }

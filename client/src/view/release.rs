@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use fleet_proto::v1::{CreateFromResponse, Release, ReleaseStatus};
 use serde::Serialize;
 
-use super::{List, Masking, PromotionView};
+use super::{List, Masking, PromotionView, non_empty};
 use crate::output::{Block, Table, Time};
 
 /// `releases`.
@@ -50,13 +50,10 @@ impl From<&Release> for ReleaseRow {
             description: release.description.clone(),
             user: release.user.clone(),
             // A cluster that runs fleet 0.1.0 sends only the name of the build.
-            name: match release.name.as_str() {
-                "" => release.build.clone(),
-                name => name.to_owned(),
-            },
+            name: non_empty(&release.name).unwrap_or_else(|| release.build.clone()),
             activated: Time(release.activated),
             deactivated: Time(release.deactivated),
-            rollback_of: Some(release.rollback_of.clone()).filter(|id| !id.is_empty()),
+            rollback_of: non_empty(&release.rollback_of),
         }
     }
 }

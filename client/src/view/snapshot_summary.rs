@@ -4,7 +4,7 @@
 use fleet_proto::v1::SnapshotSummary;
 use serde::Serialize;
 
-use super::paragraph;
+use super::{non_empty, paragraph};
 use crate::output::Time;
 
 #[derive(Debug, Serialize)]
@@ -95,7 +95,7 @@ impl From<&SnapshotSummary> for SnapshotSummaryView {
             last: last.map(|part| part.snapshot.clone()),
             last_taken: Time(last.and_then(|part| part.taken)),
             last_verified: summary.last_verified,
-            restored_from: Some(summary.restored_from.clone()).filter(|name| !name.is_empty()),
+            restored_from: non_empty(&summary.restored_from),
             missing_from: Time(summary.missing_from),
             missing_until: Time(summary.missing_until),
         }

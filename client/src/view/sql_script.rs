@@ -4,7 +4,7 @@
 use fleet_proto::v1::SqlScript;
 use serde::Serialize;
 
-use super::List;
+use super::{List, non_empty};
 use crate::output::escape;
 
 /// `config sql list`.
@@ -24,7 +24,7 @@ impl From<&SqlScript> for SqlScriptView {
     fn from(script: &SqlScript) -> Self {
         Self {
             name: script.name.clone(),
-            resource: Some(script.resource.clone()).filter(|name| !name.is_empty()),
+            resource: non_empty(&script.resource),
             text: script.text.clone(),
         }
     }

@@ -4,7 +4,7 @@
 use fleet_proto::v1::{Timer, TimerRun};
 use serde::Serialize;
 
-use super::{List, enum_name};
+use super::{List, enum_name, non_empty};
 use crate::output::{Table, Time};
 
 /// `timers list`.
@@ -114,8 +114,7 @@ impl TimerRunList {
     pub(crate) fn text(&self) -> String {
         let notes = |run: &RunView| {
             let user = run.manual.then(|| format!("run by {}", run.user));
-            let reason = Some(run.reason.clone()).filter(|reason| !reason.is_empty());
-            Vec::from_iter(user.into_iter().chain(reason)).join("; ")
+            Vec::from_iter(user.into_iter().chain(non_empty(&run.reason))).join("; ")
         };
         Table::plain(&self.0)
             .column("TIME", |run| run.time.to_the_second())

@@ -4,8 +4,8 @@
 use fleet_proto::v1::{RequestLimit, Whitelist};
 use serde::Serialize;
 
-use super::{List, yes_no};
-use crate::output::{Table, Time, escape};
+use super::{List, bullets, yes_no};
+use crate::output::{Table, Time};
 
 #[derive(Debug, Serialize)]
 pub(crate) struct WhitelistView {
@@ -35,8 +35,7 @@ impl From<&Whitelist> for WhitelistView {
 impl WhitelistView {
     /// Returns one line for each rule.
     pub(crate) fn text(&self) -> String {
-        let rules = self.rules.iter();
-        rules.map(|rule| format!(" - {}\n", escape(rule))).collect()
+        bullets(&self.rules)
     }
 }
 

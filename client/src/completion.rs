@@ -11,6 +11,7 @@ use clap_complete::Shell;
 use self::position::Position;
 use crate::args::{Format, tree};
 use crate::exit::Exit;
+use crate::grammar::is_shell_safe;
 use crate::invocation::Invocation;
 use crate::output::Console;
 use crate::session::Session;
@@ -48,6 +49,7 @@ pub(crate) async fn run(words: &[String], mut invocation: Invocation) -> Exit {
     if let Some(kind) = position.names {
         let names = tokio::time::timeout(TIMEOUT, names::list(&mut session, kind)).await;
         let names = names.ok().and_then(Result::ok).unwrap_or_default();
+        // Bash inserts a candidate without quoting it.
         candidates.extend(names.into_iter().filter(|name| is_shell_safe(name)));
     }
     candidates.retain(|candidate| candidate.starts_with(&position.prefix));
@@ -62,13 +64,4 @@ pub(crate) async fn run(words: &[String], mut invocation: Invocation) -> Exit {
     }
     let _ = session.console.write(&text);
     Exit::Done
-}
-
-/// Returns whether `name` has no characters that are special to a shell. Bash inserts a candidate
-/// without quoting it.
-fn is_shell_safe(name: &str) -> bool {
-    name.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && name
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
 }

@@ -66,6 +66,10 @@ impl Failure {
         Self::failed(format!("cannot read {}: {error}", path.display()))
     }
 
+    pub(crate) fn unwritable(path: &Path, error: &impl Display) -> Self {
+        Self::failed(format!("cannot write {}: {error}", path.display()))
+    }
+
     /// Lists problems with their hints. The first one sets the exit code and the reason.
     pub(crate) fn combine(problems: &[Self]) -> Self {
         let mut message = format!("found {} problems", problems.len());
@@ -99,6 +103,11 @@ impl Failure {
         let similar = nearest(misspelt, names.map(String::as_str));
         self.candidates.extend(similar.map(str::to_owned));
         self
+    }
+
+    /// Returns whether the cluster did not respond, as during an election or a restart.
+    pub(crate) fn is_outage(&self) -> bool {
+        matches!(self.exit, Exit::Unreachable | Exit::TimedOut)
     }
 
     /// Returns the hint together with the candidates.

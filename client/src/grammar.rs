@@ -29,15 +29,12 @@ pub use words::{is_environment_name, is_release_reference};
 
 pub(crate) use flags::needs_next_word;
 
-pub(crate) use quote::quoted;
+pub(crate) use quote::{is_shell_safe, quoted};
 
 use flags::GlobalFlags;
 use positionals::Line;
 
 /// Returns the arguments (without the program name) in canonical order.
-///
-/// # Errors
-/// The command line is not valid.
 pub fn canonical(argv: &[String]) -> Result<Vec<String>, SyntaxError> {
     let (mut flags, rest) = GlobalFlags::extract(&command::separate(argv))?;
     let line = Line::new(rest);

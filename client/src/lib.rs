@@ -21,6 +21,7 @@ pub mod grammar;
 mod hints;
 mod init;
 mod invocation;
+mod local_file;
 mod nearest;
 mod output;
 mod progress;

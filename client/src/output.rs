@@ -1,5 +1,6 @@
 //! Text and JSON output.
 
+mod bar;
 mod console;
 mod echo;
 mod escape;
@@ -10,6 +11,7 @@ mod table;
 mod task;
 mod time;
 
+pub(crate) use bar::{progress_bar, spinner};
 pub(crate) use console::{Console, decode};
 pub(crate) use echo::EchoOff;
 pub(crate) use escape::{escape, escape_lines};

@@ -10,13 +10,13 @@ use std::collections::BTreeSet;
 
 use fleet_proto::v1::progress_client::ProgressClient;
 use fleet_proto::v1::{ProgressLine, ProgressOutcome, WaitRequest, WaitTarget};
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::ProgressBar;
 
 use self::summary::Summary;
 use crate::connection::Next;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::output::{Time, escape};
+use crate::output::{Time, escape, spinner};
 use crate::session::Session;
 use crate::view::BalancerList;
 
@@ -53,11 +53,9 @@ pub(crate) async fn rollout(
             "Detached. The deploy continues.",
         )),
     };
-    result.map_err(|mut failure| {
-        if failure.exit == Exit::TimedOut {
-            failure.hint = Some(format!("to follow it: {reattach_command}"));
-        }
-        failure
+    result.map_err(|failure| match failure.exit {
+        Exit::TimedOut => failure.hint(format!("to follow it: {reattach_command}")),
+        _ => failure,
     })
 }
 
@@ -137,10 +135,9 @@ struct Printer<'a> {
 
 impl<'a> Printer<'a> {
     fn new(session: &'a mut Session, style: Style, target: &WaitTarget) -> Self {
-        let console = &session.console;
         let is_below_task = matches!(style, Style::LastLine | Style::Summary);
-        let bar =
-            (console.stderr_is_terminal && !console.is_json() && !is_below_task).then(spinner);
+        let has_spinner = session.console.is_interactive() && !is_below_task;
+        let bar = has_spinner.then(|| spinner("{spinner} {wide_msg}", None));
         Self {
             session,
             style,
@@ -262,13 +259,4 @@ fn pending(line: &ProgressLine) -> String {
     }
     parts.extend(line.waiting_for.iter().cloned());
     parts.join(", ")
-}
-
-fn spinner() -> ProgressBar {
-    let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
-    if let Ok(style) = ProgressStyle::with_template("{spinner} {wide_msg}") {
-        bar.set_style(style);
-    }
-    bar.enable_steady_tick(std::time::Duration::from_millis(120));
-    bar
 }

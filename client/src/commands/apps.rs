@@ -39,8 +39,8 @@ async fn list(session: &mut Session) -> Result {
     };
     let split_page = |page: ListAppsResponse| (page.apps, page.next_page_token);
     let apps = session.pages(AppsClient::list, request, split_page, None);
-    let (list, wide) = (AppList::new(&apps.await?), session.console.is_wide());
-    session.console.print(&list, |list| list.text(wide))
+    let list = AppList::new(&apps.await?);
+    session.console.print_columns(&list, AppList::text)
 }
 
 async fn create(session: &mut Session, name: Option<String>) -> Result {
@@ -82,8 +82,8 @@ async fn delete(session: &mut Session, app: String, no_confirm: bool, no_snapsho
 }
 
 async fn info(session: &mut Session, name: Option<String>) -> Result {
-    let (view, wide) = (get(session, name).await?, session.console.is_wide());
-    session.console.print(&view, |view| view.text(wide))
+    let view = get(session, name).await?;
+    session.console.print_columns(&view, AppView::text)
 }
 
 async fn get(session: &mut Session, name: Option<String>) -> Result<AppView> {

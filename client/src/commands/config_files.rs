@@ -1,10 +1,6 @@
 //! `configs` and `config get|set|unset`: the files that the manifest key `configMounts` mounts into
 //! frontends.
 
-use std::fs::File;
-use std::io::Read as _;
-use std::path::Path;
-
 use fleet_proto::v1::configs_client::ConfigsClient;
 use fleet_proto::v1::{GetConfigFileRequest, ListConfigFilesRequest, SetConfigFileRequest};
 
@@ -12,6 +8,7 @@ use super::{receipt, services};
 use crate::args::{ConfigFileVerb, SetConfigFile};
 use crate::connection::request_id;
 use crate::failure::{Failure, Result};
+use crate::local_file::read_limited;
 use crate::session::Session;
 use crate::view::ConfigFileList;
 
@@ -76,7 +73,11 @@ async fn set(session: &mut Session, id: String, content: Option<String>, restart
 
 fn content(session: &mut Session, options: &SetConfigFile) -> Result<String> {
     let bytes = match (&options.file, &options.value) {
-        (Some(path), _) => read(&session.invocation.directory.join(path))?,
+        (Some(path), _) => {
+            let path = session.invocation.directory.join(path);
+            read_limited(&path, MAX_BYTES as u64)
+                .map_err(|error| Failure::unreadable(&path, &error))?
+        }
         (None, Some(value)) => value.clone().into_bytes(),
         (None, None) if session.console.stdin_is_terminal => {
             return Err(Failure::usage("no content was given")
@@ -91,12 +92,4 @@ fn content(session: &mut Session, options: &SetConfigFile) -> Result<String> {
         )));
     }
     String::from_utf8(bytes).map_err(|_| Failure::usage("a config must be text in UTF-8"))
-}
-
-fn read(path: &Path) -> Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    let file = File::open(path);
-    file.and_then(|file| file.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes))
-        .map_err(|error| Failure::unreadable(path, &error))?;
-    Ok(bytes)
 }

@@ -21,24 +21,19 @@ pub(super) async fn run(session: &mut Session, verb: ContextVerb) -> Result {
             local,
         } => {
             let app = session.globals.app.clone();
-            let context = if local {
+            let (addresses, token, ca_fingerprints) = if local {
                 let target = from_daemon(&session.invocation).await?;
-                Context {
-                    name,
-                    addresses: target.addresses,
-                    token: target.token,
-                    ca_fingerprints: target.ca_fingerprints,
-                    app,
-                }
+                (target.addresses, target.token, target.ca_fingerprints)
             } else {
                 let token = token(session, token_file.as_deref(), "FLEET_TOKEN")?;
-                Context {
-                    name,
-                    addresses,
-                    token: token.unwrap_or_default(),
-                    ca_fingerprints,
-                    app,
-                }
+                (addresses, token.unwrap_or_default(), ca_fingerprints)
+            };
+            let context = Context {
+                name,
+                addresses,
+                token,
+                ca_fingerprints,
+                app,
             };
             change(session, "is added", context.name.clone(), |file| {
                 file.put(context);

@@ -84,14 +84,12 @@ async fn list(session: &mut Session) -> Result {
     let split = |page: ListEnvironmentsResponse| (page.environments, page.next_page_token);
     let environments = session.pages(EnvironmentsClient::list, request, split, None);
     let list = EnvironmentList::new(&environments.await?);
-    let wide = session.console.is_wide();
-    session.console.print(&list, |list| list.text(wide))
+    session.console.print_columns(&list, EnvironmentList::text)
 }
 
 async fn describe(session: &mut Session, environment: String) -> Result {
     let view = DescriptionView::from(&description(session, environment).await?);
-    let wide = session.console.is_wide();
-    session.console.print(&view, |view| view.text(wide))
+    session.console.print_columns(&view, DescriptionView::text)
 }
 
 async fn destroy(

@@ -41,8 +41,7 @@ pub(super) async fn run(session: &mut Session, options: ExecArgs) -> Result {
         command.env.insert("TERM".to_owned(), name.to_owned());
         command.terminal = Some(tty::size());
     }
-    let transport = transport(session, &options.target).await?;
-    let client = open(session, transport, Mode::Start(command)).await?;
+    let client = start(session, &options.target, command).await?;
     let limit = session.globals.timeout;
     stdio::run(&mut session.console, client, limit).await
 }
@@ -97,6 +96,15 @@ async fn transport(session: &mut Session, name: &str) -> Result<ExecTransport> {
         process: None,
     };
     Ok(ExecTransport::new(connection, target))
+}
+
+async fn start(
+    session: &mut Session,
+    target: &str,
+    command: SessionCommand,
+) -> Result<Client<ExecTransport>> {
+    let transport = transport(session, target).await?;
+    open(session, transport, Mode::Start(command)).await
 }
 
 async fn open(

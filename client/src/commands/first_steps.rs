@@ -47,10 +47,7 @@ fn write_all(directory: &Path, files: &[(&str, String)]) -> Result {
         });
         if let Err(error) = written {
             created.iter().for_each(|path| drop(fs::remove_file(path)));
-            return Err(Failure::failed(format!(
-                "cannot write {}: {error}",
-                path.display()
-            )));
+            return Err(Failure::unwritable(&path, &error));
         }
     }
     Ok(())

@@ -6,8 +6,7 @@ use fleet_proto::v1::overview_client::OverviewClient;
 use fleet_proto::v1::{ExplainRequest, GetOverviewRequest};
 
 use crate::args::{TopArgs, WhyArgs};
-use crate::exit::Exit;
-use crate::failure::{Failure, Result};
+use crate::failure::Result;
 use crate::session::Session;
 use crate::view::{ExplanationList, OverviewView};
 
@@ -35,7 +34,7 @@ pub(super) async fn top(session: &mut Session, options: TopArgs) -> Result {
         }
         match view {
             Ok(view) => console.print(&view, |view| view.text(now_ms))?,
-            Err(failure) if update > 0 && is_outage(&failure) => console.failure(&failure),
+            Err(failure) if update > 0 && failure.is_outage() => console.failure(&failure),
             Err(failure) => return Err(failure),
         }
     }
@@ -63,8 +62,4 @@ async fn fetch(session: &mut Session) -> Result<OverviewView> {
     };
     let response = session.read(OverviewClient::get_overview, request);
     response.await.map(OverviewView::new)
-}
-
-fn is_outage(failure: &Failure) -> bool {
-    matches!(failure.exit, Exit::Unreachable | Exit::TimedOut)
 }

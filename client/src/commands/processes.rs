@@ -121,9 +121,7 @@ pub(super) async fn wait(
         match get(session, app, id).await {
             Ok(process) if is_done(process.status()) => return Ok(process),
             Ok(_) => failures = 0,
-            Err(failure) if !matches!(failure.exit, Exit::Unreachable | Exit::TimedOut) => {
-                return Err(failure);
-            }
+            Err(failure) if !failure.is_outage() => return Err(failure),
             Err(_) if failures < MAX_FAILED_POLLS => failures += 1,
             // Report a timeout. The exit code `Unreachable` would tell scripts that the command had
             // no effect.

@@ -37,7 +37,7 @@ async fn add(session: &mut Session, options: RegistryAdd) -> Result {
     };
     if !session.console.is_json() {
         for warning in &notices {
-            session.console.eprintln(&format!("warning: {warning}"));
+            session.console.warn(warning);
         }
     }
     let mut added = Vec::new();

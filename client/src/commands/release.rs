@@ -11,15 +11,15 @@ use crate::args::ReleaseVerb;
 use crate::connection::request_id;
 use crate::failure::Result;
 use crate::session::Session;
+use crate::view::BuildList;
 
 pub(super) async fn run(session: &mut Session, verb: ReleaseVerb) -> Result {
     match verb {
         ReleaseVerb::List => {
-            let builds = builds::list(session, None).await?;
-            let wide = session.console.is_wide();
+            let list = builds::list(session, None).await?;
             session
                 .console
-                .print(&builds, |list| list.table_by_name(wide))
+                .print_columns(&list, BuildList::table_by_name)
         }
         ReleaseVerb::Create(options) => create::run(session, options).await,
         ReleaseVerb::Destroy { release } => destroy(session, release).await,

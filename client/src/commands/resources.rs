@@ -19,11 +19,8 @@ use crate::view::{ResourceList, ResourceView};
 pub(super) async fn run(session: &mut Session, verb: ResourceVerb) -> Result {
     match verb {
         ResourceVerb::List => {
-            let (view, wide) = (
-                ResourceList::new(&list(session).await?),
-                session.console.is_wide(),
-            );
-            session.console.print(&view, |view| view.text(wide))
+            let view = ResourceList::new(&list(session).await?);
+            session.console.print_columns(&view, ResourceList::text)
         }
         ResourceVerb::Info { resource } => {
             let view = ResourceView::from(&get(session, resource).await?.0);

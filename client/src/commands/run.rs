@@ -10,7 +10,6 @@ use fleet_proto::v1::processes_client::ProcessesClient;
 use fleet_proto::v1::run_process_request::NodeSelector;
 use fleet_proto::v1::{Process, ProcessStatus, RunProcessRequest};
 use futures::StreamExt as _;
-use rustix::process::Signal;
 
 use super::exec::{self, signals};
 use super::processes::{self, has_ended, wait};
@@ -27,8 +26,6 @@ const ATTACHED_TIMEOUT: Duration = Duration::from_secs(3600);
 /// How long to wait after an exec session for the cluster to record why the job has ended.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-const INTERRUPTS: [Signal; 3] = [Signal::HUP, Signal::INT, Signal::TERM];
-
 pub(super) async fn run(session: &mut Session, options: RunArgs) -> Result {
     let detach = options.detach;
     let job = create(session, options).await?;
@@ -36,7 +33,7 @@ pub(super) async fn run(session: &mut Session, options: RunArgs) -> Result {
         return report_detached(session, job).await;
     }
     // Stop the job on an interrupt. Otherwise it could start long after the user has left.
-    let mut signals = signals::catch(&INTERRUPTS)?;
+    let mut signals = signals::catch(&signals::INTERRUPTS)?;
     explain_delay(session, &job);
     tokio::select! {
         started = wait(session, &job.app, &job.id, has_started) => {
@@ -134,7 +131,7 @@ async fn connect(session: &mut Session, job: Process, needs_output: bool) -> Res
             Exit::NotFound => {
                 // The exec session has disabled the default actions of `INTERRUPTS`, so Ctrl-C must
                 // be handled here too.
-                let mut signals = signals::catch(&INTERRUPTS)?;
+                let mut signals = signals::catch(&signals::INTERRUPTS)?;
                 let job = tokio::select! {
                     job = wait(session, app, id, has_ended) => job?,
                     Some(signal) = signals.next() => return Err(signals::ended_by(signal)),

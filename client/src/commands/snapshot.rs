@@ -48,8 +48,7 @@ async fn list(session: &mut Session, kind: Option<SnapshotKind>) -> Result {
     let split = |page: ListSnapshotsResponse| (page.snapshots, page.next_page_token);
     let snapshots = session.pages(SnapshotsClient::list, request, split, None);
     let list = SnapshotList::new(&snapshots.await?);
-    let wide = session.console.is_wide();
-    session.console.print(&list, |list| list.text(wide))
+    session.console.print_columns(&list, SnapshotList::text)
 }
 
 async fn create(session: &mut Session, options: SnapshotCreate) -> Result {

@@ -22,11 +22,8 @@ pub(super) async fn run(session: &mut Session, verb: Option<SqlVerb>) -> Result 
         SqlVerb::List => {
             let request = ListSqlScriptsRequest { app, stale };
             let response = session.read(SqlScriptsClient::list, request).await?;
-            let (list, wide) = (
-                SqlScriptList::new(&response.scripts),
-                session.console.is_wide(),
-            );
-            session.console.print(&list, |list| list.text(wide))
+            let list = SqlScriptList::new(&response.scripts);
+            session.console.print_columns(&list, SqlScriptList::text)
         }
         SqlVerb::Add {
             name,

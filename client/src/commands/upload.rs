@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use fleet_images::archive::Archive;
 use fleet_package::{Package, Scratch};
-use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::HumanBytes;
 
 use crate::connection::Artefact;
 use crate::failure::{Failure, Result};
+use crate::output::progress_bar;
 use crate::session::Session;
 
 /// The refresh interval of the progress bar.
@@ -42,34 +43,25 @@ impl StepOutput {
 
     pub(super) fn begin(self, session: &mut Session, text: &str) -> Result {
         match self {
-            Self::Stdout => session.console.begin_step(text),
-            Self::Task => {
-                session.console.task_details(&[format!("  {text}")]);
-                Ok(())
-            }
-            Self::Stderr => {
-                if !session.console.is_json() {
-                    session.console.eprint(text);
-                }
-                Ok(())
-            }
+            Self::Stdout => session.console.begin_step(text)?,
+            Self::Task => session.console.task_details(&[format!("  {text}")]),
+            Self::Stderr if !session.console.is_json() => session.console.eprint(text),
+            Self::Stderr => {}
         }
+        Ok(())
     }
 
     pub(super) fn end<T>(self, session: &mut Session, result: &Result<T>, detail: &str) -> Result {
+        let console = &mut session.console;
         match self {
-            Self::Stdout => session.console.end_step(result),
-            Self::Task => Ok(()),
-            Self::Stderr => {
-                if !session.console.is_json() {
-                    let done = format!("OK{detail}");
-                    session
-                        .console
-                        .eprintln(if result.is_ok() { &done } else { "" });
-                }
-                Ok(())
+            Self::Stdout => console.end_step(result)?,
+            Self::Stderr if !console.is_json() => {
+                let done = format!("OK{detail}");
+                console.eprintln(if result.is_ok() { &done } else { "" });
             }
+            Self::Stderr | Self::Task => {}
         }
+        Ok(())
     }
 }
 
@@ -144,8 +136,7 @@ async fn send(
     let connection = session.connection().await?;
     let sent_bytes = Arc::new(AtomicU64::new(0));
     let is_large = artefact.size >= MIN_BYTES_FOR_BAR;
-    let has_own_line = steps != StepOutput::Task && !session.console.is_json();
-    let bar = (is_large && has_own_line && session.console.stderr_is_terminal)
+    let bar = (is_large && steps != StepOutput::Task && session.console.is_interactive())
         .then(|| progress_bar(Some(artefact.size)).with_prefix(text.to_owned()));
     // Clearing a bar erases its whole line, so with a bar the message is printed after the upload.
     if bar.is_none() {
@@ -183,17 +174,4 @@ async fn send(
     };
     steps.end(session, &uploaded, &detail)?;
     uploaded
-}
-
-/// A progress bar for a transfer; `size` is `None` if the total is unknown.
-pub(super) fn progress_bar(size: Option<u64>) -> ProgressBar {
-    let bar = ProgressBar::with_draw_target(size, ProgressDrawTarget::stderr());
-    let template = match size {
-        Some(_) => "{prefix}{bar:30} {bytes}/{total_bytes} {eta}",
-        None => "{bytes} {bytes_per_sec}",
-    };
-    if let Ok(style) = ProgressStyle::with_template(template) {
-        bar.set_style(style);
-    }
-    bar
 }

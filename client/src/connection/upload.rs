@@ -4,22 +4,19 @@
 //! receives only the rest, both after a broken connection and after a restart of `fleet`.
 
 use std::path::Path;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use fleet_proto::v1::blobs_client::BlobsClient;
 use fleet_proto::v1::{HasBlobRequest, UploadBlobHeader, UploadBlobRequest, upload_blob_request};
-use futures::Stream;
-use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
+use futures::stream::{self, BoxStream, StreamExt as _};
+use tokio::io::AsyncSeekExt as _;
 use tokio::time::Instant;
 
 use super::attempt::{AttemptError, FailedAttempts, with_deadline};
 use super::{CALL_TIMEOUT, CallKind, Connection, Method as _};
 use crate::failure::{Failure, Result};
-
-/// The maximum size of one upload message that the API accepts.
-const CHUNK_BYTES: usize = 256 * 1024;
+use crate::local_file;
 
 /// An upload fails after this many rounds over all addresses without progress.
 const MAX_ROUNDS: usize = 3;
@@ -120,8 +117,6 @@ async fn open(file: &Path, offset: u64) -> std::io::Result<tokio::fs::File> {
     Ok(reader)
 }
 
-type Messages = Pin<Box<dyn Stream<Item = UploadBlobRequest> + Send>>;
-
 /// Streams the header and then the file in chunks. A read error ends the stream early, and the
 /// server rejects the upload because the size does not match.
 fn messages(
@@ -129,7 +124,7 @@ fn messages(
     offset: u64,
     file: tokio::fs::File,
     sent_bytes: Arc<AtomicU64>,
-) -> Messages {
+) -> BoxStream<'static, UploadBlobRequest> {
     let header = UploadBlobHeader {
         sha256: artefact.sha256.clone(),
         size: artefact.size,
@@ -138,18 +133,10 @@ fn messages(
     let header = UploadBlobRequest {
         part: Some(upload_blob_request::Part::Header(header)),
     };
-    let chunks = futures::stream::unfold((file, sent_bytes), |(mut file, sent_bytes)| async move {
-        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-        let mut limited = (&mut file).take(CHUNK_BYTES as u64);
-        limited
-            .read_to_end(&mut chunk)
-            .await
-            .ok()
-            .filter(|&read| read > 0)?;
+    let chunks = local_file::chunks(file).map(move |chunk| {
         sent_bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed);
         let part = upload_blob_request::Part::Chunk(chunk.into());
-        Some((UploadBlobRequest { part: Some(part) }, (file, sent_bytes)))
+        UploadBlobRequest { part: Some(part) }
     });
-    let header = futures::stream::once(async move { header });
-    Box::pin(futures::StreamExt::chain(header, chunks))
+    stream::iter([header]).chain(chunks).boxed()
 }

@@ -108,8 +108,7 @@ impl ContextsFile {
         let path = self.path.as_deref().ok_or_else(|| {
             Failure::failed("cannot store contexts: neither XDG_CONFIG_HOME nor HOME is set")
         })?;
-        write_private(path, &self.content)
-            .map_err(|error| Failure::failed(format!("cannot write {}: {error}", path.display())))
+        write_private(path, &self.content).map_err(|error| Failure::unwritable(path, &error))
     }
 }
 

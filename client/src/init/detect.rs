@@ -1,11 +1,12 @@
 //! Detects the language of an app, and generates a Dockerfile and a start command for it.
 
 use super::{
-    directory::{Directory, is_shell_safe},
+    directory::Directory,
     node, python,
     stack::{Stack, generate_dockerfile, parse_version},
 };
 use crate::failure::{Failure, Result};
+use crate::grammar::is_shell_safe;
 
 type Detector = fn(&Directory) -> Result<Option<Stack>>;
 

@@ -1,13 +1,14 @@
 //! Reads the files that identify a kind of app.
 
 use std::{
-    fs::{self, File},
-    io::Read as _,
+    fs,
     path::{Path, PathBuf},
 };
 
 use crate::{
     failure::{Failure, Result},
+    grammar::is_shell_safe,
+    local_file::read_limited,
     output::decode,
 };
 
@@ -56,10 +57,9 @@ impl Directory {
         if !self.has(name) {
             return Ok(None);
         }
-        let (path, mut bytes) = (self.path.join(name), Vec::new());
-        File::open(&path)
-            .and_then(|file| file.take(MAX_BYTES + 1).read_to_end(&mut bytes))
-            .map_err(|error| Failure::unreadable(&path, &error))?;
+        let path = self.path.join(name);
+        let bytes =
+            read_limited(&path, MAX_BYTES).map_err(|error| Failure::unreadable(&path, &error))?;
         if bytes.len() as u64 > MAX_BYTES {
             return Err(Failure::failed(format!("{name} is larger than 1 MiB")));
         }
@@ -67,12 +67,4 @@ impl Directory {
         let text = decode(bytes).ok_or_else(not_text)?;
         Ok(Some(text.trim_start_matches('\u{feff}').to_owned()))
     }
-}
-
-/// Whether a name can be written into a command or a Dockerfile without quotes.
-pub(super) fn is_shell_safe(name: &str) -> bool {
-    name.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && name
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
 }

@@ -1,6 +1,7 @@
 //! The standard streams of a command. Results go to standard output, and warnings and errors go to
 //! standard error.
 
+use std::fmt::Display;
 use std::io::{self, Read, Write};
 
 use serde::Serialize;
@@ -68,6 +69,11 @@ impl Console {
         self.stdout_is_terminal || self.format == Format::Wide
     }
 
+    /// Returns whether standard error may show progress bars and prompts.
+    pub(crate) fn is_interactive(&self) -> bool {
+        self.stderr_is_terminal && !self.is_json()
+    }
+
     /// Shows a step that may take long, until [`Console::end_task`] is called.
     pub(crate) fn begin_task(&mut self, text: &str) {
         if self.is_json() {
@@ -111,6 +117,16 @@ impl Console {
             Format::Text | Format::Wide => text(value),
         };
         self.write(&out)
+    }
+
+    /// Like [`Console::print`], for text that depends on [`Console::is_wide`].
+    pub(crate) fn print_columns<T: Serialize>(
+        &mut self,
+        value: &T,
+        text: impl FnOnce(&T, bool) -> String,
+    ) -> Result {
+        let wide = self.is_wide();
+        self.print(value, |value| text(value, wide))
     }
 
     /// Prints a result that is one line of text, or a JSON object with one field.
@@ -201,6 +217,10 @@ impl Console {
     /// Prints a line to standard error, and ignores write errors.
     pub(crate) fn eprintln(&mut self, text: &str) {
         let _ = writeln!(self.stderr, "{}", escape(text));
+    }
+
+    pub(crate) fn warn(&mut self, text: impl Display) {
+        self.eprintln(&format!("warning: {text}"));
     }
 
     /// Prints to standard error without a newline.

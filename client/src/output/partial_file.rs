@@ -40,7 +40,7 @@ impl PartialFile {
             Some(temporary) => options.create_new(true).open(temporary),
             None => options.open(path),
         };
-        let file = file.map_err(|error| write_error(path, &error))?;
+        let file = file.map_err(|error| Failure::unwritable(path, &error))?;
         Ok(Self {
             file,
             path: target,
@@ -69,7 +69,7 @@ impl PartialFile {
     }
 
     pub(crate) fn error(&self, error: &io::Error) -> Failure {
-        write_error(&self.path, error)
+        Failure::unwritable(&self.path, error)
     }
 }
 
@@ -78,8 +78,4 @@ impl Drop for PartialFile {
         // After `publish` the temporary file no longer exists.
         drop(self.temporary.as_ref().map(fs::remove_file));
     }
-}
-
-fn write_error(path: &Path, error: &io::Error) -> Failure {
-    Failure::failed(format!("cannot write {}: {error}", path.display()))
 }

@@ -8,13 +8,16 @@ use std::io::{self, LineWriter, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::ProgressBar;
 
+use super::bar::spinner;
 use super::escape::escape;
 
 const DOT_INTERVAL: Duration = Duration::from_secs(3);
 /// In a pipe, the reason for the delay is written once after this time.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(20);
+
+const SPINNER_TEMPLATE: &str = "{prefix}... {spinner} {elapsed}{msg}";
 
 type Stream = Box<dyn Write + Send>;
 
@@ -76,7 +79,9 @@ impl Tasks {
         let mut screen = self.lock();
         let text = escape(text);
         screen.task = Some(Task {
-            spinner: screen.terminal.then(|| spinner(&text)),
+            spinner: screen
+                .terminal
+                .then(|| spinner(SPINNER_TEMPLATE, Some(&text))),
             text,
             started: Instant::now(),
             line_is_open: false,
@@ -169,16 +174,6 @@ impl Write for SharedWriter {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
-}
-
-fn spinner(text: &str) -> ProgressBar {
-    let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
-    if let Ok(style) = ProgressStyle::with_template("{prefix}... {spinner} {elapsed}{msg}") {
-        bar.set_style(style);
-    }
-    bar.set_prefix(text.to_owned());
-    bar.enable_steady_tick(Duration::from_millis(120));
-    bar
 }
 
 #[cfg(test)]

@@ -110,7 +110,7 @@ impl Summary {
         let lines = services(&self.rollout.services);
         lines.iter().try_for_each(|line| console.line(line))?;
         for warning in &self.rollout.warnings {
-            console.eprintln(&format!("warning: {warning}"));
+            console.warn(warning);
         }
         Ok(())
     }

@@ -1,7 +1,6 @@
 //! Reads one input of `cert add` and detects its format: PEM, DER, PKCS #12 or a certbot directory.
 
-use std::fs::File;
-use std::io::{ErrorKind, Read as _};
+use std::io::ErrorKind;
 use std::path::Path;
 
 use der::{Any, Decode as _, Tag, Tagged as _};
@@ -11,6 +10,7 @@ use super::bundle::Bundle;
 use super::pfx;
 use crate::failure::{Failure, Result};
 use crate::grammar::quoted;
+use crate::local_file::read_limited;
 use crate::output::decode;
 use crate::session::Session;
 
@@ -134,17 +134,15 @@ fn password(session: &mut Session, file: Option<&Path>) -> Result<Option<String>
 }
 
 fn read(session: &Session, path: &Path) -> Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    File::open(session.invocation.directory.join(path))
-        .and_then(|file| file.take(MAX_BYTES + 1).read_to_end(&mut bytes))
-        .map_err(|error| {
-            Failure::unreadable(path, &error).hint(match error.kind() {
-                ErrorKind::PermissionDenied => {
-                    "pass the files through a pipe: sudo cat FILE... | fleet cert add NAME"
-                }
-                _ => "check the path; a directory must contain fullchain.pem and privkey.pem",
-            })
-        })?;
+    let file = session.invocation.directory.join(path);
+    let bytes = read_limited(&file, MAX_BYTES).map_err(|error| {
+        Failure::unreadable(path, &error).hint(match error.kind() {
+            ErrorKind::PermissionDenied => {
+                "pass the files through a pipe: sudo cat FILE... | fleet cert add NAME"
+            }
+            _ => "check the path; a directory must contain fullchain.pem and privkey.pem",
+        })
+    })?;
     if bytes.len() as u64 > MAX_BYTES {
         return Err(Failure::unreadable(path, &"it is larger than 1 MiB")
             .hint("give a file with only the certificate, its chain and its key"));

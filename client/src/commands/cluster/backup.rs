@@ -14,11 +14,10 @@ use fleet_proto::v1::{
 use sha2::{Digest as _, Sha256};
 
 use crate::args::{BackupArgs, BackupInterval, BackupVerb};
-use crate::commands::upload::progress_bar;
 use crate::connection::{Next, request_id};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::output::PartialFile;
+use crate::output::{PartialFile, progress_bar};
 use crate::session::Session;
 use crate::view::{BackupList, BackupView};
 
@@ -38,8 +37,7 @@ async fn create_backup(session: &mut Session, file: &Path, with_artefacts: bool)
     let connection = session.connection().await?;
     let path = session.invocation.directory.join(file);
     let mut download = Download::new(&path)?;
-    let bar = (session.console.stderr_is_terminal && !session.console.is_json())
-        .then(|| progress_bar(None));
+    let bar = session.console.is_interactive().then(|| progress_bar(None));
     let receive = |_: &mut _, message| {
         let next = download.receive(message)?;
         if let Some(bar) = &bar {

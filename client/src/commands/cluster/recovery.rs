@@ -5,15 +5,13 @@ use std::path::Path;
 use fleet_proto::v1::local_client::LocalClient;
 use fleet_proto::v1::restore_request::Part;
 use fleet_proto::v1::{RecoverRequest, RestoreHead, RestoreRequest};
-use tokio::io::AsyncReadExt as _;
+use futures::{StreamExt as _, stream};
 
-use crate::commands::upload::progress_bar;
 use crate::failure::{Failure, Result};
+use crate::local_file;
+use crate::output::progress_bar;
 use crate::session::Session;
 use crate::view::{RecoveredView, RestoredView};
-
-/// The size of the chunks in which a backup is sent.
-const CHUNK_BYTES: usize = 256 * 1024;
 
 pub(super) async fn restore(session: &mut Session, file: &Path, name: Option<String>) -> Result {
     let path = session.invocation.directory.join(file);
@@ -23,28 +21,21 @@ pub(super) async fn restore(session: &mut Session, file: &Path, name: Option<Str
     };
     let file = tokio::fs::File::open(&path).await.map_err(unreadable)?;
     let size = file.metadata().await.map_err(unreadable)?.len();
-    let bar = (session.console.stderr_is_terminal && !session.console.is_json())
-        .then(|| progress_bar(Some(size)));
+    let has_bar = session.console.is_interactive();
+    let bar = has_bar.then(|| progress_bar(Some(size)));
     let head = Part::Head(RestoreHead {
         name: name.unwrap_or_default(),
     });
-    let head = futures::stream::once(async move { request(head) });
     let progress = bar.clone();
     // A read error ends the stream early, and the daemon rejects the incomplete backup.
-    let chunks = futures::stream::unfold(file, move |mut file| {
-        let progress = progress.clone();
-        async move {
-            let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-            let mut limited = (&mut file).take(CHUNK_BYTES as u64);
-            let read = limited.read_to_end(&mut chunk).await.ok()?;
-            if let Some(progress) = progress {
-                progress.inc(read as u64);
-            }
-            (read > 0).then(|| (request(Part::Chunk(chunk.into())), file))
+    let chunks = local_file::chunks(file).map(move |chunk| {
+        if let Some(progress) = &progress {
+            progress.inc(chunk.len() as u64);
         }
+        request(Part::Chunk(chunk.into()))
     });
     let daemon = session.daemon().await?;
-    let parts = futures::StreamExt::chain(head, chunks);
+    let parts = stream::iter([request(head)]).chain(chunks).boxed();
     let response = daemon.call(LocalClient::restore, parts).await;
     if let Some(bar) = bar {
         bar.finish_and_clear();

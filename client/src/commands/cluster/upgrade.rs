@@ -12,7 +12,6 @@ use fleet_proto::v1::{
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::escape;
 use crate::session::Session;
@@ -90,10 +89,7 @@ async fn wait_for_next(
         let step = match session.read(UpgradesClient::next_step, request).await {
             Ok(response) => response.step,
             // The restarted node may be the leader, or the only one that this client knows.
-            Err(failure)
-                if restarted.is_some()
-                    && matches!(failure.exit, Exit::Unreachable | Exit::TimedOut) =>
-            {
+            Err(failure) if restarted.is_some() && failure.is_outage() => {
                 Some(Step::Wait(failure.message))
             }
             Err(failure) => return Err(failure),

@@ -80,8 +80,7 @@ fn accept_already_done(
 }
 
 pub(super) async fn unload(session: &mut Session, options: UnloadArgs) -> Result {
-    let console = &session.console;
-    let can_prompt = console.stdin_is_terminal && console.stderr_is_terminal && !console.is_json();
+    let can_prompt = session.console.stdin_is_terminal && session.console.is_interactive();
     let mut request = UnloadRequest {
         request_id: request_id(),
         app: session.app().await?,
@@ -92,7 +91,7 @@ pub(super) async fn unload(session: &mut Session, options: UnloadArgs) -> Result
     let result = session.write(EnvironmentsClient::unload, request.clone());
     let receipt = match result.await {
         Err(failure) if failure.reason == "ACTIVE_RELEASE" => {
-            session.console.eprintln(&format!("warning: {failure}"));
+            session.console.warn(&failure);
             let prompt = "Type the name of the environment to continue";
             session.confirm(&request.environment, prompt)?;
             request.refuse_active = false;

@@ -6,13 +6,11 @@ use std::path::Path;
 
 use fleet_exec::client::Streams;
 use fleet_exec::tools::{self, Tool, Totals};
-use fleet_proto::v1::session_open::Mode;
 use futures::StreamExt as _;
-use rustix::process::Signal;
 use tokio::sync::mpsc;
 
 use super::pipe::{self, QUEUE_LENGTH, RemoteInput, StderrTail};
-use super::{close, open, signals, time_limit, transport};
+use super::{close, signals, start, time_limit};
 use crate::args::CopyArgs;
 use crate::failure::{Failure, Result};
 use crate::session::Session;
@@ -61,9 +59,8 @@ async fn transfer(
     + 'static,
 ) -> Result<Totals> {
     let (from_tool, stdout) = io::pipe().map_err(failed)?;
-    let transport = transport(session, target).await?;
-    let mut client = open(session, transport, Mode::Start(tool.into())).await?;
-    let mut signals = signals::catch(&[Signal::HUP, Signal::INT, Signal::TERM])?;
+    let mut client = start(session, target, tool.into()).await?;
+    let mut signals = signals::catch(&signals::INTERRUPTS)?;
     let (to_input, input) = mpsc::channel(QUEUE_LENGTH);
     let (output, from_output) = mpsc::channel(QUEUE_LENGTH);
     let mut to_tool = RemoteInput(to_input.clone());
@@ -107,7 +104,7 @@ async fn transfer(
         )));
     }
     for line in warnings.text().lines().chain(messages.text().lines()) {
-        session.console.eprintln(&format!("warning: {line}"));
+        session.console.warn(line);
     }
     totals.map_err(failed)
 }

@@ -12,7 +12,6 @@ use fleet_proto::v1::SessionOpen;
 use fleet_proto::v1::exec_client::ExecClient;
 use fleet_proto::v1::session_open::Mode;
 use futures::stream::{FuturesUnordered, SelectAll, StreamExt as _};
-use rustix::process::Signal;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -47,7 +46,7 @@ pub(crate) async fn run(session: &mut Session, options: ProxyArgs) -> Result {
         }));
         listeners.push(TcpListenerStream::new(listener).map(move |socket| (socket, forward)));
     }
-    let mut signals = signals::catch(&[Signal::HUP, Signal::INT, Signal::TERM])?;
+    let mut signals = signals::catch(&signals::INTERRUPTS)?;
     session
         .console
         .print(&serde_json::json!({ "forwards": rows }), |_| text)?;
@@ -62,7 +61,7 @@ pub(crate) async fn run(session: &mut Session, options: ProxyArgs) -> Result {
             }
             Some(result) = connections.next() => {
                 if let Err(failure) = result {
-                    session.console.eprintln(&format!("warning: {failure}"));
+                    session.console.warn(failure);
                 }
             }
             _ = signals.next() => break,

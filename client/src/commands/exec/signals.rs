@@ -7,6 +7,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::exit_with;
 use crate::failure::{Failure, Result};
 
+/// The signals that make the client end a remote command.
+pub(crate) const INTERRUPTS: [Signal; 3] = [Signal::HUP, Signal::INT, Signal::TERM];
+
 /// Catches the signals from now on, except those that this process already ignores, as under
 /// `nohup`.
 pub(crate) fn catch(signals: &[Signal]) -> Result<BoxStream<'static, Signal>> {

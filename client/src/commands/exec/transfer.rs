@@ -7,14 +7,12 @@ use std::time::Duration;
 
 use fleet_exec::client::Streams;
 use fleet_proto::v1::SessionCommand;
-use fleet_proto::v1::session_open::Mode;
 use futures::StreamExt as _;
 use indicatif::HumanBytes;
-use rustix::process::Signal;
 use tokio::sync::mpsc;
 
 use super::pipe::{self, QUEUE_LENGTH, RemoteInput, StderrTail};
-use super::{close, open, signals, stdio, time_limit, transport};
+use super::{close, signals, start, stdio, time_limit};
 use crate::failure::{Failure, Result};
 use crate::output::Console;
 use crate::session::Session;
@@ -32,17 +30,13 @@ pub(crate) async fn run(
     source: impl Read + Send + 'static,
     destination: impl Write + Send + 'static,
 ) -> Result<u64> {
-    let mut signals = signals::catch(&[Signal::HUP, Signal::INT, Signal::TERM])?;
+    let mut signals = signals::catch(&signals::INTERRUPTS)?;
     let command = SessionCommand {
         argv,
         ..SessionCommand::default()
     };
-    let opening = async {
-        let transport = transport(session, target).await?;
-        open(session, transport, Mode::Start(command)).await
-    };
     let mut client = tokio::select! {
-        client = opening => client?,
+        client = start(session, target, command) => client?,
         Some(signal) = signals.next() => return Err(signals::ended_by(signal)),
     };
 
@@ -78,7 +72,7 @@ pub(crate) async fn run(
     match (exit?.code, messages.text()) {
         (0, warnings) => {
             for line in warnings.lines() {
-                session.console.eprintln(&format!("warning: {line}"));
+                session.console.warn(line);
             }
             Ok(bytes.load(Ordering::Relaxed))
         }

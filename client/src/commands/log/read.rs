@@ -92,5 +92,5 @@ pub(super) async fn print(
 }
 
 pub(super) fn warn_missing(console: &mut Console, source: &str) {
-    console.eprintln(&format!("warning: logs are missing from {source}"));
+    console.warn(format!("logs are missing from {source}"));
 }

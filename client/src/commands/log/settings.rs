@@ -60,8 +60,8 @@ pub(crate) async fn delete_release(session: &mut Session, unload_receipt: Receip
         ..SetLogSettingsRequest::default()
     };
     if let Err(failure) = set(session, request).await {
-        let warning = format!("warning: the logs were not deleted: {}", failure.message);
-        session.console.eprintln(&warning);
+        let warning = format!("the logs were not deleted: {failure}");
+        session.console.warn(warning);
     }
 }
 

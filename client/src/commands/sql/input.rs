@@ -1,7 +1,5 @@
 //! Reads a script from standard input, a file or a URL.
 
-use std::fs::File;
-use std::io::Read as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -10,6 +8,7 @@ use reqwest::Url;
 use reqwest::header::CONTENT_TYPE;
 
 use crate::failure::{Failure, Result};
+use crate::local_file::read_limited;
 use crate::output::decode;
 use crate::session::Session;
 
@@ -37,14 +36,9 @@ pub(super) async fn read(session: &mut Session, source: Option<&str>) -> Result<
             })?
         }
         Some(path) => {
-            let mut bytes = Vec::new();
-            File::open(session.invocation.directory.join(path))
-                .and_then(|file| {
-                    file.take(MAX_INPUT_BYTES as u64 + 1)
-                        .read_to_end(&mut bytes)
-                })
-                .map_err(|error| Failure::unreadable(Path::new(path), &error))?;
-            bytes
+            let file = session.invocation.directory.join(path);
+            read_limited(&file, MAX_INPUT_BYTES as u64)
+                .map_err(|error| Failure::unreadable(Path::new(path), &error))?
         }
     };
     if bytes.len() > MAX_INPUT_BYTES {

@@ -22,7 +22,7 @@ pub(super) fn parse_dotenv(console: &mut Console, text: &str) -> Result<BTreeMap
             .hint("names have letters, digits, _, . and -; a value of several lines needs quotes")
     })?;
     for warning in file.warnings() {
-        console.eprintln(&format!("warning: {warning}"));
+        console.warn(warning);
     }
     Ok(file.variables)
 }

@@ -49,9 +49,10 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use self::guard::{ResponseCounts, Responses};
 use crate::{
     State, Time,
-    command::{Command, Placement, Step},
+    command::{Action, Command, Placement, Step},
+    frontend::Frontend,
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId},
-    report::Waiting,
+    report::{Reason, Waiting},
     scaling::Signals,
     time::Millis,
 };
@@ -174,8 +175,19 @@ pub(crate) struct Draft {
 impl Draft {
     /// Adds a shutdown step for a frontend: withdraw it from the route table, stop it, or remove it
     /// from the state. Only the first step for each frontend is kept.
-    pub(crate) fn step(&mut self, step: Step) {
-        self.steps.entry(step.frontend).or_insert(step);
+    pub(crate) fn step(&mut self, frontend: &Frontend, action: Action) {
+        let step = Step::new(frontend, action);
+        self.steps.entry(frontend.id).or_insert(step);
+    }
+
+    /// Reports why a loaded release is waiting.
+    pub(crate) fn wait(&mut self, key: &LoadedKey, since: Time, reason: Reason) {
+        self.waiting.push(Waiting {
+            environment: Some(key.environment.clone()),
+            release: Some(key.release.clone()),
+            since,
+            reason,
+        });
     }
 
     /// Requests another plan no later than `at`.

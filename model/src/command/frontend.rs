@@ -47,6 +47,16 @@ pub struct Step {
     pub action: Action,
 }
 
+impl Step {
+    pub(crate) fn new(frontend: &Frontend, action: Action) -> Self {
+        Self {
+            frontend: frontend.id,
+            expected_revision: frontend.revision,
+            action,
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Action {
     /// Removes it from the route table. It runs until no ingress can send to it.
@@ -103,8 +113,7 @@ pub(super) fn place(state: &mut State, placements: Vec<Placement>) -> Result<Det
                 frontend.slot,
                 frontend.incarnation
             );
-            let environment = frontend.loaded.environment.clone();
-            state.record_system(Kind::Frontend, &environment, frontend.name(), message);
+            record(state, &frontend, message);
             state.put_frontend(frontend);
         }
     }
@@ -296,8 +305,8 @@ fn set_desired(state: &mut State, id: FrontendId, desired: Desired) {
 }
 
 pub(super) fn record(state: &mut State, frontend: &Frontend, message: String) {
-    let environment = frontend.loaded.environment.clone();
-    state.record_system(Kind::Frontend, &environment, frontend.name(), message);
+    let environment = &frontend.loaded.environment;
+    state.record_system(Kind::Frontend, environment, frontend.name(), message);
 }
 
 /// Marks a frontend as lost, because its node has stopped sending heartbeats. If it was healthy, it
@@ -342,8 +351,7 @@ pub(super) fn mark_lost(state: &mut State, id: FrontendId, node: &str) {
         ..frontend
     };
     if lost.routable() != was_routable {
-        let environment = lost.loaded.environment.clone();
-        state.reroute(&environment);
+        state.reroute(&lost.loaded.environment);
     }
     state.put_frontend(lost);
 }

@@ -3,12 +3,13 @@
 //! The replacement starts before the old frontend stops, as when a node is drained. A frontend
 //! moves only to a strictly better node, so rebalancing terminates.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::{Draft, placement};
 use crate::{
     State,
     command::Command,
+    environment::Loaded,
     frontend::{Desired, Frontend},
     ids::{LoadedKey, NodeId, ServiceName},
     manifest::Service,
@@ -69,19 +70,19 @@ pub fn next(state: &State) -> Option<&Frontend> {
         // A singleton must never run twice, and an agent service has one frontend on each node.
         let movable = services.filter(|(_, service)| !service.singleton && !service.agent);
         movable
-            .filter(|(name, _)| is_at_desired_count(state, key, name))
+            .filter(|(name, _)| is_at_desired_count(state, key, loaded, name))
             .find_map(|(name, service)| counts.find_movable(key, name, service))
     })
 }
 
 /// Whether a service has exactly its desired count of healthy frontends.
-fn is_at_desired_count(state: &State, key: &LoadedKey, service: &ServiceName) -> bool {
-    let desired = state
-        .loaded
-        .get(key)
-        .and_then(|loaded| loaded.desired.get(service))
-        .copied()
-        .unwrap_or(0);
+fn is_at_desired_count(
+    state: &State,
+    key: &LoadedKey,
+    loaded: &Loaded,
+    service: &ServiceName,
+) -> bool {
+    let desired = loaded.desired.get(service).copied().unwrap_or(0);
     state.group(key, service).is_some_and(|group| {
         (group.live(), group.live_wanted(), group.healthy()) == (desired, desired, desired)
     })
@@ -149,10 +150,9 @@ impl<'a> FrontendCounts<'a> {
                 total,
             )
         };
-        let sources: BTreeSet<NodeId> = per_node.keys().copied().collect();
         let accepts = |node: &&Node| placement::admits(state, key, name, node.id);
         let targets: Vec<&Node> = state.nodes.values().filter(accepts).collect();
-        let source = sources.iter().find(|source| {
+        let source = per_node.keys().find(|source| {
             let from = state.nodes.get(*source);
             from.is_some_and(|from| {
                 let current_score = score(from, from);

@@ -110,7 +110,7 @@ fn wait_reason(state: &State, frontend: &Frontend) -> WaitReason {
     if frontend.desired != Desired::Run {
         return WaitReason::Ending;
     }
-    let service = service(state, frontend);
+    let service = placement::service_spec(state, &frontend.loaded, &frontend.service);
     if service.is_some_and(|service| service.agent) {
         return WaitReason::Agent;
     }
@@ -138,11 +138,6 @@ fn wait_reason(state: &State, frontend: &Frontend) -> WaitReason {
     }
 }
 
-fn service<'a>(state: &'a State, frontend: &Frontend) -> Option<&'a Service> {
-    let loaded = state.loaded.get(&frontend.loaded)?;
-    loaded.manifest.services.get(&frontend.service)
-}
-
 /// Returns a hint that tells the operator how to unblock the move.
 fn unblock_hint(state: &State, frontend: &Frontend, service: Option<&Service>) -> String {
     let key = &frontend.loaded.environment;
@@ -151,13 +146,13 @@ fn unblock_hint(state: &State, frontend: &Frontend, service: Option<&Service>) -
         return "volumes stay on their node; to stop it anyway: fleet node drain NODE --deadline 1s"
             .to_owned();
     }
-    let required_labels = service.map(|service| &service.node_selector);
-    let matches_other_node = |selector: &std::collections::BTreeMap<String, String>| {
+    let selects_other_node = |service: &Service| {
         let mut others = state.nodes.values().filter(|n| n.id != frontend.node);
-        others.any(|node| selector.iter().all(|(k, v)| node.labels.get(k) == Some(v)))
+        others.any(|node| service.selects(&node.labels))
     };
-    match required_labels.filter(|selector| !selector.is_empty()) {
-        Some(selector) if !matches_other_node(selector) => {
+    match service {
+        Some(service) if !service.node_selector.is_empty() && !selects_other_node(service) => {
+            let selector = &service.node_selector;
             let words: Vec<String> = selector.iter().map(|(k, v)| format!("{k}={v}")).collect();
             let words = words.join(" ");
             format!("label another node: fleet node labels set NODE {words}")

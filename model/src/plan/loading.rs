@@ -6,12 +6,13 @@
 
 use super::{Draft, prerequisites, resources::Readiness, warm_up};
 use crate::{
-    State, Time,
+    State,
     command::{Command, LoadResult},
     environment::{Loaded, LoadedStatus, Slot},
     health::{LOAD_DEADLINE, START_ATTEMPTS},
     ids::{LoadedKey, ServiceName},
     report::Times,
+    time::Millis,
 };
 
 pub(super) fn plan(state: &State, draft: &mut Draft) {
@@ -53,7 +54,8 @@ fn load_result(
         Readiness::Waiting => return None,
         Readiness::Failed(reason) => return Some(LoadResult::Failed { reason }),
     }
-    if warm_up::of(state, key).is_warm() {
+    let progress = warm_up::of(state, key);
+    if progress.is_warm() {
         return Some(LoadResult::Running);
     }
     if let Some((service, slot)) = failed_slot(loaded) {
@@ -62,9 +64,9 @@ fn load_result(
         });
     }
     if deadline <= draft.now {
-        return Some(LoadResult::Failed {
-            reason: timeout_reason(state, key, loaded, draft.now),
-        });
+        let waited = draft.now.since(loaded.since);
+        let reason = timeout_reason(loaded, progress.healthy, progress.wanted, waited);
+        return Some(LoadResult::Failed { reason });
     }
     draft.wake(deadline);
     warm_up::report(state, key, loaded, draft);
@@ -96,18 +98,14 @@ pub(super) fn with_cause(what: String, slot: &Slot) -> String {
     }
 }
 
-fn timeout_reason(state: &State, key: &LoadedKey, loaded: &Loaded, now: Time) -> String {
-    let progress = warm_up::of(state, key);
+/// Describes a release that had too few healthy frontends at its deadline, with one of its
+/// failures.
+pub(super) fn timeout_reason(loaded: &Loaded, healthy: u32, wanted: u32, waited: Millis) -> String {
     let failed = loaded
         .slots
         .iter()
         .find(|(_, slot)| slot.last_failure.is_some());
-    let mut reason = format!(
-        "{} of {} frontends were healthy after {}",
-        progress.healthy,
-        progress.wanted,
-        now.since(loaded.since)
-    );
+    let mut reason = format!("{healthy} of {wanted} frontends were healthy after {waited}");
     if let Some(((service, _), slot)) = failed {
         reason.push_str("; ");
         reason.push_str(&failure(service, slot));

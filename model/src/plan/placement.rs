@@ -273,7 +273,7 @@ pub(super) fn lacks_capacity(state: &State, loaded: &LoadedKey, service: &Servic
         && refusals(state, loaded, service).iter().any(full)
 }
 
-fn service_spec<'a>(
+pub(super) fn service_spec<'a>(
     state: &'a State,
     loaded: &LoadedKey,
     service: &ServiceName,
@@ -372,16 +372,18 @@ impl<'a> Placer<'a> {
             for reason in nodes().filter_map(refused_by) {
                 *counts.entry(reason).or_insert(0) += 1;
             }
-            let refusal = |((_, why), nodes)| Refusal { nodes, why };
-            let mut refusals: Vec<_> = counts.into_iter().map(refusal).collect();
-            refusals.sort_by_key(|refusal| Reverse(refusal.nodes));
-            return Err(refusals);
+            let counts = counts.into_iter().map(|((_, why), nodes)| (why, nodes));
+            return Err(most_frequent_first(counts));
         };
         self.add(loaded, service, node);
+        self.reserve(node, request);
+        Ok(node)
+    }
+
+    fn reserve(&mut self, node: NodeId, request: Resources) {
         if let Some(requested) = self.requested.get_mut() {
             requested.entry(node).or_default().add(request);
         }
-        Ok(node)
     }
 
     fn fits(&self, node: &Node, request: Resources) -> Fit {
@@ -423,16 +425,11 @@ impl<'a> Placer<'a> {
     ) -> Score {
         let spread = self.of_service.get(&(loaded.clone(), service.clone()));
         let on = |id: &NodeId| spread.and_then(|nodes| nodes.get(id)).copied().unwrap_or(0);
-        let zone = node.labels.get("zone");
-        let in_zone = match zone {
+        let in_zone = match node.zone() {
             None => on(&node.id),
-            Some(_) => {
-                let same = |other: &&&Node| other.labels.get("zone") == zone;
-                self.nodes
-                    .iter()
-                    .filter(same)
-                    .map(|other| on(&other.id))
-                    .sum()
+            zone => {
+                let same_zone = self.nodes.iter().filter(|other| other.zone() == zone);
+                same_zone.map(|other| on(&other.id)).sum()
             }
         };
         Score {
@@ -457,6 +454,14 @@ impl<'a> Placer<'a> {
             .or_default();
         *nodes.entry(node).or_default() += 1;
     }
+}
+
+/// Sorts reasons by their number of nodes. Equally frequent ones keep their order.
+fn most_frequent_first(counts: impl IntoIterator<Item = (Cow<'static, str>, u32)>) -> Vec<Refusal> {
+    let refusal = |(why, nodes)| Refusal { nodes, why };
+    let mut refusals: Vec<_> = counts.into_iter().map(refusal).collect();
+    refusals.sort_by_key(|refusal| Reverse(refusal.nodes));
+    refusals
 }
 
 /// Returns the nodes that have the artefact of a release: its replicas, and the nodes that run its

@@ -10,7 +10,7 @@ use crate::{
     State, Time,
     environment::{Loaded, ReleaseStep},
     ids::LoadedKey,
-    report::{Reason, Waiting},
+    report::Reason,
 };
 
 /// Returns whether the prerequisites of a release are met. It fails if one has failed or is still
@@ -38,11 +38,6 @@ pub(super) fn readiness(
         ));
     }
     draft.wake(deadline);
-    draft.waiting.push(Waiting {
-        environment: Some(key.environment.clone()),
-        release: Some(key.release.clone()),
-        since: loaded.since,
-        reason: Reason::ReleaseCommand { job },
-    });
+    draft.wait(key, loaded.since, Reason::ReleaseCommand { job });
     Readiness::Waiting
 }

@@ -12,7 +12,7 @@ use super::{
     loading, prerequisites,
     resources::Readiness,
     rolling,
-    waits::{confirmed, wait},
+    waits::{confirmed, outgoing_frontend_count, wait},
     warm_up, withdrawal,
 };
 use crate::{
@@ -121,7 +121,9 @@ fn plan_rolling_update(
         if rolling::replaced(state, rollout) {
             return Some(Advance::Replaced);
         }
-        return revert(timeout_reason(state, rollout, loaded, draft));
+        let (healthy, wanted) = rolling::progress(state, rollout);
+        let waited = draft.now.since(rollout.started);
+        return revert(loading::timeout_reason(loaded, healthy, wanted, waited));
     }
     draft.wake(rollout.deadline);
     report_progress(state, rollout, draft);
@@ -146,21 +148,6 @@ fn failed_slot(loaded: &Loaded) -> Option<(&ServiceName, &Slot)> {
         .filter(|(_, slot)| slot.last_failure.is_some())
         .max_by_key(|(_, slot)| slot.last_failure.as_ref().map(|f| f.at))
         .map(|((service, _), slot)| (service, slot))
-}
-
-fn timeout_reason(state: &State, rollout: &Rollout, loaded: &Loaded, draft: &Draft) -> String {
-    let (healthy, wanted) = rolling::progress(state, rollout);
-    let after = draft.now.since(rollout.started);
-    let mut reason = format!("{healthy} of {wanted} frontends were healthy after {after}");
-    let failed = loaded
-        .slots
-        .iter()
-        .find(|(_, slot)| slot.last_failure.is_some());
-    if let Some(((service, _), slot)) = failed {
-        reason.push_str("; ");
-        reason.push_str(&loading::failure(service, slot));
-    }
-    reason
 }
 
 /// Plans the guard period. Every live ingress must confirm the switch, even if the period is zero,
@@ -223,9 +210,7 @@ fn plan_rollback(
 
 fn report_progress(state: &State, rollout: &Rollout, draft: &mut Draft) {
     let (healthy, wanted) = rolling::progress(state, rollout);
-    let left = rollout
-        .outgoing_key()
-        .map_or(0, |key| state.frontend_count(&key));
+    let left = outgoing_frontend_count(state, rollout);
     let reason = Reason::Rolling {
         healthy,
         wanted,

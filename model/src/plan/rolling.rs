@@ -130,20 +130,12 @@ pub fn progress(state: &State, rollout: &Rollout) -> (u32, u32) {
     let Some(direction) = Direction::of(state, rollout) else {
         return (0, 0);
     };
-    direction
-        .to
-        .target_counts
-        .keys()
-        .map(|service| (service, direction.to.required(service)))
-        .map(|(service, required)| {
-            (
-                direction.to.counts(state, service).healthy.min(required),
-                required,
-            )
-        })
-        .fold((0, 0), |(a, b), (healthy, target)| {
-            (a + healthy, b + target)
-        })
+    let (mut healthy, mut wanted) = (0, 0);
+    for (service, &required) in &direction.to.required_counts {
+        healthy += direction.to.counts(state, service).healthy.min(required);
+        wanted += required;
+    }
+    (healthy, wanted)
 }
 
 /// The current direction of a promotion, which a rollback reverses.
@@ -194,17 +186,12 @@ impl<'a> Direction<'a> {
     }
 
     fn services(&self) -> BTreeSet<ServiceName> {
-        let service_names = |side: &Side<'_>| {
+        let mut services = BTreeSet::new();
+        for side in [&self.from, &self.to] {
             let desired = side.loaded.iter().flat_map(|loaded| loaded.desired.keys());
-            desired
-                .chain(side.target_counts.keys())
-                .cloned()
-                .collect::<Vec<_>>()
-        };
-        service_names(&self.from)
-            .into_iter()
-            .chain(service_names(&self.to))
-            .collect()
+            services.extend(desired.chain(side.target_counts.keys()).cloned());
+        }
+        services
     }
 
     /// Returns the bounds without the frontends that autoscaling added, so that a full cluster does

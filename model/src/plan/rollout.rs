@@ -9,7 +9,7 @@ use super::{
     Draft, Observations,
     ingress::Ingresses,
     promotion,
-    waits::{confirmed, wait},
+    waits::{confirmed, outgoing_frontend_count, wait},
     warm_up,
 };
 use crate::{
@@ -151,11 +151,4 @@ fn draining(
     };
     wait(rollout, reason, draft);
     None
-}
-
-/// How many frontends of the outgoing release may still have requests in flight.
-fn outgoing_frontend_count(state: &State, rollout: &Rollout) -> u32 {
-    rollout
-        .outgoing_key()
-        .map_or(0, |key| state.frontend_count(&key))
 }

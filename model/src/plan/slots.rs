@@ -16,12 +16,12 @@ use super::{
 };
 use crate::{
     State, Time,
-    command::{Action, Command, Placement, Step},
+    command::{Action, Command, Placement},
     environment::{Environment, Loaded},
     frontend::{Desired, Frontend, Phase},
     health::{START_ATTEMPTS, back_off},
     ids::{LoadedKey, NodeId, ServiceName},
-    report::{Reason, Waiting},
+    report::Reason,
     state::Group,
 };
 
@@ -243,13 +243,17 @@ impl Reconciler<'_> {
         slots.filter(is_stuck).count() as u32
     }
 
+    /// Whether the node of a frontend is draining or was removed.
+    fn is_draining(&self, frontend: &Frontend) -> bool {
+        let node = self.state.nodes.get(&frontend.node);
+        node.is_none_or(|node| node.draining)
+    }
+
     /// Whether a frontend above the count may keep running: its node is not draining, and it need
     /// not be restarted.
     fn may_stay(&self, service: &ServiceName, frontend: &Frontend) -> bool {
-        let node = self.state.nodes.get(&frontend.node);
         let restarted = self.loaded.restarts.get(service);
-        node.is_some_and(|node| !node.draining)
-            && restarted.is_none_or(|since| frontend.placed_at >= *since)
+        !self.is_draining(frontend) && restarted.is_none_or(|since| frontend.placed_at >= *since)
     }
 }
 
@@ -302,11 +306,7 @@ fn reconcile_slot(
     let recycling = reconciler.environment.settings.recycling;
     // A frontend that is drained, moved or restarted serves until its replacement is healthy.
     let being_replaced = |f: &Frontend| {
-        reconciler
-            .state
-            .nodes
-            .get(&f.node)
-            .is_none_or(|node| node.draining)
+        reconciler.is_draining(f)
             || reconciler.state.is_moving(f)
             || restarting.is_some_and(|restart_slot| restart_slot.outdated(f))
     };
@@ -336,7 +336,7 @@ fn reconcile_slot(
         .copied();
     for frontend in occupants.iter().copied() {
         match frontend.observed.phase {
-            phase if phase.has_ended() => remove_from_state(frontend, draft),
+            phase if phase.has_ended() => draft.step(frontend, Action::Forget),
             Phase::Unhealthy if recycling => {
                 shut_down(frontend, "it is unhealthy and recycling is ON", draft);
             }
@@ -377,18 +377,14 @@ fn backoff_ended(
         return true;
     }
     draft.wake(until);
-    draft.waiting.push(Waiting {
-        environment: Some(key.environment.clone()),
-        release: Some(key.release.clone()),
-        since: failure.at,
-        reason: Reason::BackOff {
-            service: service.clone(),
-            slot,
-            failures: history.failures,
-            remaining: until.since(draft.now),
-            last: failure.reason.clone(),
-        },
-    });
+    let reason = Reason::BackOff {
+        service: service.clone(),
+        slot,
+        failures: history.failures,
+        remaining: until.since(draft.now),
+        last: failure.reason.clone(),
+    };
+    draft.wait(key, failure.at, reason);
     false
 }
 
@@ -410,17 +406,13 @@ fn place(
                 expected_revision: loaded.revision,
             }),
             Err(refusals) => {
-                draft.waiting.push(Waiting {
-                    environment: Some(key.environment.clone()),
-                    release: Some(key.release.clone()),
-                    since: loaded.since,
-                    reason: Reason::NoNode {
-                        service: service.clone(),
-                        wanted: loaded.desired.get(service).copied().unwrap_or(0),
-                        missing: (slots.len() - index) as u32,
-                        refusals,
-                    },
-                });
+                let reason = Reason::NoNode {
+                    service: service.clone(),
+                    wanted: loaded.desired.get(service).copied().unwrap_or(0),
+                    missing: (slots.len() - index) as u32,
+                    refusals,
+                };
+                draft.wait(key, loaded.since, reason);
                 return;
             }
         }
@@ -439,17 +431,5 @@ fn shut_down(frontend: &Frontend, why: &str, draft: &mut Draft) {
     } else {
         Action::Withdraw { why }
     };
-    draft.step(Step {
-        frontend: frontend.id,
-        expected_revision: frontend.revision,
-        action,
-    });
-}
-
-fn remove_from_state(frontend: &Frontend, draft: &mut Draft) {
-    draft.step(Step {
-        frontend: frontend.id,
-        expected_revision: frontend.revision,
-        action: Action::Forget,
-    });
+    draft.step(frontend, action);
 }

@@ -2,6 +2,7 @@
 
 use super::{Draft, ingress::Ingresses};
 use crate::{
+    State,
     report::{Reason, Waiting},
     rollout::Rollout,
 };
@@ -40,4 +41,11 @@ pub(super) fn wait(rollout: &Rollout, reason: Reason, draft: &mut Draft) {
         since: rollout.since,
         reason,
     });
+}
+
+/// How many frontends of the outgoing release may still have requests in flight.
+pub(super) fn outgoing_frontend_count(state: &State, rollout: &Rollout) -> u32 {
+    rollout
+        .outgoing_key()
+        .map_or(0, |key| state.frontend_count(&key))
 }

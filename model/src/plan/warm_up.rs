@@ -11,12 +11,12 @@ use crate::{
     State,
     environment::Loaded,
     ids::{LoadedKey, ReleaseId, ServiceName},
-    report::{Reason, Waiting},
+    report::Reason,
     state::Group,
 };
 
 /// The healthy and desired frontend counts of a loaded (started) release.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WarmUpProgress {
     pub healthy: u32,
     pub wanted: u32,
@@ -33,10 +33,7 @@ impl WarmUpProgress {
 /// shortage in another.
 #[must_use]
 pub fn of(state: &State, key: &LoadedKey) -> WarmUpProgress {
-    let mut progress = WarmUpProgress {
-        healthy: 0,
-        wanted: 0,
-    };
+    let mut progress = WarmUpProgress::default();
     let Some(loaded) = state.loaded.get(key) else {
         return progress;
     };
@@ -94,17 +91,13 @@ pub(super) fn report(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mu
     for (service, wanted) in awaited_counts(state, loaded) {
         let healthy = healthy(state, key, service);
         if healthy < wanted {
-            draft.waiting.push(Waiting {
-                environment: Some(key.environment.clone()),
-                release: Some(key.release.clone()),
-                since: loaded.since,
-                reason: Reason::Starting {
-                    service: service.clone(),
-                    healthy,
-                    wanted,
-                    slowest: slowest(state, key, service),
-                },
-            });
+            let reason = Reason::Starting {
+                service: service.clone(),
+                healthy,
+                wanted,
+                slowest: slowest(state, key, service),
+            };
+            draft.wait(key, loaded.since, reason);
         }
     }
 }

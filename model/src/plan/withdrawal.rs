@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Draft, ingress::Ingresses, placement};
 use crate::{
     State, Time,
-    command::{Action, Step},
+    command::Action,
     environment::DEFAULT_DRAIN,
     frontend::{Desired, Frontend},
     ids::EnvironmentKey,
@@ -37,7 +37,7 @@ pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) 
                 }
             }
             Desired::Stop if frontend.observed.phase.has_ended() => {
-                draft.step(step(frontend, Action::Forget));
+                draft.step(frontend, Action::Forget);
             }
             Desired::Stop => {}
         }
@@ -56,7 +56,7 @@ fn stop_or_wait(
     draft: &mut Draft,
 ) -> Option<Reason> {
     if frontend.observed.phase.has_ended() {
-        draft.step(step(frontend, Action::Forget));
+        draft.step(frontend, Action::Forget);
         return None;
     }
     let unconfirmed = ingresses.unconfirmed(route_version);
@@ -105,12 +105,8 @@ fn stop_or_wait(
     } else {
         "it has no requests left"
     };
-    draft.step(step(
-        frontend,
-        Action::Stop {
-            why: why.to_owned(),
-        },
-    ));
+    let why = why.to_owned();
+    draft.step(frontend, Action::Stop { why });
     None
 }
 
@@ -139,21 +135,12 @@ fn may_have_been_routed(state: &State, frontend: &Frontend) -> bool {
 }
 
 fn drain_time(state: &State, frontend: &Frontend) -> Millis {
-    let loaded = state.loaded.get(&frontend.loaded);
-    let service = loaded.and_then(|loaded| loaded.manifest.services.get(&frontend.service));
+    let service = placement::service_spec(state, &frontend.loaded, &frontend.service);
     let environment = state.environments.get(&frontend.loaded.environment);
     service
         .and_then(|service| service.drain)
         .or(environment.map(|environment| environment.settings.drain))
         .unwrap_or(DEFAULT_DRAIN)
-}
-
-fn step(frontend: &Frontend, action: Action) -> Step {
-    Step {
-        frontend: frontend.id,
-        expected_revision: frontend.revision,
-        action,
-    }
 }
 
 /// Aggregates the waits of an environment into one reason of each kind.

@@ -2,11 +2,12 @@
 //! pass the same filters as for a frontend of the job's service. In addition, the node must support
 //! jobs, and must be the node that the job names, if it names one.
 
-use std::{borrow::Cow, cmp::Reverse, collections::BTreeMap};
+use std::{borrow::Cow, collections::BTreeMap};
 
 use super::{
     Candidate, FILTERS, Placer, affinity,
     capacity::{Fit, Requested},
+    most_frequent_first,
     volumes::VolumeNeeds,
 };
 use crate::{
@@ -103,15 +104,10 @@ impl Placer<'_> {
             }
         }
         let Some((.., node)) = candidates.into_iter().min() else {
-            let refusal = |(why, nodes)| Refusal { nodes, why };
-            let mut refusals: Vec<_> = refused.into_iter().map(refusal).collect();
-            refusals.sort_by_key(|refusal| Reverse(refusal.nodes));
-            return Err(refusals);
+            return Err(most_frequent_first(refused));
         };
         *self.total.entry(node).or_default() += 1;
-        if let Some(requested) = self.requested.get_mut() {
-            requested.entry(node).or_default().add(request);
-        }
+        self.reserve(node, request);
         Ok(node)
     }
 }

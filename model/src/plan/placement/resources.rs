@@ -1,11 +1,12 @@
 //! Chooses the node for a resource (a database or cache): the one that has its data, or else one
 //! that passes the filters for frontends and can run its software.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{borrow::Cow, collections::BTreeMap};
 
 use super::{
     Candidate, FILTERS, Placer,
     capacity::{Fit, Requested},
+    most_frequent_first,
 };
 use crate::{
     State, Time,
@@ -80,7 +81,7 @@ impl Placer<'_> {
         for node in &self.nodes {
             let fits = || self.fits(node, request);
             match refusal(self.state, resource, node, fits, self.now) {
-                Some(why) => *refused.entry(why).or_insert(0) += 1,
+                Some(why) => *refused.entry(Cow::Borrowed(why)).or_insert(0) += 1,
                 None => candidates.push((
                     self.full_disks.contains(&node.id),
                     // Prefer the previous node, so that the address of the resource does not
@@ -93,18 +94,10 @@ impl Placer<'_> {
             }
         }
         let Some((.., node)) = candidates.into_iter().min() else {
-            let refusal = |(why, nodes): (&'static str, u32)| Refusal {
-                nodes,
-                why: why.into(),
-            };
-            let mut refusals: Vec<_> = refused.into_iter().map(refusal).collect();
-            refusals.sort_by_key(|refusal| Reverse(refusal.nodes));
-            return Err(refusals);
+            return Err(most_frequent_first(refused));
         };
         *self.total.entry(node).or_default() += 1;
-        if let Some(requested) = self.requested.get_mut() {
-            requested.entry(node).or_default().add(request);
-        }
+        self.reserve(node, request);
         Ok(node)
     }
 }

@@ -43,10 +43,8 @@ pub(super) fn stop_agents(
 ) -> u32 {
     let state = reconciler.state;
     let is_agent = |frontend: &Frontend| {
-        let loaded = state.loaded.get(&frontend.loaded);
-        loaded
-            .and_then(|loaded| loaded.manifest.services.get(&frontend.service))
-            .is_some_and(|service| service.agent)
+        let spec = placement::service_spec(state, &frontend.loaded, &frontend.service);
+        spec.is_some_and(|spec| spec.agent)
     };
     let mut healthy = 0;
     for node in state.nodes.values().filter(|node| node.draining) {

@@ -7,7 +7,7 @@ use crate::{
     frontend::{Desired, Frontend, Phase},
     ids::ServiceName,
     plan::placement,
-    report::{Reason, Refusal, Waiting},
+    report::{Reason, Refusal},
     state::Group,
 };
 
@@ -79,15 +79,11 @@ fn next_to_stop(
             .map(|refusal| format!("{} {}", refusal.nodes, refusal.why))
             .collect();
         let why = why.join(", ");
-        draft.waiting.push(Waiting {
-            environment: Some(reconciler.key.environment.clone()),
-            release: Some(reconciler.key.release.clone()),
-            since,
-            reason: Reason::Stuck {
-                frontend: frontend.name(),
-                why: format!("is not restarted because no node can take its replacement: {why}"),
-            },
-        });
+        let reason = Reason::Stuck {
+            frontend: frontend.name(),
+            why: format!("is not restarted because no node can take its replacement: {why}"),
+        };
+        draft.wait(reconciler.key, since, reason);
     }
     next.copied()
 }

@@ -6,8 +6,8 @@
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
-use super::{Draft, Reconciler, backoff_ended, remove_from_state, shut_down};
-use crate::{frontend::Frontend, ids::ServiceName, plan::placement, state::Group};
+use super::{Draft, Reconciler, backoff_ended, shut_down};
+use crate::{command::Action, frontend::Frontend, ids::ServiceName, plan::placement, state::Group};
 
 /// Stops surplus frontends, and returns the slots to fill if too few remain.
 pub(super) fn plan(
@@ -19,18 +19,9 @@ pub(super) fn plan(
         return slots_to_fill(reconciler, service, &Group::default(), draft);
     };
     let desired = reconciler.desired_count(service);
-    let capacity = trim_not_healthy(
-        reconciler,
-        group,
-        desired.saturating_sub(group.healthy()),
-        draft,
-    );
-    for frontend in surplus(
-        reconciler,
-        service,
-        group,
-        group.healthy().saturating_sub(desired),
-    ) {
+    let healthy = group.healthy();
+    let capacity = trim_not_healthy(reconciler, group, desired.saturating_sub(healthy), draft);
+    for frontend in surplus(reconciler, service, group, healthy.saturating_sub(desired)) {
         shut_down_replaced(frontend, draft);
     }
     if capacity == 0 {
@@ -58,13 +49,13 @@ fn trim_not_healthy(
     let not_healthy = group.not_healthy();
     for frontend in not_healthy.filter_map(|id| reconciler.state.frontends.get(&id)) {
         if frontend.observed.phase.has_ended() {
-            remove_from_state(frontend, draft);
+            draft.step(frontend, Action::Forget);
         } else {
             remaining.push(frontend);
         }
     }
     remaining.sort_by_key(|f| {
-        let quality = (f.routable(), f.holds_slot(), is_not_draining(reconciler, f));
+        let quality = (f.routable(), f.holds_slot(), !reconciler.is_draining(f));
         Reverse((quality, Reverse((f.slot, f.id))))
     });
     let leaving = remaining.split_off(remaining.len().min(capacity as usize));
@@ -116,9 +107,4 @@ fn slots_to_fill(
         })
         .filter(|slot| backoff_ended(reconciler.key, reconciler.loaded, service, *slot, draft))
         .collect()
-}
-
-fn is_not_draining(reconciler: &Reconciler<'_>, frontend: &Frontend) -> bool {
-    let node = reconciler.state.nodes.get(&frontend.node);
-    node.is_some_and(|node| !node.draining)
 }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use super::{
     Code, Detail, Rejection,
     checks::{
-        invalid, refuse_if_deleting, refuse_if_destroying, refuse_if_rolling,
-        refuse_if_used_by_jobs,
+        find_app, invalid, refuse_if_deleting, refuse_if_rolling, refuse_if_used_by_jobs,
+        writable_environment,
     },
     environment::{self, new_environment},
     settings, system_actor,
@@ -65,10 +65,7 @@ pub(super) fn delete(
     name: &AppName,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let Some(app) = state.apps.get(name) else {
-        return Err(unknown_app(state, name.as_str()));
-    };
-    if app.locked {
+    if find_app(state, name)?.locked {
         return Err(Rejection::new(
             Code::Locked,
             format!("app {name} is locked and cannot be deleted"),
@@ -158,7 +155,7 @@ pub(super) fn set_default_environment(
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let EnvironmentKey { app, name } = key;
-    refuse_if_destroying(reference::environment(state, key)?)?;
+    writable_environment(state, key)?;
     let index = state.index;
     if let Some(app) = state.apps.get_mut(app) {
         app.default_environment = name.clone();

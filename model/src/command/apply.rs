@@ -74,7 +74,9 @@ impl State {
             }
             Command::SetBackupSchedule { schedule } => backup::schedule(self, schedule, actor),
             Command::RecordBackup { node, at, result } => backup::record(self, node, at, result),
-            Command::RegisterNode(registration) => node::register(self, registration, actor),
+            Command::RegisterNode(registration) => {
+                node::register(self, registration, actor).map(Detail::Node)
+            }
             Command::ChangeNode { node, change } => node::change(self, node, change, actor),
             Command::MarkNode {
                 node,

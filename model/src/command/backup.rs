@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fleet_wire::Wire;
 
-use super::{Code, Detail, Rejection, checks::unknown_node, system_actor};
+use super::{Code, Detail, Rejection, checks::find_node, system_actor};
 use crate::{
     State, Time,
     backup::{Attempt, BackupFile, MAX_INTERVAL, MAX_KEPT, MIN_INTERVAL, Schedule},
@@ -104,9 +104,7 @@ pub(super) fn record(
     if state.backups.schedule.is_none() || superseded {
         return Err(Rejection::stale("the schedule of backups"));
     }
-    let Some(name) = state.nodes.get(&node).map(|node| node.name.clone()) else {
-        return Err(unknown_node(node));
-    };
+    let name = find_node(state, node)?.name.clone();
     let (message, failure) = match result {
         BackupResult::Taken {
             index,

@@ -11,11 +11,11 @@ use fleet_wire::Wire;
 
 use super::{
     Code, Detail, Rejection,
-    checks::{refuse_if_destroying, refuse_if_used_by_jobs, unknown_node},
+    checks::{find_app, find_node, refuse_if_used_by_jobs, writable_environment},
     release, system_actor,
 };
 use crate::{
-    State,
+    State, Time,
     build::{Blob, Build, BuildStatus, BuildStep, LOST_ARTEFACT},
     environment::{LoadedStatus, MAX_FRONTENDS},
     event::Kind,
@@ -23,7 +23,7 @@ use crate::{
     image::BuildImage,
     manifest::{Manifest, Scale},
     plan::copies,
-    reference::{self, unknown_app},
+    reference,
 };
 
 /// An uploaded and inspected artefact that becomes a build.
@@ -64,14 +64,10 @@ pub(super) fn create(
     new: NewBuild,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    if !state.apps.contains_key(&new.app) {
-        return Err(unknown_app(state, new.app.as_str()));
-    }
+    find_app(state, &new.app)?;
     check_name(&new.name)?;
     check_counts(&new.manifest)?;
-    if !state.nodes.contains_key(&new.stored_on) {
-        return Err(unknown_node(new.stored_on));
-    }
+    find_node(state, new.stored_on)?;
     let environment = match new.environment {
         None => None,
         Some(name) => {
@@ -79,7 +75,7 @@ pub(super) fn create(
                 app: new.app.clone(),
                 name,
             };
-            refuse_if_destroying(reference::environment(state, &key)?)?;
+            writable_environment(state, &key)?;
             Some(key)
         }
     };
@@ -188,27 +184,43 @@ pub(super) fn complete_all(state: &mut State) {
 
 /// Marks a running build as complete once no worker has to work on it and enough nodes store it.
 pub(super) fn complete(state: &mut State, id: &BuildId) {
-    let required_replicas = copies::required_replicas(state);
-    let (now, index) = (state.now, state.index);
-    let Some(build) = state.builds.get_mut(id) else {
+    let Some(build) = state.builds.get(id) else {
         return;
     };
     if build.status == BuildStatus::Running
         && build.step.is_none()
-        && build.copies() >= required_replicas
+        && build.copies() >= copies::required_replicas(state)
     {
-        build.status = BuildStatus::Complete;
-        build.updated = now;
-        build.revision = index;
-        let (app, name) = (build.app.clone(), build.name.clone());
-        state.record_for_app(
-            Kind::Build,
-            &system_actor(),
-            &app,
-            name.clone(),
-            format!("release {name} is available"),
-        );
+        let message = format!("release {} is available", build.name);
+        change(state, id, message, |build, _| {
+            build.status = BuildStatus::Complete;
+        });
     }
+}
+
+/// Applies `edit`, which also gets the current time, updates the build's revision, and records
+/// `message` as an event.
+pub(super) fn change(
+    state: &mut State,
+    id: &BuildId,
+    message: String,
+    edit: impl FnOnce(&mut Build, Time),
+) {
+    let Some(build) = state.builds.get_mut(id) else {
+        return;
+    };
+    edit(build, state.now);
+    build.updated = state.now;
+    build.revision = state.index;
+    let (app, name) = (build.app.clone(), build.name.clone());
+    state.record_for_app(Kind::Build, &system_actor(), &app, name, message);
+}
+
+pub(super) fn mark_failed(build: &mut Build, reason: &str) {
+    build.step = None;
+    build.status = BuildStatus::Failed {
+        reason: reason.to_owned(),
+    };
 }
 
 /// Restores the builds that failed because no node had this blob any more. They then wait for more
@@ -242,9 +254,7 @@ pub(super) fn record_copy(
     digest: &Digest,
     node: NodeId,
 ) -> Result<Detail, Rejection> {
-    if !state.nodes.contains_key(&node) {
-        return Err(unknown_node(node));
-    }
+    find_node(state, node)?;
     super::snapshot::lifecycle::add_copy(state, digest, node);
     Ok(Detail::Batch {
         applied: add_copy(state, digest, node),
@@ -283,9 +293,7 @@ pub(super) fn destroy(
     requested: &str,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    if !state.apps.contains_key(app) {
-        return Err(unknown_app(state, app.as_str()));
-    }
+    find_app(state, app)?;
     let build = reference::only_build(state, app, requested)?.clone();
     refuse_if_loaded(state, &build)?;
     let jobs = state.jobs.active();

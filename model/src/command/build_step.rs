@@ -6,11 +6,14 @@
 
 use fleet_wire::Wire;
 
-use super::{Detail, Rejection, build as builds, checks::unknown_node, system_actor};
+use super::{
+    Detail, Rejection,
+    build::{self as builds, change, mark_failed},
+    checks::find_node,
+};
 use crate::{
     State,
-    build::{Blob, Build, BuildStatus, BuildStep, STEP_ATTEMPTS, STEPS_PER_NODE},
-    event::Kind,
+    build::{Blob, Build, BuildStep, STEP_ATTEMPTS, STEPS_PER_NODE},
     ids::{BuildId, Digest, NodeId},
     image::{BUILDER_CAPABILITY, BuildImage, Image},
     node::{Lease, Role},
@@ -140,9 +143,7 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
     if (step.node, step.attempt) != (Some(node), attempt) {
         return Err(stale(build));
     }
-    if !state.nodes.contains_key(&stored_on) {
-        return Err(unknown_node(stored_on));
-    }
+    find_node(state, stored_on)?;
     let mut images_and_layers = None;
     if !matches!(end, BuildStepResult::Failed { .. }) {
         match with_images(state, build, images, &layers, stored_on) {
@@ -222,13 +223,6 @@ fn with_images(
     Ok((images, layers.map_err(|missing| missing.message)?))
 }
 
-fn mark_failed(build: &mut Build, reason: &str) {
-    build.step = None;
-    build.status = BuildStatus::Failed {
-        reason: reason.to_owned(),
-    };
-}
-
 /// Appends the output in the same format as for a failed release.
 fn with_output(mut reason: String, output: &[String]) -> String {
     if !output.is_empty() {
@@ -250,25 +244,6 @@ fn pending_step_of<'a>(
     build
         .and_then(|build| Some((build, *build.pending_step()?)))
         .ok_or_else(|| Rejection::stale(format_args!("build {id}")))
-}
-
-/// Applies `edit`, which also gets the current time, updates the build's revision, and records
-/// `message` as an event.
-fn change(
-    state: &mut State,
-    id: &BuildId,
-    message: String,
-    edit: impl FnOnce(&mut Build, crate::Time),
-) {
-    let (now, index) = (state.now, state.index);
-    let Some(build) = state.builds.get_mut(id) else {
-        return;
-    };
-    edit(build, now);
-    build.updated = now;
-    build.revision = index;
-    let (app, name) = (build.app.clone(), build.name.clone());
-    state.record_for_app(Kind::Build, &system_actor(), &app, name, message);
 }
 
 fn stale(build: &Build) -> Rejection {

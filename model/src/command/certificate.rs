@@ -237,34 +237,19 @@ pub(super) fn check_content(
     }
     let now = state.now;
     let problem = if issued.expires <= now {
-        Some((
-            "certificate",
-            format!("expired {}", ago(issued.expires, now)),
-        ))
+        format!("the certificate block expired {}", ago(issued.expires, now))
     } else if issued.begins > now {
-        let days = days_until(issued.begins, now);
-        Some((
-            "certificate",
-            match days {
-                1 => "becomes valid within a day".to_owned(),
-                days => format!("becomes valid in {days} days"),
-            },
-        ))
-    } else {
-        let chain = issued.chain_expires.filter(|ends| *ends <= now);
-        chain.map(|ends| {
-            (
-                "chain",
-                format!("holds a certificate that expired {}", ago(ends, now)),
-            )
-        })
-    };
-    match problem {
-        None => Ok(()),
-        Some((block, what)) => {
-            Err(invalid(format!("the {block} block {what}")).hint("to add it anyway: --force"))
+        match days_until(issued.begins, now) {
+            1 => "the certificate block becomes valid within a day".to_owned(),
+            days => format!("the certificate block becomes valid in {days} days"),
         }
-    }
+    } else if let Some(ends) = issued.chain_expires.filter(|ends| *ends <= now) {
+        let when = ago(ends, now);
+        format!("the chain block holds a certificate that expired {when}")
+    } else {
+        return Ok(());
+    };
+    Err(invalid(problem).hint("to add it anyway: --force"))
 }
 
 fn ago(then: Time, now: Time) -> String {

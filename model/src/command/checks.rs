@@ -6,9 +6,12 @@
 use super::{Code, Rejection};
 use crate::{
     State,
+    app::App,
     environment::Environment,
     ids::{AppName, EnvironmentKey, NodeId},
     job::Job,
+    node::Node,
+    reference,
     rollout::Phase,
 };
 
@@ -26,6 +29,16 @@ pub(super) fn refuse_if_protected(environment: &Environment, what: &str) -> Resu
         "fleet env protected {} OFF -a {}",
         key.name, key.app
     )))
+}
+
+/// Returns an environment unless it is unknown or being destroyed.
+pub(super) fn writable_environment<'a>(
+    state: &'a State,
+    key: &EnvironmentKey,
+) -> Result<&'a Environment, Rejection> {
+    let environment = reference::environment(state, key)?;
+    refuse_if_destroying(environment)?;
+    Ok(environment)
 }
 
 pub(super) fn refuse_if_destroying(environment: &Environment) -> Result<(), Rejection> {
@@ -132,6 +145,12 @@ pub(super) fn refuse_if_used_by_jobs<'a>(
     Err(Rejection::new(Code::InUse, message).hint(hint))
 }
 
-pub(super) fn unknown_node(node: NodeId) -> Rejection {
-    Rejection::new(Code::UnknownNode, format!("there is no node {node}"))
+pub(super) fn find_node(state: &State, id: NodeId) -> Result<&Node, Rejection> {
+    let node = state.nodes.get(&id);
+    node.ok_or_else(|| Rejection::new(Code::UnknownNode, format!("there is no node {id}")))
+}
+
+pub(super) fn find_app<'a>(state: &'a State, name: &AppName) -> Result<&'a App, Rejection> {
+    let app = state.apps.get(name);
+    app.ok_or_else(|| reference::unknown_app(state, name.as_str()))
 }

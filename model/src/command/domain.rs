@@ -3,6 +3,7 @@
 use super::{Code, Rejection};
 use crate::{
     State,
+    environment::Environment,
     ids::{EnvironmentKey, ReleaseId, ServiceName},
     manifest::Manifest,
 };
@@ -60,29 +61,21 @@ fn domain_in_use(domain: &str, service: &ServiceName, owner: &EnvironmentKey) ->
 
 /// Returns the other environment that owns a domain.
 fn owner<'a>(state: &'a State, key: &EnvironmentKey, domain: &str) -> Option<&'a EnvironmentKey> {
-    let others = state
-        .environments
-        .values()
-        .filter(|other| other.key != *key);
-    others
-        .filter(|other| {
-            let rollout = state.rollouts.get(&other.key);
-            let rolling = rollout
-                .into_iter()
-                .filter(|rollout| !rollout.phase.has_ended());
-            let releases: Vec<&ReleaseId> = rolling
-                .flat_map(|rollout| rollout.incoming.iter().chain(&rollout.outgoing))
-                .chain(&other.active)
-                .collect();
-            state
-                .loaded_in(&other.key)
-                .filter(|(loaded, _)| releases.contains(&&loaded.release))
-                .any(|(_, loaded)| {
-                    domains(&loaded.manifest).any(|(_, other_domain)| other_domain == domain)
-                })
-        })
-        .map(|other| &other.key)
-        .next()
+    let has_domain = |other: &Environment| {
+        let rollout = state.rollouts.get(&other.key);
+        let rolling = rollout.iter().filter(|rollout| !rollout.phase.has_ended());
+        let releases: Vec<&ReleaseId> = rolling
+            .flat_map(|rollout| rollout.incoming.iter().chain(&rollout.outgoing))
+            .chain(&other.active)
+            .collect();
+        state
+            .loaded_in(&other.key)
+            .filter(|(loaded, _)| releases.contains(&&loaded.release))
+            .any(|(_, loaded)| domains(&loaded.manifest).any(|(_, name)| name == domain))
+    };
+    let mut all = state.environments.values();
+    let owner = all.find(|other| other.key != *key && has_domain(other))?;
+    Some(&owner.key)
 }
 
 fn domains(manifest: &Manifest) -> impl Iterator<Item = (&ServiceName, &String)> {

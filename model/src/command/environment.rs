@@ -9,15 +9,15 @@ use fleet_wire::Wire;
 
 use super::{
     Code, Detail, Rejection, access, certificate,
-    checks::{invalid, refuse_if_deleting, refuse_if_protected, refuse_if_rolling},
+    checks::{find_app, invalid, refuse_if_deleting, refuse_if_protected, refuse_if_rolling},
     settings,
-    status::set_status,
+    status::{set_status, touch},
 };
 use crate::{
     State,
     environment::{Environment, LoadedStatus, Previous, Settings, check_name},
     ids::{AppName, EnvironmentKey, EnvironmentName},
-    reference::{self, unknown_app},
+    reference,
 };
 
 /// The initial settings of an environment. Empty names select the defaults.
@@ -51,9 +51,7 @@ pub(super) fn add(
     name: &str,
     actor: &Arc<str>,
 ) -> Result<EnvironmentKey, Rejection> {
-    if !state.apps.contains_key(app) {
-        return Err(unknown_app(state, app.as_str()));
-    }
+    find_app(state, app)?;
     refuse_if_deleting(state, app)?;
     let name = EnvironmentName::parse(name).map_err(invalid)?;
     check_name(app, &name)?;
@@ -81,23 +79,15 @@ pub(super) fn apply_options(
     options: &EnvironmentOptions,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let EnvironmentOptions {
-        protected,
-        certificate,
-        whitelist,
-    } = options;
-    if *protected {
-        settings::set(
-            state,
-            settings::Setting::Protected(key.clone(), true),
-            actor,
-        )?;
+    if options.protected {
+        let protected = settings::Setting::Protected(key.clone(), true);
+        settings::set(state, protected, actor)?;
     }
-    if !certificate.is_empty() {
-        certificate::choose(state, key, certificate, actor)?;
+    if !options.certificate.is_empty() {
+        certificate::choose(state, key, &options.certificate, actor)?;
     }
-    if !whitelist.is_empty() {
-        access::choose(state, key, whitelist, actor)?;
+    if !options.whitelist.is_empty() {
+        access::choose(state, key, &options.whitelist, actor)?;
     }
     Ok(Detail::Done)
 }
@@ -155,13 +145,11 @@ pub(super) fn destroy(
 /// Marks an environment as being destroyed, and stops everything in it.
 pub(super) fn unload_all(state: &mut State, key: &EnvironmentKey, actor: &Arc<str>) {
     let loaded: Vec<_> = state.loaded_in(key).map(|(k, _)| k.clone()).collect();
-    let (now, index) = (state.now, state.index);
     if let Some(environment) = state.environments.get_mut(key) {
         environment.destroying = true;
         environment.active = None;
-        environment.updated = now;
-        environment.revision = index;
     }
+    touch(state, key);
     for key in &loaded {
         set_status(state, key, LoadedStatus::Unloading);
     }

@@ -10,7 +10,12 @@ use std::sync::Arc;
 
 use fleet_wire::Wire;
 
-use super::{Code, Detail, Rejection, checks::refuse_if_destroying, status::touch};
+use super::{
+    Code, Detail, Rejection,
+    checks::{find_app, writable_environment},
+    settings,
+    status::touch,
+};
 use crate::{
     State,
     event::Kind,
@@ -19,7 +24,6 @@ use crate::{
         Repository, Tracker,
     },
     ids::{AppName, EnvironmentKey, EnvironmentName},
-    reference,
 };
 
 /// The maximum number of characters of an error message in an event.
@@ -114,9 +118,7 @@ pub(super) fn change(
     change: GitChange,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    if !state.apps.contains_key(app) {
-        return Err(reference::unknown_app(state, app.as_str()));
-    }
+    find_app(state, app)?;
     let (index, repository) = (state.index, state.repository(app));
     let mut edit = Edit {
         state,
@@ -194,13 +196,7 @@ impl Edit<'_> {
     }
 
     fn record_in(&mut self, key: &EnvironmentKey, message: String) {
-        self.state.record(
-            Kind::Environment,
-            self.actor,
-            Some(key),
-            key.name.as_str(),
-            message,
-        );
+        settings::record(self.state, key, message, self.actor);
     }
 
     fn track(
@@ -209,7 +205,7 @@ impl Edit<'_> {
         target: Option<(BranchName, Action)>,
     ) -> Result<(), Rejection> {
         let key = self.key(name.clone());
-        refuse_if_destroying(reference::environment(self.state, &key)?)?;
+        writable_environment(self.state, &key)?;
         let before = self.repository.trackers.get(&name);
         if before.map(|t| (t.branch.clone(), t.action)) == target {
             return Ok(());

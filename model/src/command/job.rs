@@ -11,7 +11,7 @@ use std::sync::Arc;
 use fleet_wire::Wire;
 
 use super::{
-    Action, Code, Detail, Rejection, Report, Step, checks::refuse_if_destroying, frontend,
+    Action, Code, Detail, Rejection, Report, Step, checks::writable_environment, frontend,
     prepare::prepare, system_actor,
 };
 use crate::{
@@ -113,8 +113,7 @@ pub(super) fn create(
     release: &ReleaseId,
     actor: &Arc<str>,
 ) -> Result<FrontendId, Rejection> {
-    let environment = reference::environment(state, &spec.environment)?;
-    refuse_if_destroying(environment)?;
+    let environment = writable_environment(state, &spec.environment)?;
     spec.check()?;
     let key = LoadedKey {
         environment: spec.environment.clone(),
@@ -198,11 +197,7 @@ fn stop_process(state: &mut State, id: FrontendId, actor: &Arc<str>) -> Result<D
     let why = format!("requested by {actor}");
     match state.frontends.get(&id) {
         Some(frontend) if frontend.desired == Desired::Run => {
-            let step = Step {
-                frontend: id,
-                expected_revision: frontend.revision,
-                action: Action::Withdraw { why },
-            };
+            let step = Step::new(frontend, Action::Withdraw { why });
             frontend::step(state, vec![step])?;
         }
         Some(_) => {}

@@ -16,7 +16,7 @@ use fleet_wire::Wire;
 
 use super::{
     Code, Detail, Rejection, balancer, base,
-    checks::{refuse_if_destroying, refuse_if_protected, refuse_if_rolling},
+    checks::{refuse_if_protected, refuse_if_rolling, writable_environment},
     prepare::{initial_counts, prepare, release_of, without_failures},
     rollout,
     status::{change_status, set_status, touch},
@@ -26,7 +26,7 @@ use crate::{
     environment::{Loaded, LoadedStatus, Previous},
     event::Kind,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
-    reference::{self, Loadable},
+    reference,
     release::Outcome,
 };
 
@@ -50,15 +50,8 @@ pub(super) fn load(
     requested: &str,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let environment = reference::environment(state, key)?.clone();
-    refuse_if_destroying(&environment)?;
-    let release = match reference::loadable(state, &environment, requested)? {
-        Loadable::Release(id) => id,
-        Loadable::Build(build) => {
-            let build = build.clone();
-            release_of(state, &environment, &build, actor)
-        }
-    };
+    let environment = writable_environment(state, key)?.clone();
+    let release = release_of(state, &environment, requested, actor)?;
     let loaded_key = LoadedKey {
         environment: key.clone(),
         release: release.clone(),
@@ -151,8 +144,7 @@ pub(super) fn unload(
     requested: &str,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let environment = reference::environment(state, key)?.clone();
-    refuse_if_destroying(&environment)?;
+    let environment = writable_environment(state, key)?.clone();
     let loaded_key = reference::loaded(state, &environment, requested)?;
     let active = environment.active.as_ref() == Some(&loaded_key.release);
     let rolling = state.rollouts.get(key).is_some_and(|rollout| {

@@ -13,7 +13,7 @@ use fleet_wire::Wire;
 
 pub use self::change::NodeChange;
 pub(super) use self::{change::change, forget::forget};
-use super::{Code, Detail, Rejection, system_actor};
+use super::{Code, Detail, Rejection, checks::find_node, system_actor};
 use crate::{
     State, Time,
     event::Kind,
@@ -44,7 +44,7 @@ pub(super) fn register(
     state: &mut State,
     requested: Registration,
     actor: &Arc<str>,
-) -> Result<Detail, Rejection> {
+) -> Result<NodeId, Rejection> {
     validate(&requested)?;
     if let Some(existing) = state
         .nodes
@@ -115,7 +115,7 @@ pub(super) fn register(
     };
     state.nodes.insert(id, node);
     state.postpone_rebalancing();
-    Ok(Detail::Node(id))
+    Ok(id)
 }
 
 /// Checks that the name and address are printable and have no spaces.
@@ -145,8 +145,8 @@ pub(super) fn mark(
     (from, to): (Lease, Lease),
     expected_revision: u64,
 ) -> Result<Detail, Rejection> {
-    let (now, index) = (state.now, state.index);
-    let node = find(state, id)?;
+    let now = state.now;
+    let node = find_node(state, id)?;
     if node.lease != from || node.revision != expected_revision {
         return Err(Rejection::stale(format_args!(
             "the lease of node {}",
@@ -155,12 +155,11 @@ pub(super) fn mark(
     }
     let name = node.name.clone();
     let failure = MassFailure::of(state, now);
-    if let Some(node) = state.nodes.get_mut(&id) {
+    edit(state, id, |node| {
         node.lease = to;
         node.lease_since = now;
-        node.revision = index;
         count_flap(node, from, now);
-    }
+    });
     if to == Lease::Ready && from != Lease::Suspect {
         state.postpone_rebalancing();
     }
@@ -222,23 +221,19 @@ pub(super) fn record_facts(
     id: NodeId,
     facts: Facts,
 ) -> Result<Detail, Rejection> {
-    find(state, id)?;
-    let index = state.index;
-    if let Some(node) = state.nodes.get_mut(&id) {
-        node.facts = Some(facts);
-        node.revision = index;
-    }
+    find_node(state, id)?;
+    edit(state, id, |node| node.facts = Some(facts));
     Ok(Detail::Done)
+}
+
+fn edit(state: &mut State, id: NodeId, edit: impl FnOnce(&mut Node)) {
+    if let Some(node) = state.nodes.get_mut(&id) {
+        edit(node);
+        node.revision = state.index;
+    }
 }
 
 /// Whether `text` is one word of printable ASCII.
 fn is_printable_word(text: &str, max_len: usize) -> bool {
     (1..=max_len).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
-}
-
-fn find(state: &State, id: NodeId) -> Result<&Node, Rejection> {
-    state
-        .nodes
-        .get(&id)
-        .ok_or_else(|| Rejection::new(Code::UnknownNode, format!("there is no node {id}")))
 }

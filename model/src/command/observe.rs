@@ -7,7 +7,8 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Code, Detail, Rejection,
+    Detail, Rejection,
+    checks::find_node,
     frontend::{Report, record},
     job, resource,
 };
@@ -39,12 +40,7 @@ pub(super) fn observe(
     node: NodeId,
     reports: Vec<Report>,
 ) -> Result<Detail, Rejection> {
-    if !state.nodes.contains_key(&node) {
-        return Err(Rejection::new(
-            Code::UnknownNode,
-            format!("there is no node {node}"),
-        ));
-    }
+    find_node(state, node)?;
     let (mut applied, mut stale) = (0, 0);
     let mut rerouted: BTreeSet<EnvironmentKey> = BTreeSet::new();
     for report in reports {
@@ -58,13 +54,9 @@ pub(super) fn observe(
             applied += 1;
             continue;
         }
-        let current = state
-            .frontends
-            .get(&report.frontend)
-            .filter(|f| f.node == node)
-            .cloned();
+        let current = state.frontends.get(&report.frontend);
         let next = current
-            .as_ref()
+            .filter(|f| f.node == node)
             .and_then(|current| Some((current.clone(), observed(state, current, report)?)));
         let Some((current, next)) = next else {
             stale += 1;

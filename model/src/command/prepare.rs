@@ -17,20 +17,25 @@ use crate::{
     manifest::{Manifest, Service},
     node::Node,
     plan::placement,
-    reference,
+    reference::{self, Loadable},
     release::Release,
 };
 
 type Slots = imbl::OrdMap<(ServiceName, u32), Slot>;
 
-/// Returns the release with this build and the environment's current variables. It is created only
-/// if no such release exists.
+/// Returns the release that `requested` names. For the name of a build, that is the release with
+/// this build and the environment's current variables. It is created only if no such release
+/// exists.
 pub(super) fn release_of(
     state: &mut State,
     environment: &Environment,
-    build: &Build,
+    requested: &str,
     actor: &Arc<str>,
-) -> ReleaseId {
+) -> Result<ReleaseId, Rejection> {
+    let build = match reference::loadable(state, environment, requested)? {
+        Loadable::Release(id) => return Ok(id),
+        Loadable::Build(build) => build,
+    };
     let existing = state
         .releases
         .values()
@@ -41,18 +46,13 @@ pub(super) fn release_of(
         })
         .max_by_key(|release| (release.created, release.id.clone()));
     if let Some(release) = existing {
-        return release.id.clone();
+        return Ok(release.id.clone());
     }
     let description = super::build::describe(&build.name, &build.message);
-    let variables = environment.variables.clone();
-    release::create(
-        state,
-        &environment.key,
-        Some(build.id.clone()),
-        variables,
-        description,
-        actor,
-    )
+    let (key, variables) = (&environment.key, environment.variables.clone());
+    let build = Some(build.id.clone());
+    let id = release::create(state, key, build, variables, description, actor);
+    Ok(id)
 }
 
 /// Builds the [`Loaded`] record for a release that is about to start. Its frontend counts are not

@@ -23,7 +23,7 @@ pub(super) use self::{
 };
 use super::{
     Code, Detail, Rejection,
-    checks::{refuse_if_destroying, refuse_if_rolling},
+    checks::{refuse_if_rolling, writable_environment},
     domain::refuse_if_taken,
     prepare::{initial_counts, prepare, release_of, without_failures},
     release,
@@ -40,7 +40,7 @@ use crate::{
         rolling::{bounds, targets},
         standby,
     },
-    reference::{self, Loadable},
+    reference,
     rollout::{AutoscaledCounts, Phase, RollingUpdate, Strategy},
     scaling::ScalingHistory,
     time::Millis,
@@ -53,8 +53,7 @@ pub(super) fn promote(
     force: bool,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let environment = reference::environment(state, key)?.clone();
-    refuse_if_destroying(&environment)?;
+    let environment = writable_environment(state, key)?.clone();
     let release = resolve_release(state, &environment, requested, actor)?;
     if let Some(in_progress) = in_progress(state, &environment, &release) {
         return Ok(in_progress);
@@ -83,16 +82,8 @@ fn resolve_release(
             )
             .hint(format!("create a release: fleet build -a {}", key.app))
         }),
-        Some("active" | "previous") => {
-            reference::release(state, environment, requested.unwrap_or_default())
-        }
-        Some(requested) => match reference::loadable(state, environment, requested)? {
-            Loadable::Release(id) => Ok(id),
-            Loadable::Build(build) => {
-                let build = build.clone();
-                Ok(release_of(state, environment, &build, actor))
-            }
-        },
+        Some(name @ ("active" | "previous")) => reference::release(state, environment, name),
+        Some(name) => release_of(state, environment, name, actor),
     }
 }
 
@@ -213,13 +204,7 @@ fn start(
         targets,
         autoscaled: AutoscaledCounts::default(),
     };
-    let services: Vec<ServiceName> = roll.targets.keys().cloned().collect();
-    let zeros = || {
-        services
-            .into_iter()
-            .map(|service| (service, 0_u32))
-            .collect()
-    };
+    let zeros = || roll.targets.keys().map(|s| (s.clone(), 0_u32)).collect();
     // The manifest's `release` command, typically a database migration, runs before the first
     // frontend starts. A rollback does not repeat it: the schema may be newer than its code.
     let is_new = previous_counts.is_none() && !roll.known_good;

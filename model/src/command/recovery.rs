@@ -9,13 +9,12 @@ use std::{collections::BTreeSet, sync::Arc};
 use fleet_wire::Wire;
 
 use super::{
-    Code, Detail, Registration, Rejection, build, certificate, checks::unknown_node, node,
-    system_actor,
+    Code, Detail, Registration, Rejection, build, certificate, checks::find_node, node,
+    system_actor, update::update,
 };
 use crate::{
     State,
     build::{BuildStatus, LOST_ARTEFACT},
-    environment::Slot,
     event::Kind,
     ids::{Digest, NodeId},
     node::Role,
@@ -122,9 +121,7 @@ pub(super) fn restore(state: &mut State, restored: ClusterRestore) -> Result<Det
     let all_nodes: BTreeSet<NodeId> = state.nodes.keys().copied().collect();
     super::job::cancel_pending(state);
     node::forget(state, &all_nodes);
-    let Detail::Node(first_node) = node::register(state, first_node, &system_actor())? else {
-        return Err(Rejection::stale("the cluster"));
-    };
+    let first_node = node::register(state, first_node, &system_actor())?;
     for digest in &artefacts {
         build::record_copy(state, digest, first_node)?;
     }
@@ -143,10 +140,7 @@ pub(super) fn recover(
         survivor,
     } = *recovered;
     refuse_if_epoch_has_begun(state, log_epoch)?;
-    let Some(node) = state.nodes.get(&survivor) else {
-        return Err(unknown_node(survivor));
-    };
-    let name = node.name.clone();
+    let name = find_node(state, survivor)?.name.clone();
     let others: BTreeSet<NodeId> = state
         .nodes_with(Role::Control)
         .map(|node| node.id)
@@ -187,23 +181,11 @@ fn advance_counters(state: &mut State) {
     state.route_version += RECOVERY_ID_GAP;
     state.next_id += RECOVERY_ID_GAP;
     state.next_event += RECOVERY_ID_GAP;
-    let loaded: Vec<_> = state.loaded.keys().cloned().collect();
-    for key in &loaded {
-        if let Some(loaded) = state.loaded.get_mut(key) {
-            let slots = loaded.slots.iter().map(|(slot_key, slot)| {
-                let incarnation = slot.incarnation + RECOVERY_ID_GAP;
-                let slot = slot.clone();
-                (
-                    slot_key.clone(),
-                    Slot {
-                        incarnation,
-                        ..slot
-                    },
-                )
-            });
-            loaded.slots = slots.collect();
-        }
-    }
+    update(&mut state.loaded, |loaded| {
+        update(&mut loaded.slots, |slot| {
+            slot.incarnation += RECOVERY_ID_GAP
+        });
+    });
 }
 
 /// Rejects an epoch that has already begun, for example when the command is repeated after a crash.
@@ -233,10 +215,7 @@ fn fail_builds_without_replicas(state: &mut State) {
         .collect();
     for id in &lost {
         if let Some(build) = state.builds.get_mut(id) {
-            build.status = BuildStatus::Failed {
-                reason: LOST_ARTEFACT.to_owned(),
-            };
-            build.step = None;
+            build::mark_failed(build, LOST_ARTEFACT);
             build.updated = now;
             build.revision = index;
         }

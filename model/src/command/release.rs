@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::{Code, Detail, Rejection, checks::refuse_if_destroying};
+use super::{Code, Detail, Rejection, checks::writable_environment};
 use crate::{
     State,
     environment::Previous,
@@ -81,8 +81,7 @@ pub(super) fn create_from(
     variables_from: &str,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let environment = reference::environment(state, key)?.clone();
-    refuse_if_destroying(&environment)?;
+    let environment = writable_environment(state, key)?.clone();
     let build = find_release(state, &reference::release(state, &environment, build_from)?)?.build;
     let variables = reference::release(state, &environment, variables_from)?;
     let variables = find_release(state, &variables)?.variables;

@@ -14,14 +14,13 @@ pub(super) use self::{
 };
 use super::{
     Code, Detail, Rejection,
-    checks::{refuse_if_destroying, refuse_if_protected},
+    checks::{refuse_if_protected, writable_environment},
     system_actor,
 };
 use crate::{
     State,
     event::Kind,
     ids::{EnvironmentKey, NodeId, VolumeId},
-    reference,
     resource::{Definition, Password, Resource, ResourceKey},
     volume,
 };
@@ -183,8 +182,7 @@ fn destroy(
     actor: &Arc<str>,
 ) -> Result<(), Rejection> {
     let resource = state.resource(key)?.clone();
-    let environment = reference::environment(state, &key.environment)?;
-    refuse_if_destroying(environment)?;
+    let environment = writable_environment(state, &key.environment)?;
     refuse_if_protected(environment, "have a resource destroyed")?;
     let name = &key.name;
     match state.user_of_resource(key) {

@@ -10,12 +10,11 @@ mod stage;
 
 use std::sync::Arc;
 
-use super::{Code, Rejection, checks::refuse_if_destroying, snapshot::lifecycle, system_actor};
+use super::{Code, Rejection, checks::writable_environment, snapshot::lifecycle, system_actor};
 use crate::{
     State,
     event::Kind,
     ids::{EnvironmentKey, RestoreId},
-    reference,
     restore::{Item, Purpose, Restore, Script, Stage, Status, select},
     snapshot::{Filter, Snapshot, Transfer},
 };
@@ -30,7 +29,7 @@ pub(super) fn begin(
     actor: &Arc<str>,
 ) -> Result<RestoreId, Rejection> {
     if purpose != Purpose::Verify {
-        refuse_if_destroying(reference::environment(state, key)?)?;
+        writable_environment(state, key)?;
         if let Some(last) = state.last_restore(key) {
             if last.is_running() {
                 let message = format!("a restore is in progress in environment {}", key.name);

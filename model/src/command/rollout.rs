@@ -13,7 +13,7 @@ use fleet_wire::Wire;
 
 use super::{
     Code, Detail, Rejection, base,
-    checks::{refuse_if_destroying, refuse_if_protected, refuse_if_rolling},
+    checks::{refuse_if_protected, refuse_if_rolling, writable_environment},
     domain::refuse_if_taken,
     release,
     status::{change_status, set_phase, set_status, touch},
@@ -68,8 +68,7 @@ pub(super) fn activate(
     skip_warm_up: bool,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let environment = reference::environment(state, key)?.clone();
-    refuse_if_destroying(&environment)?;
+    let environment = writable_environment(state, key)?.clone();
     let incoming = reference::loaded(state, &environment, requested)?;
     if let Some(detail) = join_or_replace(state, &incoming, skip_warm_up)? {
         return Ok(detail);
@@ -265,8 +264,7 @@ pub(super) fn deactivate(
     key: &EnvironmentKey,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let environment = reference::environment(state, key)?.clone();
-    refuse_if_destroying(&environment)?;
+    let environment = writable_environment(state, key)?.clone();
     refuse_if_protected(&environment, "be deactivated")?;
     refuse_if_rolling(state, key)?;
     let outgoing = reference::loaded(state, &environment, "active")?;

@@ -6,7 +6,7 @@ use fleet_wire::Wire;
 
 use super::{
     Code, Detail, Rejection,
-    checks::{refuse_if_destroying, refuse_if_rolling},
+    checks::{refuse_if_rolling, writable_environment},
 };
 use crate::{
     State,
@@ -46,8 +46,7 @@ pub(super) fn scale(
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let key = &scale.environment;
-    let environment = reference::environment(state, key)?;
-    refuse_if_destroying(environment)?;
+    let environment = writable_environment(state, key)?;
     refuse_if_rolling(state, key)?;
     let active = reference::loaded(state, environment, "active")?;
     let loaded = state
@@ -62,14 +61,13 @@ pub(super) fn scale(
     let resources_changed = before.map_or((None, None), |b| (b.cpu_millicores, b.memory_bytes))
         != (scaling.cpu_millicores, scaling.memory_bytes);
     let (now, index) = (state.now, state.index);
-    if let Some(environment) = state.environments.get_mut(key) {
-        environment.settings.scale.insert(service.clone(), scaling);
-        environment.updated = now;
-        environment.revision = index;
-    }
-    let Some(settings) = state.environments.get(key).map(|e| e.settings.clone()) else {
+    let Some(environment) = state.environments.get_mut(key) else {
         return Err(Rejection::stale("the environment"));
     };
+    environment.settings.scale.insert(service.clone(), scaling);
+    environment.updated = now;
+    environment.revision = index;
+    let settings = environment.settings.clone();
     let loaded_keys: Vec<LoadedKey> = state.loaded_in(key).map(|(key, _)| key.clone()).collect();
     for loaded_key in loaded_keys {
         let Some(loaded) = state.loaded.get_mut(&loaded_key) else {
@@ -210,8 +208,7 @@ pub(super) fn restart(
     service: Option<&str>,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let environment = reference::environment(state, key)?;
-    refuse_if_destroying(environment)?;
+    let environment = writable_environment(state, key)?;
     refuse_if_rolling(state, key)?;
     let active = reference::loaded(state, environment, "active")?;
     let (now, index) = (state.now, state.index);

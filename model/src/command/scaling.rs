@@ -9,9 +9,9 @@ use fleet_wire::{Wire, with};
 use super::{Code, Detail, Rejection, settings::change};
 use crate::{
     State,
-    environment::Settings,
     event::Kind,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
+    reference,
     rollout::{Phase, Strategy},
     scaling::{Autoscaling, Decision, MAX_COOLDOWN, MIN_GRACE, PolicyKind, Step, Target},
     time::Millis,
@@ -79,7 +79,7 @@ pub(super) fn set(
     requested: AutoscalingChange,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let mut next = current(state, key)?.autoscaling;
+    let mut next = reference::environment(state, key)?.settings.autoscaling;
     let mut message = apply(&mut next, requested, key)?;
     let before = next.policy;
     next.policy = policy_for(requested);
@@ -102,10 +102,6 @@ fn policy_for(requested: AutoscalingChange) -> PolicyKind {
         AutoscalingChange::Targets(_) | AutoscalingChange::Cooldown(_) => PolicyKind::Target,
         AutoscalingChange::Policy(kind) => kind,
     }
-}
-
-fn current<'a>(state: &'a State, key: &EnvironmentKey) -> Result<&'a Settings, Rejection> {
-    crate::reference::environment(state, key).map(|environment| &environment.settings)
 }
 
 /// Validates and applies a change, and returns the event message.
@@ -380,13 +376,12 @@ fn scale_up_incoming_release(state: &mut State, key: &LoadedKey, service: &Servi
         .filter(|rollout| rollout.phase == Phase::Warming)
         .filter(|rollout| rollout.outgoing.as_ref() == Some(&key.release))
         .and_then(|rollout| rollout.incoming_key());
-    let settings = state.environments.get(&key.environment);
-    let settings = settings.map(|environment| environment.settings.clone());
-    let (Some(incoming), Some(settings)) = (incoming, settings) else {
+    let environment = state.environments.get(&key.environment);
+    let (Some(incoming), Some(environment)) = (incoming, environment) else {
         return;
     };
     if let Some(loaded) = state.loaded.get_mut(&incoming) {
-        let bounds = loaded.bounds(service, &settings);
+        let bounds = loaded.bounds(service, &environment.settings);
         if let Some(count) = loaded.desired.get_mut(service) {
             *count = bounds.clamp(to.max(*count));
             loaded.revision = index;

@@ -7,7 +7,7 @@ use imbl::OrdMap;
 
 use super::{
     Code, Detail, Rejection,
-    checks::{refuse_if_destroying, refuse_if_rolling},
+    checks::{refuse_if_rolling, writable_environment},
 };
 use crate::{
     State,
@@ -126,49 +126,38 @@ pub(super) fn limits(
 /// Moves the counts of a release into the new bounds. Counts within the bounds do not change. A
 /// release in a promotion is skipped; see `clamp_promotion_counts`.
 fn clamp_desired(state: &mut State, key: &LoadedKey) {
-    let index = state.index;
     let rollout = state.rollouts.get(&key.environment);
-    let rolling = rollout.is_some_and(|rollout| rollout.is_promoting(&key.release));
-    let settings = state
-        .environments
-        .get(&key.environment)
-        .map(|e| e.settings.clone());
-    let (Some(loaded), Some(settings), false) = (state.loaded.get_mut(key), settings, rolling)
-    else {
-        return;
-    };
-    loaded.desired = clamped(loaded, &settings, &loaded.desired);
-    loaded.revision = index;
+    if !rollout.is_some_and(|rollout| rollout.is_promoting(&key.release))
+        && let Some(environment) = state.environments.get(&key.environment)
+        && let Some(loaded) = state.loaded.get_mut(key)
+    {
+        loaded.desired = clamped(loaded, &environment.settings, &loaded.desired);
+        loaded.revision = state.index;
+    }
 }
 
 /// Applies the new bounds to the counts of a promotion in progress.
 fn clamp_promotion_counts(state: &mut State, key: &EnvironmentKey) {
-    let Some(settings) = state.environments.get(key).map(|e| e.settings.clone()) else {
-        return;
-    };
-    let Some(rollout) = state
-        .rollouts
-        .get(key)
-        .filter(|r| r.phase.shares_traffic())
-        .cloned()
-    else {
+    let rollout = state.rollouts.get(key).filter(|r| r.phase.shares_traffic());
+    let (Some(environment), Some(rollout)) = (state.environments.get(key), rollout) else {
         return;
     };
     let Strategy::RollingUpdate(mut roll) = rollout.strategy.clone() else {
         return;
     };
+    let settings = &environment.settings;
     let loaded_of = |key: Option<LoadedKey>| key.and_then(|key| state.loaded.get(&key));
     if let Some(incoming) = loaded_of(rollout.incoming_key()) {
-        let targets = clamped(incoming, &settings, &roll.targets);
+        let targets = clamped(incoming, settings, &roll.targets);
         roll.autoscaled.targets =
             autoscaled_part(&roll.autoscaled.targets, &roll.targets, &targets);
         roll.targets = targets;
         roll.incoming = roll
             .incoming
-            .map(|counts| clamped(incoming, &settings, &counts));
+            .map(|counts| clamped(incoming, settings, &counts));
     }
     if let Some(outgoing) = loaded_of(rollout.outgoing_key()) {
-        let counts = clamped(outgoing, &settings, &roll.outgoing);
+        let counts = clamped(outgoing, settings, &roll.outgoing);
         roll.autoscaled.outgoing =
             autoscaled_part(&roll.autoscaled.outgoing, &roll.outgoing, &counts);
         roll.outgoing = counts;
@@ -221,8 +210,7 @@ pub(super) fn desired(
     count: u32,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let environment = reference::environment(state, key)?;
-    refuse_if_destroying(environment)?;
+    let environment = writable_environment(state, key)?;
     refuse_if_promoting(state, key)?;
     let loaded_key = reference::loaded(state, environment, requested.unwrap_or("active"))?;
     let Limits { min, max } = environment.settings.limits;
@@ -365,7 +353,7 @@ pub(super) fn change(
     key: &EnvironmentKey,
     change: impl FnOnce(&mut Settings),
 ) -> Result<Settings, Rejection> {
-    refuse_if_destroying(reference::environment(state, key)?)?;
+    writable_environment(state, key)?;
     let (now, index) = (state.now, state.index);
     let Some(environment) = state.environments.get_mut(key) else {
         return Err(Rejection::stale("the environment"));

@@ -15,7 +15,7 @@ use fleet_wire::Wire;
 pub use self::transfer::TransferStep;
 use super::{
     Code, Detail, Rejection, app,
-    checks::{refuse_if_cloning, refuse_if_destroying},
+    checks::{refuse_if_cloning, writable_environment},
     environment, restore, settings, system_actor,
 };
 use crate::{
@@ -236,8 +236,7 @@ fn set_schedule(
     change: ScheduleChange,
     actor: &Arc<str>,
 ) -> Result<(), Rejection> {
-    let environment = reference::environment(state, key)?;
-    refuse_if_destroying(environment)?;
+    let environment = writable_environment(state, key)?;
     let mut schedule = environment.settings.snapshots;
     schedule.enabled = change.enabled.unwrap_or(schedule.enabled);
     schedule.minute = change.minute.unwrap_or(schedule.minute);

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use fleet_wire::Wire;
 
-use super::{Code, Detail, Rejection};
+use super::{Code, Detail, Rejection, checks::find_app};
 use crate::{
     State,
     event::Kind,
     ids::AppName,
-    reference::{self, unknown_app},
+    reference,
     sql_script::{MAX_SCRIPTS, SqlScript},
 };
 
@@ -30,10 +30,7 @@ pub(super) fn change(
     change: SqlScriptChange,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let app = state.apps.get(name);
-    let mut app = app
-        .ok_or_else(|| unknown_app(state, name.as_str()))?
-        .clone();
+    let mut app = find_app(state, name)?.clone();
     let (script, verb) = match change {
         SqlScriptChange::Save(script) => {
             script.check()?;

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use fleet_wire::Wire;
 use imbl::OrdMap;
 
-use super::{Code, Detail, Registration, Rejection, node, system_actor};
+use super::{Code, Detail, Registration, Rejection, checks::find_node, node, system_actor};
 use crate::{
     State, Time,
     event::Kind,
@@ -292,11 +292,9 @@ fn join(
         id: None,
         ..registration
     };
-    let detail = node::register(state, registration, actor)?;
-    if let Detail::Node(node) = &detail {
-        issue(state, *node, key, expires)?;
-    }
-    Ok(detail)
+    let node = node::register(state, registration, actor)?;
+    issue(state, node, key, expires)?;
+    Ok(Detail::Node(node))
 }
 
 fn use_token(
@@ -332,7 +330,7 @@ fn use_token(
 }
 
 fn issue(state: &mut State, node: NodeId, key: Digest, expires: Time) -> Result<Detail, Rejection> {
-    check_node_exists(state, node)?;
+    find_node(state, node)?;
     let certificate = state.trust.node_certificates.get(&node);
     let certificate = NodeCertificate {
         key,
@@ -352,22 +350,12 @@ fn confirm(
     issuer: u64,
     trusted_authorities: BTreeSet<u64>,
 ) -> Result<Detail, Rejection> {
-    check_node_exists(state, node)?;
+    find_node(state, node)?;
     if let Some(certificate) = state.trust.node_certificates.get_mut(&node) {
         certificate.issuer = issuer;
         certificate.trusted_authorities = trusted_authorities;
     }
     Ok(Detail::Done)
-}
-
-fn check_node_exists(state: &State, node: NodeId) -> Result<(), Rejection> {
-    match state.nodes.contains_key(&node) {
-        true => Ok(()),
-        false => Err(Rejection::new(
-            Code::UnknownNode,
-            format!("there is no node {node}"),
-        )),
-    }
 }
 
 fn rotate(

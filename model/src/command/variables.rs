@@ -8,7 +8,7 @@ use std::{
 
 use fleet_wire::Wire;
 
-use super::{Code, Detail, Rejection, checks::refuse_if_destroying, release};
+use super::{Code, Detail, Rejection, checks::writable_environment, release};
 use crate::{
     State,
     builtin::SYSTEM_VARIABLES,
@@ -110,8 +110,7 @@ impl VariableDiff {
         key: &EnvironmentKey,
         change: &VariableChange,
     ) -> Result<Self, Rejection> {
-        let environment = reference::environment(state, key)?;
-        refuse_if_destroying(environment)?;
+        let environment = writable_environment(state, key)?;
         let VariableChange {
             set,
             unset,
@@ -185,13 +184,10 @@ pub(super) fn mask(
     set: &BTreeSet<Arc<str>>,
     unset: &BTreeSet<Arc<str>>,
 ) -> Result<Detail, Rejection> {
-    let environment = reference::environment(state, key)?;
-    refuse_if_destroying(environment)?;
+    let environment = writable_environment(state, key)?;
     let mut masked = environment.masked_variables.clone();
     for name in set {
-        if let Some(problem) = name_problem(name) {
-            return Err(invalid_name(name, problem));
-        }
+        check_name(name)?;
         masked.insert(name.clone());
     }
     for name in unset {
@@ -256,9 +252,7 @@ fn check(change: &VariableChange) -> Result<(), Rejection> {
         ));
     }
     for (name, value) in set {
-        if let Some(problem) = name_problem(name) {
-            return Err(invalid_name(name, problem));
-        }
+        check_name(name)?;
         if value.contains('\0') {
             return Err(Rejection::new(
                 Code::InvalidValue,
@@ -278,12 +272,13 @@ fn check(change: &VariableChange) -> Result<(), Rejection> {
     Ok(())
 }
 
-fn invalid_name(name: &str, problem: &str) -> Rejection {
-    Rejection::new(
-        Code::InvalidName,
-        format!("variable name {name:?} {problem}"),
-    )
-    .hint("letters, digits, _, . and -, beginning with a letter or _")
+fn check_name(name: &str) -> Result<(), Rejection> {
+    let Some(problem) = name_problem(name) else {
+        return Ok(());
+    };
+    let message = format!("variable name {name:?} {problem}");
+    let hint = "letters, digits, _, . and -, beginning with a letter or _";
+    Err(Rejection::new(Code::InvalidName, message).hint(hint))
 }
 
 fn name_problem(name: &str) -> Option<&'static str> {

@@ -119,11 +119,7 @@ pub(super) fn adopt(state: &mut State, id: VolumeId, kind: Kind) {
 fn stop_users(state: &mut State, key: &EnvironmentKey, name: &str, what: &str) {
     let why = format!("volume {name} {what}");
     let frontends = frontends_using(state, key, name).filter(|f| f.desired < Desired::Stop);
-    let step = |frontend: &Frontend| Step {
-        frontend: frontend.id,
-        expected_revision: frontend.revision,
-        action: Action::Stop { why: why.clone() },
-    };
+    let step = |frontend: &Frontend| Step::new(frontend, Action::Stop { why: why.clone() });
     let steps = frontends.map(step).collect();
     let jobs: Vec<_> = jobs_using(state, key, name).map(|job| job.id).collect();
     // This is rejected only if there are no steps.

@@ -309,22 +309,14 @@ fn issue(
     let expiry = certificate::describe_expiry(days);
     let message = format!("certificate {name} {verb}{omitted_host}: {expiry}");
     certificate::put(state, name, issued);
-    *acme_state_field(state, name)? = Some(Arc::new(updated));
+    if let Some(certificate) = state.certificates.get_mut(name) {
+        certificate.managed = Some(Arc::new(updated));
+    }
     if is_first_issue {
         certificate::reroute_environments_using(state, name);
     }
     state.record(Kind::Certificate, &system_actor(), None, &**name, message);
     Ok(Detail::Done)
-}
-
-fn acme_state_field<'a>(
-    state: &'a mut State,
-    name: &str,
-) -> Result<&'a mut Option<Arc<AcmeState>>, Rejection> {
-    let certificate = state.certificates.get_mut(name);
-    certificate
-        .map(|certificate| &mut certificate.managed)
-        .ok_or_else(|| stale(name))
 }
 
 fn fail(state: &mut State, failed: FailedOrder) -> Result<Detail, Rejection> {

@@ -10,11 +10,12 @@ use std::{
 
 use fleet_wire::Wire;
 
-use super::{find, forget, is_printable_word};
+use super::{edit, forget, is_printable_word};
 use crate::{
     State,
     command::{
-        Code, Detail, Rejection, build, checks::refuse_if_used_by_jobs,
+        Code, Detail, Rejection, build,
+        checks::{find_node, refuse_if_used_by_jobs},
         volume::refuse_if_node_has_volumes,
     },
     event::Kind,
@@ -73,7 +74,7 @@ pub(in crate::command) fn change(
     change: NodeChange,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let node = find(state, id)?.clone();
+    let node = find_node(state, id)?.clone();
     let message = match change {
         NodeChange::Remove { force } => return remove(state, &node, force, actor),
         NodeChange::Drain { deadline } => drain(state, &node, deadline),
@@ -102,14 +103,6 @@ pub(in crate::command) fn change(
     };
     state.record(Kind::Node, actor, None, node.name, message);
     Ok(Detail::Done)
-}
-
-fn edit(state: &mut State, id: NodeId, edit: impl FnOnce(&mut Node)) {
-    let index = state.index;
-    if let Some(node) = state.nodes.get_mut(&id) {
-        edit(node);
-        node.revision = index;
-    }
 }
 
 /// Sets the address without checking that it is unique, because two nodes can swap addresses.
@@ -214,11 +207,8 @@ fn label(
     set: BTreeMap<String, String>,
     unset: &BTreeSet<String>,
 ) -> Result<Option<String>, Rejection> {
-    let words = set.iter().flat_map(|(key, value)| [key, value]);
-    if let Some(invalid) = words
-        .into_iter()
-        .find(|text| !is_printable_word(text, MAX_LABEL_BYTES))
-    {
+    let mut words = set.iter().flat_map(|(key, value)| [key, value]);
+    if let Some(invalid) = words.find(|text| !is_printable_word(text, MAX_LABEL_BYTES)) {
         return Err(Rejection::new(
             Code::InvalidValue,
             format!("{invalid:?} is not a valid label key or value"),
@@ -248,14 +238,8 @@ fn label(
 
 fn leave(state: &mut State, node: &Node) -> Result<String, Rejection> {
     let name = &node.name;
-    let is_other_member = |other: &&Node| other.id != node.id && !other.leaving;
-    if node.has(Role::Control)
-        && state
-            .nodes_with(Role::Control)
-            .filter(is_other_member)
-            .count()
-            == 0
-    {
+    let is_other_member = |other: &Node| other.id != node.id && !other.leaving;
+    if node.has(Role::Control) && !state.nodes_with(Role::Control).any(is_other_member) {
         return Err(Rejection::new(
             Code::InUse,
             format!("node {name} is the last control node; removing it would delete the cluster"),
@@ -296,21 +280,17 @@ fn set_unreachable(
         return Ok(format!("the control process of node {name} responds again"));
     }
     // The membership change is logged separately. This event only suggests a remedy.
-    let can_take_over_vote = |other: &&Node| {
+    let can_take_over_vote = |other: &Node| {
         other.id != node.id
             && !other.leaving
             && other.unreachable_since.is_none()
             && other.vote != Vote::Never
     };
-    let help = match state
-        .nodes_with(Role::Control)
-        .filter(can_take_over_vote)
-        .count()
-    {
-        0 => "no other control node responds".to_owned(),
-        _ => "a non-voting control node takes over its vote; if there is none, join another \
+    let help = if state.nodes_with(Role::Control).any(can_take_over_vote) {
+        "a non-voting control node takes over its vote; if there is none, join another \
          or remove this node"
-            .to_owned(),
+    } else {
+        "no other control node responds"
     };
     Ok(format!(
         "the control process of node {name} has not responded for {}; {help}",

@@ -12,7 +12,7 @@ use crate::{
     State,
     command::{
         Code, Detail, Rejection,
-        checks::{refuse_if_destroying, refuse_if_rolling},
+        checks::{refuse_if_rolling, writable_environment},
         release, rollout,
     },
     environment::Environment,
@@ -30,8 +30,7 @@ pub(in crate::command) fn rollback(
     requested: Option<&str>,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let environment = reference::environment(state, key)?.clone();
-    refuse_if_destroying(&environment)?;
+    let environment = writable_environment(state, key)?.clone();
     if let Some((promotion, outgoing)) = promotion_to_revert(state, &environment, requested) {
         let reason = format!("rolled back by {actor}");
         revert(state, key, &promotion, reason, Outcome::Reverted)?;
@@ -137,42 +136,29 @@ pub(in crate::command) fn cancel(
         ));
     };
     let reason = format!("cancelled by {actor}");
-    let describe = format!("fleet env describe {} -a {}", key.name, key.app);
+    let EnvironmentKey { app, name } = key;
+    let already_switched = |hint: String| {
+        let message = format!("the traffic of {name} has already switched");
+        Err(Rejection::new(Code::RolloutInProgress, message).hint(hint))
+    };
     match rollout.phase {
         Phase::Warming => rollout::fail(state, key, &rollout, &reason, Outcome::Reverted)?,
         // The first release is already active, and there is nothing to roll back to.
         Phase::Guarding { .. } if rollout.outgoing.is_none() => {
-            return Err(Rejection::new(
-                Code::RolloutInProgress,
-                format!("the traffic of {} has already switched", key.name),
-            )
-            .hint(format!(
-                "to take it offline: fleet env {} deactivate -a {}",
-                key.name, key.app
-            )));
+            let hint = format!("to take it offline: fleet env {name} deactivate -a {app}");
+            return already_switched(hint);
         }
         Phase::Rolling | Phase::Guarding { .. } => {
             revert(state, key, &rollout, reason, Outcome::Reverted)?
         }
         Phase::Reverting { reason } => {
-            return Err(Rejection::new(
-                Code::RolloutInProgress,
-                format!(
-                    "the promotion in {} is already being rolled back: {reason}",
-                    key.name
-                ),
-            )
-            .hint(format!("watch it: {describe}")));
+            let message = format!("the promotion in {name} is already being rolled back: {reason}");
+            let hint = format!("watch it: fleet env describe {name} -a {app}");
+            return Err(Rejection::new(Code::RolloutInProgress, message).hint(hint));
         }
         _ => {
-            return Err(Rejection::new(
-                Code::RolloutInProgress,
-                format!("the traffic of {} has already switched", key.name),
-            )
-            .hint(format!(
-                "go back: fleet env {} activate previous -a {}",
-                key.name, key.app
-            )));
+            let hint = format!("go back: fleet env {name} activate previous -a {app}");
+            return already_switched(hint);
         }
     }
     Ok(Detail::Rollout {

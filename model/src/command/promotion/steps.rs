@@ -42,8 +42,12 @@ pub(in crate::command) fn advance(
         Advance::GuardPeriodEnded => complete(state, key, rollout),
         Advance::Revert { reason } => revert(state, key, rollout, reason, Outcome::Failed),
         Advance::Reverted => reverted(state, key, rollout),
-        _ => Err(Rejection::stale(format_args!("the promotion in {key}"))),
+        _ => Err(stale(key)),
     }
+}
+
+fn stale(key: &EnvironmentKey) -> Rejection {
+    Rejection::stale(format_args!("the promotion in {key}"))
 }
 
 /// Computes the step again from the committed state, so that the bounds hold even if the plan is
@@ -51,7 +55,7 @@ pub(in crate::command) fn advance(
 fn roll(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<(), Rejection> {
     let changes = rolling::step(state, rollout);
     if changes.is_empty() {
-        return Err(Rejection::stale(format_args!("the promotion in {key}")));
+        return Err(stale(key));
     }
     // The id and the revision are log indexes. They are equal until the first change of the
     // rollout.
@@ -121,7 +125,7 @@ fn settle(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<
 
 fn complete(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<(), Rejection> {
     let Phase::Guarding { route_version, .. } = rollout.phase else {
-        return Err(Rejection::stale(format_args!("the promotion in {key}")));
+        return Err(stale(key));
     };
     set_phase(state, key, Phase::Complete { route_version })?;
     if let Some(outgoing) = rollout.outgoing_key() {
@@ -153,7 +157,7 @@ pub(super) fn revert(
     mut outcome: Outcome,
 ) -> Result<(), Rejection> {
     let Some(roll) = rollout.rolling_update() else {
-        return Err(Rejection::stale(format_args!("the promotion in {key}")));
+        return Err(stale(key));
     };
     if matches!(rollout.phase, Phase::Guarding { .. }) {
         if let Some(outgoing) = rollout.outgoing_key() {
@@ -253,7 +257,7 @@ fn keep_remaining_frontends(state: &mut State, rollout: &Rollout) {
 fn reverted(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<(), Rejection> {
     let (Phase::Reverting { reason }, Some(roll)) = (&rollout.phase, rollout.rolling_update())
     else {
-        return Err(Rejection::stale(format_args!("the promotion in {key}")));
+        return Err(stale(key));
     };
     set_phase(
         state,

@@ -43,9 +43,7 @@ pub(super) fn choose(state: &State, key: &EnvironmentKey, source: &Source) -> Op
         loaded.flat_map(|(_, loaded)| loaded.manifest.services.values())
     };
     let rank = |node: &&Node| {
-        let has_label = |(label, value): (&String, &String)| node.labels.get(label) == Some(value);
-        let excluded_services =
-            services().filter(|service| !service.node_selector.iter().all(has_label));
+        let excluded_services = services().filter(|service| !service.selects(&node.labels));
         let environment_volumes = state.volumes_of(key);
         let environment_volumes =
             environment_volumes.filter(|v| v.node == Some(node.id) && v.kind != Kind::Resource);

@@ -89,10 +89,14 @@ async fn without_space_or_after_a_write_error_the_rest_is_streamed() {
         setup.buffers.disk = disk;
         let ingress = setup.serve(&control, table(1, &[&upstream])).await;
         if !writable {
-            // Make writes fail by removing the directory of the buffer files. Wait until the route
-            // table is saved there, because that would create the directory again.
-            wait_until(async || ingress.table.exists()).await;
-            std::fs::remove_dir_all(ingress.table.parent().unwrap()).unwrap();
+            // Make writes fail by replacing the directory of the buffer files with a file. This can
+            // take several attempts, because the ingress also saves its route table there.
+            let directory = ingress.table.parent().unwrap();
+            wait_until(async || {
+                let _ = std::fs::remove_dir_all(directory);
+                std::fs::write(directory, "").is_ok()
+            })
+            .await;
         }
         let mut client = ingress.connect().await;
         client.send(head("/count", 500_001, "")).await;

@@ -79,7 +79,7 @@ fn an_invalid_value_is_rejected_without_quoting_it() {
         ("timeout: ${N}", "+5", "must be a whole number"),
         ("timeout: ${N}", "1-5", "must be a whole number"),
         ("scale: ${N}", "5-2", r#"scale "${N}" is invalid"#),
-        ("scale: {count: 9, max: '${N}'}", "3", "count 9 outside"),
+        ("scale: {count: 9, max: '${N}'}", "3", "than max 3"),
     ] {
         let error = loaded("fleet.yml", keys, &[("N", value)]).unwrap_err();
         assert!(error.contains(expected), "{keys}: {error}");

@@ -12,7 +12,7 @@
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use openraft::storage::IOFlushed;
@@ -97,8 +97,7 @@ impl DiskStatus {
 
 /// The store's end of the queue. Dropping it ends the thread once the queue is empty.
 pub(super) struct Flusher {
-    // `Sender` is not `Sync`. The lock is never contended, because openraft writes from one task.
-    queue: Mutex<Sender<Request>>,
+    queue: Sender<Request>,
 }
 
 impl Flusher {
@@ -120,15 +119,12 @@ impl Flusher {
         std::thread::Builder::new()
             .name("raft-flush".to_owned())
             .spawn(move || thread.run(&requests))?;
-        Ok(Self {
-            queue: Mutex::new(queue),
-        })
+        Ok(Self { queue })
     }
 
     /// Queues a request after all earlier ones. Its data must already be written.
     pub(super) fn submit(&self, request: Request) -> io::Result<()> {
-        let queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-        queue
+        self.queue
             .send(request)
             .map_err(|_| io::Error::other("the flusher has stopped"))
     }

@@ -207,8 +207,8 @@ fn label(
     set: BTreeMap<String, String>,
     unset: &BTreeSet<String>,
 ) -> Result<Option<String>, Rejection> {
-    let mut words = set.iter().flat_map(|(key, value)| [key, value]);
-    if let Some(invalid) = words.find(|text| !is_printable_word(text, MAX_LABEL_BYTES)) {
+    let is_invalid = |text: &&String| !is_printable_word(text, MAX_LABEL_BYTES);
+    if let Some(invalid) = set.iter().flat_map(|(k, v)| [k, v]).find(is_invalid) {
         return Err(Rejection::new(
             Code::InvalidValue,
             format!("{invalid:?} is not a valid label key or value"),

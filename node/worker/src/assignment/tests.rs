@@ -311,7 +311,7 @@ fn an_invalid_assignment_is_rejected_with_its_id_and_a_reason() {
         (encode_changed(|a| a.command = None), "no command"),
         (
             encode_changed(|a| a.directory = "..".into()),
-            "out of the source",
+            "outside the source",
         ),
         (
             encode_changed(|a| a.health.path = "//evil/".into()),

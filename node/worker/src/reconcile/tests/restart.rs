@@ -225,7 +225,7 @@ async fn a_damaged_ledger_fails_frontends_but_not_the_worker() {
         .unwrap();
     let failed = wait_for_phase(&reconciler, 1, Phase::Failed).await;
     assert!(
-        failed.reason.contains("ledger of this worker was lost"),
+        failed.reason.contains("lost its record of the port"),
         "{}",
         failed.reason
     );

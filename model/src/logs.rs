@@ -30,7 +30,7 @@ pub struct LogSettings {
     pub syslog: Option<Collector>,
     #[wire(4)]
     pub otlp: Option<Collector>,
-    /// The time before which the lines of a release count as deleted.
+    /// For each release, a time: its lines that are older count as deleted.
     #[wire(5)]
     pub deleted_until: OrdMap<ReleaseId, Time>,
 }

@@ -71,7 +71,7 @@ pub enum Detail {
         #[wire(3)]
         name: String,
     },
-    /// Variables changed; `release` is what the next load runs.
+    /// Variables changed, which created `release` with the new values.
     #[wire(7)]
     Variables {
         #[wire(1)]

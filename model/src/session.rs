@@ -117,7 +117,7 @@ impl<'a> Process<'a> {
 
 /// Returns the environment for a request that names none: that of the app's process `name`, or
 /// `default` if there is no such process or `name` is a service there. `fleet ps` lists the
-/// processes of all environments, so their names must work without one.
+/// processes of all environments, so their names must work without naming the environment.
 #[must_use]
 pub fn environment_for(state: &State, default: EnvironmentKey, name: &str) -> EnvironmentKey {
     match Process::by_name(state, name).map(Process::environment) {

@@ -67,10 +67,8 @@ impl ClusterKey {
         [&[VERSION][..], &nonce, &text].concat()
     }
 
-    /// Decrypts a value.
-    ///
     /// # Errors
-    /// If it was not sealed with this key for this purpose.
+    /// If the value is damaged, or was not sealed with this key for this purpose.
     pub fn open(&self, purpose: &str, sealed: &[u8]) -> Result<Vec<u8>, SealError> {
         self.decrypt(purpose, sealed)
             .ok_or(SealError::Undecryptable)
@@ -146,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_text_is_refused() {
+    fn a_malformed_key_is_refused() {
         for text in ["", "00", &"g".repeat(64), &"é".repeat(32)] {
             assert_eq!(ClusterKey::parse(text).err(), Some(SealError::Malformed));
         }

@@ -4,7 +4,7 @@ use std::fs;
 
 use super::*;
 
-/// Returns the written files as one text, or the error.
+/// Returns the files that `fleet init` would write as one text, or the error.
 fn init(files: &[(&str, &str)]) -> String {
     let dir = tempfile::tempdir().unwrap();
     for (name, text) in files {
@@ -113,6 +113,7 @@ fn versions_ports_and_commands_are_detected() {
         let text = init(files);
         assert!(text.contains(expected), "{files:?}: {text}");
     }
+    // Nothing is written if a manifest exists.
     assert_eq!(init(&[("convox.yml", ""), ("Dockerfile", "")]), "");
 }
 
@@ -193,7 +194,7 @@ fn the_layouts_of_common_frameworks_are_recognised() {
 }
 
 #[test]
-fn errors_name_the_missing_or_invalid_file() {
+fn errors_describe_what_is_missing_or_invalid() {
     let docker = ("Dockerfile", "FROM a");
     let cases: [(&[(&str, &str)], &str); 7] = [
         (&[("notes.txt", "")], "has no Dockerfile, package.json"),

@@ -11,7 +11,6 @@ use tokio::process::Command;
 
 use crate::fake::fingerprint;
 
-/// A command to run.
 #[derive(Clone)]
 pub(crate) struct FleetCommand {
     words: Vec<String>,
@@ -91,13 +90,13 @@ impl FleetCommand {
         self
     }
 
-    /// Makes standard output a terminal.
+    /// Makes [`Self::run`] treat standard output as a terminal.
     pub(crate) fn terminal(mut self) -> Self {
         self.terminal = true;
         self
     }
 
-    /// Makes standard output a closed pipe.
+    /// Makes [`Self::run`] use a closed pipe as standard output.
     pub(crate) fn closed_stdout(mut self) -> Self {
         self.closed_stdout = true;
         self

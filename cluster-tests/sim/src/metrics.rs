@@ -8,8 +8,7 @@ pub struct Sample {
     pub sampled_at: u32,
     /// The core-seconds since the frontend started. NaN in an invalid sample.
     pub cpu_seconds: f64,
-    /// The integral of its requests in flight over time, in request-seconds. NaN in an invalid
-    /// sample.
+    /// The frontend's requests in flight, integrated over time. NaN in an invalid sample.
     pub request_seconds: f64,
 }
 

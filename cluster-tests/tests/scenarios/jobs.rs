@@ -47,8 +47,7 @@ async fn one_off_commands_run_stop_and_report_their_status() -> Result<()> {
     let app = deploy(&cluster).await?;
     let cli = &app.cli;
 
-    // fleet accepts these commands of Convox, another deployment platform, and prints the same
-    // output.
+    // The syntax and output of these commands match Convox, another deployment platform.
     let output = cli
         .ok(&["run", "web", "cat", "-n", "VERSION", "-a", "shop"])
         .await?;
@@ -96,6 +95,7 @@ async fn one_off_commands_run_stop_and_report_their_status() -> Result<()> {
         let words: Vec<_> = line.split(' ').collect();
         cli.expect_failure(code, &[message], &words).await?;
     }
+    // A stopped frontend is replaced. The jobs above have used the numbers 2 to 7.
     cli.ok(&["ps", "stop", "web-1", "--wait"]).await?;
     assert_eq!(app.wait_for_healthy(1).await?[0].id, "web-8");
     cancel_while_pending(cli, "web-9").await?;
@@ -131,7 +131,7 @@ async fn detach_and_attach(cli: &Cli, id: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_job_survives_kills_and_never_starts_twice() -> Result<()> {
+async fn a_job_outlives_killed_daemons_and_clients_and_never_starts_twice() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
     let app = deploy(&cluster).await?;
     let cli = &app.cli;

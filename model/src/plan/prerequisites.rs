@@ -13,8 +13,8 @@ use crate::{
     report::Reason,
 };
 
-/// Returns whether the prerequisites of a release are met. It fails if one has failed or is still
-/// pending at `deadline`. While it waits, it requests another planner run at `deadline` in `draft`.
+/// Returns whether the prerequisites of a release are met: `Failed` if one has failed or is still
+/// pending at `deadline`. With `Waiting`, it also asks `draft` for a planner run at `deadline`.
 pub(super) fn readiness(
     state: &State,
     key: &LoadedKey,

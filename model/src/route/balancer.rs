@@ -49,7 +49,7 @@ pub(super) fn routes(
     let releases = state.loaded_in(&environment.key);
     let releases = releases.filter(|(_, loaded)| loaded.status != LoadedStatus::Unloading);
     let mut releases: Vec<_> = releases.collect();
-    // The first release with a port determines its name and drain time.
+    // The first release with a port determines the name and drain time of that port's route.
     releases.sort_by_key(|(key, _)| (!is_incoming(key), !is_sharing(key), !is_active(key)));
     for (key, loaded) in releases {
         for port in loaded.manifest.balancer_ports() {

@@ -68,7 +68,7 @@ struct Agent {
     membership_lock: Mutex<()>,
 }
 
-/// Runs the agent until it receives a signal to stop. The processes that it started keep running.
+/// Runs the agent until a signal or an upgrade ends it. The processes that it started keep running.
 ///
 /// # Errors
 /// If another agent uses the data directory, or the directory, the supervisor or the worker fails.
@@ -191,8 +191,8 @@ async fn run_worker(agent: &Agent, node: &Node) -> anyhow::Result<()> {
         .context("the worker failed")
 }
 
-/// Creates the directories that several processes use. Frontends must be able to traverse the root
-/// to reach their code, so directories with secrets have their own permissions.
+/// Creates the directories that several processes use. Frontends must be able to traverse the data
+/// directory to reach their code, so subdirectories with secrets have stricter permissions.
 fn make_directories(paths: &Paths) -> anyhow::Result<()> {
     let make = |path: PathBuf, mode| {
         std::fs::DirBuilder::new()

@@ -95,7 +95,7 @@ fn not_proposed(error: &ProposeError) -> Status {
     }
 }
 
-/// Tells the client that the call had no effect and can be retried.
+/// The call had no effect and can be retried. Reason and hint always blame a missing quorum.
 pub(super) fn unavailable(message: &str) -> Status {
     let hint = "a majority of the control nodes must be up; running frontends are not affected; use --stale to read without a quorum";
     with_reason(tonic::Code::Unavailable, "NO_QUORUM", message, hint)

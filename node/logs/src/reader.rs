@@ -18,7 +18,7 @@ use crate::{Error, LogName, Record, Source, Store, Stream};
 const PAGE_BYTES: usize = 1 << 20;
 /// The estimated size of a line's labels and cursor in a page.
 const LINE_OVERHEAD: usize = 256;
-/// Uncompressed bytes that are searched for one page.
+/// A page ends at the next segment once this many uncompressed bytes have been searched.
 const PAGE_SEARCH_BYTES: usize = 64 << 20;
 const MAX_GROUPS: usize = 10_000;
 
@@ -27,7 +27,7 @@ const MAX_GROUPS: usize = 10_000;
 pub struct Cursor {
     pub segment: u64,
     /// The offset of a record in the uncompressed segment, so it stays valid when the segment is
-    /// sealed (closed and compressed).
+    /// sealed.
     pub offset: u32,
     /// Lines of that record before the position.
     pub line: u32,
@@ -117,7 +117,7 @@ impl Reader {
         mut cursor: Cursor,
         mut emit: impl FnMut(Line<'_>),
     ) -> Result<Page, Error> {
-        // The open segment is the last, so following a log needs no directory listing.
+        // If the cursor is in the unsealed segment, no later one exists, so skip the listing.
         let open = Segment::unsealed(cursor.segment);
         let mut segments = match open.path(&self.dir).exists() {
             true => vec![open],

@@ -1,4 +1,4 @@
-//! The supervisor: the parent of every process on a node.
+//! The supervisor: the parent of the processes that fleet manages on a node.
 //!
 //! `fleetd hold` runs the supervisor. It starts and reaps the control process (Raft and the API),
 //! the ingress and the frontends. It owns their output, their exit status and the public listening
@@ -17,8 +17,8 @@
 //!
 //! The supervisor has no policy. The agent decides which processes run and with which privileges.
 //! On its own, the supervisor only restarts the control process and the ingress, and stops
-//! singletons (frontends that must never run twice) when the agent no longer renews their lease,
-//! the time until which they may run.
+//! singletons (frontends that must never overlap with their replacement) when the agent no longer
+//! renews their lease, the time until which they may run.
 //!
 //! All `unsafe` code of fleet is in two modules of this crate: `sys` (system calls without a safe
 //! wrapper) and `spawn` (the clone, and the code between clone and exec).

@@ -30,8 +30,8 @@ use super::{
 const FIRST_RECHECK: Duration = Duration::from_millis(2);
 const MAX_RECHECK: Duration = Duration::from_millis(200);
 
-/// The supervisor pauses reading a process's output when it exceeds this rate. It then reads the
-/// output of a busy process in large chunks, so that one process cannot keep the supervisor busy.
+/// Above this rate, the supervisor pauses between reads of a process's output. The output then
+/// arrives in large chunks, so that one process cannot keep the supervisor busy.
 pub(super) const READS_PER_SECOND: u32 = 50;
 const READ_BURST: u32 = 32;
 
@@ -81,7 +81,7 @@ pub(super) struct Process {
     pub(super) recheck: Option<(Instant, Duration)>,
     pub(super) restart_at: Option<Instant>,
     pub(super) backoff: Backoff,
-    /// The process that this one replaces when it is ready, and the deadline for becoming ready.
+    /// The old process that this one replaces, and the deadline for this one to become ready.
     pub(super) replaces: Option<(ProcessId, Instant)>,
     pub(super) waiters: Vec<Waiter>,
 }

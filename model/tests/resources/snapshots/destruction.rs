@@ -34,7 +34,7 @@ fn the_final_snapshot_follows_the_last_write_and_outlives_the_app_for_30_days() 
     assert_eq!(
         shop.snapshot_names(),
         ["manual"],
-        "a frontend is still running"
+        "the final snapshot must wait until the frontends have stopped"
     );
     shop.fleet.settle();
     let last = shop.state().snapshots.values().next_back().unwrap().clone();
@@ -89,7 +89,7 @@ fn a_failed_final_snapshot_keeps_the_data_until_the_user_decides() {
 }
 
 #[test]
-fn data_on_a_lost_node_is_deleted_only_on_request() {
+fn an_app_with_data_on_a_lost_node_can_be_deleted_only_without_a_final_snapshot() {
     let mut shop = shop();
     let node = shop.process().1;
     shop.lose_node_by_id(node);

@@ -74,7 +74,7 @@ pub(super) fn build(inputs: &Inputs, cache: &Cache) -> Result<BuiltImage, Error>
     let images = match run_steps(inputs, &storage, &tag) {
         Ok(images) => images,
         Err(error) => {
-            // An error is ignored, because the next build repeats the cleanup.
+            // If this cleanup fails, the next build repeats it.
             let _ = storage.recover();
             return Err(error);
         }

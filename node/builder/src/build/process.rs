@@ -18,7 +18,7 @@ const CHECK_INTERVAL: Timespec = Timespec {
 };
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The last line of output of a command, if it exists and succeeds in time.
+/// Returns the last line of a command's output, or `None` if the command fails or times out.
 pub(super) fn probe(program: &str, arguments: &[&str]) -> Option<String> {
     let mut command = Command::new(program);
     command.args(arguments);
@@ -64,7 +64,7 @@ pub(super) fn stream(
     let mut emit = |line: &str| {
         crate::log(line);
         observe(line);
-        // buildah logs warnings after its error message.
+        // Skip the warnings (`time=...`) that buildah logs after its error message.
         if !line.trim().is_empty() && !line.starts_with("time=") {
             line.trim().clone_into(&mut last_line);
         }
@@ -119,8 +119,7 @@ fn run_with_check(
         };
         if step.is_err() {
             let _ = child.kill();
-            // Wait for the pipe to close, which happens when the command's descendants have ended
-            // too.
+            // The pipe closes when the command's descendants have ended too. Wait for that.
             let grace = Timespec {
                 tv_sec: 10,
                 tv_nsec: 0,

@@ -80,7 +80,7 @@ fn stage_names_ignore_case() {
 }
 
 #[test]
-fn a_symbolic_mode_requires_docker_with_buildx() {
+fn copy_with_a_symbolic_chmod_requires_docker_with_buildx() {
     let Some(mut node) = Node::new() else { return };
     let text = "FROM scratch\nCOPY --chmod=755 sh /\nCOPY --chmod=+x sh /\n";
     // A fake `docker`. `version` always succeeds and `build` always fails. Other commands succeed

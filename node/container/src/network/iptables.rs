@@ -29,7 +29,7 @@ pub(super) fn set_exceptions(needed: bool) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whether the chain's policy or an unconditional rule drops packets.
+/// Whether the chain's policy or an unconditional rule drops packets, also in a chain it jumps to.
 fn denies_by_default(listing: &str, chain: &str) -> bool {
     let denies = |line: &str| match line.split(' ').collect::<Vec<_>>()[..] {
         ["-P", name, "DROP"] | ["-A", name, "-j", "DROP" | "REJECT", ..] => name == chain,

@@ -52,7 +52,7 @@ pub(crate) fn artefact() -> Artefact {
     }
 }
 
-/// Returns the main process of a frontend that has no command yet.
+/// Returns the launch of a frontend's main process, without a command.
 pub(crate) fn new_launch(id: FrontendId, artefact: Artefact) -> Launch {
     Launch {
         assignment: Assignment {
@@ -106,8 +106,8 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Starts a node and moves the calling thread to its network namespace. Returns `None` if this
-    /// machine cannot run containers.
+    /// Starts a node and moves the calling thread to a new network namespace. Returns `None` if
+    /// this machine cannot run containers.
     pub(crate) async fn start() -> Option<Self> {
         if !rustix::process::geteuid().is_root()
             || program("runc").is_none()
@@ -148,7 +148,7 @@ impl Node {
         Some(node)
     }
 
-    /// Creates a new runtime, as a restarted agent does. Also starts a supervisor if there is none.
+    /// Creates a new runtime, as a restarted `fleetd` does. Starts a supervisor if there is none.
     pub(crate) async fn restart_agent(&mut self) {
         self.restart_agent_with(settings()).await;
     }
@@ -171,7 +171,7 @@ impl Node {
         layer
     }
 
-    /// Returns a new frontend whose CMD is a shell script.
+    /// Returns the launch of a new frontend whose CMD is a shell script.
     pub(crate) fn spec(&self, script: &str, change: impl FnOnce(&mut Container)) -> Launch {
         let mut container = Container {
             layers: vec![self.layer("base", &[])],

@@ -108,7 +108,7 @@ async fn without_space_or_after_a_write_error_the_rest_is_streamed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn streaming_requests_reach_the_upstream_at_once() {
+async fn a_body_is_streamed_if_buffering_is_off_or_it_is_chunked_grpc_or_over_1_gib() {
     let upstream = MockUpstream::start(1).await;
     let chunked =
         format!("POST /echo HTTP/1.1\r\nHost: {HOST}\r\nTransfer-Encoding: chunked\r\n\r\n");

@@ -13,7 +13,7 @@ use super::mock_upstream::MockUpstream;
 use super::raw_connection::RawConnection;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_stored_table_is_used_without_the_control_plane() {
+async fn without_the_control_plane_the_stored_table_is_used_unless_it_is_damaged() {
     let upstream = MockUpstream::start(1).await;
     let control = MockControl::start().await;
     control.send_table(table(7, &[&upstream]));
@@ -116,7 +116,7 @@ async fn a_stop_lets_requests_in_flight_finish() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replaced_process_waits_until_a_stop_or_its_timeout() {
+async fn a_replaced_ingress_aborts_a_blocked_request_after_a_stop_or_its_timeout() {
     for stopped_early in [true, false] {
         let upstream = MockUpstream::start(1).await;
         let control = MockControl::start().await;
@@ -152,7 +152,7 @@ async fn a_replaced_process_waits_until_a_stop_or_its_timeout() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_http_2_client_gets_a_graceful_goaway() {
+async fn a_stop_sends_a_graceful_goaway_to_an_http_2_client() {
     use bytes::Bytes;
     use http_body_util::{BodyExt as _, Empty};
     use hyper_util::rt::{TokioExecutor, TokioIo};

@@ -25,7 +25,7 @@ use super::tls::certificates::TestCertificate;
 /// Responds with its id, except at these paths:
 /// - `/blocked` waits for `unblock`.
 /// - `/echo` streams the request body back.
-/// - `/count` returns the number of body bytes and trailers.
+/// - `/count` returns the number of body bytes and the number of trailers.
 /// - `/large` returns 32 KiB.
 /// - `/events` sends one event, and another after `unblock`.
 /// - `/break` aborts the connection.
@@ -120,7 +120,7 @@ impl MockUpstream {
             .unwrap();
     }
 
-    /// Lets current and future `/blocked` requests finish.
+    /// Lets current and future `/blocked` and `/events` requests finish.
     pub(super) fn unblock(&self) {
         self.inner.unblocked.send_replace(true);
     }

@@ -195,7 +195,7 @@ async fn concurrent_http_2_requests_share_one_client_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_proxy_header_sets_the_forwarded_address() {
+async fn the_proxy_protocol_header_sets_the_forwarded_address() {
     let upstream = MockUpstream::start(1).await;
     let control = MockControl::start().await;
     control.send_table(table(1, &[&upstream]));

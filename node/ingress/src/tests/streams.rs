@@ -193,7 +193,7 @@ async fn expect_100_continue_is_answered_before_the_body() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn events_arrive_one_by_one() {
+async fn server_sent_events_arrive_one_by_one() {
     let upstream = MockUpstream::start(1).await;
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut client = ingress.connect().await;
@@ -209,7 +209,7 @@ async fn events_arrive_one_by_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unused_body_keeps_the_connection_open_only_if_it_is_complete() {
+async fn a_404_keeps_the_connection_open_only_if_the_request_body_is_complete() {
     let upstream = MockUpstream::start(1).await;
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut client = ingress.connect().await;

@@ -171,7 +171,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let here = Paths::new(dir.path().join("here"));
         std::fs::create_dir(here.root()).unwrap();
-        assert!(DataDirLocation::check(&here).is_ok(), "a free directory");
+        assert!(DataDirLocation::check(&here).is_ok(), "no identity yet");
         assert!(matches!(
             DataDirLocation::accept_move(&here),
             Err(LocationError::Empty(_))

@@ -91,8 +91,8 @@ pub(super) fn filters() -> Result<Vec<BpfProgram>, BackendError> {
     ])
 }
 
-/// Applies [`filters`] to this process, and prevents it from executing programs and loading libraries.
-/// In a container's file system, glibc would otherwise load the image's NSS modules to resolve a name.
+/// Applies [`filters`] to the calling thread, and denies executing programs and loading libraries.
+/// In a container, glibc would otherwise load the image's NSS modules to resolve a name.
 pub fn deny_exec_and_library_loading() -> Result<(), seccompiler::Error> {
     let bit = libc::PROT_EXEC as u64;
     let executable =

@@ -41,8 +41,8 @@ impl Frontend {
     /// Creates the state for a new assignment. `index` is the Raft log index of its message.
     pub(crate) fn accept(assignment: Assignment, index: u64, now: Now) -> Self {
         // A job (a one-off command) must start at most once. The leader sets `may_start` only after
-        // this worker has reported the job. If such a job is new here, the worker has lost its
-        // record, and the job may already have run.
+        // this worker has reported the job. So if a new assignment has it set, the worker has lost
+        // its record, and the job may already have run.
         let stage = if assignment.job.is_some_and(|job| job.may_start) {
             let reason = "may have run, but its worker has lost the record of it";
             Stage::Ended(End::failed(reason.to_owned(), None))
@@ -87,8 +87,8 @@ impl Frontend {
         frontend
     }
 
-    /// Handles a frontend whose process exists but is not in the worker's state file. Its port is
-    /// unknown, so it cannot be checked or reached, and its id cannot be started again.
+    /// Handles a frontend whose process exists but is not in the worker's state file. A running
+    /// main process is stopped: its port is unknown, so it cannot be checked or reached.
     pub(crate) fn found_unrecorded(self, inventory_state: InventoryState, now: Now) -> Self {
         let reason = "was stopped because the worker lost its record of the port".to_owned();
         let stage = match inventory_state {

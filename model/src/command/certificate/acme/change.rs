@@ -77,7 +77,7 @@ pub enum Change {
         #[wire(1)]
         name: Arc<str>,
         /// The version of the route table that added the queried certificate, to detect that
-        /// another has replaced it.
+        /// the certificate was replaced in the meantime.
         #[wire(2)]
         route_version: u64,
         #[wire(3)]

@@ -31,9 +31,8 @@ const BUCKETS: usize = 256;
 pub(crate) struct Handshaker {
     acceptor: WebAcceptor,
     permits: Semaphore,
-    /// A keyed hash assigns addresses to buckets, so that an attacker cannot target a particular
-    /// client.
     buckets: Vec<Semaphore>,
+    /// Randomly keyed, so that an attacker cannot choose an address in another client's bucket.
     hasher: RandomState,
 }
 

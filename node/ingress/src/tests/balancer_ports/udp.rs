@@ -106,7 +106,7 @@ async fn a_client_leaves_an_upstream_that_does_not_listen() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_idle_flow_ends_and_a_forbidden_client_gets_none() {
+async fn an_idle_flow_ends_and_datagrams_of_a_forbidden_client_are_dropped() {
     let upstream = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let mut balancer =
         Balancer::new(&[&backend(1, upstream.local_addr().unwrap(), Protocol::Udp)]).await;

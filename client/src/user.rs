@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_name_becomes_valid_metadata() {
+    fn names_become_short_visible_ascii() {
         assert_eq!(join("deploy", "ci"), "deploy@ci");
         assert_eq!(join("ops@example.com", "ci"), "ops@example.com");
         assert_eq!(join("é b\n", "ci"), "__b_@ci");

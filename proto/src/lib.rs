@@ -6,8 +6,7 @@
 
 mod redacted;
 
-/// Every ingress accepts the Git webhooks of an app, which announce a push, at this path, followed
-/// by the name of the app.
+/// Every ingress accepts Git push webhooks at this path plus the name of the app.
 pub const WEBHOOK_PATH: &str = "/.well-known/fleet/git/";
 
 /// The public API, package `fleet.v1`.

@@ -1,5 +1,5 @@
 //! The output of `env describe`. It has the layout of Anchor Fleet, a platform whose commands fleet
-//! accepts. Rows that only fleet has appear only when they differ from the default.
+//! accepts. fleet's extra rows are omitted while unused or at their default.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,6 @@
 //! `fleet-attack ATTACK ADDRESS HOST` plays hostile clients for the tests of the ingress, until
-//! standard input ends. `ATTACK` is the name of an [`Attack`], `ADDRESS` that of the ingress, and
-//! `HOST` the host name in the requests. It prints `established` when all its connections are open.
+//! standard input ends. `ATTACK` names an [`Attack`], `ADDRESS` is where the ingress listens, and
+//! `HOST` is sent in the requests. It prints `established` when all its connections are open.
 
 use std::io::Write as _;
 use std::net::SocketAddr;

@@ -93,7 +93,7 @@ struct Service {
 /// A report is fresh for this time. Agents and ingresses report every second.
 pub const MAX_SAMPLE_AGE: Millis = Millis::seconds(5);
 
-/// Every service is evaluated at least once in this time, because missing reports trigger no plan.
+/// Every service is evaluated at least once in this time, even if its reports have stopped.
 pub const SWEEP_INTERVAL: Millis = Millis::seconds(5);
 
 /// After a longer gap, the requests in an ingress report cannot be assigned to a time.
@@ -421,7 +421,7 @@ impl Signals {
         self.first_traffic.zip(self.traffic_complete_since)
     }
 
-    /// Estimates the memory use in bytes, assuming that tree nodes are half full.
+    /// Estimates the memory use in bytes, assuming that the maps are half full.
     #[must_use]
     pub fn size(&self) -> usize {
         let services: usize = self.services.values().map(|s| s.signals.size()).sum();

@@ -1,9 +1,9 @@
 //! The templates of SQL scripts: the variables and raw blocks of Jinja.
 //!
 //! Braces start a tag only before a letter (ignoring whitespace and `-`), so that `'{{1,2},{3,4}}'`
-//! and `LIKE '{%'` need no raw block. An unknown tag is an error, because the scripts clean up the
-//! data that is copied from another environment. One that runs differently than its author intended
-//! can leave production data in the copy.
+//! and `LIKE '{%'` need no raw block. An unknown tag is an error, because the scripts clean up data
+//! that is copied from another environment, and a wrongly rendered script can leave production data
+//! in the copy.
 
 pub(super) const SYNTAX: &str = "scripts can use {{environment}} and {{base_url}}; put other tags \
                                  between {% raw %} and {% endraw %} to keep them as text";

@@ -1,5 +1,5 @@
-//! When a step of an ACME order is repeated after a temporary error. An order is placed once the
-//! ACME server has accepted it.
+//! When a step of an ACME order is repeated after a temporary error. A placed order is one that the
+//! ACME server has accepted.
 
 use fleet_model::time::Millis;
 

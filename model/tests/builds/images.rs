@@ -171,7 +171,7 @@ fn services_with_the_same_source_share_an_image() {
 }
 
 #[test]
-fn all_problems_are_reported_together() {
+fn the_problems_of_all_services_are_reported() {
     let services = [
         ("a", with_dockerfile("nowhere", "Dockerfile")),
         ("b", with_dockerfile("..", "Dockerfile")),
@@ -194,7 +194,7 @@ fn all_problems_are_reported_together() {
 }
 
 #[test]
-fn a_service_built_by_an_old_version_stays_a_plain_process_until_its_build_changes() {
+fn a_service_of_an_old_build_stays_a_plain_process_until_it_gets_a_build_key() {
     let mut shop = Shop::with_capabilities([ALL_CAPABILITIES; 3]);
     shop.commit(build_of("aaaa111", 1));
     shop.record_second_copy(1);
@@ -243,7 +243,7 @@ fn a_new_plain_process_starts_in_its_directory_and_uses_a_dockerfile_once_there_
 }
 
 #[test]
-fn a_build_needs_format_level_2_only_for_what_it_uses() {
+fn only_an_image_or_a_subdirectory_makes_a_build_need_format_level_2() {
     let mut with_health = web();
     with_health.runtime.overrides_healthcheck = true;
     let cases = [
@@ -267,7 +267,7 @@ fn a_build_needs_format_level_2_only_for_what_it_uses() {
 }
 
 #[test]
-fn an_old_build_that_names_an_image_is_refused_as_its_format_level_requires() {
+fn loading_an_old_build_that_names_an_image_is_refused_at_both_format_levels() {
     let v1 = r#"service "web" cannot run image "nginx" yet: images come with a later version"#;
     let v2 = "build aaaa111 has no image for service web";
     for (mut shop, expected) in [
@@ -312,7 +312,7 @@ fn a_process_in_a_subdirectory_is_not_placed_on_an_old_worker() {
 }
 
 #[test]
-fn arguments_take_variables_and_unset_ones_are_omitted() {
+fn build_arguments_expand_variables_and_unset_ones_are_omitted() {
     let mut shop = Shop::with_capabilities([ALL_CAPABILITIES; 3]);
     shop.commit(Command::SetVariables {
         environment: environment("shop/prod"),
@@ -395,7 +395,7 @@ fn containers_are_placed_only_on_nodes_that_run_them() {
 }
 
 #[test]
-fn a_registry_has_one_name_and_keeps_the_settings_that_are_not_changed() {
+fn registry_names_are_normalised_and_a_change_keeps_the_other_settings() {
     let mut shop = Shop::new();
     let login = Some(Login {
         username: "ci".to_owned(),

@@ -1,6 +1,6 @@
-//! The memory of autoscaling is bounded.
+//! Autoscaling keeps a bounded amount of samples and decisions.
 //!
-//! A hold is a decision to leave the count unchanged.
+//! A hold is a decision to leave the number of frontends unchanged.
 
 use fleet_model::{
     State, Time,
@@ -94,7 +94,7 @@ fn the_samples_of_a_hundred_thousand_frontends_fit_in_200_mib() {
 }
 
 #[test]
-fn the_last_decisions_are_kept_and_holds_are_recorded_once() {
+fn only_recent_decisions_are_kept_and_repeated_holds_are_skipped() {
     let mut history = ScalingHistory::default();
     let decision = |at: u64, to: u32, cause| Decision {
         at: Time(at),

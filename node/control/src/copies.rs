@@ -1,4 +1,4 @@
-//! Replicates the blob store, whose objects (artefacts) are the files of builds and data snapshots.
+//! Replicates the blob store, whose objects (artefacts) are data snapshots and the files of builds.
 //! This module fetches the copies that this node must store, replaces lost ones, and deletes
 //! unreferenced objects.
 

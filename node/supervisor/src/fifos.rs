@@ -1,7 +1,7 @@
 //! The three FIFOs of a process: stdout, stderr and `notify`, on which the process reports that it
 //! is ready. The supervisor, the parent of the process, reads them.
 //!
-//! The process opens its end for reading *and* writing, so a FIFO always has a reader. If the
+//! The process's end is open for reading *and* writing, so a FIFO always has a reader. If the
 //! supervisor is killed, the process gets no SIGPIPE and fills the FIFO (1 MiB) until the next
 //! supervisor opens it by name. The supervisor opens its end separately, because O_NONBLOCK applies
 //! to the open file description and programs do not expect it on stdout.
@@ -91,7 +91,7 @@ impl Fifos {
 pub(super) fn open_reading_end(path: &Path) -> io::Result<OwnedFd> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let fd = rustix::fs::open(path, flags, Mode::empty())?;
-    // Fails if the user has reached its limit on pipe memory. The size then stays at 64 KiB.
+    // Fails at the kernel's per-user limit on pipe memory. The size then stays at 64 KiB.
     let _ = rustix::pipe::fcntl_setpipe_size(&fd, CAPACITY);
     Ok(fd)
 }

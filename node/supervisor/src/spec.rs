@@ -158,7 +158,7 @@ impl ProcessSpec {
 /// A bind of port `from` binds port `to` instead, unless the process has bound `to` itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub struct PortRedirect {
-    /// The supervisor adds a TCP port to [`Landlock::bind_tcp`] while the redirect is in effect.
+    /// For TCP, this port is added to [`Landlock::bind_tcp`] if the redirect is in effect.
     #[wire(1)]
     pub from: u16,
     #[wire(2)]
@@ -174,7 +174,7 @@ pub struct Claim {
     /// The name appears in error messages, for example `volume 7`.
     #[wire(1)]
     pub name: String,
-    /// The process does not start while another one has an exclusive claim with this name.
+    /// If set, the process does not start while another has the same exclusive claim.
     #[wire(2)]
     pub exclusive: bool,
 }

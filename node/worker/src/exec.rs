@@ -100,8 +100,8 @@ impl Sessions {
         }
     }
 
-    /// Wraps a job's process in a session process with the same id. `keeper` is true if that
-    /// process runs a container.
+    /// Wraps a job's process in a session process with the same id. `keeper` is true if the job
+    /// runs in a container.
     pub(super) fn job(&self, process: ProcessSpec, job: AssignedJob, keeper: bool) -> ProcessSpec {
         let attached = job.attached;
         let kind = Kind::Job { attached, keeper };

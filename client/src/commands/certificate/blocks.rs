@@ -56,8 +56,7 @@ pub(super) fn read(session: &mut Session, options: &CertificateAdd) -> Result<Pe
 
 fn read_files(session: &mut Session, first: &Path, options: &CertificateAdd) -> Result<Bundle> {
     let mut read = |path: &Path| input::file(session, path, options.password_file.as_deref());
-    // Read each path only once: a pipe cannot be read again, and the user would have to repeat the
-    // password.
+    // Read `first` only once: a pipe cannot be read again, and a password would be asked twice.
     let differs_from_first = |path: &&Path| *path != first;
     let mut bundle = read(first)?;
     if let Some(path) = options.chain.as_deref().filter(differs_from_first) {

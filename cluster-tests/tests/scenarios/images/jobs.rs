@@ -7,7 +7,7 @@ use fleet_cluster_tests::images::{Project, Registry};
 use super::{BUSYBOX, isolated};
 
 #[test]
-fn a_job_runs_in_a_container_of_its_own() -> Result<()> {
+fn a_job_has_its_own_hostname_reads_stdin_and_can_skip_the_entrypoint() -> Result<()> {
     isolated(BUSYBOX, async {
         let cluster = Cluster::start(1).await?;
         let _registry = Registry::start_mirror(&cluster, BUSYBOX).await?;

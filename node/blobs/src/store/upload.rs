@@ -9,7 +9,7 @@ use std::{
 use super::{Digest, Error, Hasher, Store, claims::Claim, sync_directory};
 
 /// An object that is being written. It gets its final name only when it is complete and durable.
-/// Dropping it earlier removes it, unless it was started with [`Store::resume`].
+/// Dropping it earlier removes it, unless it came from [`Store::resume`] and has not `failed`.
 pub struct Upload {
     store: Store,
     file: File,
@@ -18,7 +18,7 @@ pub struct Upload {
     written: u64,
     /// The exclusive right to write to the file. Set only for a resumable upload.
     claim: Option<Claim>,
-    /// The size limit in bytes. The store's limit applies instead if it is higher.
+    /// In bytes. The higher of this and the store's size limit applies.
     raised_limit: u64,
     /// Set after any error except [`Error::TakenOver`]. The partial file must then be removed.
     failed: bool,

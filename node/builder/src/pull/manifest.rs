@@ -1,5 +1,4 @@
-//! Resolves an image reference to the verified OCI manifest and configuration for this node's
-//! platform.
+//! Resolves an image reference to the OCI manifest and configuration for this node's platform.
 
 use std::collections::BTreeSet;
 
@@ -73,7 +72,7 @@ pub(super) async fn resolve(client: &Client, reference: &Reference) -> Result<Im
     })
 }
 
-/// Reads a document by tag or by digest, and verifies the digest.
+/// `name` is a tag or a digest. Only with a digest is the content verified.
 async fn fetch(client: &Client, kind: &str, name: &str) -> Result<Vec<u8>, Error> {
     let body = client.document(&format!("{kind}/{name}")).await?;
     let actual = format!("sha256:{}", sha256(&body));

@@ -16,7 +16,7 @@ use super::udp::Targets;
 
 /// The connect timeout while another target is left to try. It allows for one lost SYN.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The number of targets that one connection tries.
+/// One connection tries at most this many targets.
 const MAX_ATTEMPTS: usize = 5;
 
 /// Serves `listener` until `stop` closes. Connections are distributed round robin over the current
@@ -26,7 +26,7 @@ pub(super) async fn relay(
     mut targets: impl FnMut() -> Targets,
     mut stop: watch::Receiver<()>,
 ) {
-    // Each relay holds a receiver until it has sent all data that the program in the container
+    // Each `Relay` holds a receiver until it has sent all data that the program in the container
     // wrote, so that this function can wait for that before it returns.
     let unflushed = watch::Sender::new(());
     // Each container starts at a different target. Otherwise the first connections of all

@@ -1,6 +1,6 @@
-//! The link proxy, and the relay of UDP in both directions. A link is a port of a resource (a
-//! database or cache) or of another service that the container reaches by host name. The proxy
-//! forwards it to one of its targets, the addresses that serve that port.
+//! The link proxy, and UDP from a node port into a container. A link is a port of a resource (a
+//! database or cache) or of another service that the container reaches by host name. Its targets
+//! are the addresses that serve that port.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -30,7 +30,7 @@ fn a_link_follows_its_targets_and_keeps_its_connections() {
         let old = connect(&container, api);
         let old_server = first.accept().unwrap().0;
 
-        // Nothing listens on the first target. Either can be tried first.
+        // Nothing listens on port 9. Round robin tries it for one of the two connections.
         write_links(TCP, &["127.0.0.1:9".parse().unwrap(), b]);
         for _ in 0..2 {
             assert_connected(&connect(&container, api), &second.accept().unwrap().0);

@@ -9,8 +9,8 @@ use crate::errors::invalid_field;
 const DEFAULT_SIZE: usize = 500;
 const MAX_SIZE: usize = 5_000;
 
-/// Returns one page of `rows` and the token of the next page, which is the key of the page's last
-/// row, or empty if no rows follow.
+/// Returns one page of `rows` and the token for the next: the last returned row's key, or empty if
+/// no rows follow.
 ///
 /// Keys must be unique and `rows` sorted by key. Pages then stay correct when rows are added or
 /// removed between calls.

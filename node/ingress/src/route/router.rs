@@ -239,8 +239,7 @@ impl<C: Connections> Router<C> {
         }
     }
 
-    /// Completes if a table has been installed since the previous call returned. Only one task may
-    /// wait for it.
+    /// Waits until a table has been installed since the last call returned. For one task only.
     pub(crate) async fn installed(&self) {
         self.installed.notified().await;
     }
@@ -261,7 +260,7 @@ impl<C: Connections> Router<C> {
         self.drained.notified().await;
     }
 
-    /// Returns the routing fields of a status report, and resets the load counters.
+    /// Returns the routing fields of a status report, and resets the traffic counters (`load`).
     pub(crate) fn take_status(&self, now_ms: u64) -> wire::IngressStatus {
         let mut state = self.state();
         let mut status = state.in_flight();
@@ -278,7 +277,7 @@ impl<C: Connections> Router<C> {
         status
     }
 
-    /// Like `take_status`, but without the load, and resets nothing.
+    /// Like `take_status`, but without `load`, and resets nothing.
     pub(crate) fn in_flight(&self) -> wire::IngressStatus {
         self.state().in_flight()
     }

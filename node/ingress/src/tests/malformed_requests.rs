@@ -8,7 +8,7 @@ use super::mock_upstream::MockUpstream;
 const NEXT: &str = "GET /smuggled HTTP/1.1\r\nHost: www.prod.shop.test\r\n\r\n";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ambiguous_requests_are_refused_and_the_connection_closed() {
+async fn an_invalid_or_ambiguous_head_closes_the_connection() {
     let upstream = MockUpstream::start(1).await;
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let post = |lines: &str| format!("POST / HTTP/1.1\r\nHost: {HOST}\r\n{lines}");

@@ -1,8 +1,8 @@
 //! Schedules the checks of a running frontend and evaluates their results.
 //!
-//! Up to three checks run independently, each with one call at a time. The startup check runs first
-//! and alone. After it has passed, or if there is none, the health check decides whether the
-//! frontend gets requests, and the liveness check whether it keeps running.
+//! There are up to three checks, each with one call at a time. The startup check runs first and
+//! alone. After it has passed, or if there is none, the health check decides whether the frontend
+//! gets requests, and the liveness check whether it keeps running.
 
 use std::time::Duration;
 
@@ -58,10 +58,10 @@ impl Running {
         Self::new(pid, now, Health::starting(), first, assignment, now.instant)
     }
 
-    /// Returns the state of a process that was already running when the agent (this process)
-    /// started. `verdict` is its last known health. A frontend that was already up skips the
-    /// startup check. The deadline for becoming healthy restarts, because the frontend may have
-    /// become healthy while the agent was down.
+    /// Returns the state of a process that was already running when the node's agent started.
+    /// `verdict` is its last known health. Unless that is `Starting`, the startup check is skipped.
+    /// The deadline for becoming healthy restarts, because the frontend may have become healthy
+    /// while the agent was down.
     pub(crate) fn resumed(
         pid: u32,
         since: Now,

@@ -85,7 +85,7 @@ pub(super) fn reset(state: &mut State, directory: &str) {
 }
 
 /// Records that the account has been registered with the ACME server. `sealed` is its URL and key,
-/// encrypted. Fails if the account is already registered, or if its settings have changed since the
+/// encrypted. Fails if the account is already registered, or if [`upsert`] has written it since the
 /// log index `expected_revision`.
 pub(super) fn register(
     state: &mut State,

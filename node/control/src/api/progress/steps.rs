@@ -3,7 +3,7 @@
 //! Most steps are recorded in the cluster state as events. Fetching an artefact (the files of a
 //! build) and starting a process are not, because they matter only to a client that is watching, so
 //! they are derived from successive states. A client that reconnects gets the steps since its last
-//! log index. A step can be repeated, but is never lost.
+//! log index, and may get one twice.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ pub(super) struct StartSteps {
     reported: BTreeMap<FrontendId, Step>,
 }
 
-/// The steps of a frontend's start that have no event, in order.
+/// How far a frontend's start has got, in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Step {
     Placed,
@@ -95,8 +95,7 @@ fn step_of(frontend: &Frontend) -> Step {
     }
 }
 
-/// Returns the lines for the steps from `before` to `reached`, including a step that happened
-/// between two observed states.
+/// Returns the lines for `reached` if it is later than `before`. Steps in between get none.
 fn step_texts(state: &State, frontend: &Frontend, before: Step, reached: Step) -> Vec<String> {
     let build = state.loaded.get(&frontend.loaded).map(|l| &l.build);
     let build = or_empty(build);

@@ -22,7 +22,7 @@ const FRAMING: [&str; 4] = [
     "keep-alive",
 ];
 
-/// A response is invalid or ambiguous HTTP/1.1.
+/// Why a response is not acceptable HTTP/1.1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum MalformedResponse {
     #[error("invalid response head: {0}")]
@@ -129,8 +129,7 @@ fn idle_timeout(headers: &HeaderMap) -> Option<Duration> {
     Some(Duration::from_secs(seconds?.parse::<u32>().ok()?.into()))
 }
 
-/// A proxy must remove whitespace between a field name and its colon from a response (RFC 9112,
-/// 5.1).
+/// Accepts whitespace before a field's colon, which a proxy must remove (RFC 9112, 5.1).
 fn parser() -> httparse::ParserConfig {
     let mut parser = httparse::ParserConfig::default();
     parser.allow_spaces_after_header_name_in_responses(true);
@@ -370,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn ambiguous_responses_are_rejected() {
+    fn invalid_or_ambiguous_heads_are_rejected() {
         for lines in [
             "Content-Length: 5\r\nContent-Length: 6",
             "Content-Length: +5",

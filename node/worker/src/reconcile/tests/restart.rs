@@ -1,7 +1,7 @@
 //! A restarted agent adopts (resumes managing) running frontends and starts nothing twice.
 //!
-//! The ledger is the worker's state file, and an order is a message from the leader, or "control".
-//! A singleton is a frontend that must never run twice. It runs only while the node has a lease: a
+//! The ledger is the worker's state file, and an order is a message from "control", the leader. A
+//! singleton is a frontend that must never run twice. It runs only while the node has a lease: a
 //! deadline that the leader extends by confirming heartbeats. A step is a command that runs for a
 //! frontend besides its main process. An exit is unobserved if its cause is unknown.
 
@@ -99,7 +99,7 @@ async fn after_a_power_cut_all_but_singletons_start_again_without_control() {
 }
 
 #[tokio::test]
-async fn after_a_power_cut_an_order_overrides_the_restart() {
+async fn after_a_power_cut_a_stop_order_prevents_the_restart() {
     let mut node = Node::new();
     let reconciler = node.start().await;
     let orders = full(10, vec![run(1), run(2)]);

@@ -33,7 +33,7 @@ pub struct Cluster {
     pub nodes: Vec<Node>,
     pub cli: Cli,
     pub credentials: Credentials,
-    /// The number of nodes that were ever started, so that names are not reused.
+    /// The last number used in a name such as `node3`. Names are not reused.
     started_nodes: usize,
     binaries: Binaries,
     lan: Option<Lan>,
@@ -244,8 +244,8 @@ impl Cluster {
         Ok(self.cli.ok(&command).await?.stdout.trim().to_owned())
     }
 
-    /// Removes a node that has left the cluster from `nodes`. Stops its agent and checks that no
-    /// other process remains.
+    /// For a node that has left the cluster: removes it from `nodes`, stops it, and checks that
+    /// none of its processes remains.
     pub async fn retire(&mut self, index: usize) -> Result<()> {
         let mut node = self.nodes.remove(index);
         node.stop().await?;

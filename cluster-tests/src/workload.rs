@@ -73,7 +73,6 @@ impl Load {
         self.start_with(ConnectionMode::KeepAlive)
     }
 
-    /// Starts the load with the given kind of connections.
     pub fn start_with(self, mode: ConnectionMode) -> RunningLoad {
         let history = Arc::new(Mutex::new(History::default()));
         let (stop, stop_receiver) = watch::channel(false);

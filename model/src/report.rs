@@ -24,7 +24,6 @@ pub struct Waiting {
     pub reason: Reason,
 }
 
-/// The reason for waiting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
     /// Frontends are starting.

@@ -2,7 +2,7 @@
 //!
 //! Deletion is an ordinary [`Command::DestroyBuild`](crate::Command::DestroyBuild), so nodes with
 //! different versions of fleet apply it in the same way, even if their rules for retention differ.
-//! `apply` refuses it if an environment has started to run the build in the meantime.
+//! The command is refused if an environment has started to run the build meanwhile.
 
 use std::{
     cmp::Reverse,
@@ -62,8 +62,8 @@ impl Retention {
             if used.contains(&build.id) || build.status == BuildStatus::Running {
                 continue;
             }
-            // A recent build is kept even after the environment in which it was tested is
-            // destroyed.
+            // A build that has lost its releases, for example with a destroyed test environment, is
+            // kept only while it is recent.
             let is_worth_keeping = newer_builds < KEPT_BUILDS || !self.released.contains(&build.id);
             if is_worth_keeping && kept_count < KEPT_BUILDS {
                 kept_count += 1;

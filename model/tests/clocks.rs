@@ -1,7 +1,7 @@
 //! Steps (jumps) of cluster time: which deadlines keep their remaining time, what expires, and what
 //! keeps its order. Format level 1, the stored format of fleet 0.1.0, cannot record a step.
 //!
-//! Cluster time is the leader's clock, with which it stamps log entries.
+//! Cluster time is the time in log entries. The leader adjusts it to match its wall clock.
 
 use fleet_model::{
     Command, Time,
@@ -161,7 +161,7 @@ fn a_step_back_does_not_delay_backups() {
             .since(fleet.now)
     };
     assert_eq!(due_in(&fleet), HOUR);
-    // A backup that began before the step ends after it.
+    // Record a backup that began before the step.
     fleet.advance(1);
     fleet.commit(record);
     assert_eq!(due_in(&fleet), HOUR);
@@ -194,7 +194,7 @@ fn the_leader_follows_the_log_first_and_then_its_wall_clock() {
     let during_promotion = adjustment(&fleet.checked.state, now, Some(late));
     assert_eq!(
         during_promotion, None,
-        "a step would make the promotion miss its deadline"
+        "at level 1, advancing would make the promotion miss its deadline"
     );
 }
 

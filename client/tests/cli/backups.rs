@@ -112,7 +112,7 @@ async fn schedules_are_set_shown_and_disabled() {
 }
 
 #[tokio::test]
-async fn the_daemon_restores_and_recovers() {
+async fn restore_and_recover_call_the_local_daemon() {
     let work_dir = tempfile::tempdir().unwrap();
     let socket = work_dir.path().join("agent.sock");
     Fake::default().serve_unix(&socket).await;

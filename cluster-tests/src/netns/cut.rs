@@ -13,7 +13,7 @@ use crate::wait;
 
 /// Silently drops the packets from one node to another, in this direction only.
 ///
-/// Dropping the value restores the link. [`Fault::heal`] also checks that packets were lost.
+/// Its destructor restores the link. [`Fault::heal`] also checks that packets were lost.
 #[derive(Debug)]
 pub struct Cut {
     router_namespace: String,
@@ -103,7 +103,7 @@ impl Drop for Cut {
     }
 }
 
-/// A set of cuts that were verified to work.
+/// Cuts that were verified to block connections.
 #[derive(Debug)]
 pub struct Fault {
     pub what: String,

@@ -10,7 +10,7 @@ use fleet_cluster_tests::wait;
 const USER: &str = "deploy@ci";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_node_shows_the_state_and_its_reasons() -> Result<()> {
+async fn a_follower_reports_traffic_a_crash_and_a_lost_quorum() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let mut sources = Shop::create(cluster.path())?;
     let follower = (cluster.leader().await? + 1) % 3;

@@ -1,4 +1,4 @@
-//! Routing by host, and the responses for unknown hosts and in maintenance mode.
+//! Routing by host, unknown hosts, maintenance mode, and the drain time setting.
 
 use std::net::SocketAddr;
 
@@ -9,7 +9,7 @@ use fleet_cluster_tests::history::Outcome;
 use fleet_cluster_tests::{wait, workload};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn hosts_lead_to_services_and_releases() -> Result<()> {
+async fn hosts_select_the_release_and_maintenance_gives_503() -> Result<()> {
     let cluster = Cluster::start(2).await?;
     let mut sources = Shop::deploy(&cluster, "one").await?;
     let cli = cluster.cli.in_dir(&sources.repository.dir);

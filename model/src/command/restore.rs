@@ -98,7 +98,7 @@ pub(super) fn item_loaded(state: &mut State, id: RestoreId) {
     advance(state, id);
 }
 
-/// Loads the current item again, into an empty volume. Scripts must not run twice on the same data.
+/// Loads the current item again into an empty volume, so that no script runs twice on its data.
 pub(super) fn restart_item(state: &mut State, id: RestoreId) {
     change_current(state, id, |state, restore, item| {
         stage::discard(state, &restore.environment, &item.stage);

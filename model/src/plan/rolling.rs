@@ -12,7 +12,7 @@
 //! below `count` only if the maximum allows no surge.
 //!
 //! Frontends that autoscaling adds ([`crate::rollout::AutoscaledCounts`]) raise the maximum but not
-//! the minimum, and the update does not wait for them. A rollback swaps the two releases.
+//! the minimum, and the update does not wait for them. A rollback swaps "old" and "new".
 //!
 //! A promotion is a rollout that uses a rolling update. A frontend is lost if its node has stopped
 //! sending heartbeats.
@@ -124,7 +124,7 @@ pub fn capacity(state: &State, rollout: &Rollout, service: &ServiceName) -> u32 
     maximum.saturating_sub(live(&direction.from) + live(&direction.to))
 }
 
-/// Returns the healthy and desired counts of the release that is taking over.
+/// Returns the healthy and required counts of the release that is taking over.
 #[must_use]
 pub fn progress(state: &State, rollout: &Rollout) -> (u32, u32) {
     let Some(direction) = Direction::of(state, rollout) else {
@@ -151,7 +151,7 @@ impl<'a> Direction<'a> {
         let update = rollout.rolling_update()?;
         let incoming = rollout.incoming_key();
         let outgoing = rollout.outgoing_key();
-        // The `deployment` bounds are those of the incoming release, also in a rollback.
+        // The `deployment` bounds are those of the promoted release, also in a rollback.
         let incoming_release = incoming.as_ref().and_then(|key| state.loaded.get(key));
         let empty = OrdMap::new;
         let reverting = matches!(rollout.phase, Phase::Reverting { .. });

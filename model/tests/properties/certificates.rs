@@ -38,9 +38,9 @@ pub fn command() -> impl Strategy<Value = Command> {
             expected_route_version: expected_version,
         }),
         // A new key for TLS session tickets. `sealed` means encrypted.
-        1 => (0..3_u64).prop_map(|expected_version| Change::Ticket {
+        1 => (0..3_u64).prop_map(|expected_newest_key_id| Change::Ticket {
             sealed: [7].into(),
-            expected_newest_key_id: expected_version,
+            expected_newest_key_id,
         }),
         6 => acme().prop_map(Change::Acme),
     ];

@@ -317,8 +317,7 @@ async fn processes(agent: &Agent) -> Vec<v1::LocalProcess> {
     let mut processes = vec![process("agent", std::process::id())];
     // Errors are ignored, because a partial status is still useful.
     if let Ok(supervisor) = agent.supervisor.ping().await {
-        // The API keeps "holder", the name in version 0.1.0 of the supervisor, the daemon that runs
-        // the node's processes.
+        // The supervisor runs the node's processes. The API keeps its name from 0.1.0, "holder".
         processes.push(process("holder", supervisor.pid));
     }
     let managed = agent.processes.list().await.unwrap_or_default();

@@ -55,8 +55,8 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
     }
 }
 
-/// Makes at most one change. Returns whether another one may be due soon. Also commits changes in
-/// the addresses and the reachability of members.
+/// Makes at most one membership change, and returns whether another may be due soon. Also commits
+/// the addresses and reachability of members.
 async fn step(context: &Context, leader_since: Instant) -> bool {
     if let Err(error) = context.consensus.commit_addresses().await {
         tracing::warn!(%error, "could not commit the changed address of a member");

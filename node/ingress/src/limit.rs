@@ -1,7 +1,6 @@
 //! Limits on the resources that clients and upstreams can use.
 //!
-//! This file has the fixed limits. The configurable ones are settings of the node or of an
-//! environment.
+//! The constants are fixed. Other limits are settings of the node or of an environment.
 //!
 //! A balancer is a public TCP or UDP port that the ingress forwards to a service. A flow is the UDP
 //! traffic of one client address and port.
@@ -31,7 +30,7 @@ pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout between two writes to a client, like nginx's `send_timeout`.
 pub(crate) const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The client timeouts. Tests use shorter ones.
+/// The timeouts in effect, both fixed and configured. Tests use shorter ones.
 #[derive(Clone, Copy, Debug)]
 pub struct Timeouts {
     /// Between two reads of a request body.
@@ -97,8 +96,8 @@ pub(crate) const MAX_BODY_ON_DISK: u64 = 1 << 30;
 pub(crate) const CLIENT_KEEPALIVE_IDLE: Duration = Duration::from_secs(75);
 pub(crate) const CLIENT_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 pub(crate) const CLIENT_KEEPALIVE_PROBES: u32 = 4;
-/// A client that has closed its side is dropped after this time without traffic, even if it has
-/// unread input.
+/// A client that has closed its side is dropped once nothing has been written to it for this long,
+/// even if the ingress has not read all its input.
 pub(crate) const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(30);
 /// The limit for all listeners together. Further connections wait in the backlog.
 pub(crate) const MAX_CLIENT_CONNECTIONS: usize = 50_000;

@@ -96,8 +96,8 @@ async fn forward(
     session: &mpsc::Sender<Input>,
     has_terminal: bool,
 ) -> Option<Signal> {
-    // With a terminal, Ctrl-C is sent as a key, so a signal is meant for the client. Without a
-    // terminal, the first SIGINT or SIGTERM is forwarded and the second ends the client.
+    // With a terminal, Ctrl-C is sent as a key, so SIGINT and SIGTERM end the client. Without a
+    // terminal, the first of them is forwarded and the second ends the client.
     let mut forward_next_interrupt = !has_terminal;
     // Start with a resize, because the terminal size may have changed since the command started.
     let mut signal = Signal::WINCH;

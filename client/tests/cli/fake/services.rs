@@ -1,5 +1,5 @@
-//! The gRPC services `Apps`, `Progress` and `Local` of the fake node. Their responses come from
-//! `script`, which the test fills in and which also records the calls.
+//! The gRPC services `Apps`, `Progress` and `Local` of the fake node. Responses are fixed or come
+//! from `script`, which the test fills in and which also records some calls.
 
 use std::pin::Pin;
 

@@ -38,7 +38,7 @@ fn shut_down_replaced(frontend: &Frontend, draft: &mut Draft) {
 
 /// Keeps at most `capacity` of the frontends that are not healthy, stops the others, and removes
 /// those that have ended. Returns `capacity` minus the number kept. It prefers routable frontends,
-/// then live ones, then those on nodes that are not draining, then the lowest slots.
+/// then live ones that should run, then those on nodes that are not draining, then low slots.
 fn trim_not_healthy(
     reconciler: &Reconciler<'_>,
     group: &Group,

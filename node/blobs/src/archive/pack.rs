@@ -1,6 +1,6 @@
 //! Packs a directory tree into an archive.
 //!
-//! The output is reproducible: entries are sorted, have no owner, and share one date. Packing does
+//! The output is reproducible: entries are sorted, belong to root, and share one date. Packing does
 //! not check everything that [`inspect`](super::inspect()) does, such as links that leave the tree,
 //! so the archive of an untrusted tree must be inspected afterwards.
 
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn sockets_are_refused_by_name() {
+    fn a_socket_is_refused_and_the_error_names_it() {
         let dir = tree();
         let _socket = UnixListener::bind(dir.path().join("agent.sock")).unwrap();
         let refusal = pack(dir.path(), 1, io::sink()).unwrap_err().to_string();

@@ -68,7 +68,7 @@ fn an_upload_leaves_nothing_when_dropped_and_nothing_after_a_crash() {
     upload.write(b"half").unwrap();
     let _upload = ManuallyDrop::new(upload);
     assert_eq!(incoming(), 1);
-    // Unlike a dead process, the leaked upload still holds the lock.
+    // Remove the lock: unlike a dead process, the leaked upload holds it.
     std::fs::remove_file(dir.path().join("lock")).unwrap();
     let reopened = Store::open(dir.path(), 1 << 20).unwrap();
     assert_eq!(incoming(), 0);

@@ -77,7 +77,7 @@ fn base_images_use_logins_and_mirrors() {
 }
 
 #[test]
-fn newer_syntax_works() {
+fn heredocs_copy_link_and_start_interval_are_accepted() {
     let Some(mut node) = Node::new() else { return };
     let built = node.build(
         r#"FROM scratch
@@ -148,7 +148,7 @@ fn pruning_keeps_all_stages_of_the_latest_build() {
 }
 
 #[test]
-fn the_cache_is_skipped_for_another_app_after_a_reboot_and_with_no_cache() {
+fn another_app_a_reboot_and_no_cache_each_bypass_the_cache() {
     let Some(mut node) = Node::new() else { return };
     let is_cached = |node: &mut Node| {
         node.build(BASE).unwrap();

@@ -16,8 +16,7 @@ use fleet_wire::Wire as _;
 
 use crate::{Context, assignments::artefact, copies, registries};
 
-/// The builds and attempts last sent to a worker. The rest of a `BuildOrder` does not change,
-/// except for how its download addresses are sorted.
+/// The build ids and attempt numbers last sent to a worker.
 #[derive(Debug, Default)]
 pub(crate) struct SentBuilds(Option<BTreeSet<(BuildId, u32)>>);
 

@@ -110,7 +110,7 @@ fn the_platform_of_this_machine_is_preferred() {
 }
 
 #[test]
-fn a_linked_layer_is_read_and_verified() {
+fn a_symlinked_layer_is_read_and_verified() {
     let encode = |content| {
         let tar = [
             symlink("b/l", "../a/l"),

@@ -1,5 +1,5 @@
-//! The headers that identify the client and the request to upstreams. Clients cannot set them,
-//! except that a valid `X-Request-Id` is passed on.
+//! The headers that identify the client and the request to upstreams. An untrusted client
+//! cannot set them, except for a valid `X-Request-Id`.
 //!
 //! Most of them are the same for all requests of a connection, so they are formatted once.
 

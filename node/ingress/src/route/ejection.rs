@@ -56,7 +56,7 @@ impl Ejection {
     ///
     /// During an ejection, only responses to requests that were sent after its start count. Such
     /// requests are sent when all upstreams are ejected. The response then ends the ejection at
-    /// once, so that the first upstream to recover does not get all the traffic.
+    /// once. Otherwise the upstream whose ejection expires first would get all the traffic.
     pub(crate) fn record_response(&mut self, sent_ms: u64, now_ms: u64) -> bool {
         self.failures = 0;
         if now_ms >= self.until_ms || sent_ms > self.since_ms {

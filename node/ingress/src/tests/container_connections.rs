@@ -31,7 +31,7 @@ enum PortProxy {
 }
 
 #[tokio::test]
-async fn containers_of_this_node_are_reached_directly_and_all_others_over_tcp() {
+async fn only_local_containers_with_a_working_port_proxy_are_reached_directly() {
     use PortProxy::{Closes, Killed, Replies};
     use Protocol::{Http1, Http2};
     let (local, working_proxy) = ("127.0.0.1", Replies { version: 1 });

@@ -124,9 +124,8 @@ async fn a_request_that_breaks_connections_is_retried_only_once() {
     );
 }
 
-/// "The last one" is the only upstream that still works, which the request could crash too.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_that_may_have_crashed_an_upstream_never_reaches_the_last_one() {
+async fn a_request_that_may_have_crashed_an_upstream_is_not_retried_on_the_only_other() {
     for reused in [false, true] {
         let (mut first, last) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
         let (control, ingress) = start_ingress(table(1, &[&first])).await;

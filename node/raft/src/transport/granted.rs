@@ -3,7 +3,7 @@
 //! Raft identifies a candidate by its node id. A cloned machine runs a second process with the same
 //! id, and a voter would elect both in one term. So the voter remembers which process got its vote.
 //! It does so in memory only: after a restart it knows which node it voted for, but not which
-//! process. A plain copy of a data directory is already refused at start.
+//! process. Copying only the data directory is harmless: a node refuses to start from the copy.
 
 use tonic::Status;
 
@@ -35,7 +35,6 @@ impl LastGrantedVote {
         }
     }
 
-    /// Remembers a vote that was given.
     pub(super) fn remember(&mut self, vote: &Vote, caller: Caller) {
         self.0 = Some((vote.leader_id.term, caller));
     }

@@ -41,7 +41,7 @@ fn validate(mut order: BuildOrder) -> Result<BuildOrder, ValidationError> {
     }
     for command in &mut order.commands {
         normalise(&mut command.path, &command.service)?;
-        // Environment variables belong to releases, not to builds. `${NAME}` in a build argument
+        // Environment variables belong to releases, not to builds. `${NAME}` in these arguments
         // therefore expands to nothing, so a build cannot leak a secret through it.
         for value in command.arguments.values_mut() {
             *value = interpolated(value, |_| None);
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_cannot_refer_to_variables() {
+    fn variables_in_arguments_expand_to_nothing_and_names_are_checked() {
         let plan = order(".", &[("VERSION", "2"), ("TOKEN", "${TOKEN}")]).order;
         let arguments = &plan.unwrap().commands[0].arguments;
         assert_eq!((&*arguments["VERSION"], &*arguments["TOKEN"]), ("2", ""));

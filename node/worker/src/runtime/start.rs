@@ -33,7 +33,7 @@ impl Runtime {
         self.start(self.process_spec(launch, &gpus)?).await
     }
 
-    /// Creates the directories of a process and allocates its user. Starts nothing.
+    /// Creates the directories of a process and allocates its uid. Starts nothing.
     pub fn prepare(&self, launch: &Launch) -> Result<ProcessSpec, RuntimeError> {
         self.process_spec(launch, &[])
     }

@@ -4,7 +4,7 @@
 use super::*;
 
 #[tokio::test]
-async fn a_tool_has_the_view_and_the_rights_of_its_container() {
+async fn a_tool_has_the_files_network_and_user_of_its_container() {
     let Some(node) = Node::start().await else {
         return;
     };

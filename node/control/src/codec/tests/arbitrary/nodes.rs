@@ -1,4 +1,4 @@
-//! Generates commands that change nodes, move frontends or change cluster-wide settings.
+//! Generates commands that change nodes or cluster-wide settings, or move frontends or ports.
 
 use fleet_model::{
     Command, Time,

@@ -2,8 +2,7 @@
 //!
 //! A command passes through `grammar` (word order), `args` (options and values), `commands`
 //! (requests to the cluster), `connection` (retries and failover) and `view` (the response as text
-//! or JSON). The client enforces no rules of the cluster: it sends the request and prints the
-//! response.
+//! or JSON). The cluster enforces its own rules; the client repeats only a few of those checks.
 //!
 //! The commands and their output are compatible with the command lines of two other deployment
 //! platforms, Anchor Fleet and Convox, so that existing scripts keep working.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 /// One request and its result.
 #[derive(Debug, Clone)]
 pub struct Exchange {
-    /// When the request was scheduled. An open-loop generator does not wait for responses.
+    /// When the request was due to be sent.
     pub scheduled: Instant,
     /// When the client began to send or to connect. Never before `scheduled`.
     pub sent: Instant,

@@ -35,7 +35,7 @@ impl Network {
     /// Parses a network that a user typed.
     ///
     /// # Errors
-    /// If it is invalid. If only host bits are set, the hint names the intended network.
+    /// If it is invalid. For an address with host bits, the hint names the intended network.
     pub fn parse_argument(text: &str) -> Result<Self, Rejection> {
         text.parse().map_err(|error| {
             let code = Code::InvalidValue;
@@ -61,13 +61,11 @@ impl Network {
         self.contains(other.first()) && self.contains(other.last())
     }
 
-    /// Returns the first address.
     #[must_use]
     pub fn first(&self) -> IpAddr {
         self.address
     }
 
-    /// Returns the last address.
     #[must_use]
     pub fn last(&self) -> IpAddr {
         match self.address {
@@ -147,7 +145,7 @@ fn masked(address: IpAddr, bits: u8) -> IpAddr {
     }
 }
 
-/// Parses the whitelist of a manifest. Returns `None`, which allows all clients, if it is empty.
+/// Parses the whitelist of a manifest. An empty list gives `None`, which allows all clients.
 /// Invalid entries, which are rejected when the release is loaded, are skipped.
 pub(crate) fn whitelist(texts: &[String]) -> Option<Vec<Network>> {
     let networks = texts.iter().filter_map(|text| text.parse().ok());

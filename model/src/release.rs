@@ -57,8 +57,8 @@ pub struct Release {
     pub rollback_of: Option<ReleaseId>,
 }
 
-/// How a release went wrong. It is not the default target of a rollback, and the next release omits
-/// its changes, unless there is no other release to return to.
+/// How a release went wrong. Such a release is not a default rollback target, and the next release
+/// omits its changes, unless there is no other release to return to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum Outcome {
     /// Its build failed, or it failed before it became active.
@@ -76,6 +76,6 @@ pub enum Status {
     /// It is being rolled out, or it is what `releases promote` would promote.
     Pending,
     Ended(Outcome),
-    /// Replaced or superseded by a later release.
+    /// None of the above, usually because a later release replaced it.
     Inactive,
 }

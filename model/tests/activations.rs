@@ -76,7 +76,7 @@ fn activating_the_active_release_stops_the_other_activation() {
 }
 
 #[test]
-fn only_the_outgoing_release_replaces_an_activation() {
+fn during_an_activation_the_outgoing_release_can_be_activated_but_not_a_third() {
     let (mut fleet, _) = activating();
     fleet.load("cccc333", &[("web", web())]);
     assert_eq!(
@@ -92,7 +92,7 @@ fn only_the_outgoing_release_replaces_an_activation() {
 }
 
 #[test]
-fn an_app_that_runs_can_be_deleted() {
+fn a_running_app_can_be_deleted_once_its_activation_is_cancelled() {
     let (mut fleet, _) = activating();
     let delete = || Command::DeleteApp { app: app("shop") };
     let busy = fleet.checked.commit(fleet.now, delete()).unwrap_err();
@@ -115,7 +115,7 @@ fn an_app_that_runs_can_be_deleted() {
 }
 
 #[test]
-fn no_hint_takes_the_app_offline_or_names_a_refused_command() {
+fn destroying_the_active_build_or_its_environment_is_rejected_with_a_hint() {
     let mut fleet = Fleet::latest(1, &[("web", web())]);
     let destroy = Command::DestroyBuild {
         app: app("shop"),

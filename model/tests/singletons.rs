@@ -119,7 +119,7 @@ fn other_frontends(checked: &CheckedState, except: FrontendId) -> Vec<&Frontend>
 }
 
 #[test]
-fn a_lost_singleton_is_replaced_and_never_runs_again() {
+fn a_singleton_is_stopped_and_replaced_only_once_its_worker_is_lost() {
     let (mut checked, mut observations, first) = healthy();
     let elsewhere = NodeId(if first.node == NodeId(1) { 2 } else { 1 });
     let silent_at = Time(20);

@@ -225,7 +225,7 @@ fn global_flags_are_accepted_in_any_position() {
 }
 
 #[test]
-fn other_nouns() {
+fn forms_of_other_commands_and_of_help() {
     check(
         "
         ''                         => ! no command \"\"
@@ -302,7 +302,7 @@ fn other_nouns() {
 }
 
 #[test]
-fn wrong_arguments_get_the_usage() {
+fn wrong_env_arguments_get_a_hint() {
     let cases = [
         (
             "env autoscaling rates prod 1",
@@ -353,7 +353,7 @@ fn errors_do_not_repeat_text_after_an_equals_sign() {
 }
 
 #[test]
-fn two_environments_on_one_line_are_refused() {
+fn two_environments_or_an_env_flag_without_a_value_are_refused() {
     for line in [
         "env prod load 8ef9d2f -e qa",
         "env load prod 8ef9d2f -e qa",

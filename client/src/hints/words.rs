@@ -1,11 +1,11 @@
-//! Splits, edits and prints a command line that may not parse.
+//! Splits, edits and prints a command line, even an invalid one.
 
 use super::table::FLAGS;
 use crate::grammar::{needs_next_word, quoted};
 
 #[derive(Default)]
 pub(super) struct Words {
-    /// A first word with a colon, such as Heroku's `ps:scale`, is split in two.
+    /// A first word such as Heroku's `ps:scale` is split at its colons.
     pub(super) positionals: Vec<String>,
     /// Each flag with its value.
     pub(super) options: Vec<Vec<String>>,

@@ -1,4 +1,4 @@
-//! Shows the progress of a task (a slow step, such as a build) in one line.
+//! Shows the progress of a slow task, such as a build, in one line.
 //!
 //! On a terminal, a spinner with details below it is shown, and replaced by `TEXT... RESULT` when
 //! the task ends. In a pipe, `TEXT...` is written at once and grows by a dot every few seconds, so
@@ -14,19 +14,19 @@ use super::bar::spinner;
 use super::escape::escape;
 
 const DOT_INTERVAL: Duration = Duration::from_secs(3);
-/// In a pipe, the reason for the delay is written once after this time.
+/// In a pipe, a task's `wait_reason` is written once after this time.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(20);
 
 const SPINNER_TEMPLATE: &str = "{prefix}... {spinner} {elapsed}{msg}";
 
 type Stream = Box<dyn Write + Send>;
 
-/// Shows one step at a time.
+/// Shows one task at a time.
 #[derive(Clone)]
 pub(super) struct Tasks(Arc<Mutex<Screen>>);
 
 struct Screen {
-    /// The stream that shows the steps.
+    /// The stream that shows the tasks.
     stream: Stream,
     terminal: bool,
     task: Option<Task>,
@@ -42,16 +42,16 @@ struct Task {
     wait_reason_printed: bool,
 }
 
-/// A writer for other output on the same screen. It suspends the current step while it writes.
+/// A writer for other output on the same screen. It suspends the task's line while it writes.
 struct SharedWriter {
     tasks: Tasks,
-    /// `None` selects the stream that shows the steps.
+    /// `None` selects the stream that shows the tasks.
     stream: Option<Stream>,
 }
 
 impl Tasks {
-    /// Shows steps on `status_stream`. Replaces both streams with writers that suspend the current
-    /// step while they write, so that the two outputs do not mix.
+    /// Shows tasks on `status_stream`. Replaces both streams with a [`SharedWriter`], so that their
+    /// output does not mix with the task's line.
     pub(super) fn attach(
         status_stream: &mut Stream,
         other_stream: &mut Stream,
@@ -107,7 +107,7 @@ impl Tasks {
         }
     }
 
-    /// Ends the current step, if any, with `result`.
+    /// Ends the current task, if any, with `result`.
     pub(super) fn end(&self, result: &str) {
         let mut screen = self.lock();
         if let Some(spinner) = screen.task.as_mut().and_then(|task| task.spinner.take()) {
@@ -134,7 +134,7 @@ impl Screen {
     }
 }
 
-/// Appends a dot, or once the reason for the delay, to the line of the current task.
+/// Appends dots to the current task's line. For a slow task, `wait_reason` replaces one dot.
 async fn tick(screen: Weak<Mutex<Screen>>) {
     loop {
         tokio::time::sleep(DOT_INTERVAL).await;
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_warning_in_a_step_gets_its_own_line() {
+    async fn a_warning_during_a_task_gets_its_own_line() {
         let pipe = Pipe::default();
         let (mut lines, mut errors): (Stream, Stream) =
             (Box::new(pipe.clone()), Box::new(pipe.clone()));

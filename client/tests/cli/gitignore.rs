@@ -5,8 +5,7 @@ use crate::releases::archive_paths;
 use crate::repository::Repository;
 use crate::run::fleet;
 
-/// Returns a repository with an app in `shop`, and one ignored file for each source of ignore
-/// rules.
+/// Returns a repository with an app in `shop`, and ignore rules in each place that Git reads.
 fn monorepo() -> Repository {
     let repository = Repository::new("one");
     repository.write(&[
@@ -108,7 +107,7 @@ async fn an_ignored_directory_can_be_released_by_name() {
 }
 
 #[tokio::test]
-async fn other_rules_apply_inside_an_ignored_directory() {
+async fn only_the_rule_that_ignores_the_released_directory_is_skipped() {
     for directory_rule in ["shop/", "shop/*", "/shop/**", "*", "shop/*\n!.gitignore"] {
         let repository = monorepo();
         repository.write(&[
@@ -130,7 +129,7 @@ async fn other_rules_apply_inside_an_ignored_directory() {
 }
 
 #[tokio::test]
-async fn a_list_of_allowed_files_applies() {
+async fn ignoring_everything_with_exceptions_uploads_the_exceptions_and_the_manifest() {
     let repository = monorepo();
     repository.write(&[(".gitignore", "*\n!*/\n!page")]);
     assert_eq!(uploaded_paths(&repository, &[]).await, UPLOADED_FILES[1..]);

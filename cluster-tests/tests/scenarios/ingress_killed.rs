@@ -1,5 +1,5 @@
 //! Ingresses are killed under load. New connections wait in the backlog of the listening socket,
-//! which their parent process (the supervisor) keeps open, so only requests inside the killed
+//! which the ingress's parent (the supervisor) keeps open, so only requests inside the killed
 //! process may fail.
 //!
 //! Each of the three ingresses is killed once. With `FLEET_LONG=1` each is killed four times, and
@@ -62,7 +62,6 @@ async fn only_requests_in_flight_in_the_killed_process_fail() -> Result<()> {
     cluster.end()
 }
 
-/// The result of one kill.
 struct Kill {
     exited_at: Instant,
     /// The time from the signal to the first response to a later request.
@@ -91,7 +90,7 @@ async fn kill_under_load(cluster: &Cluster, node: &Node) -> Result<Kill> {
     let signalled_at = Instant::now();
     let victim = faults::kill(node, Role::Ingress).await?;
     let exited_at = Instant::now();
-    // No process accepts connections yet, but none is refused.
+    // This connection waits in the backlog until the new ingress accepts it.
     let first = app::get_version(node.http()).await;
     let downtime = signalled_at.elapsed();
     ensure!(first.succeeded(), "the first request: {:?}", first.outcome);

@@ -1,7 +1,6 @@
-//! Installing another `fleetd` and restarting the agent (a node's main process) replaces every
-//! process except the frontends: the control process, the ingress and the supervisor, which is the
-//! parent of the others. `FLEET_RELEASED_BIN_DIR` holds the binaries of fleet's last release;
-//! `./dev test` builds them.
+//! Installing another `fleetd` and restarting the agent (a node's main process) replaces the
+//! control process, the ingress and their parent, the supervisor. Frontends keep running.
+//! `FLEET_RELEASED_BIN_DIR` holds the binaries of fleet's last release; `./dev test` builds them.
 //!
 //! The format level is the version of the replicated data that a cluster uses. The last release
 //! supports only level 1. The first command that needs level 2 raises it, which rules out a

@@ -6,7 +6,7 @@ use crate::volume::{Kind, SHARED_DIRECTORY};
 
 impl Service {
     /// Returns the name of the volume that `storage` refers to, and the kind that the volume gets
-    /// when it is created.
+    /// when it is created. An `agent` service has one frontend on each node.
     pub(crate) fn volume_of<'a>(&self, storage: &'a Storage) -> Option<(&'a str, Kind)> {
         match storage {
             Storage::Volume(name) if self.agent => Some((name, Kind::PerNode)),
@@ -16,13 +16,11 @@ impl Service {
         }
     }
 
-    /// Returns [`Self::volume_of`] for all its volumes.
     pub(crate) fn volumes(&self) -> impl Iterator<Item = (&str, Kind)> {
         let mounts = self.runtime.mounts.iter();
         mounts.filter_map(|mount| self.volume_of(&mount.storage))
     }
 
-    /// Whether it mounts the volume with this name.
     #[must_use]
     pub fn mounts_volume(&self, name: &str) -> bool {
         self.volumes().any(|(mounted, _)| mounted == name)

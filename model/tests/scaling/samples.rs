@@ -66,7 +66,7 @@ impl Fixture {
         });
     }
 
-    /// Receives a sample at second `at` that was taken at second `sampled`.
+    /// At second `at`, receives a sample that was taken at second `sampled`.
     fn receive(&mut self, at: u64, sampled: u64, cpu_usec: u64) {
         let usage = FrontendUsage {
             frontend: ID,
@@ -104,7 +104,7 @@ fn cpu_use_during_startup_is_not_load() {
 }
 
 #[test]
-fn a_sample_that_is_repeated_does_not_make_its_frontend_fresh() {
+fn a_repeated_old_sample_does_not_count_as_recent() {
     let mut fixture = Fixture::new();
     fixture.receive(0, 0, CORE_SECOND);
     fixture.receive(1, 1, CORE_SECOND);
@@ -168,8 +168,8 @@ fn cpu_time_is_interpolated_over_short_gaps() {
     assert_eq!(fixture.cpu_usec(20, 30), 10 * CORE_SECOND);
 }
 
-/// One minute of low load that ends with `seconds` at `requests` per second. Two frontends serve
-/// 200 per second, and the rest fail immediately.
+/// One minute of low load that ends with `seconds` at `requests` per second. Two frontends
+/// together serve 200 requests per second, and further requests fail immediately.
 fn overloaded(requests: u64, seconds: u64) -> ServiceSignals {
     let mut signals = ServiceSignals::default();
     signals.mark_usage_reported(second(0));
@@ -269,7 +269,7 @@ fn extrapolation_at_most_doubles_the_reported_load() {
          bounds 1 to 100"
     );
     assert_eq!(new_count(3, 4).0, 7);
-    // Two reports are extrapolated to four, and 4 x 80 % is below the target of ten frontends.
+    // Two reports are extrapolated to four, and 4 x 80 % is below 10 x 50 %.
     let (to, line) = new_count(2, 10);
     assert_eq!(to, 10, "{line}");
     assert!(line.starts_with("held at 10: only 2 of 10"), "{line}");
@@ -299,9 +299,8 @@ fn the_demand_on_saturated_frontends_is_estimated_from_requests() {
     assert_eq!(new_count(&overloaded(1_000, 1), 2, &history), 2);
 }
 
-/// One second after the burst, the CPU use alone would suggest four frontends.
 #[test]
-fn the_count_of_a_burst_stays_for_the_cooldown() {
+fn the_count_does_not_fall_during_the_cooldown_after_a_scale_up() {
     let mut history = ScalingHistory {
         grew: Some(second(59)),
         ..ScalingHistory::default()

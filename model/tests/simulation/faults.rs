@@ -67,8 +67,7 @@ impl World {
     fn elect(&mut self) {
         let delay = Millis(self.random.between(200, 4_000));
         self.leader = Leader::new(self.now.plus(delay), self.clocks.cluster.plus(delay));
-        // The old leader's machine may be suspended. The new leader runs on another machine, whose
-        // wall clock has another error.
+        // The new leader's machine is not suspended, and its wall clock has a different error.
         self.clocks.suspended_until = self.now;
         self.change_wall_clock();
         self.disconnect_all();

@@ -34,7 +34,7 @@ impl From<SignError> for tonic::Status {
     }
 }
 
-/// Signs a node certificate. While the CA is being rotated, the state has two and selects one.
+/// Signs a node certificate. During a CA rotation, `trust.signing` selects one of the two CAs.
 pub(super) fn sign(
     context: &Context,
     state: &State,

@@ -17,7 +17,7 @@ use tonic::{Response, Status, transport::Channel};
 
 use crate::{context::Context, periodic::RETRY_DELAY, workers::Connected};
 
-/// A value that is encrypted with this string can be decrypted only with the same string.
+/// A label, not a key. Decryption fails if it differs from the one used for encryption.
 const ENCRYPTION_PURPOSE: &str = "fleet log collector headers";
 
 /// The shortest time between two checks for changed settings. Each check reads all environments.

@@ -64,8 +64,8 @@ impl OutputLine<'_> {
         } else {
             self.service
         };
-        // Derive one of the ANSI colours green to cyan from the frontend's id, so that consecutive
-        // ids differ.
+        // Derive one of the ANSI colours green to cyan from the frontend's name, so that `web-1`
+        // and `web-2` differ.
         let code = 32 + self.frontend.bytes().map(u32::from).sum::<u32>() % 5;
         let label = paint(code, escape(&format!("{service} {}", self.frontend)));
         let mut line = format!("{label} {} ", self.at);

@@ -110,6 +110,7 @@ impl EventLoop<'_> {
             SIGTERM => spec.stop_signal.unwrap_or(SIGTERM),
             other => other,
         };
+        // `spec.init` only requests an init program. The node may have none.
         if spec.init && init::kernel_discards_signal(pid, signal) {
             self.replaced_signal = Some(signal);
             sys::kill(pid, SIGKILL);

@@ -16,7 +16,7 @@ use fleet_model::{
     resource::users::Dependencies,
 };
 
-/// The links that a worker has last received.
+/// The links that were last sent to a worker.
 #[derive(Debug, Default)]
 pub(super) struct SentLinks(BTreeMap<LinkGroup, GroupLinks>);
 

@@ -110,7 +110,7 @@ async fn the_init_step_has_its_own_container_and_hooks_share_the_main_one() {
 }
 
 #[tokio::test]
-async fn a_health_check_runs_like_the_program_and_is_killed_on_timeout() {
+async fn a_health_check_has_the_containers_user_and_limits_and_is_killed_on_timeout() {
     let Some(node) = Node::start().await else {
         return;
     };
@@ -148,7 +148,7 @@ async fn a_keeper_that_is_killed_at_any_stage_leaves_nothing() {
     let Some(node) = Node::start().await else {
         return;
     };
-    // The keeper creates these files in this order.
+    // These paths appear in this order. The last is `/running` in the container.
     for stage in ["upper", "config.json", "state", "pid", "upper/running"] {
         let frontend = node
             .launch(node.spec("touch /running; sleep 999", |_| {}))

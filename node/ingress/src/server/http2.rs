@@ -87,7 +87,7 @@ async fn accept_streams(
         if close && !std::mem::replace(&mut closing, true) {
             connection.graceful_shutdown();
         }
-        // This fails while the client has not acknowledged the previous SETTINGS frame.
+        // Setting the size fails until the client has acknowledged the previous SETTINGS frame.
         if let Some(size) = window.next_size(uploaded, clock::now())
             && connection.set_initial_window_size(size).is_ok()
         {

@@ -1,4 +1,4 @@
-//! Unusual but valid behaviour of upstream servers.
+//! Unusual behaviour of upstream servers that the ingress must handle.
 
 use fleet_proto::internal::backend::Protocol;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -38,7 +38,7 @@ pub(super) const EARLY_HINTS: &str =
 pub(super) const FINAL_RESPONSE: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn early_hints_reach_http_1_1_clients_before_the_response() {
+async fn early_hints_reach_http_1_1_clients_but_not_http_1_0_clients() {
     // Cover both HTTP/1.1 implementations: the ingress's own serves the request without `TE`, and
     // hyper the one with `TE`.
     for extra_header in ["", "TE: trailers\r\n"] {

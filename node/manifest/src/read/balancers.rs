@@ -1,6 +1,5 @@
-//! Reads the section `balancers`. A balancer forwards TCP or UDP ports of the ingress to ports of a
-//! service, its targets. The key `nlb` (network load balancer) of a service is another way to write
-//! a balancer.
+//! Reads the section `balancers`. A balancer forwards TCP or UDP ports of the ingress to target
+//! ports of a service. A service's key `nlb` (network load balancer) also defines balancers.
 //!
 //! Convox is a platform whose manifest, `convox.yml`, fleet also accepts.
 
@@ -22,7 +21,7 @@ use super::super::{
 type Services = BTreeMap<ServiceName, Service>;
 type Balancers = BTreeMap<BalancerName, Balancer>;
 
-/// The clients of an `nlb` entry with `scheme: internal`.
+/// The client networks that `scheme: internal` allows in an `nlb` entry.
 const PRIVATE_NETWORKS: [&str; 6] = [
     "10.0.0.0/8",
     "172.16.0.0/12",

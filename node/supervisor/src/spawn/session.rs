@@ -62,7 +62,7 @@ pub fn start(
     let mut env = spec.env.clone();
     env.extend(node.map(|node| (tree::MARKER_VARIABLE.into(), tree::mark(node, &spec.id))));
     // Let the command signal only its own descendants, unless it joins a frontend that has a
-    // separate uid. It may then signal that frontend, and the uid protects all other processes.
+    // separate uid. In that case it can signal that frontend, and the uid protects all others.
     let scope_signals = join.is_none() || spec.user.is_none();
     let processes = spec.limits.pids.map(u64::from);
     let setup = ChildSetup {

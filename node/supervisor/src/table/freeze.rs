@@ -1,8 +1,8 @@
 //! Pauses all processes that have the same claim, so that their files can be copied consistently. A
 //! claim names something that a process uses, such as a volume.
 //!
-//! A freeze never depends on its client to end. It also ends when the client's connection closes,
-//! after [`MAX_FREEZE`], when one of its processes must stop, and when a new supervisor starts.
+//! A freeze ends when its client calls `thaw` or closes the connection, after
+//! [`MAX_FREEZE`], when one of its processes must stop, and when a new supervisor starts.
 
 use std::{io, time::Instant};
 

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use super::SUBCOMMAND;
 use fleet_supervisor::{ProcessId, ProcessSpec, Sandbox, User};
 
-/// During an upgrade, an old agent can start a new session process. An incompatible change of
-/// [`Settings`] needs a new version in this name.
+/// During an upgrade, the session process can be a newer version than the `fleetd` that requests
+/// it. An incompatible change of [`Settings`] needs a new version in this name.
 const SETTINGS_VARIABLE: &str = "FLEET_SESSION_V1";
 
 /// The app's variables get this prefix, so that those such as `LD_PRELOAD` do not affect the

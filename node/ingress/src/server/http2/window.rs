@@ -13,7 +13,7 @@ use crate::limit::{CONNECTION_WINDOW, MAX_STREAM_WINDOW, STREAM_WINDOW};
 /// is limited only by the window manages that at round-trip times of up to half a second.
 const PERIOD: Duration = Duration::from_secs(1);
 const GROWTH: u32 = 4;
-/// The connection window is this many stream windows, so it takes this many stalled streams to
+/// The connection window is at least this many stream windows, so fewer stalled streams cannot
 /// block the other uploads of the connection.
 const STREAMS_PER_WINDOW: u32 = 4;
 

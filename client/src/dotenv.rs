@@ -202,8 +202,8 @@ pub(crate) fn is_name(name: &str) -> bool {
             .all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c))
 }
 
-/// Returns the value up to `quote` and the lines after it, or `None` unless the quote ends its
-/// line.
+/// Returns the value up to `quote` and the lines after it, or `None` unless only spaces or a
+/// comment follow the closing quote on its line.
 fn quoted(mut text: &str, quote: char, escapes: Escapes) -> Option<(String, &str)> {
     let mut value = String::new();
     loop {

@@ -100,10 +100,10 @@ impl Kind {
     }
 }
 
-/// The number of events kept. It bounds memory and snapshot size, and covers about a month of heavy
-/// use.
+/// The number of events kept. It bounds memory and Raft snapshot size, and covers about a month of
+/// heavy use.
 pub const KEPT: usize = 10_000;
 
 /// The subject of the events that report the progress of a rollout, such as
-/// `Status: Running => Pending`. Its other events have the release as their subject.
+/// `Status: Running => Pending`. The rollout's other events have the release as their subject.
 pub const ROLLOUT_STATUS: &str = "app";

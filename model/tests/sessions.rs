@@ -30,7 +30,7 @@ fn resolve(fleet: &Fleet, key: &str, name: &str) -> Result<String, Code> {
 }
 
 #[test]
-fn a_service_resolves_to_a_healthy_frontend_of_the_active_release() {
+fn a_service_resolves_to_a_frontend_of_the_active_release_preferably_a_healthy_one() {
     let mut fleet = fleet();
     let (web, admin) = (fleet.healthy("web"), fleet.healthy("admin"));
     fleet.build("bbbb222", &[("web", count(1, |_| ()))]);
@@ -51,7 +51,7 @@ fn a_service_resolves_to_a_healthy_frontend_of_the_active_release() {
 }
 
 #[test]
-fn a_name_does_not_reach_into_another_environment() {
+fn a_frontend_name_is_found_only_in_its_own_app() {
     let mut fleet = fleet();
     fleet.commit(Command::CreateApp {
         name: "blog".to_owned(),

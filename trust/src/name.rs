@@ -1,13 +1,13 @@
 //! The identity of a node in its certificate.
 //!
-//! A server identifies a client by the URI. A client verifies a server by a host name, which stands
-//! for one node or for any control node. These names are under `.internal` and are never resolved.
+//! A server identifies a client by the URI in its certificate. A client verifies a server by a host
+//! name, which stands for one node or for any control node. These names are under `.internal` and
+//! are never resolved.
 
 use std::collections::BTreeSet;
 
 use rustls::pki_types::CertificateDer;
 
-/// The identity of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeName {
     pub cluster: String,

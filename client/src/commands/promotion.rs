@@ -15,7 +15,7 @@ use crate::session::Session;
 use crate::view::{PromotionView, release_label};
 
 /// Promotes a release and, unless `--no-wait` applies, waits for the result. An empty `release`
-/// promotes the environment's changes that are not active yet. `verbose` prints every step.
+/// means the active release with the pending changes. `verbose` prints every step.
 pub(super) async fn promote(
     session: &mut Session,
     release: String,
@@ -55,7 +55,7 @@ fn should_wait(session: &Session, options: PromoteOptions) -> bool {
     session.globals.wait || !options.no_wait
 }
 
-/// Adds a hint that names the live release to the error of a failed build or rollout.
+/// Adds a hint that names the active release to the error of a failed build or rollout.
 pub(super) async fn with_live_release_hint<T>(
     session: &mut Session,
     result: Result<T>,

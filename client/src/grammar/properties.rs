@@ -1,4 +1,4 @@
-//! Properties that hold for every command line, valid or not.
+//! Property tests of the grammar. `canonical` reorders a command line.
 
 use proptest::prelude::*;
 

@@ -2,8 +2,8 @@
 //! load. Meanwhile it kills processes and doubles the load to show autoscaling. Then it deploys an
 //! app with a Dockerfile. It prints the result of each step, and fails if any request failed.
 //!
-//! To *load* a release is to start its frontends without traffic. To *activate* it is to switch the
-//! traffic to it.
+//! *The load* is the demo's requests, but to *load* a release is to start its frontends without
+//! traffic. To *activate* it is to switch the traffic to it.
 
 #![allow(clippy::print_stdout, reason = "the output is the result")]
 
@@ -169,7 +169,6 @@ async fn load_second(cluster: &Cluster, shop: &Shop, name: &str, table: &mut Tab
     Ok(())
 }
 
-/// The cost of one traffic switch.
 struct Switch {
     confirmed_after: Duration,
     log_entries: u64,
@@ -307,7 +306,7 @@ async fn promote(
     cli.ok(&["releases", "promote", "-a", app::APP]).await?;
     let samples = sampler.stop().await?;
     let (healthy, total) = sampler::extremes(&samples)?;
-    // The default deployment bounds are 50 % and 200 % of the six frontends.
+    // By default, at least 50 % of the six frontends stay healthy and at most 200 % exist.
     ensure!(healthy >= 3, "only {healthy} frontends were healthy");
     ensure!(total <= 12, "there were {total} frontends at once");
     table.row(

@@ -19,7 +19,6 @@ const REQUESTS: usize = 1_000;
 /// 1,000 switches per minute.
 const SWITCH_INTERVAL: Duration = Duration::from_millis(60);
 
-/// The result of the measurement.
 #[derive(Debug)]
 pub struct Switching {
     pub requests: usize,

@@ -1,7 +1,7 @@
 //! fleet accepts the commands of Convox, another deployment platform. This runs the commands from
-//! Convox's documentation on releases against a real cluster. Ids, times and the names of frontends
-//! and nodes vary between runs and are masked; everything else is compared exactly. The client has
-//! a golden test of the same commands with fixed ids.
+//! Convox's documentation on releases against a real cluster. Ids, times, hashes and release names
+//! are masked, spacing is ignored, and only the main steps of a promotion are checked. The client
+//! has a golden test of the same commands with fixed ids.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ services:
     scale: 1
 ";
 
-/// Creates a repository with the commit from the documentation, in a directory with the name of the
+/// Creates a repository with the documentation's commit message, in a directory named after the
 /// app.
 fn repository(cluster: &Cluster) -> Result<Repository> {
     let mut repository = Repository::create(&cluster.path().join(APP))?;

@@ -1,5 +1,5 @@
-//! A frontend receives the app's and the system's variables in its environment, and the client's
-//! address in the `X-Forwarded-*` headers.
+//! A frontend receives the app's and fleet's variables in its environment, and requests with
+//! `X-Forwarded-*` headers.
 
 use std::collections::BTreeMap;
 

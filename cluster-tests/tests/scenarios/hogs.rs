@@ -53,7 +53,6 @@ async fn a_busy_machine_causes_no_election() -> Result<()> {
     cluster.end()
 }
 
-/// A busy loop that is killed when the value is dropped.
 struct BusyLoop(KillOnDrop);
 
 impl BusyLoop {

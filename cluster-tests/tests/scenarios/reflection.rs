@@ -1,5 +1,5 @@
 //! Python's grpcio, with gRPC server reflection instead of `.proto` files, lists environments and
-//! activates a release.
+//! activates a release. Also checks that events name their app.
 
 use std::path::Path;
 use std::process::Stdio;

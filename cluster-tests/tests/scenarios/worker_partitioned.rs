@@ -82,7 +82,7 @@ async fn a_singleton_never_runs_twice() -> Result<()> {
         www.iter().all(Process::is_alive),
         "www was stopped on the partitioned node"
     );
-    // The results of the partitioned node's clients are only printed, not checked.
+    // The victim's results during the partition are only printed, not checked.
     let during_partition = victim_traffic.so_far();
     let lost_packets = fault.heal(lan).await?;
     let healed_at = Instant::now();
@@ -191,8 +191,7 @@ pub(crate) fn processes_on(cluster: &Cluster, node: usize, service: &str) -> Vec
         .collect()
 }
 
-/// Each replaced frontend was first removed from routing, and stopped only when it had no requests
-/// left.
+/// Checks the events: at least `replaced_count` frontends left routing, and as many stopped idle.
 async fn check_drained(cluster: &Cluster, replaced_count: usize) -> Result<()> {
     let leader = cluster.leader().await?;
     let events = cluster.api(leader)?.events().await?;

@@ -1,4 +1,4 @@
-//! Examples that prove that each rule can fail, and that it accepts valid code.
+//! Examples of what the rules for the source code report and accept.
 
 use std::collections::BTreeSet;
 

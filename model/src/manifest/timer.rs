@@ -1,4 +1,4 @@
-//! Timers as a manifest or a crontab defines them.
+//! The definition of a timer in a manifest or a crontab.
 //!
 //! A timer runs a command on a cron schedule. Each run has one or more jobs, which are processes
 //! that run the command to completion.

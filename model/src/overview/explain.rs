@@ -17,7 +17,7 @@ use crate::{
 pub enum Subject {
     Everything,
     App(AppName),
-    /// A frontend or a node. It may exist only in the events.
+    /// A frontend, a node, or the subject of a past event.
     Named(String),
 }
 
@@ -32,7 +32,7 @@ pub struct Explanation {
 
 impl Subject {
     /// # Errors
-    /// If no app, frontend or node has or had this name.
+    /// If no app, frontend, node or event subject has this name.
     pub fn find(state: &State, name: &str) -> Result<Self, Rejection> {
         if name.is_empty() {
             return Ok(Self::Everything);

@@ -1,5 +1,4 @@
-//! Adds full disks to the reasons for waiting that a plan (the leader's next commands) reports to
-//! users.
+//! Reports full disks to users, as a possible reason why the leader's work is waiting.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -66,8 +66,8 @@ pub enum ScaleDownBlocker {
 
 /// Returns the new count with its reasons.
 ///
-/// The count is always within the bounds. It decreases only if it was above the maximum or no
-/// relevant sample is missing.
+/// The count is always within the bounds. While a relevant sample is missing, it decreases only to
+/// meet the maximum.
 #[must_use]
 pub fn decide(input: &DecisionInput<'_>) -> Decision {
     let to = input.bounds.clamp(input.desired);

@@ -26,7 +26,7 @@ pub struct Explanation {
     pub frontends: Coverage,
     /// How complete the traffic reports of the ingresses are.
     pub ingresses: Coverage,
-    /// The time of the last usage report for any of its frontends.
+    /// The time of the last usage report for any ready frontend.
     pub last_usage: Option<Time>,
     /// The time of the last report of any ingress.
     pub last_traffic: Option<Time>,

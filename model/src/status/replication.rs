@@ -20,7 +20,7 @@ pub struct Follower {
     pub entries_behind: u64,
 }
 
-/// Why a member does not follow.
+/// Why a member does not keep up.
 pub(super) enum Lag {
     /// It has not responded for [`GRACE`], or never to this leader.
     Silent,
@@ -35,7 +35,7 @@ pub(super) enum Lag {
 pub(super) struct Progress(BTreeMap<NodeId, (u64, Millis)>);
 
 impl Progress {
-    /// Returns why a member does not follow, and for how long that is known to be so.
+    /// Returns why a member does not keep up, and for how long (0 if unknown).
     pub(super) fn check(
         &mut self,
         node: NodeId,

@@ -1,4 +1,4 @@
-//! A cluster with simulated workers, which advances in steps of one second.
+//! A cluster with simulated workers and a simulated clock.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -82,7 +82,7 @@ impl Fleet {
         self.checked.commit(self.now, activate)
     }
 
-    /// Lets every new frontend fail until its release has failed.
+    /// Fails every new frontend for ten seconds, then settles.
     pub fn fail_to_start(&mut self) {
         for _ in 0..10 {
             self.plan();
@@ -182,7 +182,7 @@ impl Fleet {
         self.checked.commit(self.now, command).unwrap();
     }
 
-    /// Advances the time, and plans in each second.
+    /// Advances the time. Each second, it plans, then commits at most one worker report.
     pub fn advance(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.now = self.now.plus(Millis::seconds(1));

@@ -1,7 +1,6 @@
-//! Tests the worker's runtime, which starts and stops frontends, with a real supervisor (the parent
-//! of a node's processes, which outlives the agent, the process that runs the worker). A step is a
-//! command that runs for a frontend in addition to its main process, such as the init step, which
-//! runs before the main process.
+//! Tests the worker's runtime, which starts and stops frontends, with a real supervisor. The
+//! supervisor is the parent of the frontends, and outlives the agent (the process that runs the
+//! worker). A step is an extra command of a frontend; the init step runs before the main process.
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
@@ -315,7 +314,7 @@ async fn a_command_that_cannot_run_fails_with_the_reason() {
 }
 
 #[tokio::test]
-async fn frontends_do_not_see_one_another() {
+async fn a_frontend_cannot_read_the_files_of_another_or_of_the_node() {
     let node = Node::start().await;
     if !node.runtime.capabilities().own_uids {
         eprintln!("skipped: giving a frontend another uid needs root");
@@ -367,7 +366,7 @@ async fn a_step_runs_once_with_the_directories_of_its_frontend_and_its_own_log()
 }
 
 #[tokio::test]
-async fn a_running_step_is_found_and_stops_with_its_frontend() {
+async fn a_running_step_is_in_the_inventory_and_stops_with_its_frontend() {
     let node = Node::start().await;
     let code = node.write_artefact(&[]);
     let step = as_step(

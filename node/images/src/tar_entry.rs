@@ -1,7 +1,7 @@
 //! Reads the headers of one tar entry, with its GNU and PAX extensions.
 //!
-//! `tar::Archive` does not suit layers. It buffers extension headers of any size, splits PAX records
-//! at newlines, which binary attributes contain, and requires padding after the last file.
+//! `tar::Archive` does not suit image layers. It buffers extension headers of any size, splits PAX
+//! records at newlines, which binary attributes contain, and requires padding after the last file.
 
 use std::{
     ffi::OsStr,

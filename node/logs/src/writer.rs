@@ -1,6 +1,6 @@
 //! Appends records to the store. A record holds the lines that one process wrote at one time, and
-//! the store is the directory of a node's logs, one per environment. Nothing is buffered, so a
-//! killed writer loses at most the record that it was writing. A store has one writer at a time.
+//! the store is a node's directory with one log per environment. Nothing is buffered, so a killed
+//! writer loses at most the record that it was writing. A store has one writer at a time.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -149,7 +149,7 @@ impl Writer {
 }
 
 impl OpenSegment {
-    /// Opens the file each time to notice its deletion, and overwrites the rest of a failed write.
+    /// Opens the file each time to notice its deletion, and overwrites what a failed write left.
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         let file = File::options().write(true).open(&self.path)?;
         file.write_all_at(bytes, self.size)?;

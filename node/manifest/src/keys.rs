@@ -42,10 +42,8 @@ pub(super) struct Key {
     pub(super) effect: Effect,
 }
 
-/// The effect of setting a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Effect {
-    /// The key is supported.
     Supported,
     /// The key has no effect yet, and the app works without it.
     Ignored,
@@ -174,7 +172,6 @@ pub(super) fn nearest(name: &str, known: &[Key]) -> Option<&'static str> {
         .iter()
         .map(|key| (strsim::jaro_winkler(name, key.name), key.name));
     let (score, best) = scored.max_by(|a, b| a.0.total_cmp(&b.0))?;
-    // Below this score, suggestions are misleading. It suggests "ports" for "pots" and nothing for
-    // "foo".
+    // With this threshold, "pots" gets the suggestion "ports", and "foo" gets none.
     (score > 0.8).then_some(best)
 }

@@ -1,4 +1,4 @@
-//! The files of a directory, without those that Git ignores.
+//! Lists the files of a directory to upload. Omits those that Git ignores.
 
 use std::fs::{self, DirEntry};
 use std::io::{self, ErrorKind};
@@ -107,7 +107,7 @@ impl Walk<'_> {
     fn start(&mut self, path: &Path, real_path: &Path) -> io::Result<()> {
         if git::is_ignored(real_path) {
             self.report.warnings.push(format!(
-                "Git ignores all of {}; only the rules for particular files in it apply",
+                "Git ignores all of {}; it is used anyway, without files that other rules ignore",
                 real_path.display()
             ));
         }

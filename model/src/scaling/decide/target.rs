@@ -1,4 +1,4 @@
-//! The `target` policy: runs as many frontends as keep each one at its target.
+//! The `target` policy: runs enough frontends to keep the load of each at a target value.
 //!
 //! For each signal (a measure of load, such as CPU use), `desired = ceil(load / target)`, where the
 //! load is the total of all frontends and the target is per frontend. The highest result wins.
@@ -63,8 +63,8 @@ pub(super) fn decide(input: &DecisionInput<'_>, target: &Target) -> Decision {
         load_percent(peak.value, peak.limit, desired) < u128::from(100 - TOLERANCE_PERCENT)
     });
     if needed < desired && below_tolerance && desired > input.lowest() {
-        // Keep an increase or a manually set count for the cooldown. If the cooldown reaches back
-        // further than the samples, keep a decrease for that long too.
+        // Keep an increase or a manually set count for the cooldown. If the samples do not cover
+        // the whole cooldown, also wait for it after a decrease.
         let increased = input.history.manually_set_at.max(input.history.grew);
         let cooldown_hold = input
             .hold_until_elapsed(increased, target.cooldown)

@@ -63,8 +63,8 @@ impl AcmeClient {
         })
     }
 
-    /// Starts the validation, waits for its result and downloads the certificate. Steps that an
-    /// earlier leader has completed are skipped.
+    /// Starts the validation, waits for its result and downloads the certificate. Skips what an
+    /// earlier leader has already done.
     pub(super) async fn finish(
         &self,
         pending: &PendingOrder,

@@ -63,8 +63,8 @@ impl Apps for Api {
             Ok(name) => name,
             Err(_) => resolve::app(&state, &request.app)?,
         };
-        // Deleting without a final snapshot of the app's data needs format level 2. Level 1, the
-        // stored format of fleet 0.1.0, has no snapshots.
+        // At format level 1 (the stored format of fleet 0.1.0), a deletion takes no final snapshot
+        // of the app's data anyway.
         let command = match request.no_snapshot && state.has_format_level_2() {
             true => SnapshotCommand::DeleteApp(name.clone()).into(),
             false => Command::DeleteApp { app: name.clone() },
@@ -117,8 +117,7 @@ impl Apps for Api {
     }
 }
 
-/// The value of `generation` in the API: the generation of Convox, a platform whose manifests fleet
-/// accepts.
+/// The version of the manifest format of Convox, a platform whose manifests fleet accepts.
 const GENERATION: u32 = 3;
 
 fn app(state: &State, app: &App) -> v1::App {

@@ -44,7 +44,7 @@ async fn export(runtime: &Runtime, id: u64) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_volume_outlives_its_users_and_is_never_replaced_by_an_empty_one() {
+async fn a_volume_outlives_its_containers_and_is_never_replaced_by_an_empty_one() {
     let Some(mut node) = Node::start().await else {
         return;
     };
@@ -149,7 +149,7 @@ async fn an_export_is_consistent_and_an_import_is_atomic() {
 }
 
 #[tokio::test]
-async fn plain_processes_keep_their_uid_and_find_their_mounts_in_variables() {
+async fn plain_processes_share_a_uid_for_volumes_and_find_their_mounts_in_variables() {
     let node = crate::Node::start().await;
     let data_dir = node.dir.path().join("node");
     // Run each frontend with a new runtime, as after a restart of the agent.
@@ -219,6 +219,7 @@ async fn a_container_takes_over_the_files_of_a_plain_process() {
     ))
     .await;
     let directory = node.data_dir.join(VOLUMES).join("1/data");
+    // Give the files the owner that a plain process would have.
     fleet_images::tree::set_owner(&directory, UIDS.start, UIDS.start).unwrap();
     let archive = io::Cursor::new(export(&node.runtime, 1).await);
     node.runtime

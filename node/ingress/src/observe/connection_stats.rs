@@ -43,7 +43,7 @@ impl Counter {
 }
 
 impl HandshakeResult {
-    /// The label of each variant, in their order.
+    /// The results of a TLS handshake, in variant order.
     const LABELS: [&'static str; 3] = ["full", "resumed", "failed"];
 }
 

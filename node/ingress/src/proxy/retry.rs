@@ -68,7 +68,8 @@ pub(crate) struct Attempts<'a> {
 #[derive(Debug, Default)]
 struct RetryState {
     tried: Vec<UpstreamId>,
-    /// Retries since the request last waited for a new table.
+    /// Retries that count against the limit. A wait for a new table resets it to
+    /// `delivered_attempts`.
     retries: u32,
     /// Failed attempts that may have reached an upstream.
     delivered_attempts: u32,
@@ -94,7 +95,6 @@ struct BrokenConnection {
     reused: bool,
 }
 
-/// The state of a request that waits for a new table.
 #[derive(Debug)]
 struct TableWait {
     /// Subscribed only while waiting, because the metrics count each subscriber as a waiting
@@ -104,7 +104,6 @@ struct TableWait {
     revision: Option<Arc<Environment<ConnectionPool>>>,
 }
 
-/// The result of one attempt.
 enum Attempt {
     Responded(UpstreamResponse),
     /// The idle connection was already closed, so nothing was sent. Another connection may work.
@@ -204,8 +203,8 @@ impl Attempts<'_> {
                     }
                     return Ok((guard, now));
                 }
-                // The retries are used up, but no upstream got the request, so it can wait for a
-                // new table.
+                // The retries are used up, but the last attempt reached no upstream, so the request
+                // can wait for a new table.
                 Selection::Upstream(guard) if state.failure == Some(Failure::NotConnected) => {
                     guard.environment.hold_timeout()
                 }

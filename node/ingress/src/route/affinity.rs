@@ -55,7 +55,6 @@ fn value(key: &hmac::Key, id: UpstreamId) -> String {
     let digest = hmac::sign(key, &id.to_be_bytes());
     let mut text = String::with_capacity(2 * DIGEST_BYTES);
     for byte in &digest.as_ref()[..DIGEST_BYTES] {
-        // Writing to a string cannot fail.
         let _ = write!(text, "{byte:02x}");
     }
     text

@@ -187,7 +187,7 @@ impl<C: Connections> Upstream<C> {
         }
     }
 
-    /// Counts a request as in flight. `router` explains the required ordering.
+    /// Counts a request as in flight. The module `router` explains the memory ordering.
     pub(crate) fn start_request(&self) {
         self.in_flight.0.fetch_add(1, Ordering::SeqCst);
     }
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_response_after_the_ejection_clears_the_history() {
+    fn a_response_after_the_ejection_clears_the_failures() {
         let upstream = upstream();
         (0..3).for_each(|now_ms| upstream.attempt_ended(Outcome::Failed, now_ms));
         assert!(upstream.is_ejected(100));

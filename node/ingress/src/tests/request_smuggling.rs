@@ -5,8 +5,8 @@
 //! one of the case's expected outcomes, and the backend must never receive a smuggled request or
 //! stray bytes.
 //!
-//! A case's level (`must`, `should`, `may` or `none`) states how strictly its outcome is required.
-//! The ingress has to pass all levels. The results of nginx are only printed.
+//! A case's level (`must`, `should`, `may` or `none`) is its rating in the public test list
+//! Http11Probe. The ingress has to pass every case. The results of nginx are only printed.
 
 mod case;
 pub(super) mod nginx;

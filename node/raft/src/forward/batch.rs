@@ -32,7 +32,7 @@ const MAX_WAIT: Duration = Duration::from_millis(20);
 const GROUP_DELAY: Duration = Duration::from_millis(1);
 
 impl Handle {
-    /// Proposes `payload` as part of the next batch, without retrying. It must not exceed
+    /// Proposes `payload` in the next batch, without retrying. The payload must not exceed
     /// [`MAX_PROPOSAL_BYTES`].
     pub(super) async fn submit(&self, payload: Bytes, deadline: Instant) -> Attempt {
         let (reply, answer) = oneshot::channel();
@@ -91,7 +91,7 @@ impl Handle {
             attempts = self.propose_remotely(&leader, payloads, deadline) => return attempts,
             () = sleep_until(deadline) => "did not answer in time",
             () = self.silence_timeout(|| self.core().leader_contact.silence(leader.id)) => {
-                "lost the leadership before it answered"
+                "stopped sending heartbeats before it answered"
             }
         };
         vec![Attempt::Unknown(format!("node {} {reason}", leader.id)); count]

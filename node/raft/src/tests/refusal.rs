@@ -1,5 +1,6 @@
-//! Disks (a node's stored Raft data) and calls that must be refused. A foreign disk belongs to
-//! another node or cluster. `Journal` is a state machine that records every proposal.
+//! Restarts, and the disks (a node's stored Raft data) and calls that must be refused. A foreign
+//! disk belongs to another node or cluster. `Journal` is a state machine that records every
+//! proposal.
 
 use bytes::Bytes;
 use fleet_proto::internal::{RaftVote, RaftVoteRequest};
@@ -103,7 +104,7 @@ async fn a_node_restarts_with_its_state_and_bootstraps_only_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_single_node_recovers_after_its_damaged_snapshot_is_restored() {
+async fn a_damaged_snapshot_makes_the_state_unreadable_until_it_is_restored() {
     let mut fixture = NodeFixture::new(1);
     fixture.snapshot_every = 20;
     let node = fixture.bootstrap().await;
@@ -137,7 +138,7 @@ async fn a_single_node_recovers_after_its_damaged_snapshot_is_restored() {
     assert_eq!(recovered.lines(), before);
 }
 
-/// Asserts that the node starts, but neither becomes leader nor recovers an empty state.
+/// Asserts that the node starts, but must not lead, and that reading its stored state fails.
 async fn assert_nothing_intact(fixture: &NodeFixture) {
     let node = fixture.open().await;
     assert!(!node.handle.may_lead());

@@ -1,5 +1,4 @@
-//! Finds the parent directories for the cgroups in which the supervisor, the parent of a node's
-//! processes, runs them.
+//! Finds the directories in which the supervisor creates the cgroups of a node's processes.
 
 use std::{
     fs, io,
@@ -9,7 +8,6 @@ use std::{
 
 use super::{Cgroup, Kind, members, write};
 
-/// The directories in which the cgroups of processes are created.
 pub(in super::super) struct Hierarchy {
     /// The v2 directory first, then one for each usable v1 controller unless `unified` is set.
     roots: Vec<(Kind, PathBuf)>,
@@ -35,8 +33,8 @@ impl Hierarchy {
         let memberships = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
         let mounts = Mounts::parse(&mounts);
         let mount = mounts.unified.ok_or(CgroupError::NoUnified)?;
-        let root = rustix::process::geteuid().is_root();
-        let base = parent_directory(&mount, own_cgroup(&memberships), root)
+        let is_root = rustix::process::geteuid().is_root();
+        let base = parent_directory(&mount, own_cgroup(&memberships), is_root)
             .ok_or(CgroupError::NotDelegated)?;
         let controllers = fs::read_to_string(base.join("cgroup.controllers")).unwrap_or_default();
         let unified = controllers.split_whitespace().any(|name| name == "memory");
@@ -108,7 +106,7 @@ impl Hierarchy {
 
 /// Returns the v2 parent directory: the cgroup of this process if it is delegated (systemd marks
 /// it), otherwise the top of the hierarchy if the user is root.
-fn parent_directory(mount: &Path, own: Option<&str>, root: bool) -> Option<PathBuf> {
+fn parent_directory(mount: &Path, own: Option<&str>, is_root: bool) -> Option<PathBuf> {
     let own = mount.join(own.unwrap_or("/").trim_start_matches('/'));
     let has_xattr = |name| rustix::fs::getxattr(&own, name, &mut [0_u8; 8][..]).is_ok();
     let writable = || {
@@ -118,7 +116,7 @@ fn parent_directory(mount: &Path, own: Option<&str>, root: bool) -> Option<PathB
             .all(|file| rustix::fs::access(own.join(file), access).is_ok())
     };
     if own != mount
-        && (has_xattr("trusted.delegate") || has_xattr("user.delegate") || !root && writable())
+        && (has_xattr("trusted.delegate") || has_xattr("user.delegate") || !is_root && writable())
     {
         // Move the processes to a leaf cgroup, because a v2 cgroup that enables controllers for its
         // children cannot contain processes.
@@ -129,7 +127,7 @@ fn parent_directory(mount: &Path, own: Option<&str>, root: bool) -> Option<PathB
         }
         return Some(own);
     }
-    root.then(|| mount.to_owned())
+    is_root.then(|| mount.to_owned())
 }
 
 /// Creates a cgroup that every user can traverse. Otherwise a container cannot mount its own cgroup

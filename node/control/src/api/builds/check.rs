@@ -1,4 +1,4 @@
-//! `Builds.Check`: finds all problems of a build before its source is uploaded.
+//! `Builds.Check`: finds the problems that show before a build's source is uploaded.
 
 use fleet_blobs::archive::Listing;
 use fleet_manifest::Report;
@@ -39,8 +39,8 @@ pub(super) fn check(
     let report = fleet_manifest::report(&request.manifest_path, &request.manifest);
     let mut problems = manifest_problems(&request.manifest_path, &report);
     // Skip services whose `command`, `image` or `build` failed to parse, or whose build path
-    // contains variables, because they would get misleading errors. That cannot happen if
-    // `options.source` supplies an image in place of their builds.
+    // contains variables, because they would get misleading errors. Skip none if `options.source`
+    // supplies an image in place of their builds.
     let mut manifest = report.manifest.clone();
     manifest.services.retain(|name, service| {
         let is_dropped = |key| report.is_key_dropped(name, key);

@@ -1,5 +1,6 @@
-//! For any sequence of messages from the leader and outcomes of actions, a frontend has at most one
-//! process and one call in flight, and eventually reaches its desired state.
+//! For any sequence of messages from the leader and outcomes of actions, a frontend starts at most
+//! one process, has at most one call in flight besides an abandoned fetch, and reaches its desired
+//! state or fails.
 //!
 //! A call is an action that fetches the frontend's code, starts or stops its process, or removes
 //! its files. A step is a command that runs before the process starts (init) or right afterwards
@@ -37,7 +38,6 @@ enum Event {
     Check(bool),
     /// The running step exits with this status.
     Step(u8),
-    /// The process exits.
     Dies(u8),
     Stop,
     /// The leader assigns the frontend again with the desired state `Run`.
@@ -283,7 +283,7 @@ impl Simulation {
 
 proptest! {
     #[test]
-    fn a_frontend_starts_at_most_once(
+    fn a_frontend_starts_at_most_once_and_reaches_its_desired_state_or_fails(
         plain in any::<bool>(),
         events in prop::collection::vec(event(), 0..80),
     ) {

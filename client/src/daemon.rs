@@ -54,8 +54,8 @@ impl Daemon {
     }
 }
 
-/// Returns FLEET_SOCKET, or the default socket. If only `fleetd --dev` has a socket, which is in
-/// the user's state directory, returns that one.
+/// Returns FLEET_SOCKET if it is set. Otherwise returns the default socket, or that of
+/// `fleetd --dev` if only that one exists.
 fn socket_path(invocation: &Invocation) -> PathBuf {
     if let Some(path) = invocation.variable("FLEET_SOCKET") {
         return PathBuf::from(path);

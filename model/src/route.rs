@@ -1,7 +1,6 @@
 //! The route table, derived from the state.
 //!
-//! A promotion is a rolling update from the active release to an incoming one. A whitelist is a
-//! list of allowed client networks.
+//! A promotion is a rolling update from the active release to an incoming one.
 
 mod balancer;
 
@@ -34,7 +33,7 @@ pub struct EnvironmentRoutes {
     pub certificate: String,
     /// Whether HTTP is redirected to HTTPS.
     pub redirect: bool,
-    /// The target of each host, which is exact or `*.` and a suffix.
+    /// The target of each host. A host is an exact name, or `*.` and a suffix.
     pub hosts: BTreeMap<String, Target>,
     /// The routable frontends of each target.
     pub backends: BTreeMap<Target, BTreeMap<FrontendId, Backend>>,
@@ -257,8 +256,7 @@ pub fn own_endpoint(
     format!("{service}.{}.{}", loaded.name, suffix(state, key))
 }
 
-/// The host name that an environment has for the main web service of a build: `web` or `www`, or
-/// else the first public one.
+/// The [`endpoint`] of a build's main public service: `web` or `www`, or else the first one.
 #[must_use]
 pub fn main_endpoint(state: &State, key: &EnvironmentKey, build: Option<&Build>) -> String {
     let services = build.into_iter().flat_map(|build| &build.manifest.services);

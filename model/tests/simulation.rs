@@ -21,7 +21,7 @@ use fleet_model::{format::FormatLevel, plan::clock::TOLERANCE};
 
 use self::run::{Faults, World};
 
-/// Runs the simulation for each seed, and checks that the runs together exercised every feature.
+/// Runs the simulation for each seed, and checks that each kind of event in `counts` occurred.
 fn simulate(seeds: impl Iterator<Item = u64>, faults: Faults) {
     let mut total = run::Stats::default();
     let seeds: Vec<u64> = requested_seeds().map_or_else(|| seeds.collect(), Range::collect);

@@ -74,7 +74,7 @@ fn find_command(argv: &[String]) -> Option<(&str, usize)> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn options_of_the_command_are_passed_on() {
+    fn the_remote_command_is_separated_from_fleets_options() {
         for (typed, expected) in [
             ("exec web-3 bash", "exec web-3 -- bash"),
             ("exec web -a shop", "exec web -a shop"),

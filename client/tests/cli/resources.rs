@@ -57,7 +57,7 @@ async fn a_failed_export_leaves_the_earlier_file() {
 }
 
 #[tokio::test]
-async fn destroy_needs_the_name_and_reboot_selects_the_sql_resource() {
+async fn destroy_is_confirmed_by_name_and_reboot_selects_the_sql_resource() {
     let fake = Fake::default();
     let address = fake.serve().await;
     let run = |words, input| fleet(words, &[&address]).input(input).run();

@@ -25,7 +25,7 @@ const REQUEST_INTERVAL: Duration = Duration::from_millis(4);
 const LOOPBACK: &str = "127.0.0.0/8";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whitelist_changes_apply_once_they_are_acknowledged() -> Result<()> {
+async fn whitelists_and_rate_limits_apply_when_wait_returns() -> Result<()> {
     let cluster = Cluster::start(2).await?;
     Shop::deploy(&cluster, "one").await?;
     create_and_assign(&cluster.cli).await?;
@@ -145,8 +145,7 @@ async fn toggle_under_load(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Waits for the response to a request that began after this call. The next response may belong to
-/// a request that was already in flight.
+/// Waits for two responses, because the first may belong to a request that began before this call.
 async fn wait_for_fresh_response(responses: &mut watch::Receiver<usize>) -> Result<()> {
     let before = *responses.borrow();
     let fresh_response = responses.wait_for(|now| *now >= before + 2);

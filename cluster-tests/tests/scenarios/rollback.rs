@@ -1,5 +1,5 @@
-//! A rollback to a release that is still loaded (its frontends run) only changes the routes: the
-//! switch is one Raft log entry, and no process starts.
+//! A rollback to a release that is still loaded (its frontends run) only changes the routes: it
+//! makes one new route table, and no process starts.
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
@@ -14,8 +14,8 @@ async fn a_rollback_starts_no_process_and_changes_the_routes_once() -> Result<()
     let mut sources = Shop::create(cluster.path())?;
     let first = app::go_live(&cluster.cli, &mut sources, "one").await?;
     let second = app::go_live(&cluster.cli, &mut sources, "two").await?;
-    let load = app::traffic(cluster.ingresses(), 100).start();
-    load.wait_for_requests(100).await?;
+    let traffic = app::traffic(cluster.ingresses(), 100).start();
+    traffic.wait_for_requests(100).await?;
 
     let mut tracker = ProcessTracker::default();
     let frontends = || cluster.frontends();
@@ -34,15 +34,15 @@ async fn a_rollback_starts_no_process_and_changes_the_routes_once() -> Result<()
     ensure!(started.is_empty(), "a rollback started {started:?}");
 
     let measured_from = std::time::Instant::now();
-    load.wait_for_requests(100).await?;
+    traffic.wait_for_requests(100).await?;
     tracker.record(&frontends());
     ensure!(
         tracker.started().is_empty(),
         "started afterwards: {:?}",
         tracker.started()
     );
-    let history = load.stop_without_failures().await?;
-    // Each attempt swaps the names, so `other` is now the active release.
+    let history = traffic.stop_without_failures().await?;
+    // Each attempt swaps the variables, so `other` is now the active release.
     let before = if other == first { "two" } else { "one" };
     ensure!(
         app::responses_from(&history.since(measured_from), before) == 0,

@@ -26,8 +26,8 @@ async fn a_token_admits_one_machine_and_a_certificate_identifies_one_node() -> R
     let machines = [1, 2].map(|index| cluster.cli_on(&cluster.nodes[index]));
     let address = cluster.nodes[0].api().to_string();
 
-    damaged_tokens_are_detected(&cluster, &machines[0], &address).await?;
-    wrong_and_unknown_tokens_are_refused_alike(&cluster, &machines[0], &address).await?;
+    damaged_and_foreign_tokens_are_detected(&cluster, &machines[0], &address).await?;
+    wrong_unknown_and_revoked_tokens_are_refused_alike(&cluster, &machines[0], &address).await?;
     an_expired_token_is_refused(&cluster, &machines[0], &address).await?;
     let token = cluster.token(&["--role", "worker"]).await?;
     let refusal = join(&machines[0], &address, &token, &[]).await?;
@@ -54,7 +54,7 @@ async fn join(machine: &Cli, address: &str, token: &str, extra_flags: &[&str]) -
 }
 
 /// A flipped bit breaks the checksum of the token, so the client sends nothing.
-async fn damaged_tokens_are_detected(
+async fn damaged_and_foreign_tokens_are_detected(
     cluster: &Cluster,
     machine: &Cli,
     address: &str,
@@ -88,7 +88,7 @@ async fn damaged_tokens_are_detected(
     Ok(())
 }
 
-async fn wrong_and_unknown_tokens_are_refused_alike(
+async fn wrong_unknown_and_revoked_tokens_are_refused_alike(
     cluster: &Cluster,
     machine: &Cli,
     address: &str,
@@ -186,8 +186,8 @@ async fn create_token(cluster: &Cluster, options: &[&str]) -> Result<CreatedToke
     })
 }
 
-/// The CA of a running cluster is rotated. No client loses access, every node gets a new
-/// certificate, and no node trusts the old CA afterwards.
+/// The CA of a running cluster is rotated. Every node gets a new certificate, and no node trusts
+/// the old CA afterwards.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_ca_is_rotated_while_the_cluster_runs() -> Result<()> {
     let cluster = Cluster::start(3).await?;
@@ -202,7 +202,7 @@ async fn the_ca_is_rotated_while_the_cluster_runs() -> Result<()> {
         .cli
         .expect_failure(REFUSED, &["being replaced"], &["cluster", "ca", "rotate"])
         .await?;
-    // A client that trusts both CAs works throughout.
+    // During the rotation, a client must trust both CAs.
     let both = cluster
         .cli
         .with_env("FLEET_CA_FINGERPRINT", &format!("{old},{new}"));

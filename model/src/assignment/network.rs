@@ -11,8 +11,7 @@ use crate::port::TransportPort;
 /// health checks of extra ports. Older workers would ignore them.
 pub const PORTS_CAPABILITY: &str = "ports and links";
 
-/// A port of a resource (such as a database) or of another service that a container reaches by
-/// name.
+/// Lets a container reach a port of another service or of a resource (such as a database) by name.
 ///
 /// The names resolve to a loopback address in the container, where the keeper (the fleetd process
 /// that runs the container) listens on `port` and relays to a target. Links with the same first
@@ -34,8 +33,8 @@ pub struct Link {
     pub targets: Vec<String>,
 }
 
-/// A port on the node that stays the same when the process behind it is replaced, so that its
-/// clients that run without a container can keep the address in their environment variables.
+/// A port on the node that stays the same when the process behind it is replaced, so that
+/// clients outside containers can keep the address in their environment variables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum FixedPort {
     /// The worker chooses a port that other frontends avoid, and reports it in the address.

@@ -31,8 +31,8 @@ pub(super) fn advance(
         .ok_or_else(|| Rejection::stale(format_args!("the rollout of {key}")))?;
     let route_version = rollout.phase.route_version().unwrap_or_default();
     match step {
-        // A rolling update replaces frontends gradually. The arms below are for a rollout that
-        // switches all traffic at once.
+        // `promotion` handles rolling updates, which replace frontends gradually. The other arms
+        // switch all traffic at once.
         _ if rollout.rolling_update().is_some() => promotion::advance(state, key, &rollout, step)?,
         Advance::Switch => {
             let incoming = rollout.incoming_key();

@@ -54,7 +54,7 @@ pub enum Change {
         domain: String,
         #[wire(2)]
         issued: IssuedCertificate,
-        /// The route version of the certificate that it replaces.
+        /// The route version of the previous self-signed certificate, or 0.
         #[wire(3)]
         expected_route_version: u64,
     },
@@ -64,7 +64,7 @@ pub enum Change {
     Ticket {
         #[wire(1)]
         sealed: Arc<[u8]>,
-        /// The id of the newest key, or 0 if there is none.
+        /// The id of the newest existing ticket key, or 0 if there is none.
         #[wire(2)]
         expected_newest_key_id: u64,
     },
@@ -409,7 +409,7 @@ fn warn(
     Ok(Detail::Done)
 }
 
-/// Resets the generated keys after the cluster was restored from a backup, because they may be
+/// Resets the keys that the cluster generated, after a restore from a backup. They might be
 /// encrypted with a lost cluster key. Uploaded certificates stay.
 pub(super) fn reset_after_restore(state: &mut State) {
     acme::reset_after_restore(state);

@@ -124,8 +124,7 @@ pub struct PresentedToken {
 }
 
 impl PresentedToken {
-    /// Returns the same rejection for wrong, unknown, expired and used tokens, so that it reveals
-    /// no token ids.
+    /// The one rejection for wrong, unknown, expired and used-up tokens. It reveals no token ids.
     #[must_use]
     pub fn refused() -> Rejection {
         Rejection::new(
@@ -212,7 +211,7 @@ fn create_token(
     if !(1..=MAX_TOKEN_USES).contains(&requested.uses) {
         return invalid(format!("a join token has 1 to {MAX_TOKEN_USES} uses"));
     }
-    // Zero gets the same message, which is stored and so cannot change.
+    // The message omits the lower limit, but it is stored and so cannot change.
     if requested.ttl.0 == 0 || requested.ttl > MAX_TOKEN_TTL {
         return invalid("a join token is valid for at most 168h".to_owned());
     }
@@ -388,7 +387,7 @@ fn rotate(
 
 fn advance(state: &mut State, from: Stage) -> Result<Detail, Rejection> {
     let stage = state.trust.rotation.as_ref().map(|rotation| rotation.stage);
-    // Check the confirmations again, because a node may have joined or returned since the plan.
+    // Check the confirmations again, because a node may have joined or returned meanwhile.
     if stage != Some(from) || !state.nodes_blocking_rotation().is_empty() {
         return Err(Rejection::stale("the rotation of the authority"));
     }

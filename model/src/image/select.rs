@@ -23,7 +23,7 @@ use crate::{
 /// even if a Dockerfile exists.
 const NO_DOCKERFILE: &str = "none";
 
-/// The maximum number of distinct images of one build. They must fit in one Raft log entry.
+/// The maximum number of distinct images, so that a build fits in one Raft log entry.
 const MAX_IMAGES: usize = 64;
 
 /// The paths in a source archive, in the form that [`source_path`] returns.
@@ -89,7 +89,7 @@ pub fn select(state: &State, input: &BuildInput<'_>) -> Selection {
 
 /// Removes the options that plain processes do not use, so that the build can be stored at format
 /// level 1 (that of fleet 0.1.0). Plain processes use only `streams_requests`, `tls`, mounts and
-/// the directory, whose default is the root.
+/// the directory, which is omitted if it is the root of the source.
 fn omit_unused_options(manifest: &mut Manifest) {
     for service in manifest.services.values_mut() {
         let directory = service.runtime.directory.take();
@@ -316,7 +316,7 @@ impl Selector<'_> {
         let selection = &mut self.selection;
         let mut workers = self.state.nodes_with(Role::Worker);
         // A worker that has only just joined has not reported its capabilities (`facts`) yet, so it
-        // may allow privileged services.
+        // counts as allowing privileged services.
         let is_allowed =
             workers.any(|node| node.facts.is_none() || node.supports(PRIVILEGED_CAPABILITY));
         let services = selection.manifest.services.iter_mut();

@@ -21,7 +21,7 @@ pub struct Health {
     pub interval: Millis,
     #[wire(3)]
     pub timeout: Millis,
-    /// A frontend fails if no check has succeeded within this time.
+    /// A frontend fails if it has not passed the check within this time of its start.
     #[wire(4)]
     pub start_deadline: Millis,
 }
@@ -70,7 +70,6 @@ pub struct Startup {
     /// `None`: the port of the service.
     #[wire(2200)]
     pub port: Option<Port>,
-    /// The frontend fails after `failure_threshold` consecutive failures.
     #[wire(2)]
     pub timings: Timings,
 }
@@ -88,7 +87,7 @@ pub struct Timings {
     /// The number of consecutive successes needed to pass.
     #[wire(4)]
     pub success_threshold: u32,
-    /// The number of consecutive failures after which the frontend is stopped.
+    /// The frontend is stopped after this many failures since the check last passed.
     #[wire(5)]
     pub failure_threshold: u32,
 }

@@ -1,10 +1,10 @@
 //! Plans the Raft membership: one, three or five voters, spread over the zones. The other control
-//! nodes are learners. A zone is a failure domain, set by a node label. The operator can promote
-//! nodes to voters, which may raise the number, or demote them.
+//! nodes are learners. A zone is a failure domain, set by a node label. The operator can demote
+//! nodes, or promote them to voters even if that exceeds these numbers.
 //!
 //! An even number of voters tolerates no more failures than the odd number below it, and more than
 //! five slow down every commit. [`next`] returns one change at a time. It does not reduce the
-//! number of voters while a learner is catching up to replace one.
+//! number of voters while a learner is catching up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,7 @@ pub struct Membership {
     pub learners: BTreeSet<NodeId>,
     /// How many log entries each member is behind.
     pub entries_behind: BTreeMap<NodeId, u64>,
-    /// The time since each other member last responded, at most since this leader's election.
+    /// The time since each other member last responded, or since the election if that is shorter.
     pub silent_for: BTreeMap<NodeId, Millis>,
     /// The cluster is in joint consensus, which must end before another change begins.
     pub joint: bool,
@@ -171,7 +171,7 @@ pub fn voters(state: &State, membership: &Membership) -> BTreeSet<NodeId> {
     let promoted = candidates.iter().filter(|n| n.vote == Vote::Always).count();
     let target = target(candidates.len()).max(promoted);
     let chosen = choose(&candidates, target, membership);
-    // Keep the current voters while a learner is catching up to replace one.
+    // A learner that is catching up can replace a voter soon, so do not shrink the set meanwhile.
     let catching_up = not_demoted().any(|node| {
         membership.learners.contains(&node.id)
             && membership.responds(node.id)

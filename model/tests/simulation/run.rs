@@ -66,11 +66,11 @@ pub struct Stats {
     pub requests: u64,
     /// Commands to stop a frontend.
     pub stops: u64,
-    /// Switches of traffic to another release.
+    /// Activations that switched traffic after waiting for healthy frontends.
     pub switches: u64,
     /// Activations that switched immediately, because all frontends were already healthy.
     pub warm_switches: u64,
-    /// Deploys that reached the end of the period in which a failure causes a rollback.
+    /// Deploys that completed without a rollback.
     pub promotions: u64,
     pub rollbacks: u64,
     pub clock_steps: u64,

@@ -1,4 +1,4 @@
-//! Finds the nodes on this machine that run this program, regardless of their settings.
+//! Finds the nodes on this machine that run this executable, in any data directory.
 
 use std::{
     collections::BTreeSet,
@@ -12,7 +12,7 @@ use fleet_local::config::Paths;
 use crate::executable;
 
 /// Returns the data directory paths of each node whose agent (main process) or supervisor (parent
-/// of the apps' processes) was started from the path of this program. Each of the two keeps a lock
+/// of the apps' processes) was started from this executable's path. Each of the two keeps a lock
 /// file in that directory open. A process that cannot be inspected is skipped.
 ///
 /// # Errors

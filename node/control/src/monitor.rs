@@ -1,4 +1,4 @@
-//! Collects the status of all nodes, on every control node. `fleet_model::status` evaluates it.
+//! Every control node collects the status of all nodes here. `fleet_model::status` evaluates it.
 
 pub(super) mod reports;
 mod service;

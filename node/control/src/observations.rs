@@ -92,8 +92,8 @@ impl ObservationStore {
         self.lock().data.clone()
     }
 
-    /// Returns the observations for a planner run at `now`. Only the first call after a new
-    /// measurement makes the autoscaler evaluate the measured service.
+    /// Returns the observations for a planner run at `now`. Unlike `snapshot`, this marks the new
+    /// measurements as used.
     pub(crate) fn take_for_plan(&self, now: Time) -> Observations {
         let mut reports = self.lock();
         let signals = reports.data.signals.snapshot(now);
@@ -103,7 +103,7 @@ impl ObservationStore {
         }
     }
 
-    /// Completes if a relevant report has arrived since the previous call returned.
+    /// Waits until a report that may change the plan has arrived since the last call returned.
     pub(crate) async fn changed(&self) {
         self.changed.notified().await;
     }
@@ -200,6 +200,7 @@ impl ObservationStore {
             data, connected, ..
         } = &mut *reports;
         let processes = data.ingresses.entry(node).or_default();
+        // A reconnect proves nothing about the others: during a replacement, two processes serve.
         let reconnects = processes.contains_key(&process);
         processes.retain(|other, _| {
             let keep = reconnects || connected.contains(&(node, *other));
@@ -305,10 +306,8 @@ impl ObservationStore {
     }
 
     /// Records the end of an ingress session. With `clean_exit`, the process has stopped with no
-    /// requests in flight, and is dropped. Otherwise its last status stays for `LOST_AFTER`, or
-    /// until a new process of the node connects. A known process that reconnects does not remove
-    /// the status of another process, because during an ingress replacement the old process keeps
-    /// serving and may have lost only its connection.
+    /// requests in flight, and is dropped. Otherwise it might still be serving, so its last status
+    /// stays until `ingress_opened` or `record_ingress_status` drops it.
     pub(crate) fn ingress_closed(&self, node: NodeId, process: u64, clean_exit: bool) {
         let mut reports = self.lock();
         reports.connected.remove(&(node, process));

@@ -1,10 +1,10 @@
 //! Starts a new Raft log, either from a backup on a new machine or from this node's own log after
-//! the cluster has lost its quorum. The log epoch counts these restarts.
+//! the cluster has lost its quorum. Each new log increments the log epoch.
 //!
 //! The agent (the main `fleetd` process) calls this module while the control process, which runs
 //! Raft, is stopped. Both procedures write a new Raft store, read it back and compare the state
 //! hash. They take effect only when the agent then writes the node's identity file with the new
-//! epoch. [`super::start`] commits the first entries.
+//! epoch. [`super::start`] later commits the first entries.
 
 use std::{collections::BTreeMap, io, path::PathBuf};
 

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_redirect_is_followed_once_and_does_not_skip_any_node() {
+    fn after_a_redirect_the_search_resumes_where_it_was() {
         let mut search = search("abc");
         assert_eq!(attempts(&mut search, 1), "a");
         assert!(search.follow('c'));

@@ -19,7 +19,6 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
-/// The path of the metrics page.
 pub const PATH: &str = "/metrics";
 
 /// Succeeds while the process responds.
@@ -31,8 +30,8 @@ const READINESS: &str = "/readyz";
 /// The content type of the Prometheus text format.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// The pause between attempts to bind. A process that is being replaced may still listen on the
-/// address, until it begins its graceful shutdown.
+/// The pause after a failed bind or accept. Binding fails while a process that is being replaced
+/// still listens on the address.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The time limit for a whole connection.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,6 +1,6 @@
 //! A tar archive that the user gives as the source of a build. It is uploaded unchanged, unless
-//! only its manifest is needed. It is read so that the cluster can check the build before the
-//! upload.
+//! only its manifest is needed. Its manifest and paths are read first, so that the cluster can
+//! check the build before the upload.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -92,7 +92,7 @@ impl Listing {
         found.transpose()
     }
 
-    /// Returns what the cluster needs for that check, or `None` if there is no usable manifest.
+    /// Returns what the cluster checks before the upload, or `None` without a usable manifest.
     fn inputs(&self, manifest_paths: &[&str]) -> Option<Inputs> {
         Some(self.manifest(manifest_paths).ok()??.into_inputs(
             |path| self.files.contains(path),

@@ -63,8 +63,8 @@ pub fn run(data_dir: &Path) -> Result<(), RunError> {
     identity::pidfd_open(std::process::id()).map_err(RunError::NoPidfd)?;
     fleet_local::descriptors::raise_limit();
     let run_dir = data_dir.join("run");
-    // Frontends must traverse the data directory to reach their own directories, so only its
-    // subdirectories are private.
+    // Frontends must traverse the data directory to reach their own directories, so it is not
+    // private.
     make_dir(data_dir, 0o711)?;
     for dir in [
         run_dir.clone(),
@@ -112,8 +112,6 @@ struct EventLoop {
 }
 
 impl EventLoop {
-    /// Starts a new session, becomes a subreaper, lowers the OOM score and adopts existing
-    /// processes.
     fn set_up(data_dir: &Path) -> io::Result<Self> {
         // `setsid` fails only for a process group leader, and that failure is harmless.
         let _ = rustix::process::setsid();
@@ -251,7 +249,7 @@ fn lock(path: &Path) -> Result<Option<File>, RunError> {
 }
 
 /// Returns the name of this node's cgroups. Several nodes can run on one machine. In containers
-/// that share the cgroup tree they can even have the same path, so the hash includes the inode.
+/// that share the cgroup tree, even their `data_dir` can be equal, so its inode is hashed too.
 fn node_name(data_dir: &Path) -> String {
     let mut hash = Sha256::new_with_prefix(data_dir.as_os_str().as_encoded_bytes());
     if let Ok(directory) = fs::metadata(data_dir) {

@@ -53,8 +53,8 @@ pub(super) fn kill(mark: &str, main: Option<u32>) {
     }
 }
 
-/// Stops or continues the tree, and returns whether all its processes were already stopped. Only
-/// then can none of them have forked since the search.
+/// Sends SIGSTOP or SIGCONT to the tree, and returns whether all its processes were already
+/// stopped. Otherwise one of them might have forked since the search.
 pub(super) fn set_stopped(mark: &str, main: Option<u32>, stopped: bool) -> bool {
     let mut all_stopped = true;
     for pid in pids(mark, main) {

@@ -29,10 +29,9 @@ pub(super) fn current(state: &State, key: &EnvironmentKey, name: &SourceName) ->
 }
 
 /// Chooses the worker for the restored data of `source`, a resource or volume in a snapshot. In
-/// order of priority, the worker is not draining or leaving, is the one that the data came from,
-/// matches the node selectors of most services, can run the container or NFS server, has most
-/// volumes of the environment (a service with several volumes needs them together), and has fewest
-/// volumes in total.
+/// order of priority, it prefers one that is not draining or leaving, is where the data came from,
+/// matches the most services' node selectors, can run the container or NFS server, has the most
+/// volumes of the environment (a service needs its volumes together), and has the fewest in total.
 pub(super) fn choose(state: &State, key: &EnvironmentKey, source: &Source) -> Option<NodeId> {
     let capability = match source.content {
         Content::VolumeFiles(Kind::Shared) => NFS_SERVER_CAPABILITY,

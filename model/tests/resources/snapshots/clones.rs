@@ -101,7 +101,7 @@ impl Shop {
 }
 
 #[test]
-fn a_clone_starts_nothing_until_its_scripts_have_run_in_order() {
+fn a_clone_gets_no_release_until_its_scripts_have_run_in_order() {
     let mut shop = shop();
     shop.save_script("20-url", Some("main"), "'{{base_url}}'")
         .unwrap();
@@ -122,7 +122,7 @@ fn a_clone_starts_nothing_until_its_scripts_have_run_in_order() {
     assert_eq!(
         shop.state().restores.len(),
         1,
-        "the snapshot is also being verified"
+        "expected only the restore into the clone, and no verification"
     );
     assert_eq!(
         (shop.promote_qa(), shop.data_of_qa()),
@@ -176,7 +176,7 @@ fn a_failed_clone_has_no_data_and_can_be_created_again() {
 }
 
 #[test]
-fn a_clone_can_be_destroyed_in_any_phase() {
+fn a_clone_can_be_destroyed_while_its_data_is_saved_or_restored() {
     for restoring in [false, true] {
         let mut shop = shop();
         let volumes = shop.state().volumes.clone();
@@ -193,7 +193,6 @@ fn a_clone_can_be_destroyed_in_any_phase() {
     }
 }
 
-/// A protected environment cannot be destroyed.
 #[test]
 fn a_clone_inherits_neither_the_protection_nor_the_domains_of_its_source() {
     let mut shop = Shop::new(1);
@@ -215,7 +214,7 @@ fn a_clone_inherits_neither_the_protection_nor_the_domains_of_its_source() {
     shop.fleet.promote("second", &[("web", web)]);
     shop.finish();
     for setting in [
-        Setting::Protected(prod(), true),
+        Setting::Protected(prod(), true), // cannot be destroyed
         Setting::Maintenance(prod(), true),
         // How long a new release is checked for failures after a deploy.
         Setting::Guard(prod(), Millis::seconds(7)),
@@ -286,7 +285,7 @@ fn a_source_with_lost_data_is_cloned_only_from_a_named_snapshot() {
 }
 
 #[test]
-fn a_script_that_cannot_run_is_never_skipped_silently() {
+fn a_clone_is_rejected_if_a_script_or_its_resource_is_unknown() {
     let mut shop = shop();
     shop.save_script("good", None, "x").unwrap();
     shop.save_script("typo", Some("mian"), "x").unwrap();

@@ -1,10 +1,10 @@
 //! Passes connections to the ingress of the same node, so its requests bypass the proxy that
 //! forwards a port of the node (the node port) into the container.
 //!
-//! The client connects to a unix socket named after the node port and sends nothing. The reply is
-//! one byte, the protocol version, with a connected TCP socket as `SCM_RIGHTS`. If the program in
-//! the container does not accept the connection, the proxy closes the unix socket without a reply.
-//! The client is `node/ingress/src/proxy/upstream/handoff.rs`.
+//! The ingress connects to a unix socket named after the node port and sends nothing. The reply
+//! is one byte, the protocol version, with a TCP connection to the container as `SCM_RIGHTS`. If
+//! the container refuses the connection, the proxy closes the unix socket without a reply. The
+//! other end is `node/ingress/src/proxy/upstream/handoff.rs`.
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
@@ -47,8 +47,8 @@ impl Drop for Handoff {
     }
 }
 
-/// Sends `connection` to the client. This never blocks, because one byte always fits into a new
-/// socket. After an error the client falls back to the node port.
+/// Sends `connection` to the ingress. This never blocks, because one byte always fits into a new
+/// socket. After an error the ingress falls back to the node port.
 pub(super) fn send(client: &UnixStream, connection: &TcpStream) {
     let _ = send_descriptor(client, VERSION, connection.as_fd());
 }

@@ -45,7 +45,7 @@ impl Webhooks for Service {
     }
 }
 
-/// The fields that the push events of all three servers share.
+/// The fields that all three servers send in a push event. `after` is the new commit.
 #[derive(Default, serde::Deserialize)]
 #[serde(default)]
 struct Event {

@@ -100,10 +100,8 @@ mod tests {
     }
 
     proptest! {
-        /// No interval admits more than the rate plus one burst, and evenly spaced requests at the
-        /// rate are never rejected.
         #[test]
-        fn exactly_the_rate_and_burst_are_admitted(
+        fn at_most_the_rate_plus_one_burst_is_admitted_and_an_even_rate_always_is(
             per_second in 1..2_000_u32,
             burst in 1..50_u32,
             gaps in proptest::collection::vec(0..SECOND / 50, 1..300),

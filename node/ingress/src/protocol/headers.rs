@@ -83,11 +83,11 @@ pub(crate) fn filter_for_upstream(headers: &mut HeaderMap) -> bool {
     if has_length {
         normalise_length(headers);
     }
-    has_id && has_valid_request_id(headers)
+    has_id && keep_request_id_if_valid(headers)
 }
 
 /// Returns whether the client sent exactly one valid request id. Otherwise removes the header.
-fn has_valid_request_id(headers: &mut HeaderMap) -> bool {
+fn keep_request_id_if_valid(headers: &mut HeaderMap) -> bool {
     let valid = |id: &HeaderValue| {
         (1..=MAX_REQUEST_ID_BYTES).contains(&id.len())
             && id.as_bytes().iter().all(u8::is_ascii_graphic)
@@ -103,7 +103,7 @@ fn has_valid_request_id(headers: &mut HeaderMap) -> bool {
 /// Removes the response headers that the client must not get.
 pub(crate) fn filter_for_client(headers: &mut HeaderMap) {
     let any_dropped = headers.keys().any(|name| is_hop_by_hop(name.as_str()));
-    // If both are present, the length was ignored for framing and must not be passed on.
+    // With `Transfer-Encoding`, the length was ignored for framing and must not be passed on.
     if any_dropped && headers.contains_key(TRANSFER_ENCODING) {
         headers.remove(CONTENT_LENGTH);
     }
@@ -172,7 +172,6 @@ fn strip_connection_options(headers: &mut HeaderMap) {
         let Ok(name) = HeaderName::try_from(name) else {
             continue;
         };
-        // Remove each listed header unless it is protected. The callers handle the framing headers.
         if !PROTECTED.contains(&name) {
             headers.remove(name);
         }
@@ -227,7 +226,7 @@ pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
     content_type(headers).starts_with(b"application/grpc")
 }
 
-/// Returns whether the app may have to respond before the request body ends: gRPC, gRPC-Web and
+/// Returns whether the app might have to respond before the request body ends: gRPC, gRPC-Web and
 /// Connect streams.
 pub(crate) fn is_streaming_call(headers: &HeaderMap) -> bool {
     is_grpc(headers) || content_type(headers).starts_with(b"application/connect+")

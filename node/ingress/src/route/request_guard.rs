@@ -77,8 +77,7 @@ pub(crate) struct RequestGuard<C: Connections> {
     /// The environment's count of requests is split into several counters. This is the index of the
     /// one that this request has incremented.
     shard: usize,
-    /// Notified if this is the last request of an upstream or of routes that are no longer in the
-    /// table.
+    /// Notified when the last request ends at an upstream or route version that has left the table.
     drained: Arc<Notify>,
 }
 

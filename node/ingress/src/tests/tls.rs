@@ -46,7 +46,7 @@ fn two_environments(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wildcards_do_not_match_names_below_the_cluster_domain() {
+async fn a_wider_wildcard_does_not_match_names_below_the_cluster_domain() {
     let upstream = MockUpstream::start(1).await;
     let wildcard_environment =
         environment("wide", &[("*.test", "R1")], vec![pool("R1", &[&upstream])]);
@@ -166,7 +166,7 @@ async fn the_cluster_ca_covers_every_host_of_its_domain() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_for_another_environment_gets_421() {
+async fn a_host_of_another_environment_than_the_sni_gets_421() {
     let (a, b) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let (prod, stage) = (
         TestCertificate::new(&[HOST]),
@@ -436,7 +436,7 @@ async fn a_session_is_resumed_at_another_ingress_across_a_key_rotation() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certificates_survive_a_restart_in_a_private_file() {
+async fn certificates_are_saved_in_a_private_file_and_survive_a_restart() {
     use std::os::unix::fs::PermissionsExt as _;
     let upstream = MockUpstream::start(1).await;
     let control = MockControl::start().await;
@@ -460,7 +460,7 @@ async fn certificates_survive_a_restart_in_a_private_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn handshakes_fail_without_a_table_tls_or_the_right_ca() {
+async fn https_fails_without_routes_in_plain_text_or_with_the_wrong_ca() {
     let setup = Setup::new(&[]);
     let ingress = setup.start();
     let client = Client::trusting(&[], &[&version::TLS13]);

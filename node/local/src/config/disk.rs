@@ -20,7 +20,7 @@ pub fn has_space(file: &File, bytes: u64) -> io::Result<bool> {
 
 /// Replaces `path` atomically and durably. After a crash, it has either the old or the new content.
 ///
-/// The temporary file is created with `mode`, so a secret is never exposed.
+/// The temporary file is created with `mode`, so it is never more readable than the result.
 pub fn write_atomic(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let temporary = temporary_path(path);
     // A file left by a crashed writer may have another mode.

@@ -23,8 +23,8 @@ struct RpcStatus {
 }
 
 /// Field 3 of [`ErrorDetail`], which must be UTF-8. In the combined form it holds the details of
-/// the `Status`. The reason is left out: field 1 also occurs as an integer there, which prost would
-/// reject.
+/// the `Status`. Field 1 (`reason`) is left out: that form repeats it as an integer, which prost
+/// rejects.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Strings {
     #[prost(string, repeated, tag = "3")]
@@ -41,7 +41,7 @@ fn standard(headers: &HeaderMap) -> RpcStatus {
 }
 
 #[test]
-fn the_combined_form_is_utf8_for_every_length() {
+fn field_3_of_the_combined_form_is_utf8_for_every_hint_length() {
     for length in 0..1_100 {
         let detail = ErrorDetail {
             reason: "WHY".into(),
@@ -120,7 +120,7 @@ fn a_large_error_stays_below_the_metadata_limit() {
 }
 
 #[test]
-fn clients_that_cannot_read_the_combined_form_get_the_bare_one() {
+fn the_path_user_agent_and_metadata_select_the_format() {
     for (path, agent, chosen, expected) in [
         ("/fleet.v1.Apps/Get", "tonic/0.14.9", "", Format::Bare),
         (

@@ -12,7 +12,7 @@ use crate::types::SnapshotMeta;
 /// A file being received. Dropping it unfinished removes it.
 pub(crate) struct Incoming {
     dir: SnapshotDir,
-    /// Its length is the announced one.
+    /// `length` is the length that the sender announced, not the bytes received so far.
     snapshot: SnapshotFile,
     hash: Sha256,
     received: u64,

@@ -85,17 +85,15 @@ impl<'a> Pointers<'a> {
     }
 }
 
-/// One setup step of the child.
 type Action<C> = unsafe fn(&C) -> Result<(), c_int>;
 
-/// The prepared data of the child.
 pub(super) struct Child<'a> {
     /// The paths at which to look for the program, in order.
     pub(super) programs: Vec<CString>,
     pub(super) argv: Pointers<'a>,
     pub(super) env: Pointers<'a>,
     pub(super) cwd: CString,
-    /// These become descriptors 0, 1, 2, …. Their own numbers are higher than all targets.
+    /// These become descriptors 0, 1, 2, …. Their current numbers are all higher than those.
     pub(super) descriptors: &'a [OwnedFd],
     /// The `cgroup.procs` files of the cgroups that the child must join after the clone.
     pub(super) cgroup_procs: Vec<OwnedFd>,
@@ -274,7 +272,7 @@ impl Child<'_> {
     }
 
     unsafe fn apply_sandbox(&self) -> Result<(), c_int> {
-        // SAFETY: system calls on a prepared descriptor and prepared programs. seccompiler's
+        // SAFETY: system calls on a prepared descriptor and prepared filters. seccompiler's
         // sock_filter has the kernel's layout, as sock_fprog requires.
         unsafe {
             if self.no_new_privs {

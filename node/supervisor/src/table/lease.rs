@@ -1,6 +1,5 @@
-//! Stops singletons (processes that must never run twice in the cluster) when the node's lease
-//! expires. The lease is the time until which they may run. The node's agent renews it as long as
-//! the leader confirms the agent's heartbeats.
+//! Stops singletons (processes that must never have two running copies) when the node's lease
+//! expires. The node's agent renews the lease as long as the leader confirms its heartbeats.
 
 use std::time::Duration;
 

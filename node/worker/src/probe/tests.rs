@@ -82,7 +82,7 @@ async fn the_status_code_determines_the_result() {
 }
 
 #[tokio::test]
-async fn the_request_goes_to_the_frontend() {
+async fn the_request_has_the_path_and_uses_the_address_as_default_host() {
     let (address, received) = serve(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", false).await;
     probe(&http("/health?a=1"), &address, "").await.unwrap();
     let received = received.await.unwrap().to_ascii_lowercase();
@@ -108,7 +108,7 @@ async fn the_host_header_is_sent_and_appears_in_the_error() {
 }
 
 #[tokio::test]
-async fn an_endless_body_is_not_read() {
+async fn a_check_does_not_wait_for_the_body() {
     // The response announces a huge body, sends three bytes of it and keeps the connection open.
     let answer = b"HTTP/1.1 200 OK\r\nContent-Length: 1073741824\r\n\r\nabc";
     let (address, _received) = serve(answer, true).await;
@@ -116,7 +116,7 @@ async fn an_endless_body_is_not_read() {
 }
 
 #[tokio::test]
-async fn an_incomplete_response_times_out() {
+async fn an_incomplete_response_head_times_out() {
     let (address, _received) = serve(b"HTTP/1.1 200 OK\r\nContent-", true).await;
     let quick = HealthCheck {
         timeout: Duration::from_millis(50),

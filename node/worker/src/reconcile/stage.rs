@@ -255,7 +255,7 @@ impl Stage {
         }
     }
 
-    /// Returns whether the main process was or may have been started.
+    /// Returns whether the main process might have been started and the frontend has not ended.
     pub(crate) fn start_requested(&self) -> bool {
         matches!(
             self,
@@ -280,8 +280,8 @@ impl Stage {
 
 fn stage_after_init(ended: Result<ProcessExit, String>) -> Stage {
     match ended {
-        // The init step did not fail. It was stopped because its frontend must never run twice, and
-        // the node's permission to run such frontends expired.
+        // The init step did not fail. It was stopped because the node's lease expired, which it
+        // needs for frontends that must not have two running copies.
         Ok(exit) if exit.lease_expired => Stage::Ended(End::unrequested(exit)),
         Ok(exit) => match exit.problem() {
             None => Stage::Initialised,

@@ -1,10 +1,10 @@
 //! Converts the command of a manifest to the arguments of a process.
 //!
-//! A list of words is executed directly, after `${NAME}` is replaced from the environment of the
-//! process. Without a container, a line goes to `/bin/sh -c`, which expands variables such as
-//! `$PORT`. A line that is one simple command runs as `exec <line>`, so that the program is the
-//! main process and receives SIGTERM. Otherwise the shell would exit on SIGTERM, and the program
-//! would be killed without its grace period.
+//! A command is a list of words or a shell line. Words are executed directly, after `${NAME}` is
+//! replaced from the environment of the process. Without a container, a line goes to `/bin/sh -c`.
+//! A line that is one simple command runs as `exec <line>`, so that the program receives SIGTERM.
+//! Without `exec`, the shell would exit on SIGTERM, and the program would be killed without its
+//! grace period.
 
 use std::collections::BTreeMap;
 

@@ -186,8 +186,7 @@ async fn capacity(
     .await
 }
 
-/// Returns the upstream's own reason if it reset its stream, because gRPC clients derive a status
-/// from it.
+/// Passes on the error code of an upstream's RST_STREAM: gRPC clients derive a status from it.
 fn reset_reason(error: &UpstreamError) -> Reason {
     let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
     let reason = causes.find_map(|cause| cause.downcast_ref::<h2::Error>()?.reason());

@@ -72,8 +72,8 @@ async fn interim_responses_arrive_over_http_1_and_http_2() {
 }
 
 /// Forwards one direction of a simulated network path with a round-trip time of 100 ms. As in
-/// Linux, the congestion window starts at ten segments, doubles with each round trip, and ends at 4
-/// MiB.
+/// Linux, the congestion window starts at ten segments, doubles with each round trip, and is capped
+/// at 4 MiB.
 async fn delay(mut from: OwnedReadHalf, mut to: OwnedWriteHalf) -> io::Result<()> {
     const ONE_WAY: Duration = Duration::from_millis(50);
     const INITIAL_WINDOW: usize = 14_600;
@@ -108,7 +108,7 @@ async fn delay(mut from: OwnedReadHalf, mut to: OwnedWriteHalf) -> io::Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn uploads_with_high_latency_are_about_as_fast_over_http_2_as_over_http_1() {
+async fn uploads_with_high_latency_over_http_2_take_less_than_three_times_as_long() {
     const LENGTH: u64 = 32 << 20;
     if !installed(&["curl"]) {
         return;
@@ -117,16 +117,16 @@ async fn uploads_with_high_latency_are_about_as_fast_over_http_2_as_over_http_1(
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let file = tempfile::NamedTempFile::new().unwrap();
     file.as_file().set_len(LENGTH).unwrap();
-    let path = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut seconds = Vec::new();
     for version in [HTTP_1, HTTP_2] {
-        let mut curl = curl(version, path.local_addr().unwrap(), "/count");
+        let mut curl = curl(version, relay.local_addr().unwrap(), "/count");
         // An empty `Expect:` stops curl from waiting for a 100 response. `-w` appends the duration
         // in seconds to the output.
         curl.args(["-H", "Expect:", "-w", " %{time_total}", "-T"])
             .arg(file.path());
         let connect = async {
-            let (client_side, _) = path.accept().await.unwrap();
+            let (client_side, _) = relay.accept().await.unwrap();
             let ingress_side = TcpStream::connect(ingress.address).await.unwrap();
             client_side
                 .set_nodelay(true)

@@ -173,7 +173,7 @@ fn invalid_requests_are_rejected() {
 }
 
 #[test]
-fn memory_is_bounded() {
+fn an_endless_line_or_head_is_rejected() {
     let mut validator = FramingValidator::default();
     let endless = vec![b'a'; 1 << 12];
     let error = (0..64).find_map(|_| validator.scan(&endless).err());

@@ -6,7 +6,6 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 /// is reachable on its node.
 pub type NodePorts = BTreeMap<TransportPort, String>;
 
-/// A transport protocol.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, fleet_wire::Wire)]
 pub enum Protocol {
     #[default]

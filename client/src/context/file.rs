@@ -76,7 +76,7 @@ impl ContextsFile {
         })
     }
 
-    /// Adds or replaces a context. The first context becomes the current one.
+    /// Adds or replaces a context. If the list was empty, it becomes the current one.
     pub(crate) fn put(&mut self, context: Context) {
         if self.content.contexts.is_empty() {
             self.content.current = Some(context.name.clone());

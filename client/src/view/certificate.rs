@@ -22,7 +22,7 @@ pub(crate) struct CertificateView {
     expires: Time,
     /// The number of whole days until the certificate expires. It is negative after the expiry.
     days_left: Option<i64>,
-    /// When the cluster stored the certificate, also if it was issued with ACME.
+    /// When the cluster stored the certificate, after an upload or an ACME order.
     uploaded: Time,
     environments: Vec<String>,
     issuer: String,

@@ -12,7 +12,7 @@ use crate::transcript::{final_line, step_line};
 const PROMOTE: &str = "releases promote RCDEFGHIJK -a myapp";
 
 #[tokio::test]
-async fn a_rollback_fails_with_its_cause_and_the_last_output() {
+async fn a_rolled_back_promotion_reports_its_cause_and_last_output() {
     let fake = Fake::default();
     let cause = "web-f-7 exited with status 3\nlistening\npanic: no database";
     fake.script.lock().unwrap().progress_streams.push_back(vec![
@@ -47,7 +47,7 @@ async fn a_failed_rollout_names_the_live_release() {
 }
 
 #[tokio::test]
-async fn a_broken_stream_resumes_at_the_last_index() {
+async fn a_broken_stream_is_reopened_without_promoting_again() {
     let fake = Fake::default();
     {
         let mut script = fake.script.lock().unwrap();
@@ -74,7 +74,7 @@ async fn a_broken_stream_resumes_at_the_last_index() {
         .iter()
         .map(|wait| wait.target.as_ref().unwrap().since_index)
         .collect();
-    // 41 is both the index in the fake's response to the promotion and that of the first line.
+    // 41 is the Raft log index of both the promotion and the first line.
     assert_eq!(since, [41, 41], "resumed at the last index seen");
     let calls = fake.calls();
     assert_eq!(calls.len(), 1, "the promotion is requested once");
@@ -239,7 +239,7 @@ async fn a_mutation_continues_after_the_output_pipe_closes() {
 }
 
 #[tokio::test]
-async fn a_release_is_created_from_two_others() {
+async fn create_from_and_rollback_each_create_a_release() {
     let fake = Fake::default();
     fake.script.lock().unwrap().progress_streams =
         [vec![final_line(ProgressOutcome::Ok, "")]].into();

@@ -6,7 +6,7 @@ use crate::fake::Fake;
 use crate::run::fleet;
 
 #[tokio::test]
-async fn counts_are_shown_and_changed() {
+async fn scale_shows_and_changes_frontend_counts() {
     let fake = Fake::default();
     let address = fake.serve().await;
     let table = fleet("scale -a myapp", &[&address]).run().await;
@@ -91,7 +91,7 @@ async fn apps_are_locked_and_their_rollouts_cancelled() {
 }
 
 #[tokio::test]
-async fn builds_are_listed_by_id() {
+async fn builds_show_their_list_info_and_logs() {
     let address = Fake::default().serve().await;
     let listed = fleet("builds -a myapp", &[&address]).run().await;
     assert_eq!(
@@ -241,7 +241,7 @@ async fn the_default_editor_is_vi() {
 }
 
 #[tokio::test]
-async fn variables_above_the_default_message_size_can_be_read() {
+async fn variables_above_the_default_grpc_size_limit_can_be_read() {
     let fake = Fake::default();
     let variables = (0..80).map(|number| (format!("V{number}"), "x".repeat(60_000)));
     fake.script.lock().unwrap().variables = variables.collect();
@@ -296,7 +296,7 @@ async fn several_counts_are_validated_before_the_first_change() {
 }
 
 #[tokio::test]
-async fn short_forms_send_the_requests_of_the_long_ones() {
+async fn restart_and_rollback_work_as_top_level_commands() {
     let fake = Fake::default();
     let address = fake.serve().await;
     for (words, method, subject) in [

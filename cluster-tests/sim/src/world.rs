@@ -23,7 +23,6 @@ use crate::score::{Minute, Run};
 use member::{Member, Phase};
 use sampling::Sampler;
 
-/// The number of ingresses.
 pub const INGRESSES: usize = 3;
 /// The number of cores of a frontend.
 pub const CORES: f64 = 2.0;

@@ -112,7 +112,6 @@ pub(super) fn delete(
     Ok(Detail::Done)
 }
 
-/// Removes an app in which nothing runs.
 fn remove(state: &mut State, name: &AppName, actor: &Arc<str>) {
     let keys: Vec<_> = state.environments_of(name).map(|e| e.key.clone()).collect();
     for key in keys {
@@ -166,10 +165,10 @@ pub(super) fn set_default_environment(
     Ok(Detail::Done)
 }
 
-/// Removes an environment that is being destroyed and is now empty. If its app is being deleted,
-/// all environments of the app must be empty, and the whole app is removed. The leader proposes
-/// this automatically; `expected_revision` is the environment's revision (the log index of its last
-/// change) at that time.
+/// Removes an environment that is being destroyed, once nothing runs in it and it needs no final
+/// snapshot. If its app is being deleted, that must hold for all its environments, and the app is
+/// removed. `expected_revision` is the log index of the environment's last change when the leader
+/// proposed this.
 pub(super) fn remove_environment(
     state: &mut State,
     key: &EnvironmentKey,

@@ -137,7 +137,6 @@ fn promote_active(
         return super::scale::restart(state, key, None, actor);
     }
     let label = state.stored_label(release, release);
-    // Format level 1 must store exactly the same text as fleet 0.1.0.
     let again = if state.has_format_level_2() {
         "again"
     } else {
@@ -206,7 +205,8 @@ fn start(
     };
     let zeros = || roll.targets.keys().map(|s| (s.clone(), 0_u32)).collect();
     // The manifest's `release` command, typically a database migration, runs before the first
-    // frontend starts. A rollback does not repeat it: the schema may be newer than its code.
+    // frontend starts. It is skipped for a running release, and in a rollback to a known good one,
+    // whose code may be older than the schema.
     let is_new = previous_counts.is_none() && !roll.known_good;
     let name = loaded.name.clone();
     let activating = Loaded {
@@ -345,7 +345,7 @@ fn max_stop_time(
         .unwrap_or_default()
 }
 
-/// Returns the number of slots that failed within the last guard period.
+/// Returns the number of slots that failed at most one guard period ago.
 fn recent_failures(state: &State, loaded: &Loaded, environment: &Environment) -> u32 {
     let recent = |slot: &&crate::environment::Slot| {
         slot.last_failure

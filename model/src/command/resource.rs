@@ -91,7 +91,7 @@ pub(super) fn apply(
     Ok(Detail::Done)
 }
 
-/// Adds a resource with an empty volume. The planner starts it once it has a password.
+/// Adds a resource, with an empty volume if it keeps data. The planner starts it later.
 pub(super) fn create(state: &mut State, key: ResourceKey, definition: Definition) -> &mut Resource {
     let resource = Resource {
         key: key.clone(),

@@ -91,8 +91,8 @@ fn options(node: &config::Node) -> Options {
     }
 }
 
-/// Returns the location and owner of the store for the log epoch of `identity`. These options
-/// suffice for offline access.
+/// Returns the paths and ids of the Raft log of `identity`. They suffice to access its files
+/// without running Raft.
 pub(super) fn store_options(settings: &Settings, identity: &Identity) -> Options {
     let paths = settings.paths();
     Options::new(
@@ -158,8 +158,8 @@ async fn create_cluster(context: &Context) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Commits the CA that this node has generated and the digest of the operator token, unless the
-/// state already has a CA.
+/// Commits the CA that this node has generated, and the digests of this node's key and the operator
+/// token, unless the state already has a CA.
 async fn commit_authority(context: &Context) -> anyhow::Result<()> {
     let paths = context.node.paths();
     let needed = context.local_state().trust.authorities.is_empty();
@@ -187,7 +187,7 @@ async fn commit_authority(context: &Context) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Commits the first command of the new Raft log (log epoch) after a restore or recovery. A
+/// Commits the first command of the new Raft log after a restore or recovery. A
 /// restored cluster has a new id, and a recovered cluster keeps its id.
 async fn start_new_epoch(context: &Context) -> anyhow::Result<()> {
     wait_for_leadership(context).await?;
@@ -232,12 +232,13 @@ async fn wait_for_leadership(context: &Context) -> anyhow::Result<()> {
     let elected = leadership.wait_for(|leadership| leadership.is_self).await;
     elected
         .map(|_| ())
-        .context("consensus stopped while creating the cluster")
+        .context("consensus stopped during the first start")
 }
 
 async fn commit(context: &Context, command: &Command) -> anyhow::Result<()> {
     let done = context.propose(command).await;
-    done.map(|_| ()).context("failed creating the cluster")
+    done.map(|_| ())
+        .context("failed completing the first start")
 }
 
 fn registration(node: &config::Node) -> Registration {

@@ -16,8 +16,8 @@ use super::{
 };
 
 /// Stands for the port until its number is known, because other keys depend on whether a service
-/// has one. Health checks are not expected to use port 1. If one named the placeholder, it would be
-/// treated as a check of the service's port.
+/// has one. A health check on port 1, which is unlikely, is mistaken for a check of the
+/// service's port.
 const PLACEHOLDER_PORT: u16 = 1;
 
 /// Returns the templates by service, and removes the values with variables from `root`. A service

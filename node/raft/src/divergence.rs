@@ -1,5 +1,5 @@
-//! Compares the hash of this replica's state with those of the voters, and replaces the state if a
-//! majority agrees on another hash.
+//! Compares the hash of this replica's state with those of the voters. If a majority agrees on
+//! another hash, fetches their state, which the next start loads.
 //!
 //! Every replica checks itself, so a leader is not trusted more than a follower. A diverged replica
 //! keeps its log and its vote, and still counts for the quorum.

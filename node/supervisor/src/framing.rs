@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn an_oversized_message_is_rejected_by_its_length() {
+    fn an_excessive_or_malformed_length_is_rejected() {
         let mut reassembler = Reassembler::default();
         let mut header = Vec::new();
         prost::encoding::encode_varint(MAX_MESSAGE as u64 + 1, &mut header);

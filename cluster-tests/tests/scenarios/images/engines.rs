@@ -103,7 +103,7 @@ async fn postgres_and_redis(cluster: &mut Cluster, app: &Project) -> Result<()> 
     // that directory to `data` when it is complete. `$FLEET_MOUNT_RESOURCE` is the resource's
     // volume.
     let interrupt = "cd $FLEET_MOUNT_RESOURCE && mv data staging && rm -r staging/global";
-    // The server may exit before this command has.
+    // Ignore the exit code: the server may exit before this command ends.
     cli.run(&["exec", "resource-main", interrupt]).await?;
     cli.ok(&["database", "reboot", "prod", "--wait"]).await?;
     console(app, "main", "CREATE TABLE notes (id int);")

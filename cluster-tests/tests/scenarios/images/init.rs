@@ -37,7 +37,7 @@ fn dockerfiles_and_static_files() -> Result<()> {
 }
 
 #[test]
-fn node() -> Result<()> {
+fn node_js() -> Result<()> {
     let start = r#"{"scripts": {"build": "cp a.js b.js", "start": "node b.js"}}"#;
     let plain = [("package.json", "{}"), ("server.js", NODE)];
     let with_scripts = [("package.json", start), ("a.js", NODE)];

@@ -21,7 +21,7 @@ impl Balancers for Api {
     ) -> Reply<v1::ListBalancersResponse> {
         let request = message(call);
         // Only the leader knows whether the ingresses have opened the ports. A stale read uses this
-        // node's state instead, and reports no such problems.
+        // node's state instead, and leaves `problems` empty.
         if !request.stale
             && let Some(peer) = forward::leader(&self.0).await?
         {

@@ -20,7 +20,7 @@ fn spec_with_claim(name: &str, exclusive: bool, script: &str) -> ProcessSpec {
 }
 
 #[tokio::test]
-async fn an_exclusive_claim_survives_the_supervisor_and_ends_with_the_process() {
+async fn an_exclusive_claim_survives_a_supervisor_crash_and_ends_with_its_process() {
     let mut supervisor = Supervisor::start().await;
     let client = supervisor.client.clone();
     let start = async |name, exclusive| {
@@ -40,7 +40,7 @@ async fn an_exclusive_claim_survives_the_supervisor_and_ends_with_the_process() 
 }
 
 #[tokio::test]
-async fn frozen_processes_are_always_thawed() {
+async fn a_freeze_ends_on_thaw_disconnect_crash_or_stop() {
     check_freezing(Supervisor::start().await).await;
 }
 
@@ -95,11 +95,12 @@ async fn check_freezing(mut supervisor: Supervisor) {
         .start(spec_with_claim("f-3", false, "true"))
         .await
         .unwrap_err();
+    // `Internal` means that the client should retry.
     assert_eq!(refused.refusal(), Some(Refusal::Internal));
     frozen.thaw().await.unwrap();
     wait_for_writes("f-1").await;
 
-    // This closes the connection, as happens when the agent, the client of the supervisor, dies.
+    // Dropping the freeze closes its connection, as if the client had died.
     drop(client.freeze(VOLUME).await.unwrap());
     wait_for_writes("f-1").await;
 

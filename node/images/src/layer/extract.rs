@@ -50,7 +50,6 @@ pub(super) fn extract(root: &Root, entry: &Entry, content: impl Read) -> io::Res
     write_entry(root, &root.resolve(parent)?, name, entry, content)
 }
 
-/// Creates `name` in `parent`.
 pub(crate) fn write_entry(
     root: &Root,
     parent: &Directory,

@@ -16,8 +16,8 @@ const NOBODY: u16 = 65534;
 /// Refuses attributes that control overlayfs: `redirect` and `metacopy` point to other files.
 pub(super) fn check(entry: &Entry) -> io::Result<()> {
     for (name, _) in &entry.xattrs {
-        // These three are dropped instead of refused, because a builder that runs on overlayfs can
-        // leak them into an image.
+        // `origin`, `impure` and `uuid` are only dropped, because a builder that runs on overlayfs
+        // can leak them into an image.
         if overlay_attribute(name).is_some_and(|key| !matches!(key, "origin" | "impure" | "uuid")) {
             return Err(invalid(format!(
                 "attribute {name:?} is reserved for overlayfs"

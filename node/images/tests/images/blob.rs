@@ -36,7 +36,7 @@ fn the_blob_depends_only_on_the_tar() {
 }
 
 #[test]
-fn errors_distinguish_the_layer_from_the_source_and_the_disk() {
+fn an_invalid_layer_a_read_error_and_a_full_disk_are_distinguished() {
     let tar = file("a", "content");
     let id = digest(&tar);
     assert_invalid(encode(&tar[1..], &id, io::sink()), "has the digest");

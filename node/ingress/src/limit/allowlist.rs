@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use crate::config::Network;
 
-/// A set of IP addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct IpSet {
     v4: Arc<[(u32, u32)]>,

@@ -41,7 +41,6 @@ enum Message {
     Flush(SyncSender<()>),
 }
 
-/// The receiving end of the queue.
 #[derive(Debug)]
 pub(super) struct Queue {
     messages: Receiver<Message>,

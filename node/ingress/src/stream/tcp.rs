@@ -18,7 +18,7 @@ use crate::proxy::upstream::{RequestGuard, tcp_connect};
 use crate::route::load::Outcome;
 use crate::route::request_guard::Selection;
 
-/// The upstreams that one connection tries before it waits for a new route table.
+/// How many upstreams one connection tries before it waits for a new route table.
 const MAX_ATTEMPTS: usize = 3;
 
 /// Accepts connections until the future is dropped. While this port or the ingress is at its
@@ -126,8 +126,8 @@ async fn attempt(forwarder: &Forwarder, guard: &RequestGuard) -> Option<TcpStrea
             guard.upstream.attempt_started();
             let latency = started.elapsed();
             forwarder.record(guard, Outcome::Connected { latency });
-            // `connect` enables frequent keepalive probes for HTTP requests. Reduce their
-            // frequency, because there can be thousands of idle connections here.
+            // `tcp_connect` sets a short keepalive idle time, which suits HTTP. Lengthen it,
+            // because there can be thousands of idle connections here.
             let _ = sockopt::set_tcp_keepidle(&upstream, limit::CLIENT_KEEPALIVE_IDLE);
             Some(upstream)
         }

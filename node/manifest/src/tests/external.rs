@@ -24,7 +24,7 @@ fn a_metric_has_a_source_and_a_target() {
 }
 
 #[test]
-fn an_incomplete_metric_is_refused_with_a_remedy() {
+fn an_invalid_metric_is_refused_with_the_reason() {
     for (metrics, expected) in [
         ("{name: views, averageValue: 5}", "needs a command or a url"),
         ("{command: a, url: /b, value: 5}", "both command and url"),

@@ -35,7 +35,7 @@ use fleet_model::{
 use fleet_wire::{Wire, with};
 use imbl::OrdMap;
 
-/// The variants are listed in the order of the stream.
+/// The variants are listed in the order in which they are written.
 #[derive(Wire)]
 pub(in crate::codec) enum Record {
     #[wire(1)]
@@ -222,8 +222,8 @@ pub(super) fn split(state: &State) -> impl Iterator<Item = Record> {
 }
 
 impl Record {
-    /// The section of the stream that holds this kind of record. Sections must be in ascending
-    /// order; the kinds within one section may be mixed.
+    /// The section of a Raft snapshot or backup for this kind of record. Sections must be in
+    /// ascending order; the kinds within one section may be mixed.
     pub(super) fn section(&self) -> u8 {
         match self {
             Self::Header(_) => 0,

@@ -15,8 +15,8 @@ use fleet_model::{
 
 use super::arbitrary::{app, digest, environment, service};
 
-/// Returns the commands that create two nodes and an app with an active release and a job (a
-/// one-off command).
+/// Returns the commands that create two nodes and an app, request a job (a one-off command), and
+/// begin to activate a release.
 pub(super) fn setup_commands() -> Vec<Command> {
     let environment = environment("shop", "prod");
     let mut commands = vec![Command::InitCluster {

@@ -34,7 +34,7 @@ pub(crate) struct ClientConn {
     socket: UpstreamSocket,
     /// Bytes that were received but not yet parsed or passed on.
     unread: BytesMut,
-    /// The bytes of `unread` that are known not to contain the end of a head.
+    /// How many bytes of `unread` were already searched for the end of a head.
     searched: usize,
     /// The buffer size for one read.
     read_size: usize,

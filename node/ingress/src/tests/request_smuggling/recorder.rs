@@ -1,4 +1,4 @@
-//! A backend that parses its input as strictly as possible and records it.
+//! A backend that records requests, and rejects ambiguous framing.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -18,9 +18,8 @@ pub(super) struct Recorder {
 pub(super) struct Recording {
     /// The method and target of each complete request.
     pub(super) requests: Vec<String>,
-    /// Bytes that belong to no request.
+    /// Input that was rejected as invalid.
     pub(super) stray_bytes: Vec<String>,
-    /// The number of bytes received.
     pub(super) bytes: usize,
 }
 

@@ -1,4 +1,5 @@
-//! A job starts at most once.
+//! A job (a one-off command) starts at most once. The leader gives permission (`may_start`) only
+//! after the worker has reported the job.
 
 use fleet_model::{
     assignment::{AssignedJob, Assignment},
@@ -47,7 +48,7 @@ async fn a_job_waits_for_permission() {
 }
 
 #[tokio::test]
-async fn a_job_that_is_missing_from_the_state_file_does_not_start() {
+async fn an_unknown_job_with_permission_fails_because_it_may_have_run() {
     let node = Node::new();
     let reconciler = node.start().await;
     reconciler.apply(full(1, vec![job(true)])).await.unwrap();

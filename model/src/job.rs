@@ -144,7 +144,7 @@ pub struct Job {
     pub created: Time,
     #[wire(7)]
     pub node: Option<NodeId>,
-    /// When its worker was allowed to start it. From then on `node` does not change.
+    /// When its worker was allowed to start it. From then on it cannot move to another node.
     #[wire(8)]
     pub started: Option<Time>,
     #[wire(9)]
@@ -259,7 +259,7 @@ impl Jobs {
         self.active.values().map(Arc::as_ref)
     }
 
-    /// Jobs that have ended, oldest first.
+    /// Jobs that have ended, in the order of their creation.
     pub fn ended(&self) -> impl Iterator<Item = &Job> {
         self.ended.values().map(Arc::as_ref)
     }

@@ -49,7 +49,7 @@ impl Millis {
         Self(seconds.saturating_mul(1000))
     }
 
-    /// Formats the duration in its largest suitable unit: `90 s`, `8 min`, `30 days`.
+    /// Rounds to the largest unit that fits at least twice: `90 s`, `8 min`, `30 days`.
     pub(crate) fn rounded(self) -> String {
         let (unit, name) = match self.0 / 1_000 {
             0..120 => (1_000, "s"),

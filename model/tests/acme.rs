@@ -281,7 +281,7 @@ fn a_new_request_resets_failures_and_keeps_the_issued_certificate() {
 }
 
 #[test]
-fn a_certificate_from_another_directory_is_replaced_immediately() {
+fn changing_the_acme_directory_orders_a_new_certificate_immediately() {
     let mut fixture = Fixture::new();
     fixture.request("shop", &["shop.test"]);
     fixture.settle();

@@ -110,7 +110,7 @@ fn a_healthy_frontend_stays_routed_when_its_node_is_lost_twice() {
 }
 
 #[test]
-fn a_suspect_node_with_frontends_is_not_removed() {
+fn a_node_with_frontends_can_be_removed_when_lost_but_not_when_suspect() {
     let (mut checked, _) = active();
     let suspect = lease_change(&checked, Lease::Ready, Lease::Suspect);
     checked.commit(Time(40), suspect).unwrap();
@@ -122,9 +122,9 @@ fn a_suspect_node_with_frontends_is_not_removed() {
     checked.commit(Time(43), remove).unwrap();
 }
 
-// A build is complete once enough control nodes store a copy. Removing a node lowers that number.
+// A build is complete once enough control nodes store a copy. Fewer nodes need fewer copies.
 #[test]
-fn a_build_is_complete_when_fewer_copies_are_enough() {
+fn removing_a_node_completes_a_build_that_waited_for_a_second_copy() {
     let (mut checked, _) = loaded();
     let second = checked
         .commit(Time(11), Command::RegisterNode(registration(2, None)))

@@ -106,7 +106,7 @@ fn a_crash_routes_back_without_starting_a_frontend() {
 }
 
 #[test]
-fn the_log_entry_of_the_last_crash_also_routes_to_the_old_frontends() {
+fn the_crash_of_all_new_frontends_routes_back_before_the_planner_runs() {
     let (mut fleet, old) = guarding();
     let release = incoming(&fleet);
     fleet.crash_one(&release);
@@ -115,7 +115,7 @@ fn the_log_entry_of_the_last_crash_also_routes_to_the_old_frontends() {
 }
 
 #[test]
-fn a_rollback_during_the_guard_period_takes_one_log_entry() {
+fn a_rollback_during_the_guard_period_takes_one_raft_log_entry() {
     let (mut fleet, old) = guarding();
     fleet.commit(Command::Rollback {
         environment: prod(),
@@ -125,7 +125,7 @@ fn a_rollback_during_the_guard_period_takes_one_log_entry() {
 }
 
 #[test]
-fn a_later_rollback_is_complete_when_traffic_has_switched() {
+fn a_rollback_after_the_guard_period_is_complete_when_traffic_has_switched() {
     let (mut fleet, _) = guarding();
     fleet.advance(40);
     let bad = routed(&fleet);
@@ -234,7 +234,7 @@ fn errors_are_compared_with_those_of_the_old_release() {
 }
 
 #[test]
-fn an_outage_that_began_before_the_deploy_does_not_roll_it_back() {
+fn an_outage_that_also_affects_the_old_release_causes_no_rollback() {
     let (mut fleet, _) = guarding();
     let outgoing = fleet.checked.state.rollouts[&prod()]
         .outgoing

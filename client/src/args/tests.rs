@@ -6,7 +6,7 @@ use super::*;
 use crate::grammar;
 
 #[test]
-fn the_tree_is_consistent() {
+fn the_clap_definitions_are_consistent() {
     tree().debug_assert();
 }
 
@@ -16,7 +16,7 @@ fn parsed(line: &str) -> Result<Cli, clap::Error> {
 }
 
 #[test]
-fn canonical_words_parse() {
+fn valid_lines_parse() {
     for line in [
         "env prod load 8ef9d2f -w -a shop",
         "env activate prod 8ef9d2f --now",
@@ -116,7 +116,7 @@ fn canonical_words_parse() {
 }
 
 #[test]
-fn create_from_needs_exactly_one_source_for_each_part() {
+fn create_from_needs_one_source_for_the_build_and_one_for_the_variables() {
     for line in [
         "releases create-from --build-from RABCDEFGHI",
         "releases create-from --use-active-release-env",
@@ -148,7 +148,7 @@ fn invalid_values_are_refused() {
 }
 
 #[test]
-fn aliases_have_help_pages() {
+fn help_is_shown_for_commands_and_aliases() {
     for line in [
         "env --help",
         "help env load",
@@ -168,7 +168,7 @@ fn aliases_have_help_pages() {
 }
 
 #[test]
-fn times_have_units() {
+fn durations_are_parsed_with_an_optional_unit() {
     assert_eq!(parse_duration("90").unwrap().as_secs(), 90);
     assert_eq!(parse_duration("500ms").unwrap().as_millis(), 500);
     assert_eq!(parse_duration("10m").unwrap().as_secs(), 600);

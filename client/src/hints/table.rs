@@ -208,5 +208,5 @@ pub(super) const SYNONYMS: &[&[&str]] = &[
     &["whitelist", "whitelists", "allowlist"],
 ];
 
-/// Commands that the help does not list.
+/// Commands that the help does not list, but that are suggested for misspelt words.
 pub(super) const UNLISTED_COMMANDS: &[&str] = &["healthcheck", "racks", "switch"];

@@ -56,7 +56,7 @@ async fn load_and_activate_print_the_messages_of_anchor_fleet() {
 }
 
 #[tokio::test]
-async fn setting_a_variable_prints_its_release() {
+async fn env_set_reads_arguments_and_stdin_and_prints_the_release_or_the_error() {
     let fake = Fake::default();
     let address = fake.serve().await;
     let outcome = fleet("env set FOO=bar -a shop", &[&address]).run().await;
@@ -301,7 +301,7 @@ async fn an_app_directory_may_be_named_like_a_verb_or_a_commit() {
 }
 
 #[tokio::test]
-async fn an_unconfirmed_delete_suggests_no_confirm() {
+async fn an_unconfirmed_app_deletion_suggests_the_no_confirm_flag() {
     let fake = Fake::default();
     fake.script.lock().unwrap().apps = vec!["shop".to_owned()];
     let address = fake.serve().await;
@@ -318,7 +318,7 @@ async fn an_unconfirmed_delete_suggests_no_confirm() {
 }
 
 #[tokio::test]
-async fn errors_have_a_hint_and_an_exit_code() {
+async fn server_errors_are_printed_with_any_hint_and_set_the_exit_code() {
     let fake = Fake::default();
     let address = fake.serve().await;
     let table = [
@@ -416,7 +416,7 @@ async fn usage_errors_send_no_request() {
 
 #[tokio::test]
 async fn usage_errors_are_json_with_output_json() {
-    // The grammar refuses the first line, and clap the second.
+    // fleet's own parser refuses the first command, and clap the second.
     for words in ["env destory prod", "ps --bogus"] {
         for flag in ["-o json", "-ojson", "--output json", "--output=json"] {
             let outcome = fleet(&format!("{words} {flag}"), &[]).run().await;

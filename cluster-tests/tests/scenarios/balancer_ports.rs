@@ -1,7 +1,7 @@
 //! The public TCP and UDP ports that a manifest declares under `balancers`: large transfers, many
 //! connections, a deploy, a replaced ingress, a second environment, and a port that is in use.
 
-#![allow(clippy::print_stderr, reason = "the figures are a result")]
+#![allow(clippy::print_stderr, reason = "the test prints its measurements")]
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -203,7 +203,7 @@ async fn udp_client(address: SocketAddr) -> Result<UdpSocket> {
     Ok(socket)
 }
 
-/// Opens a connection and sends a datagram every 10 ms, until `stop`. Each must get its reply.
+/// Every 10 ms until `stop`, opens a new connection and sends a datagram. Both must get a reply.
 async fn steady_traffic(endpoints: Endpoints, stop: impl Future<Output = ()>) -> Result<()> {
     let socket = udp_client(endpoints.udp).await?;
     let mut ticks = tokio::time::interval(Duration::from_millis(10));

@@ -91,7 +91,7 @@ pub struct Service {
     /// `None` uses the setting of the environment.
     #[wire(24)]
     pub drain: Option<Millis>,
-    /// How long the ingress waits for a response.
+    /// How long the ingress waits for the start of a response.
     #[wire(25)]
     pub timeout: Option<Millis>,
     /// Custom domains, such as `shop.example.org` or `*.example.org`.
@@ -140,7 +140,7 @@ mod inline_command {
 }
 
 /// Settings that the stored format of fleet 0.1.0 (format level 1) lacks, so they need level 2.
-/// Most apply either to plain processes or to containers.
+/// Most apply only to containers, or only to plain processes (frontends without a container).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct RuntimeOptions {
     /// Where in the artefact a plain process starts; `None` is the root. Set when the build is
@@ -277,7 +277,7 @@ pub struct Lifecycle {
     /// Runs before SIGTERM, within the termination grace period.
     #[wire(22)]
     pub pre_stop: Option<Run>,
-    /// Runs as soon as the command has started.
+    /// Runs as soon as the service's command has started.
     #[wire(23)]
     pub post_start: Option<Run>,
 }

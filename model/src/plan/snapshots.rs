@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use super::Draft;
 use crate::{State, command::SnapshotCommand, snapshot::due, volume::Kind};
 
-/// An automated snapshot waits while this many snapshots are in progress, because all environments
+/// A scheduled snapshot waits while this many snapshots are in progress, because all environments
 /// are due at the same time by default.
 const MAX_CONCURRENT: usize = 2;
 

@@ -8,8 +8,8 @@ use crate::{
 };
 
 /// Whether every ingress that still sends reports has applied version `route_version` of the route
-/// table. If not, adds the missing ones to `draft`, the plan that is being built, and schedules the
-/// next planning for when an ingress times out.
+/// table. If not, records in `draft` (the plan that is being built) which ingresses are awaited,
+/// and schedules the next planning for when an ingress times out.
 pub(super) fn confirmed(
     rollout: &Rollout,
     route_version: u64,

@@ -1,6 +1,6 @@
-//! Rolling updates with random counts, `deployment` bounds, orders of reports and failures. The
-//! bounds must hold ([`CheckedState`]), and every promotion and rollback must end. The bounds are
-//! the minimum of healthy frontends and the maximum of all frontends, in percent of the count.
+//! Rolling updates with random frontend counts, `deployment` bounds, failures and report order.
+//! Every promotion and rollback must end, and [`CheckedState`] checks the bounds: the minimum of
+//! healthy frontends and the maximum of all frontends, in percent of the count.
 
 use fleet_model::{
     Command, Time,

@@ -2,7 +2,7 @@
 //!
 //! The leader copies a snapshot one part (resource or volume) at a time. It then verifies the
 //! snapshot by restoring it into temporary instances. A transfer is all the copying for one
-//! snapshot or restore, and a task is the copying of one part.
+//! snapshot or restore, and a task is the copying of one part. Daily snapshots are due at 13:00.
 
 mod clones;
 mod destruction;
@@ -281,7 +281,7 @@ fn a_snapshot_is_available_with_two_copies_and_then_verified_in_a_temporary_inst
 }
 
 #[test]
-fn an_interrupted_dump_is_repeated_twice_and_its_late_result_is_ignored() {
+fn an_interrupted_task_is_retried_twice_and_its_late_result_is_rejected() {
     let mut shop = shop();
     shop.create("first", None).unwrap();
     let (work, _) = shop.begin_next_task().unwrap();
@@ -350,7 +350,7 @@ fn destroying_a_snapshot_ends_its_verification() {
 }
 
 #[test]
-fn a_copy_on_a_removed_node_is_made_again() {
+fn a_copy_that_is_lost_with_a_removed_node_is_replaced() {
     let mut shop = shop();
     shop.take_snapshot("first", Some(SourceKind::Resource));
     let replicas = &shop.snapshot("first").blobs().next().unwrap().replicas;

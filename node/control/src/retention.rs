@@ -24,8 +24,8 @@ const GRACE_PERIOD: Duration = Duration::from_secs(120);
 pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool>) {
     let mut states = context.state.clone();
     let mut retention = Retention::default();
-    // Objects that a build or snapshot refers to, or did so earlier and that this node still has.
-    // The module `copies` deletes other unused objects.
+    // Objects that builds or snapshots refer to, and formerly referenced ones that this node still
+    // has. `crate::copies` deletes other unused objects.
     let mut objects = BTreeSet::new();
     loop {
         let state = context.local_state();

@@ -17,7 +17,7 @@ pub(super) fn check(root: &Node) -> Vec<ManifestError> {
 }
 
 /// Checks a mapping. `label` is its name in errors, such as `health of service www`, and `at` is
-/// the position of its key.
+/// the position at which missing keys are reported.
 pub(super) fn section(node: &Node, label: &str, known: &[Key], at: Position) -> Vec<ManifestError> {
     let entries = match node.entries(label) {
         Ok(entries) => entries,

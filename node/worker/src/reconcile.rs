@@ -3,17 +3,17 @@
 //! [`WorkerState`] makes all decisions, as a pure function of the leader's orders (messages with
 //! this node's assignments), the outcomes of actions and the time. This file has the loop around
 //! it. The loop writes the state to the ledger (the worker's state file) before it executes
-//! actions, acknowledges orders and publishes statuses. An agent that is killed at any point
-//! therefore finds in the ledger everything that it may have done.
+//! actions, acknowledges orders and publishes statuses. If the agent (this process) is killed at
+//! any point, it therefore finds in the ledger everything that it may have done.
 //!
-//! While the ledger cannot be written, nothing is started. Frontends are still stopped, because one
-//! of them may be filling the disk. Orders are still accepted, because they renew the lease: the
+//! While the ledger cannot be written, nothing is started. Stop actions still run, because a
+//! frontend might be filling the disk. Orders are still accepted, because they renew the lease: the
 //! time until which singletons (frontends that must never run twice) may run. If the disk is full,
 //! health checks and reports continue too, and new frontends fail.
 //!
 //! The executor performs actions through the runtime, which is a client of the supervisor. The
-//! supervisor is the parent of the frontends, and outlives the agent (this process). A session is
-//! one connection to the leader.
+//! supervisor is the parent of the frontends, and outlives the agent. A session is one connection
+//! to the leader.
 //!
 //! Invariants:
 //! - Each frontend has at most one executor call in flight (a health check may overlap a stop).
@@ -101,11 +101,11 @@ pub(crate) enum ApplyError {
     Ended,
 }
 
-/// The delay between attempts to write the ledger.
+/// The delay between attempts to write the ledger or to remove an orphan.
 const WRITE_RETRY: Duration = Duration::from_secs(1);
 
-/// The grace period for stopping a frontend that has a process but no assignment, so that its
-/// configured grace period is unknown.
+/// The grace period for stopping an orphan: a frontend that has a process but no assignment, and
+/// therefore no configured grace period.
 const ORPHAN_GRACE: Duration = Duration::from_secs(30);
 
 impl Reconciler {

@@ -6,8 +6,8 @@
 //! A job is a frontend that runs a one-off command, such as `fleet run`. It runs under a session
 //! process, which serves the command's input and output.
 //!
-//! A frontend starts at most once. The supervisor keeps an exited process until [`Runtime::remove`]
-//! or [`Runtime::reset`], so a repeated start has no effect. All methods are idempotent.
+//! The supervisor keeps an exited process until [`Runtime::remove`] or [`Runtime::reset`]. Until
+//! then, a repeated start has no effect. All methods are idempotent.
 //!
 //! Plain processes are isolated by separate uids (if fleetd is root), `no_new_privs`, an empty
 //! capability set, Landlock, seccomp and cgroup limits. `fleet node describe` shows which of these
@@ -78,10 +78,9 @@ pub const UIDS: Range<u32> = 700_000..800_000;
 /// The default `PATH` of frontends.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// The capacity of the channels for exits.
 const EXIT_CHANNEL_CAPACITY: usize = 1024;
 
-/// How often a hook checks whether its container has started.
+/// The interval of polling for the start of a container, before a hook is run in it.
 const CONTAINER_POLL: Duration = Duration::from_millis(50);
 
 /// The state of a frontend in the runtime's inventory.

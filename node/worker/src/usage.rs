@@ -90,7 +90,6 @@ mod tests {
 
     use super::*;
 
-    /// docs/autoscaling.md states this size.
     #[test]
     fn a_reading_of_a_frontend_takes_at_most_24_bytes() {
         let usage = wire::FrontendUsage {

@@ -124,7 +124,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_input_decodes_as_with_prost_or_fails((sample, _) in pair(), at: prop::sample::Index, byte: u8) {
+    fn damaged_input_that_both_decoders_accept_has_the_same_name_and_id((sample, _) in pair(), at: prop::sample::Index, byte: u8) {
         let mut bytes = sample.encode();
         *at.get_mut(&mut bytes) = byte;
         if let (Ok(sample), Ok(reference)) = (Sample::decode(&bytes), Reference::decode(&bytes[..])) {

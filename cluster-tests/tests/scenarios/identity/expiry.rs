@@ -13,7 +13,7 @@ use fleet_cluster_tests::{clocks, faults, wait};
 use super::{Traffic, activate, check_writes, print_recovery, status, wait_for_recorded_addresses};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certificates_expire_under_load_and_while_nodes_are_off() -> Result<()> {
+async fn certificates_that_expire_under_load_or_while_nodes_are_off_are_renewed() -> Result<()> {
     if !clocks::available() {
         return Ok(());
     }
@@ -63,7 +63,7 @@ async fn certificates_expire_under_load_and_while_nodes_are_off() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_registered_node_with_its_committed_key_renews() -> Result<()> {
+async fn only_a_member_with_its_newest_key_renews_an_expired_certificate() -> Result<()> {
     if !clocks::available() {
         return Ok(());
     }

@@ -2,7 +2,7 @@
 
 use crate::{Time, scaling::Totals, time::Millis};
 
-/// After a longer gap, the CPU time in a sample cannot be assigned to a time. Shorter gaps are
+/// After a longer gap between two samples, it is unknown when the CPU was used. Shorter gaps are
 /// interpolated, so that scaling up works despite irregular reports.
 const MAX_USAGE_GAP: Millis = Millis::seconds(60);
 

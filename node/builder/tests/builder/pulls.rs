@@ -33,7 +33,7 @@ fn pulls_from_docker_registry_with_a_login() {
 }
 
 #[test]
-fn tokens_are_renewed_and_do_not_follow_redirects() {
+fn tokens_are_renewed_and_not_sent_to_the_target_of_a_redirect() {
     let Some(mut node) = Node::new() else { return };
     let image = Image::new();
     image.serve("127.0.0.3:80", |image, request| {
@@ -178,7 +178,7 @@ fn errors_name_the_cause_and_the_remedy() {
 }
 
 #[test]
-fn plain_http_outside_loopback_needs_insecure() {
+fn plain_http_outside_loopback_needs_the_insecure_flag() {
     let Some(mut node) = Node::new() else { return };
     node.sh("busybox ip address add 192.0.2.1/32 dev lo");
     Image::new().serve("192.0.2.1:5000", Image::respond);

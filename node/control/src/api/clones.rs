@@ -28,7 +28,7 @@ impl Clones for Api {
         let key = resolve::environment(&state, app.as_str(), &environment.name)?;
         let origin = origin(&state, &app, &request)?;
         // A source that does not exist is not an error here, because this may be a retry of a
-        // request that succeeded. Otherwise the Raft state machine rejects the command.
+        // request that succeeded. If it is not a retry, the Raft state machine rejects the command.
         let source = origin.settings(&state, &app).ok().flatten();
         let inheritance = source.map(|source| Inheritance::of(&state, source));
         let build = inheritance

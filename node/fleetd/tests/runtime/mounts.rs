@@ -72,7 +72,7 @@ async fn the_init_step_shares_empty_directories_that_end_with_the_frontend() {
 }
 
 #[tokio::test]
-async fn a_link_in_the_image_keeps_a_mount_inside_the_container() {
+async fn a_symlink_in_the_image_cannot_redirect_a_mount_to_the_host() {
     let Some(node) = Node::start().await else {
         return;
     };
@@ -97,7 +97,7 @@ async fn a_link_in_the_image_keeps_a_mount_inside_the_container() {
 }
 
 #[tokio::test]
-async fn privileges_and_host_paths_need_the_setting() {
+async fn privileges_and_host_paths_need_allow_privileged() {
     let Some(mut node) = Node::start().await else {
         return;
     };

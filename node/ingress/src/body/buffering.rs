@@ -45,7 +45,7 @@ pub(crate) struct Buffered {
     _memory: Option<Share>,
 }
 
-/// The client did not send its body.
+/// The client did not send its whole body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BufferError {
     TimedOut,

@@ -2,7 +2,7 @@
 //! that carry a full route table or a change to it.
 //!
 //! Routing never waits for the session. A new table is first applied, then stored, and only then
-//! acknowledged, so an acknowledged table survives a crash.
+//! acknowledged, so it survives a crash. If storing fails, the acknowledgement includes the error.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -63,7 +63,7 @@ pub(crate) struct Session {
     pub(crate) balancers: Arc<BalancerListeners>,
     pub(crate) control_status: watch::Sender<ControlStatus>,
     pub(crate) started: Instant,
-    /// The highest fencing token (Raft term and log index) of any applied order. An order with a
+    /// The highest fencing token (Raft term and log index) of any accepted order. An order with a
     /// lower one is rejected. The token is stored and reported as `obeyed`.
     pub(crate) fence: wire::Fence,
     pub(crate) report_state: ReportState,

@@ -12,7 +12,7 @@ use super::mock_upstream::MockUpstream;
 use super::tls::certificates::TestCertificate;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_share_a_connection_to_a_self_signed_upstream() {
+async fn connections_to_a_self_signed_upstream_are_reused() {
     for protocol in [Protocol::Http1Tls, Protocol::Http2Tls] {
         let upstream = MockUpstream::with_protocol(1, protocol).await;
         let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
@@ -29,7 +29,7 @@ async fn requests_share_a_connection_to_a_self_signed_upstream() {
             client.get(HOST, "/large").await;
             assert_eq!(client.response().await.body.len(), 32 << 10);
         }
-        // A request can arrive just before the previous one has returned its connection.
+        // Not exactly 1: a request can arrive before the previous one has freed its connection.
         assert!(upstream.connections() < 10, "{protocol:?}");
     }
 }

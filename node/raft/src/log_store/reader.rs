@@ -12,8 +12,8 @@ use super::recent::size;
 use crate::codec;
 use crate::types::{Entry, TypeConfig, Vote};
 
-/// The maximum size of the entries in one append. It is far below the receiver's limit
-/// ([`crate::transport::MAX_MESSAGE_BYTES`]), so one additional entry always fits.
+/// The maximum size of the entries in one append; a larger entry is sent alone. The receiver's
+/// limit ([`crate::transport::MAX_MESSAGE_BYTES`]) is far higher.
 const MAX_BATCH_BYTES: usize = 4 << 20;
 
 /// A handle for reading the log.

@@ -19,8 +19,7 @@ use super::{
 };
 
 impl Table {
-    /// Adopts each recorded process. Kills cgroups without a record, whose start was never
-    /// confirmed to a client.
+    /// Adopts each recorded process. If all records are readable, kills the cgroups that have none.
     pub(in super::super) fn adopt(&mut self, now: Now) -> std::io::Result<()> {
         let found = self.records.read_all()?;
         for path in &found.unreadable {
@@ -141,8 +140,8 @@ impl Table {
         self.kill_remaining_tree(&id, now);
     }
 
-    /// Handles a process from before a reboot. Those with `Restart::Always`, the control process
-    /// and the ingress, are forgotten, and the agent (the node's main daemon) starts them again.
+    /// Handles a process from before a reboot. Those with `Restart::Always` (the control process
+    /// and the ingress) are forgotten, and the agent (the node's main daemon) starts them again.
     /// Other processes are reported as exited, so that they are started again or replaced.
     fn handle_exit_by_reboot(&mut self, mut process: Process, now: Now) {
         let id = process.spec.id.clone();
@@ -162,7 +161,8 @@ impl Table {
         }
     }
 
-    /// Kills cgroups without a record. Their supervisor died between creating and recording them.
+    /// Kills cgroups that have no record. Their supervisor died before it recorded them, and so
+    /// before it confirmed their start to a client.
     fn kill_unrecorded(&self) {
         let Some(hierarchy) = &self.hierarchy else {
             return;

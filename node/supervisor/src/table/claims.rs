@@ -16,8 +16,8 @@ use super::{
 
 impl Table {
     /// Refuses a new process if another has the same exclusive claim, or if the processes with one
-    /// of its claims are frozen (paused while their files are copied). If the obstacle is about to
-    /// end, the refusal is `Refusal::Internal`, so that the client tries again.
+    /// of its claims are frozen (paused while their files are copied). For a freeze, or a process
+    /// that is already ending, the refusal is `Refusal::Internal`, so that the client tries again.
     pub(super) fn check_claims(&self, spec: &ProcessSpec) -> Result<(), Refused> {
         for claim @ Claim { name, exclusive } in &spec.claims {
             if self.freeze.as_ref().is_some_and(|it| it.claim == *name) {

@@ -142,7 +142,7 @@ impl Containers {
         fleet_container::recorded_status(&self.keeper_directory(id, name))
     }
 
-    /// Removes the writable layers of a frontend that has ended, and frees its ids.
+    /// Removes the writable layers of a frontend that has ended, and frees its user ids.
     pub(super) async fn remove(&self, id: FrontendId) -> Result<(), RuntimeError> {
         remove_tree(&self.directory(id)).await?;
         self.ranges().release(&Owner::Frontend(id));
@@ -187,8 +187,8 @@ impl Containers {
         })
     }
 
-    /// Returns the directory of the layers. Other users are denied access to it, because layers
-    /// have set-user-id files.
+    /// Restricts the directory of the layers to its owner and returns it. Layers can contain
+    /// set-user-id files.
     fn layer_store(&self, image: &ImageConfig) -> Result<PathBuf, RuntimeError> {
         if image.layers.is_empty() {
             return Err(RuntimeError::Permanent("the image has no files".into()));

@@ -159,7 +159,7 @@ impl From<&clap::Error> for Failure {
 }
 
 impl From<&Status> for Failure {
-    /// Converts an error from a server that is not retried. The module `connection` handles
+    /// Converts the final error status of a call. The module `connection` handles
     /// UNAVAILABLE and broken connections, because it knows whether the request may have been
     /// delivered.
     fn from(status: &Status) -> Self {

@@ -111,8 +111,8 @@ impl Session {
     }
 
     /// Returns the app of this command. The first of these applies: `-a`, FLEET_APP, the app with
-    /// the name of the working directory, the default app of the context (the saved cluster
-    /// settings). If the result is empty, the cluster uses its only app.
+    /// the name of the working directory, the default app of the context. If the result is empty,
+    /// the cluster uses its only app.
     pub(crate) async fn app(&mut self) -> Result<String> {
         if let Some(app) = self.explicit_app() {
             return Ok(app);

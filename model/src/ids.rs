@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_could_not_be_host_labels_are_refused() {
+    fn invalid_app_names_are_refused() {
         for bad in ["", "Shop", "1shop", "sh op", "shop-", "../x", "shöp", "a.b"] {
             assert!(AppName::parse(bad).is_err(), "{bad:?} was accepted");
         }

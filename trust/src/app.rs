@@ -52,7 +52,6 @@ impl AppStream {
         handshake.await.map(Self)
     }
 
-    /// Returns the underlying connection.
     #[must_use]
     pub fn tcp(&self) -> &TcpStream {
         self.0.get_ref().0

@@ -1,4 +1,4 @@
-//! Failover between addresses, and the errors when no node responds.
+//! Failover between addresses, and the errors when no node handles the request.
 
 use std::time::{Duration, Instant};
 
@@ -118,7 +118,7 @@ async fn an_unresponsive_node_times_out() {
 }
 
 #[tokio::test]
-async fn the_hint_for_a_wrong_token_names_its_source() {
+async fn the_hint_for_a_wrong_token_names_the_variable_to_set() {
     let fake = Fake::default();
     fake.fail_next(Status::unauthenticated("the secret is wrong"));
     let address = fake.serve().await;

@@ -20,7 +20,7 @@ async fn a_release_that_cannot_run_fails_with_its_last_output() -> Result<()> {
     let cli = cluster.cli.in_dir(&sources.repository.dir);
     let api = cluster.api(0)?;
     let before = cluster.frontends();
-    let load = app::traffic(cluster.ingresses(), 60).start();
+    let traffic = app::traffic(cluster.ingresses(), 60).start();
 
     for (fault, last_line) in [
         ("exit", "exits at once because FAIL is set"),
@@ -45,7 +45,7 @@ async fn a_release_that_cannot_run_fails_with_its_last_output() -> Result<()> {
         .await?;
         ensure!(
             reason.contains(last_line),
-            "{fault}: no last lines in {reason:?}"
+            "{fault}: the app's last output is not in {reason:?}"
         );
         if fault == "exit" {
             ensure!(
@@ -68,7 +68,7 @@ async fn a_release_that_cannot_run_fails_with_its_last_output() -> Result<()> {
         after == before,
         "the frontends of the active release changed: {before:?}, {after:?}"
     );
-    let history = load.stop_without_failures().await?;
+    let history = traffic.stop_without_failures().await?;
     ensure!(
         app::responses_from(&history, "good") == history.sent(),
         "{:?}",

@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_left_behind() -> Result<()> {
+async fn a_stop_completes_requests_and_leaves_nothing_behind() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
     Shop::deploy(&cluster, "one").await?;
     let ingress = cluster.nodes[0].http();

@@ -1,4 +1,4 @@
-//! Two data directories must not rejoin: a copy of a running node's, and that of a removed node.
+//! A node must not rejoin with a copy of a running node's data directory, or after its removal.
 //! Each is refused with advice, and the cluster is not affected.
 
 use anyhow::{Context as _, Result, ensure};
@@ -24,7 +24,7 @@ async fn copied_and_removed_nodes_are_refused_with_advice() -> Result<()> {
     cluster.wait_until_ready().await?;
 
     let mut removed = cluster.nodes.remove(last);
-    let outcome = check_removed_node_is_refused(&cluster, &mut removed).await;
+    let outcome = check_refusal_and_new_join(&cluster, &mut removed).await;
     removed.end()?;
     outcome?;
     cluster.end()
@@ -67,7 +67,8 @@ async fn check_copy_is_refused(cluster: &Cluster, copy: &mut Node, original: usi
     Ok(())
 }
 
-async fn check_removed_node_is_refused(cluster: &Cluster, node: &mut Node) -> Result<()> {
+/// Removes `node`, which has id 3. It is refused until it leaves and joins with a new id.
+async fn check_refusal_and_new_join(cluster: &Cluster, node: &mut Node) -> Result<()> {
     node.end()?;
     let name = node.name.clone();
     cluster

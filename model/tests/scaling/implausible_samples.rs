@@ -116,7 +116,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, failure_persistence: None, ..ProptestConfig::default() })]
 
     /// A demand of 2,000 millicores at a CPU target of 50 % needs four frontends, and no fault may
-    /// remove one. `CheckedState` also checks that the count stays within the scaling limits.
+    /// remove one.
     #[test]
     fn no_implausible_sample_lowers_a_count_that_is_needed(faults in vec((0..30_u64, fault()), 1..12)) {
         let mut cluster = Cluster::new();
@@ -138,7 +138,7 @@ proptest! {
 }
 
 #[test]
-fn a_clock_that_is_set_back_restarts_the_windows() {
+fn a_clock_that_is_set_back_does_not_change_the_count() {
     let mut cluster = Cluster::new();
     cluster.target(50);
     cluster.demand = 2_000;

@@ -193,7 +193,6 @@ fn parse(text: &str) -> Result<Digest, Status> {
         .ok_or_else(|| Status::invalid_argument("a digest is 64 lowercase hexadecimal digits"))
 }
 
-/// Converts a store error to a gRPC status.
 fn status(error: store::Error) -> Status {
     tracing::warn!(%error, "the artefact store failed");
     match error {

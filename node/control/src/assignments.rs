@@ -47,7 +47,7 @@ pub(super) struct SentAssignments {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Instruction {
-    /// A job that may not start yet.
+    /// Sends a job to the worker without permission to start it.
     Prepare,
     Run,
     Stop,
@@ -243,9 +243,8 @@ fn service_assignment(
     })
 }
 
-/// Describes a blob and where a worker can download it. Lists all control nodes, starting with
-/// those known to have the blob. The other control nodes may have copied the blob by the time the
-/// worker asks for it.
+/// Describes an artefact and where to download it: all control nodes, starting with `replicas`,
+/// which are known to have it. The others may have copied it by the time the worker asks.
 pub(super) fn artefact(
     state: &State,
     digest: &Digest,

@@ -21,7 +21,7 @@ pub(super) async fn run(session: &mut Session, verb: TokenVerb) -> Result {
                 uses: uses.unwrap_or_default(),
             };
             let response = session.write(TrustClient::create_token, request).await?;
-            // The cluster stores only a hash of the token, so the response to a retry lacks it.
+            // The cluster stores only a hash, so the response to a retry lacks the token.
             if response.token.is_empty() {
                 return Err(Failure::failed(
                     "the token was created, but the response with its secret was lost",

@@ -12,9 +12,9 @@ use crate::local_file::read_limited;
 use crate::output::decode;
 use crate::session::Session;
 
-/// The cluster's limit for a script, which the client checks in order to stop reading early.
+/// The cluster's limit for a script. The client checks only [`MAX_INPUT_BYTES`].
 const MAX_SCRIPT_BYTES: usize = 256 << 10;
-/// A script of the maximum size as UTF-16 with CRLF is smaller than this.
+/// The most that such a script can take as UTF-16 with CRLF and a byte order mark.
 const MAX_INPUT_BYTES: usize = 4 * MAX_SCRIPT_BYTES + 2;
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -1,5 +1,5 @@
 //! An app with PostgreSQL and Redis as resources: servers that its manifest declares and fleet
-//! runs. A job is the process of `fleet run`.
+//! runs.
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
@@ -37,7 +37,7 @@ services:
 const COUNT: &str = r#"psql "$DATABASE_URL" -Atc 'select count(*) from starts'"#;
 
 #[test]
-fn services_and_jobs_keep_their_data_across_deploys_and_restarts() -> Result<()> {
+fn resources_keep_their_data_across_deploys_and_restarts() -> Result<()> {
     // Build these images first: that may need the network, which `isolated` cuts off.
     if images::check_machine().is_ok() {
         images::base_image("redis")?;

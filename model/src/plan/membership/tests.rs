@@ -192,7 +192,7 @@ fn a_member_is_unreachable_after_ten_minutes_and_reachable_on_its_next_response(
 
 /// `fleet node promote` sets `Vote::Always`, and `fleet node demote` sets `Vote::Never`.
 #[test]
-fn promote_and_demote_take_priority() {
+fn promote_and_demote_override_the_automatic_choice_of_voters() {
     let mut cluster = Cluster::new(&[""; 4]);
     cluster.change(4, |node| node.vote = Vote::Always).settle();
     assert_eq!(cluster.voters(), [1, 2, 4]);
@@ -218,8 +218,8 @@ fn any_node() -> impl Strategy<Value = (u8, u8, bool, bool, bool, u64)> {
 }
 
 proptest! {
-    /// For any node settings and failures, the changes converge to a non-empty set of voters. It
-    /// does not shrink below the target size for the eligible nodes.
+    /// For any node settings and failures, the changes converge to a non-empty set of voters. If
+    /// it shrinks, then not below the target size for the eligible nodes.
     #[test]
     fn membership_changes_converge(nodes in proptest::collection::vec(any_node(), 1..9)) {
         let mut cluster = Cluster::new(&vec![""; nodes.len()]);

@@ -39,6 +39,7 @@ fn range_and_mtu_follow_the_routes_of_the_machine() {
         let _router = Namespace::neighbor("wan", "192.0.2");
         sh("ip link set wan mtu 1400
             for to in default 128.0.0.0/1 10.0.0.0/8; do ip route add $to via 192.0.2.2; done");
+        // The default range is in 10.0.0.0/8, which now has a route, so 172.29.* is chosen.
         for (settings, prefix) in [
             (AUTOMATIC_RANGE, "172.29."),
             (AUTOMATIC_RANGE, "172.29."),

@@ -107,7 +107,7 @@ fn a_backup_restores_the_state_and_artefacts() {
 }
 
 #[test]
-fn each_kind_of_damage_has_its_own_error() {
+fn damaged_files_and_unknown_formats_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (state, store, object) = cluster(&dir);
     let bytes = write_backup(&state, &store, Some(vec![object]));

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn next_returns_none_without_addresses() {
+    fn there_is_no_next_address_until_one_is_known() {
         let mut addresses = addresses(&[]);
         assert_eq!(addresses.search.next_address(), None);
         assert!(!addresses.search.replace(Vec::new()));

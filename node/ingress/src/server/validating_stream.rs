@@ -62,7 +62,7 @@ pub(crate) struct ValidatingStream<S> {
     validator: Validator,
     /// The validator has found a violation, so no more input is read from `stream`.
     rejected: bool,
-    /// Writes interim (1xx) responses, such as 103 Early Hints, past hyper.
+    /// Writes interim (1xx) responses, such as 103 Early Hints, bypassing hyper.
     interim: InterimWriter,
     /// For a partly received request head. Most heads arrive in one read and need no timer.
     head_deadline: Deadline,
@@ -330,7 +330,7 @@ mod tests {
         assert_eq!(protocol, Protocol::Http2);
         let stream = WriteTimeout::new(server, limit::SEND_TIMEOUT);
         let mut validating_stream = ValidatingStream::http2(stream, prefix, Arc::default());
-        let (mut yields, mut read) = (1, 0);
+        let (mut turns, mut read) = (1, 0);
         let mut buffer = [0; 10 * 17];
         while read < PREFACE.len() + 500 * ping.len() {
             let step = std::future::poll_fn(|cx| {
@@ -341,12 +341,12 @@ mod tests {
             match step.await {
                 Poll::Ready(step) => read += step.unwrap(),
                 Poll::Pending => {
-                    yields += 1;
+                    turns += 1;
                     // The stream yielded voluntarily, and has woken its own task.
                     tokio::task::yield_now().await;
                 }
             }
         }
-        assert!((6..=8).contains(&yields), "{yields} yields for 500 frames");
+        assert!((6..=8).contains(&turns), "{turns} turns for 500 frames");
     }
 }

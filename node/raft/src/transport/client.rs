@@ -1,4 +1,4 @@
-//! The client for calls to one peer: votes and leadership transfers.
+//! The client for one peer. Its calls for appends and snapshots are in sibling modules.
 
 use std::future::Future;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Counts consecutive results of startup and liveness checks.
+//! Counts the results of startup and liveness checks towards their thresholds.
 
 use fleet_model::assignment::{CheckKind, RepeatedCheck};
 
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn thresholds_count_consecutive_results() {
+    fn failures_add_up_until_enough_checks_pass_in_a_row() {
         let cases = [
             (1, 3, "---", "..f"),
             (1, 3, "--+--+---", "..p..p..f"),

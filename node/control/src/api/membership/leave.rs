@@ -1,10 +1,9 @@
 //! Removes a node that asks to leave, in four steps: move its frontends, remove it from Raft, copy
 //! the artefacts (stored builds and snapshots) that only it has, and delete its record.
 //!
-//! Each step is committed, so a retry continues at the same step, also on a new leader. The leader
-//! runs the procedure, because the leaving node stops receiving the log after the second step. If
-//! the leader itself leaves, it transfers leadership and then forwards the request to the new
-//! leader.
+//! The progress is replicated, so a retry continues at the same step, also on a new leader. The
+//! leader runs the procedure, because the leaving node stops receiving the log after the second
+//! step. If the leader itself leaves, it transfers leadership and then forwards the request.
 
 use std::time::Duration;
 
@@ -69,7 +68,7 @@ impl Service {
         Ok(LeaveResponse {})
     }
 
-    /// Commits one step. Each step has its own request id, so it takes effect once.
+    /// Commits `change` with a request id that includes `step`, so that it takes effect once.
     async fn commit_step(
         &self,
         request: &LeaveRequest,

@@ -112,7 +112,7 @@ impl Balancer {
         self.routes.balancers[0].pool.as_mut().unwrap()
     }
 
-    /// Starts an ingress process, and waits until it has opened its ports.
+    /// Starts an ingress, and waits until it has opened its ports.
     pub(super) async fn start(&self) -> Ingress {
         self.control.set_table(self.table());
         let ingress = self.setup.start();

@@ -76,7 +76,7 @@ impl Cluster {
         cluster
     }
 
-    /// Promotes the next release until half of the frontends are replaced and one more has just
+    /// Rolls out the second build until half of the frontends are replaced and one more has just
     /// become healthy.
     fn roll_half_way(&mut self) {
         self.promote("bbbb222");
@@ -87,7 +87,8 @@ impl Cluster {
         }
     }
 
-    /// Plans and simulates the workers until `max_healthy` frontends have become healthy.
+    /// Plans and simulates the workers until no frontend is starting, or `max_healthy` more have
+    /// become healthy.
     fn settle(&mut self, max_healthy: u32) {
         let mut healthy = 0;
         loop {

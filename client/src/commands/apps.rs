@@ -1,4 +1,4 @@
-//! `fleet apps`: lists, creates, deletes and locks apps.
+//! `fleet apps`: lists, shows, creates, deletes and locks apps, and cancels a deploy.
 
 use fleet_proto::v1::apps_client::AppsClient;
 use fleet_proto::v1::{

@@ -426,7 +426,7 @@ fn join_tokens_and_node_init() {
 }
 
 #[test]
-fn states_of_a_newer_cluster_are_unknown() {
+fn an_unset_or_unrecognised_app_status_prints_as_unknown() {
     let app = App {
         status: 99,
         ..Default::default()

@@ -22,7 +22,6 @@ pub(crate) fn step_line(second: u64, source: &str, text: &str) -> ProgressLine {
     }
 }
 
-/// Returns the final line of a progress stream.
 pub(crate) fn final_line(outcome: ProgressOutcome, text: &str) -> ProgressLine {
     ProgressLine {
         text: text.to_owned(),
@@ -103,7 +102,7 @@ async fn release_commands_print_the_output_of_convox() {
 }
 
 #[tokio::test]
-async fn a_dirty_work_tree_is_not_described_by_its_commit() {
+async fn build_uses_the_commit_only_for_a_clean_work_tree_and_prints_ids() {
     let fake = Fake::default();
     let address = fake.serve().await;
     let repository = Repository::new("my commit message");

@@ -117,7 +117,7 @@ impl Cluster {
         .await
     }
 
-    /// Waits until a release is active and no rollout (switch between releases) is in progress.
+    /// Waits until `release` is active and no rollout (switch between releases) is in progress.
     pub async fn wait_until_active(
         &self,
         app: &str,

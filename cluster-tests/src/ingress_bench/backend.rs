@@ -56,7 +56,7 @@ async fn serve(mut stream: TcpStream) -> std::io::Result<()> {
 }
 
 /// Returns the length of the first request if it is complete. The clients send `Content-Length`, so
-/// the proxies never use chunked encoding.
+/// the proxies under test never use chunked encoding.
 fn request_length(bytes: &[u8]) -> Option<usize> {
     let end = bytes.windows(4).position(|window| window == b"\r\n\r\n")? + 4;
     let head = std::str::from_utf8(&bytes[..end])

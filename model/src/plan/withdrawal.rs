@@ -1,9 +1,9 @@
 //! Stops withdrawn frontends (those removed from the route table), and removes those that have
 //! ended.
 //!
-//! A frontend is stopped only after every live ingress has confirmed a route table without it, and
-//! its requests have ended or exceeded the drain time. An ingress is live if it has reported to the
-//! leader recently, and otherwise silent.
+//! A frontend is stopped only after the ingresses have confirmed a route table without it, and its
+//! requests have ended or exceeded the drain time. The wait for a silent ingress, one that has not
+//! reported to the leader recently, has a time limit, and some frontends skip it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Extra time after the drain time, in which ingresses close open-ended connections such as
-/// WebSockets. Their drain time starts only when they receive the withdrawal.
+/// WebSockets. An ingress counts the drain time only from when it receives the withdrawal.
 const CLOSE_TIME: Millis = Millis::seconds(3);
 
 pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) {
@@ -110,8 +110,8 @@ fn stop_or_wait(
     None
 }
 
-/// Returns the silent ingresses that may still route to a withdrawn frontend, so that it keeps
-/// running. Singletons (services that must never run twice) and agent services (one frontend per
+/// Returns the silent ingresses that may still route to a withdrawn frontend and so delay its
+/// stop. Singletons (services that must never run twice) and agent services (one frontend per
 /// node) do not wait: their replacement cannot start before they stop, so one dead ingress would
 /// take the service down.
 pub(super) fn blocking_silent_ingresses(

@@ -8,8 +8,8 @@ use crate::{
 impl State {
     /// Returns a custom domain of the environment that the certificate does not cover. Without
     /// custom domains, returns the first generated host (one under the cluster's domain) if the
-    /// certificate covers none of them. Ignores wildcard hosts. Returns `None` for the built-in
-    /// self-signed certificate and for one that is not issued yet.
+    /// certificate covers no generated host. Ignores wildcard hosts. Returns `None` for the
+    /// built-in self-signed certificate and for one that is not issued yet.
     #[must_use]
     pub fn uncovered_host(&self, key: &EnvironmentKey, certificate: &str) -> Option<String> {
         let issued = self.certificates.get(certificate)?.issued.as_deref()?;

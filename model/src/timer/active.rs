@@ -38,7 +38,7 @@ pub(crate) fn active_release<'a>(state: &'a State, key: &EnvironmentKey) -> Opti
     })
 }
 
-/// The timers that run in an environment, by name.
+/// The timers that run in an environment, sorted by name.
 pub fn active<'a>(state: &'a State, key: &EnvironmentKey) -> impl Iterator<Item = ActiveTimer<'a>> {
     let loaded = active_release(state, key);
     let timers = state.timers.get(key).into_iter().flatten();

@@ -11,8 +11,8 @@ use crate::{
 /// Returns the mounts of a frontend or job (a one-off or scheduled command) on `node`, parents
 /// before the mounts inside them.
 ///
-/// A volume that was destroyed or replaced on another node is left out. The frontends and jobs that
-/// mount it are already stopping.
+/// A volume is left out if it was destroyed, or if its replacement is on another node. The
+/// frontends and jobs that mount it are already stopping.
 #[must_use]
 pub fn resolve(
     state: &State,

@@ -1,14 +1,14 @@
-//! Reads artefacts, which contain the files of a build. They are tar archives, plain or compressed
-//! with gzip or zstd.
+//! Reads and packs artefacts, which contain the files of a build. They are tar archives, plain or
+//! compressed with gzip or zstd.
 //!
 //! An archive is untrusted input. One parser ([`walk`]) reads it and accepts only directories,
 //! regular files and links that stay inside the archive. It is strict wherever two parsers could
 //! disagree, so the inspected content is also the unpacked content. [`inspect`] and [`unpack`] both
-//! use that parser, so they refuse the same archives.
+//! use that parser.
 //!
-//! The manifest must be at the root of the archive. An archive with everything in one top directory
-//! is refused with a hint, because stripping that directory would change the meaning of relative
-//! links after they were checked.
+//! [`inspect`] also requires a manifest at the root. It refuses an archive with everything in one
+//! top directory, because stripping that directory would change the meaning of relative links after
+//! they were checked.
 //!
 //! Owners, set-user-id bits and extended attributes are dropped. Sparse files and devices are
 //! refused.

@@ -38,8 +38,8 @@ pub(crate) fn build(job: &Job, cache: &Cache, spec: &Dockerfile) -> Result<Built
     let buildah_needs_no_workaround =
         matches!(&for_buildah, Ok((_, adapted)) if !adapted.needs_workaround);
     mounts::enter_namespace()?;
-    // Use Docker if buildah cannot build this Dockerfile, or if buildah needs a workaround, such as
-    // rewritten lines, and Docker is recent enough to support heredocs and `--link`.
+    // Use Docker if buildah cannot build this Dockerfile. If buildah can, but only with a
+    // workaround such as rewritten lines, prefer a Docker that supports heredocs and `--link`.
     if !buildah_needs_no_workaround
         && let Some(version) = docker::version()
         && (for_buildah.is_err() || docker::has_current_syntax(&version))

@@ -131,8 +131,8 @@ impl<'a> Container<'a> {
         })
     }
 
-    /// Sets up outbound and inbound traffic, and the links: ports of resources (databases and
-    /// caches) and other services that the container reaches by host name.
+    /// Sets up outbound and inbound traffic, and the links: the ports that the container reaches by
+    /// host name, which belong to resources (databases and caches) or to other services.
     fn connect(&self) -> Result<Vec<Proxy>, Error> {
         let Some(container_network) = &self.spec.network else {
             return Ok(Vec::new());

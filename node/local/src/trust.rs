@@ -68,7 +68,7 @@ impl Trust {
         self.0.load().credentials.clone()
     }
 
-    /// Returns the start and the end of the certificate's lifetime.
+    /// Returns the certificate's nominal start, which only schedules renewal, and its expiry.
     #[must_use]
     pub fn validity(&self) -> (SystemTime, SystemTime) {
         let loaded = self.0.load();
@@ -79,7 +79,7 @@ impl Trust {
     #[must_use]
     pub fn is_valid(&self, now: SystemTime) -> bool {
         let loaded = self.0.load();
-        // `begins` only schedules the renewal. The certificate itself is valid earlier too.
+        // The certificate is also valid before its nominal start, `begins`.
         (loaded.begins..loaded.expires).contains(&now)
             || loaded.credentials.accepts(&loaded.certificate, now)
     }

@@ -210,7 +210,7 @@ pub(super) fn networks(node: &Node, name: &str) -> Result<Vec<String>, ManifestE
     items(node, name, manifest::network)
 }
 
-/// Reads a list of strings, or one comma-separated string.
+/// Reads a string or a list of strings, and splits each at commas.
 fn items(
     node: &Node,
     name: &str,

@@ -209,8 +209,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 }
 
 /// Writes a snapshot. A failure, such as a full disk, must not stop Raft, so this then returns the
-/// previous snapshot. openraft sees that it is not newer, purges nothing, and retries after the
-/// usual number of entries.
+/// previous snapshot, if there is one. openraft sees that it is not newer, purges nothing, and
+/// retries when the next snapshot is due.
 fn write_or_return_previous(
     snapshots: &SnapshotDir,
     meta: SnapshotMeta,

@@ -26,10 +26,10 @@ use super::clock::Now;
 /// Size at which a log file is rotated.
 pub(super) const FILE_LIMIT: u64 = 4 << 20;
 
-/// The number of lines in an exit report.
+/// The number of last lines that are reported when a process exits.
 pub(super) const LAST_LINES: usize = 20;
 
-/// The maximum length of a line in an exit report, which keeps the report below 8 KiB.
+/// The maximum length of each of those lines, which keeps the report below 8 KiB.
 const LAST_LINE_LIMIT: usize = 400;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_joined_across_reads_and_marked() {
+    fn lines_are_joined_across_reads_and_prefixed_with_time_and_stream() {
         let dir = tempfile::tempdir().unwrap();
         let mut log = Log::open(dir.path(), FILE_LIMIT).unwrap();
         log.append(Stream::Out, b"one\ntw", epoch(), &mut Queue::default());

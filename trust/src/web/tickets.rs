@@ -47,7 +47,7 @@ impl TicketKeys {
     }
 
     /// Encrypts with a random 96-bit nonce. A key is used for half a day. At 10,000 handshakes per
-    /// second, the probability of a nonce collision is 2^-37.
+    /// second, the probability of a nonce collision is below 2^-39.
     pub(super) fn seal(&self, plain: &[u8]) -> Option<Vec<u8>> {
         let key = self.key(self.current)?;
         let (id, nonce) = (

@@ -122,7 +122,6 @@ impl releases_server::Releases for Fake {
 }
 
 impl Fake {
-    /// Returns the receipt of a rollout of `release`.
     fn rollout_receipt(&self, call: &Call, release: &str) -> Receipt {
         let mut receipt = self.receipt(call, WaitGoal::Promoted);
         receipt.release_id = release.to_owned();

@@ -153,8 +153,7 @@ async fn crash(
 
         let output = deploy.wait_with_output().await?;
         if !output.status.success() {
-            // The deploy may fail only if the killed process was building or starting its
-            // container.
+            // The deploy may fail only if its builder or its new keeper was killed.
             let may_fail =
                 victim == Victim::Builder || (phase, victim) == (Phase::Start, Victim::Keeper);
             ensure!(may_fail && output.status.code() == Some(1), "{output:?}");

@@ -20,7 +20,7 @@ fn observation(applied_route_version: u64) -> IngressObservation {
 }
 
 #[test]
-fn a_dead_ingress_is_dropped_when_its_successor_connects() {
+fn a_disconnected_ingress_is_dropped_when_its_successor_connects() {
     let observations = ObservationStore::default();
     let node = NodeId(1);
     observations.ingress_opened(node, 7, observation(3));
@@ -41,7 +41,7 @@ fn a_dead_ingress_is_dropped_when_its_successor_connects() {
 /// A duplicate is a second machine with the same node identity. An incarnation is one run of the
 /// agent: the boot id of its machine and a random number.
 #[test]
-fn a_duplicate_node_is_distinguished_from_a_restart() {
+fn a_duplicate_node_is_distinguished_from_a_restarted_agent() {
     let observations = ObservationStore::default();
     let node = NodeId(1);
     let incarnation_of = |boot: &str, nonce| Incarnation {
@@ -64,7 +64,7 @@ fn a_duplicate_node_is_distinguished_from_a_restart() {
             is_first_report: true
         })
     );
-    // The leader's clock has jumped. Open sessions and reported duplicates are remembered.
+    // `restart` handles a jump of the leader's clock. It keeps sessions and reported duplicates.
     observations.restart(Time(1_250));
     assert_eq!(
         open(&copy, 1_300),
@@ -81,7 +81,7 @@ fn a_duplicate_node_is_distinguished_from_a_restart() {
     observations.worker_closed(node, &original);
     let next = incarnation_of("a", 4);
     assert_eq!(open(&next, 1_500), Ok(()), "the agent was restarted");
-    assert_eq!(open(&copy, 4_500), Ok(()), "the first is unresponsive");
+    assert_eq!(open(&copy, 4_500), Ok(()), "`next` is unresponsive");
     observations.worker_closed(node, &next);
     assert_eq!(
         open(&next, 4_600),
@@ -192,7 +192,7 @@ fn only_measurements_of_autoscaled_services_wake_the_planner() {
     assert_eq!(
         services_to_evaluate_count(&observations.snapshot()),
         0,
-        "reading does not consume measurements"
+        "`snapshot` does not consume measurements"
     );
     assert_eq!(
         services_to_evaluate_count(&observations.take_for_plan(Time(2_000))),

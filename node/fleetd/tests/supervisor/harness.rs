@@ -161,12 +161,10 @@ pub(crate) async fn info(supervisor: &Supervisor, name: &str) -> ProcessInfo {
         .expect("process is listed")
 }
 
-/// Sleeps between two polls.
 pub(crate) async fn poll_delay() {
     tokio::time::sleep(Duration::from_millis(5)).await;
 }
 
-/// Waits until `condition` is true.
 pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let start_time = Instant::now();
     while !condition() {

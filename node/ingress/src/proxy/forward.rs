@@ -222,7 +222,6 @@ impl Proxy {
     }
 }
 
-/// Builds the request head for the upstream.
 fn upstream_request<'a>(
     client: &'a Client,
     request: &mut Request<RequestBody>,
@@ -302,7 +301,6 @@ fn error_page_for(
     page
 }
 
-/// Adds `Connection: close`.
 pub(crate) fn set_connection_close<B>(response: &mut Response<B>) {
     response
         .headers_mut()

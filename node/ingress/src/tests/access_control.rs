@@ -1,6 +1,6 @@
-//! Allowlists, request limits, and client addresses behind proxies. The route table calls an
-//! allowlist `admitted`, its own version `generation`, and the upstreams of one service a pool. An
-//! `in_flight` limit of 0 means unlimited.
+//! Allowlists, request limits, and client addresses behind proxies. In the route table,
+//! `admitted` is an allowlist, `generation` is the table's version, and a pool is the upstreams of
+//! one service. An `in_flight` limit of 0 means unlimited.
 
 use std::num::NonZeroU32;
 
@@ -231,8 +231,8 @@ async fn concurrent_requests_are_limited_per_environment() {
         ..wire::RouteLimit::default()
     });
     let (control, ingress) = start_ingress(routes.clone()).await;
-    let mut blocked = [ingress.connect().await, ingress.connect().await];
-    for client in &mut blocked {
+    let mut in_flight = [ingress.connect().await, ingress.connect().await];
+    for client in &mut in_flight {
         client.get(HOST, "/blocked").await;
     }
     upstream.wait_for_requests(2).await;
@@ -252,7 +252,7 @@ async fn concurrent_requests_are_limited_per_environment() {
     assert_eq!(status(&mut client, "").await, 429);
     assert_eq!(upstream.requests().len(), 2);
     // A finished response frees a permit, and so does a client that disconnects.
-    let [mut connected_client, disconnecting_client] = blocked;
+    let [mut connected_client, disconnecting_client] = in_flight;
     drop(disconnecting_client);
     let wait_for_permit = async {
         while status(&mut client, "").await != 200 {
@@ -279,23 +279,23 @@ async fn each_address_has_its_own_rate_limit() {
     });
     let (_control, ingress) = start_behind_proxy(routes, true).await;
     let mut client = ingress.connect().await;
-    let mut count_admitted = async |address: &str, attempts: usize| {
-        let mut admitted = 0;
+    let mut count_served = async |address: &str, attempts: usize| {
+        let mut served = 0;
         for _ in 0..attempts {
             let response = request(&mut client, &format!("X-Forwarded-For: {address}\r\n")).await;
             match response.status {
-                200 => admitted += 1,
+                200 => served += 1,
                 429 => assert!(response.header("retry-after").is_some()),
                 other => panic!("{other}"),
             }
         }
-        admitted
+        served
     };
     let started_at = std::time::Instant::now();
-    let first = count_admitted("192.0.2.1", 20).await;
-    let other = count_admitted("192.0.2.2", 3).await;
+    let first = count_served("192.0.2.1", 20).await;
+    let other = count_served("192.0.2.2", 3).await;
     // An IPv6 /64 counts as one address.
-    let ipv6 = count_admitted("2001:db8::1", 2).await + count_admitted("2001:db8::2", 18).await;
+    let ipv6 = count_served("2001:db8::1", 2).await + count_served("2001:db8::2", 18).await;
     let seconds = 1 + usize::try_from(started_at.elapsed().as_secs()).unwrap();
     assert!((3..=3 + seconds).contains(&first), "{first} in {seconds} s");
     assert_eq!(other, 3, "addresses are limited separately");

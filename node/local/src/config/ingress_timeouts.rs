@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::file::File;
 use super::{Flags, SettingsError};
 
-/// The configured values, in seconds. `None` selects the default. Such a value is left out of the
+/// The configured values, in seconds. `None` selects the default, and is left out of the
 /// settings file for child processes, because version 0.1.0 refuses settings that it does not know.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IngressTimeouts {

@@ -18,7 +18,7 @@ const LOG: &str = "log";
 const META: &str = "meta";
 const MARK_FILE: &str = "durable-mark";
 
-/// An open database. Only one process can open it at a time.
+/// An open database. Only one process can open it for writing at a time.
 pub struct Rocks {
     db: DB,
     mark: MarkFile,

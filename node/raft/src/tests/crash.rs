@@ -1,6 +1,6 @@
 //! Power failures and failing disks. Acknowledged writes survive, others may be lost, and nothing
-//! is acknowledged after a failed fsync. The mark is the separate record of the highest durable
-//! index and term.
+//! is acknowledged after a failed fsync. The mark is a separate record of an index and a term that
+//! are known to be durable.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -81,7 +81,7 @@ async fn a_power_failure_loses_only_unacknowledged_entries() {
         assert_eq!(
             indexes(&mut store).await,
             [1, 2, 3, 4, 5, 6],
-            "readable before it is durable"
+            "entries must be readable before they are durable"
         );
         for flushed in &mut waiting {
             assert!(flushed.try_recv().is_err(), "acknowledged before the sync");
@@ -100,7 +100,7 @@ async fn a_power_failure_loses_only_unacknowledged_entries() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_vote_is_not_cast_before_it_is_durable() {
+async fn saving_a_vote_waits_for_the_sync() {
     let disk = MemoryDisk::new();
     let mut store = open(&disk);
     store.save_vote(&vote(1)).await.unwrap();
@@ -190,7 +190,7 @@ async fn a_failed_sync_poisons_the_store_permanently() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn gaps_are_refused_and_conflicts_are_truncated() {
+async fn gaps_are_refused_and_truncations_and_purges_survive_a_crash() {
     let disk = MemoryDisk::new();
     let mut store = open(&disk);
     append(&mut store, (1..=5).map(|index| entry(1, index)).collect())
@@ -344,7 +344,9 @@ async fn a_disk_that_lost_durable_entries_is_refused() {
         .write(vec![Op::TruncateEntries(index..index + 9)])
         .unwrap();
     let result = Consensus::start(options(&dir), Arc::new(damaged), Journal::default()).await;
-    let error = result.err().expect("voted with a shorter log than it had");
+    let error = result
+        .err()
+        .expect("started with a shorter log than it had");
     assert!(matches!(error, OpenError::LostTail { .. }), "{error}");
     assert_eq!(error.exit_code(), 3);
 }

@@ -29,7 +29,6 @@ use super::{
 /// The event stream ends if the subscriber falls this far behind.
 const MAX_UNREAD_EVENTS: usize = 4096;
 
-/// The capacity of the send queue.
 const MAX_UNSENT_CALLS: usize = 256;
 
 /// A handle to one connection, cheap to clone. The clones share the event receiver until a
@@ -43,8 +42,7 @@ pub(super) struct Connection {
     pub(super) peer_pid: Option<u32>,
 }
 
-/// The pending calls. `calls` is `None` after the connection is lost, so that a new call fails
-/// instead of waiting.
+/// `calls` is `None` after the connection is lost, so that a new call fails instead of waiting.
 struct PendingCalls {
     last_number: u64,
     calls: Option<HashMap<u64, oneshot::Sender<Result<Response, Error>>>>,

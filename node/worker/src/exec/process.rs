@@ -65,9 +65,9 @@ fn run() -> anyhow::Result<ExitStatus> {
     );
     let (directory, listener) =
         listen(&path).with_context(|| format!("cannot create a socket in {}", path.display()))?;
-    // Sync the directory, so that the command cannot run twice. A tool needs no sync because a
-    // second run would change nothing without input from a client, and a job is already recorded in
-    // the worker's state file.
+    // Make the new directory durable, so that the command cannot run twice. A tool needs no sync
+    // because a second run would change nothing without input from a client, and a job is already
+    // recorded in the worker's state file.
     if let (Kind::Exec { tool: false, .. }, Some(parent)) = (&config.kind, path.parent()) {
         File::open(parent)
             .and_then(|parent| parent.sync_all())

@@ -120,7 +120,7 @@ fn archives_from_git_and_tar_are_accepted() {
 }
 
 #[test]
-fn fleet_yml_takes_precedence_over_convox_yml() {
+fn inspect_prefers_fleet_yml_at_the_root_and_reports_totals() {
     let manifest_of = |tar: Tar| {
         let found = inspect(&tar.end()[..], &Limits::default())
             .map_err(message)
@@ -148,7 +148,7 @@ fn fleet_yml_takes_precedence_over_convox_yml() {
 }
 
 #[test]
-fn an_existing_directory_is_kept_and_leftovers_are_removed() {
+fn an_existing_destination_is_refused_and_leftovers_are_removed() {
     let (sandbox, tree) = unpacked(&Tar::new().end());
     let again = unpack(
         &Tar::new().file("new", "").end()[..],

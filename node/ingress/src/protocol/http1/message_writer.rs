@@ -304,11 +304,8 @@ mod tests {
             let head = |prefix: &mut BytesMut| prefix.extend_from_slice(b"head ");
             writer.start(body, Length::Chunked, Vec::new(), head);
             let mut io = Writes::default();
-            let written_bytes = std::future::poll_fn(|cx| writer.poll(&mut io, cx)).await;
-            assert_eq!(
-                matches!(written_bytes, Err(WriteError::Body("broken"))),
-                error
-            );
+            let result = std::future::poll_fn(|cx| writer.poll(&mut io, cx)).await;
+            assert_eq!(matches!(result, Err(WriteError::Body("broken"))), error);
             assert_eq!(writer.is_done(), !error);
             let end = if error { "" } else { "0\r\n\r\n" };
             assert_eq!(io.0, [format!("head 3\r\none\r\n3\r\ntwo\r\n{end}")]);
@@ -349,10 +346,10 @@ mod tests {
         );
         assert_eq!(written_bytes(Length::Bytes(0), &[]).await.unwrap(), "head ");
         for wrong in [20, 22] {
-            let written_bytes = written_bytes(Length::Bytes(wrong), &chunks).await;
+            let result = written_bytes(Length::Bytes(wrong), &chunks).await;
             assert!(
-                matches!(written_bytes, Err(WriteError::Length)),
-                "{wrong}: {written_bytes:?}"
+                matches!(result, Err(WriteError::Length)),
+                "{wrong}: {result:?}"
             );
         }
     }

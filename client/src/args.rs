@@ -284,6 +284,7 @@ pub enum ConfigVerb {
     Show,
     /// Show or set the default environment
     DefaultEnv { environment: Option<String> },
+    // The cluster refuses a new `domain` with an explanation.
     /// Show the base domain that node init set
     Domain { domain: Option<String> },
     /// Manage the SQL scripts that run in new clones of environments

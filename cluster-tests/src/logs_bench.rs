@@ -1,5 +1,5 @@
-//! `./dev bench logs`: the CPU time from an app's `write` to the disk. The same app runs under each
-//! collector, and a result counts only if every line was stored.
+//! `./dev bench logs`: the CPU time that storing an app's output takes. The same app runs under
+//! each collector, and a result counts only if every line was stored.
 
 use std::fs::{self, File};
 use std::path::Path;

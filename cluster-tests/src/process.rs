@@ -95,7 +95,6 @@ impl Process {
             .with_context(|| format!("signalling process {}", self.pid))
     }
 
-    /// Sends SIGKILL.
     pub fn kill(&self) -> Result<()> {
         self.signal(Signal::KILL)
     }
@@ -110,7 +109,7 @@ impl Process {
         Ok(Duration::from_millis(10 * ticks.iter().sum::<u64>()))
     }
 
-    /// Raises the priority of the process, if this user is permitted to, until the value is
+    /// Raises the priority of the process, if this user is permitted to, until the guard is
     /// dropped.
     pub fn prioritise(&self) -> PriorityGuard {
         self.set_nice(HIGH_PRIORITY);
@@ -127,8 +126,8 @@ impl Process {
             let _ = setpriority_process(thread.and_then(Pid::from_raw), nice);
         }
         // With autogroups, the scheduler first divides CPU time between sessions, so the session's
-        // nice value is set too. This is done only if the process leads its session: the session of
-        // a shell may also contain a compiler.
+        // nice value is set too. This is done only if the process leads its session, because
+        // unrelated programs may share it otherwise.
         if read_stat(self.pid).is_some_and(|stat| stat.session == self.pid) {
             drop(fs::write(
                 format!("/proc/{}/autogroup", self.pid),

@@ -113,8 +113,8 @@ pub struct RollingUpdate {
     /// take over its traffic. Empty at format level 1.
     #[wire(6)]
     pub standby: OrdMap<ServiceName, u32>,
-    /// Set for a rollback to a release that has been active and healthy before. Such a rollback has
-    /// no guard period.
+    /// Set if `fleet rollback` returns to a release that has been active and healthy before. Such a
+    /// promotion has no guard period.
     #[wire(7)]
     pub known_good: bool,
 }
@@ -131,10 +131,9 @@ pub struct AutoscaledCounts {
     pub outgoing: OrdMap<ServiceName, u32>,
 }
 
-/// The phase of a rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Phase {
-    /// The incoming release is scaled to the count of the outgoing one.
+    /// The incoming release is being scaled to the counts of the outgoing one.
     #[wire(1)]
     Warming,
     /// Traffic switched in `route_version`, which not every live ingress has confirmed.

@@ -65,7 +65,7 @@ fn the_log_index_can_be_recovered_from_a_build_id() {
 }
 
 #[test]
-fn a_build_expires_with_its_last_release() {
+fn an_old_build_expires_with_its_last_release() {
     let (mut fleet, mut retention) = (cluster(1), Retention::default());
     for number in 0..=20 {
         build(&mut fleet, number, number > 0);
@@ -73,7 +73,8 @@ fn a_build_expires_with_its_last_release() {
         fleet.advance(1);
     }
     build(&mut fleet, 21, true);
-    // The active build and b0, which never had a release, are older than b1 but are kept.
+    // Twenty releases are kept, so b1 has lost its release. The active build and b0, which never
+    // had a release, are older than b1 but are kept.
     assert_eq!(expired(&mut retention, &fleet), ["b1"]);
 }
 
@@ -86,7 +87,7 @@ fn a_recent_build_outlives_its_releases() {
 }
 
 #[test]
-fn the_last_twenty_without_a_release_are_kept_whatever_their_timestamps() {
+fn the_last_twenty_unreleased_builds_are_kept_whatever_their_timestamps() {
     let mut fleet = cluster(1);
     (1..=22).for_each(|number| build(&mut fleet, number, false));
     build_named(&mut fleet, "b1").created = Time(u64::MAX);
@@ -102,7 +103,7 @@ fn running_builds_are_kept() {
 }
 
 #[test]
-fn layers_are_kept_while_a_step_runs() {
+fn builds_with_layers_are_kept_while_a_step_of_any_app_runs() {
     let mut fleet = cluster(1);
     (1..=22).for_each(|number| build(&mut fleet, number, false));
     add_layer(build_named(&mut fleet, "b1"));
@@ -144,7 +145,7 @@ fn frontends_and_steps_avoid_a_full_disk() {
 }
 
 #[test]
-fn a_copy_does_not_wait_for_a_full_disk() {
+fn another_node_fetches_a_copy_at_once_if_the_preferred_disk_is_full() {
     let mut fleet = cluster(3);
     build(&mut fleet, 1, false);
     let state = &fleet.checked.state;

@@ -181,7 +181,7 @@ fn volumes_that_a_service_uses_together_are_created_on_one_node() {
 }
 
 #[test]
-fn the_users_of_a_lost_volume_wait_until_it_is_destroyed() {
+fn a_service_with_a_lost_volume_waits_until_the_volume_is_destroyed() {
     let mut fleet = cluster();
     deploy(
         &mut fleet,
@@ -316,7 +316,7 @@ fn an_agent_service_has_a_volume_on_each_node_that_allows_its_host_paths() {
 }
 
 #[test]
-fn a_shared_volume_keeps_its_users_on_one_node_without_nfs() {
+fn without_nfs_all_frontends_of_a_shared_volume_run_on_one_node() {
     let mut fleet = cluster();
     deploy(
         &mut fleet,

@@ -31,8 +31,8 @@ pub(super) fn dispatch(line: Line, flags: &mut GlobalFlags) -> Result<Vec<String
     }
 }
 
-/// Returns whether `verb` is meant as the name of an environment. A verb that is also a valid name
-/// is read as a name if it stands alone or before another verb.
+/// Returns whether `verb` is meant as the name of an environment. A verb that is not a reserved
+/// word is read as a name if it stands before a reserved verb, or alone and without `-e`.
 fn is_used_as_name(verb: &str, line: &Line, flags: &GlobalFlags) -> bool {
     let is_alone = || line.clone().into_tokens().len() == 1 && flags.environment().is_none();
     !is_reserved_verb(verb) && line.positional(1).map_or_else(is_alone, is_reserved_verb)

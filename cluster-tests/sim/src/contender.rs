@@ -102,7 +102,7 @@ impl Contender {
 }
 
 fn fleet(policy: Policy) -> Box<dyn Autoscaler> {
-    Box::new(Fleet::new(policy).expect("shop, prod and www are valid names"))
+    Box::new(Fleet::new(policy).expect("the names in Fleet::new are valid"))
 }
 
 /// Pairs of a CPU utilisation in percent and the mean number of requests in flight per frontend, in

@@ -1,5 +1,5 @@
-//! The command line is killed at different moments. Its command takes effect once or not at all,
-//! and a rollout that has begun continues.
+//! `fleet env prod activate` is killed at different moments. A rollout that has begun still ends,
+//! and no request fails.
 
 use std::time::Duration;
 

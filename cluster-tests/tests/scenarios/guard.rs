@@ -36,7 +36,7 @@ const FAULTS: [(&str, u64, &str, bool); 6] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_request_fails_after_a_failure_is_detected() -> Result<()> {
+async fn few_requests_fail_after_the_rollback_is_reported() -> Result<()> {
     let long = long_run();
     let cluster = Cluster::start(3).await?;
     Shop::deploy_with_manifest(&cluster, MANIFEST, "good").await?;

@@ -51,10 +51,10 @@ pub struct BuildCommand {
 
 #[derive(Clone, PartialEq, Eq, Wire)]
 pub struct ImageOrder {
-    /// The services that run the image, for the log.
+    /// The services that run the image, for messages.
     #[wire(1)]
     pub services: Vec<String>,
-    /// The source of the image. If it is `None`, the build fails.
+    /// What to pull or build. `None` is invalid and fails the build.
     #[wire(flatten, with = with::optional_oneof)]
     pub input: Option<ImageInput>,
     /// The values of the Dockerfile's secrets.

@@ -95,8 +95,8 @@ impl Job {
             && node.lease == Lease::Lost
         {
             // The time also counts from `started`, because a returning worker can report a job
-            // before its node is marked as ready. A worker that loses contact kills a singleton
-            // job, so such a job is given up sooner.
+            // before its node is marked as ready. A job with `singleton` is given up sooner,
+            // because its worker kills it on losing contact.
             let at = match self.spec.options.singleton {
                 true => node.lease_since.max(started.plus(LOST_AFTER)),
                 false => node.lease_since.max(started).plus(LOST_DEADLINE),

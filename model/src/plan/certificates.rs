@@ -1,4 +1,4 @@
-//! Warns about certificates that expire soon. The self-signed certificate is renewed automatically.
+//! Warns about certificates that expire soon and will not be renewed automatically.
 
 use super::Draft;
 use crate::{
@@ -9,6 +9,7 @@ use crate::{
 };
 
 pub(super) fn plan(state: &State, draft: &mut Draft) {
+    // The cluster renews the self-signed certificate itself.
     let not_self_signed = state
         .certificates
         .values()

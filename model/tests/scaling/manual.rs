@@ -104,7 +104,7 @@ fn a_deploy_keeps_the_count() {
 }
 
 #[test]
-fn invalid_settings_are_rejected() {
+fn invalid_settings_are_rejected_and_valid_ones_applied() {
     let mut cluster = Cluster::new();
     let targets = |cpu, rps| {
         AutoscalingChange::Targets(TargetsChange {

@@ -24,7 +24,6 @@ const SPEC_VARIABLE: &str = "FLEET_KEEPER_SPEC_V1";
 /// The prefix for the app's variables, so that those such as `LD_PRELOAD` do not affect the keeper.
 const APP_PREFIX: &str = "FLEET_KEEPER_ENV_";
 
-/// One container.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Spec {
     /// The name by which the supervisor identifies the keeper. The cgroups have the same name.
@@ -83,7 +82,7 @@ pub enum BindKind {
     /// The source is in the data directory. Its file owners are stored as the container sees them,
     /// so they do not depend on `first_id`.
     Disk,
-    /// The source is a tmpfs, which does not support idmapped mounts before Linux 6.3.
+    /// The source is a tmpfs. It stores host ids, because it cannot be idmapped before Linux 6.3.
     Memory,
     /// The source belongs to the node, so its owner is never changed.
     Host,

@@ -1,7 +1,7 @@
 //! Turns a commit, a directory or an archive into the artefact: the tar of the source that is
 //! uploaded to the cluster (docs/deploying.md).
 //!
-//! The same content gives the same bytes, so it is uploaded once. The checks here only report
+//! The same source gives the same bytes, so it is uploaded once. The checks here only report
 //! problems earlier: the cluster checks every archive again.
 
 mod archive;

@@ -25,7 +25,7 @@ pub(super) fn diurnal(seed: u64) -> Trace {
     )
 }
 
-/// The load rises to 15 times within two minutes, then decays with a half-life of seven minutes.
+/// The load rises 15-fold in 100 s, stays for two minutes, then decays with a half-life of 420 s.
 pub(super) fn flash(seed: u64) -> Trace {
     let mut noise = Noise::new(seed, 2, 0.03);
     let start_second = 600 + noise.offset(60);

@@ -1,4 +1,4 @@
-//! Each example app is deployed, changed, rolled back and scaled under load, and no request fails.
+//! Example apps are deployed, then changed, rolled back and scaled under load. No request may fail.
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
@@ -51,7 +51,7 @@ fn exercise(name: &str, base: &str, source: &str) -> Result<()> {
         app.cli.ok(&["releases", "rollback"]).await?;
         app.expect_page("Hello from").await?;
 
-        // Containers that share a node listen on the same fixed port.
+        // Four containers on two nodes: those that share a node must not conflict over their port.
         let frontends = app.scale(4).await?;
         for node in &cluster.nodes {
             ensure!(

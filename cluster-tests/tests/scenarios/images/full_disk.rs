@@ -1,4 +1,4 @@
-//! A full disk fails a build, a pull or an unpack with a specific error, and affects nothing else.
+//! A full disk fails an upload, a build or an unpack with a specific error, and nothing else.
 
 use std::fs::File;
 use std::path::Path;

@@ -60,8 +60,8 @@ pub(super) fn bounds_hold(before: &State, after: &State, context: &str) {
                 is.healthy,
                 was.healthy
             );
-            // If the new release was already running with a higher count before the promotion, it
-            // may replace its lost frontends.
+            // If the new release was already running with a higher count before the promotion, that
+            // count is the maximum, so that its lost frontends can be replaced.
             let previous = roll
                 .incoming
                 .as_ref()

@@ -25,7 +25,7 @@ fn create_app(name: &str, request: Option<&str>) -> Bytes {
 }
 
 #[test]
-fn a_batch_is_published_once_and_as_a_whole() {
+fn the_published_state_includes_the_whole_batch() {
     let (mut machine, receiver) = ReplicatedState::new();
     let (shop, blog) = (create_app("shop", None), create_app("blog", None));
     let results = machine
@@ -71,7 +71,7 @@ fn an_entry_that_cannot_be_decoded_is_not_skipped() {
 }
 
 #[test]
-fn an_invalid_value_is_rejected_and_changes_nothing_but_the_index() {
+fn an_invalid_value_is_rejected_and_changes_only_the_index_and_time() {
     let (mut machine, receiver) = ReplicatedState::new();
     let before = machine.state.clone();
     let command = Command::SetDefaultEnvironment {
@@ -106,7 +106,7 @@ fn a_view_does_not_see_what_is_applied_after_it() {
 }
 
 #[test]
-fn a_damaged_snapshot_leaves_the_state_untouched() {
+fn a_truncated_snapshot_leaves_the_state_untouched() {
     let (mut machine, receiver) = ReplicatedState::new();
     machine
         .apply(&[committed(4, &create_app("shop", None))])

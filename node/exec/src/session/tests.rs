@@ -132,7 +132,7 @@ fn reconnecting_loses_and_repeats_nothing() {
         let at = echoed.len();
         let mut peer = session.connect("a", at as u64);
         peer.input(at, &data[at..data.len().min(at + MAX_CHUNK)], false);
-        // The next connection resumes in the middle of both messages.
+        // Keeps only part of the echo, so the next connection resumes both streams mid-message.
         echoed.extend(peer.output().iter().take(40_001));
     }
     assert!(echoed == data);
@@ -156,7 +156,7 @@ fn a_signal_overtakes_unread_input() {
 }
 
 #[test]
-fn a_command_without_a_client_is_hung_up() {
+fn a_command_is_killed_after_a_close_an_input_gap_or_the_reconnect_timeout() {
     let gap = Request::Input(SessionInput {
         offset: 1,
         ..SessionInput::default()

@@ -140,7 +140,7 @@ async fn a_tree_that_ignores_sigterm_is_killed_after_its_grace() {
 }
 
 #[tokio::test]
-async fn a_second_stop_with_a_shorter_grace_shortens_it() {
+async fn a_kill_does_not_wait_for_the_grace_period_of_a_concurrent_stop() {
     let supervisor = Supervisor::start().await;
     supervisor
         .client
@@ -196,7 +196,7 @@ async fn a_tree_over_its_memory_limit_is_reported_as_such() {
 }
 
 #[tokio::test]
-async fn a_process_limit_stops_a_fork_bomb() {
+async fn a_fork_beyond_the_process_limit_fails() {
     let supervisor = Supervisor::start().await;
     if !supervisor.capabilities.pids_limit {
         skip("a process limit needs the pids controller");
@@ -250,7 +250,7 @@ async fn a_cpu_limit_is_enforced() {
     let second = Duration::from_secs(1);
     eventually("a second passes", || start_time.elapsed() >= second).await;
     let (used, wall) = (read().await - before, start_time.elapsed());
-    // Allow a tenth of a core, plus the quota of one period (10 ms) at each end of the measurement.
+    // Allow a tenth of a core, plus 10 ms (one cgroup period's quota) at each end of the interval.
     let max_usec = wall.as_micros() as u64 / 10 + 20_000;
     assert!(used <= max_usec, "used {used} us of at most {max_usec} us");
     supervisor.finish().await;
@@ -291,7 +291,7 @@ async fn a_contended_processor_is_shared_by_weight() {
         after = read().await;
     }
     let (low_weight_usec, high_weight_usec) = (after.0 - before.0, after.1 - before.1);
-    // The weights are ten to one.
+    // The weights are 1000 and the default of 100.
     assert!(
         high_weight_usec > 4 * low_weight_usec,
         "{high_weight_usec} us beside {low_weight_usec} us"

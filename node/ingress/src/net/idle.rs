@@ -25,7 +25,6 @@ impl IdleTimer {
             .store(now_ms(self.created), Ordering::Relaxed);
     }
 
-    /// Returns the time of the last activity.
     pub(crate) fn last_activity(&self) -> Instant {
         self.created + Duration::from_millis(self.last_activity_ms.load(Ordering::Relaxed))
     }

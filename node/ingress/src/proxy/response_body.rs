@@ -171,7 +171,6 @@ impl<T: Unpin> Body for TrackedBody<T> {
         self.body.is_end_stream()
     }
 
-    /// Called before the first frame.
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
     }

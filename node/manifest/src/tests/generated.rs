@@ -40,7 +40,6 @@ fn the_schema_is_written_from_the_table() {
     assert_file("docs/fleet.schema.json", &format!("{schema}\n"));
 }
 
-/// The parser accepts the example of every key.
 #[test]
 fn the_example_of_every_key_is_accepted() {
     /// `begin` and `end` are the YAML that encloses the keys `known`. `others` is appended to it.
@@ -104,7 +103,7 @@ fn keys_are_unique_and_have_a_description() {
 }
 
 #[test]
-fn schemes_are_those_of_the_model() {
+fn the_table_lists_the_port_schemes_of_the_model() {
     let model = Scheme::ALL.map(|scheme| scheme.to_string());
     let scheme = keys::TOP
         .iter()

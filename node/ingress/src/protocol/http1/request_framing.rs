@@ -51,7 +51,7 @@ pub(crate) enum Violation {
 const MAX_SCANNED_HEAD_BYTES: usize = 128 << 10;
 /// Bounds the buffer for a chunk size line, whose extensions are not used.
 const MAX_CHUNK_LINE_BYTES: usize = 1 << 10;
-/// The empty lines that are tolerated before a request line. RFC 9112, 2.2 asks for at least one.
+/// The limit for empty lines before a request line. RFC 9112, 2.2 asks servers to tolerate one.
 const MAX_EMPTY_LINES: usize = 4;
 
 /// The validator of one connection.

@@ -91,7 +91,7 @@ fn a_tls_connection_serves_one_environment() {
 }
 
 #[test]
-fn plain_http_is_redirected_if_enabled_and_https_is_served() {
+fn a_redirect_needs_the_setting_an_https_port_and_a_certificate_for_the_host() {
     let tls = wire::ServedTls {
         certificates: vec![TestCertificate::new(&["www.prod.test"]).to_message("shop")],
         ..wire::ServedTls::default()

@@ -1,4 +1,4 @@
-//! Suggests a command for a line that does not parse.
+//! Suggests a correction for a command line that does not parse.
 //!
 //! Every suggestion is parsed before it is shown, so it never leads to another unknown command.
 

@@ -104,7 +104,7 @@ fn manifest(services: &[(&str, Option<&str>)], release: Option<&Process>, port: 
         if let Some(command) = command {
             let _ = writeln!(text, "    command: {}", shell::command(command));
         }
-        // As on Heroku, only `web` gets requests. Other processes may not be safe to run twice.
+        // As on Heroku, only `web` gets requests. The others might be unsafe to run twice.
         let _ = match *name {
             "web" => writeln!(text, "    port: {port}"),
             name if INTERACTIVE_PROCESSES.contains(&name) => writeln!(text, "    scale: 0"),

@@ -20,7 +20,7 @@ use crate::output::{Time, escape, spinner};
 use crate::session::Session;
 use crate::view::BalancerList;
 
-/// Waits until the goal is reached, and returns the last line.
+/// Waits until the goal is reached, and returns the final progress message.
 ///
 /// # Errors
 /// Exit code 1 if the goal can no longer be reached, or 6 on a timeout.
@@ -29,7 +29,7 @@ pub(crate) async fn wait(session: &mut Session, target: WaitTarget) -> Result<Pr
 }
 
 /// Waits for the end of a promotion (a rolling update to a release). With `verbose` it prints the
-/// time, subject and text of every step. Otherwise it prints a [`Summary`].
+/// time, source and text of every step. Otherwise it prints a [`Summary`].
 ///
 /// # Errors
 /// As for [`wait`]. Ctrl-C, a lost connection and `--timeout` end the wait with exit code 6, and
@@ -232,7 +232,7 @@ impl<'a> Printer<'a> {
     }
 }
 
-/// Returns the subject of a line, such as `system/web`, followed by its text.
+/// Returns the source of a line, such as `system/web`, followed by its text.
 fn source_and_text(line: &ProgressLine) -> String {
     if line.source.is_empty() {
         line.text.clone()

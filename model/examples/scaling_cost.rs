@@ -1,7 +1,7 @@
 //! Repeats one run of the leader's planner, which decides how to scale the services, so that
 //! valgrind can count its instructions: `scaling_cost SERVICES CHANGED ROUNDS`. Each service has
-//! ten frontends, and CHANGED services have new load samples. With 0 rounds it runs only the setup,
-//! so the difference between two runs is the cost of planning. `./dev bench planning` runs it.
+//! ten frontends, and CHANGED services have new load samples. ROUNDS = 0 measures only the setup,
+//! which is subtracted to get the cost of planning. `./dev bench planning` runs this program.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -34,7 +34,7 @@ fn main() -> Result<(), &'static str> {
         return Err("usage: scaling_cost SERVICES CHANGED ROUNDS");
     };
     let mut cluster = Cluster::new(services);
-    // All services report, often enough to leave no gap.
+    // All services report, often enough for their samples to count as continuous.
     for second in (0..SECONDS).step_by(8) {
         cluster.report(second, services);
     }

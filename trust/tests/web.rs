@@ -124,7 +124,7 @@ fn a_valid_certificate_is_accepted_and_parsed() {
 }
 
 #[test]
-fn a_pkcs1_rsa_key_is_accepted() {
+fn a_pkcs1_rsa_key_is_accepted_unless_it_is_too_short() {
     let certificate = include_str!("web/rsa-certificate.pem");
     let key = include_str!("web/rsa-key.pem");
     let read = WebCertificate::read(&blocks(certificate, &[], key)).unwrap();

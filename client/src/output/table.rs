@@ -122,7 +122,7 @@ impl Block {
 
 impl Column {
     fn new(cells: Vec<String>, min_width: usize) -> Self {
-        // Counting characters is enough, because valid names have no wide characters.
+        // Double-width characters misalign a row, but valid names have none.
         let widths = cells.iter().map(|cell| cell.chars().count());
         Self {
             width: widths.fold(min_width, usize::max),
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_tables_have_no_rules() {
+    fn plain_tables_have_no_line_of_dashes() {
         let table = Table::plain(&["RABCDEFGHIJ"])
             .column("ID", |id| id)
             .column("STATUS", |_| "");

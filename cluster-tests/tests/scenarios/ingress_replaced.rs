@@ -68,7 +68,7 @@ async fn no_request_fails() -> Result<()> {
         check_lifetime(record, replacement.map(|(_, requested, ..)| *requested))?;
     }
     for (_, requested, old_process, socket) in replaced {
-        // The old process waits for its last client, which disconnects now.
+        // Within the drain time, the open `socket` must keep the old process alive.
         let alive = old_process.is_alive();
         ensure!(
             alive || requested.elapsed() >= DRAIN,

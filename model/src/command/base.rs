@@ -56,8 +56,8 @@ pub(super) fn deactivate(state: &mut State, outgoing: &ReleaseId) {
 
 /// Records that the release is active again, because its successor was rolled back during the
 /// checks after the deploy.
-pub(super) fn restore(state: &mut State, outgoing: &ReleaseId) {
-    if let Some(release) = state.releases.get_mut(outgoing) {
+pub(super) fn restore(state: &mut State, id: &ReleaseId) {
+    if let Some(release) = state.releases.get_mut(id) {
         (release.deactivated, release.outcome) = (None, None);
     }
 }

@@ -72,8 +72,8 @@ pub(super) fn raise_format_level(
     Ok(Detail::Done)
 }
 
-/// The limit on the frontends per minute that rebalancing moves to nodes that joined or returned. A
-/// larger value is probably a typo.
+/// The highest rate that a user can set for rebalancing, which moves frontends to nodes that joined
+/// or returned. A higher one is probably a typo.
 const MAX_MOVES_PER_MINUTE: u32 = 600;
 
 pub(super) fn set_rebalance_rate(

@@ -16,7 +16,7 @@ pub(super) struct Throttle {
     failure: MassFailure,
     /// How many more frontends this plan may place.
     budget: u32,
-    /// When the budget increases; `None` if it does not depend on the time.
+    /// When the budget next increases; `None` if no recent placement has reduced it.
     budget_increases_at: Option<Time>,
     /// The number of placements that were postponed.
     held_back: u32,

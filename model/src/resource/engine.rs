@@ -38,7 +38,7 @@ pub enum Engine {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Runtime<'a> {
     Image,
-    /// The packages of the node, in this version or else in the newest.
+    /// The packages of the node. Without a `version`, the newest installed one is used.
     Packages {
         version: Option<&'a str>,
     },
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn each_command_has_a_function_and_is_not_changed_by_the_worker() {
+    fn each_command_has_a_script_function_and_survives_interpolation() {
         use Tool::{Console, Dump, Export, Import, Restore, Sql};
         for engine in Engine::ALL {
             let tools = [Console, Sql, Export, Import, Dump, Restore].map(|tool| engine.tool(tool));

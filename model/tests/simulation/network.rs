@@ -60,7 +60,7 @@ impl Table {
     }
 }
 
-/// The end of a session that is not the leader.
+/// The worker or ingress that has a session with the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Peer {
     Worker(NodeId),

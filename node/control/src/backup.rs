@@ -19,7 +19,6 @@ use super::codec::{self, DecodeError};
 use fleet_blobs::{Object, Store};
 use fleet_raft::framed::{self, Header, Reader, Writer};
 
-/// The header of a backup file.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct BackupHeader {
     #[prost(string, tag = "1")]

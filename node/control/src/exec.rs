@@ -168,8 +168,8 @@ pub(super) async fn admit(
     locate(&context.local_state(), recorded).map_err(rejected)
 }
 
-/// Returns the frontend or job that `request.target` names. If a port forward goes to a service or
-/// process, selects that one instead and replaces the host in `open` with `localhost`.
+/// Returns the frontend or job that `request.target` names. If the host of a port forward names a
+/// service or process, selects that instead. Rewrites the forward's address in `open` to match.
 pub(super) fn select(
     state: &State,
     request: &Request,
@@ -202,8 +202,8 @@ pub(super) fn locate(state: &State, id: FrontendId) -> Result<ExecProcess, Rejec
     })
 }
 
-/// Derives the request id. It includes the command, so that reusing an id cannot hide a session
-/// from the events.
+/// Derives the id that deduplicates the session's event. It covers the command, so that a client
+/// cannot hide another command from the events by reusing `request.id`.
 fn request_id(request: &Request, open: &SessionOpen, selected: FrontendId) -> RequestId {
     // Only the id of a port forward includes the frontend, so that the forward switches to another
     // frontend when the first one is replaced. A command must not switch, because it could run

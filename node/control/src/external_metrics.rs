@@ -1,4 +1,4 @@
-//! Reads the external metrics of autoscaled services on the leader. An external metric
+//! The leader reads the external metrics of autoscaled services. An external metric
 //! (`scale.targets.external` in the manifest) is a number that a URL returns or that a command
 //! prints in a frontend.
 

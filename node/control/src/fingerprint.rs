@@ -21,7 +21,7 @@ pub(super) struct Call {
 
 pub(super) type Scoped<F> = TaskLocalFuture<Call, F>;
 
-/// Runs the handler of the method at `uri`.
+/// Runs `handler` with the gRPC method at `uri` as the current call.
 pub(super) fn scope<F: Future>(uri: Uri, handler: F) -> Scoped<F> {
     let digest = Cell::new(None);
     CALL.scope(Call { uri, digest }, handler)
@@ -36,8 +36,8 @@ pub(super) fn record(message: &impl prost::Message) {
     // directly, with a request id that the cluster generates.
     let _ = CALL.try_with(|call| {
         let method = call.uri.path();
-        // Of the internal methods, only `Leave` needs a fingerprint: it alone takes its request id
-        // from a client and does not verify a signature.
+        // Of the internal methods, only `Leave` needs a fingerprint: only its request id comes
+        // from a client without a signature.
         if method.starts_with("/fleet.v1.") || method == "/fleet.internal.Membership/Leave" {
             let hash = Sha256::new().chain_update(method).chain_update([0]);
             let hash = hash.chain_update(message.encode_to_vec());

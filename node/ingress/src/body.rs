@@ -174,7 +174,7 @@ impl RequestBody {
         self.size_hint().lower() <= max_bytes
     }
 
-    /// Returns whether the whole body is known to be in memory already.
+    /// Returns whether this is a [`Source::Http1`] body that has already arrived in full.
     pub(crate) fn has_arrived(&self) -> bool {
         matches!(self, Self::Streamed { source: Source::Http1(reader), .. } if reader.has_arrived())
     }

@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_read_as_editors_save_them() {
+    fn a_bom_comment_lines_and_extra_whitespace_are_ignored() {
         let pair = KeyPair::from_seed(&[1; 32]);
         let line = format!("{} Zoë's laptop", pair.public_openssh());
         for text in [

@@ -1,4 +1,4 @@
-//! Starts a process. The parent prepares all data, so that the child only makes system calls.
+//! Starts a process. The parent prepares all data, so that the child's setup is only system calls.
 #![allow(unsafe_code)]
 
 mod child;
@@ -52,7 +52,7 @@ pub(super) struct ChildSetup<'a> {
     pub(super) function: Option<&'a dyn Fn() -> u8>,
 }
 
-/// A child that has not called exec yet.
+/// A child whose exec result is not known yet.
 pub(super) struct SpawnedChild {
     pub(super) pid: u32,
     pub(super) pidfd: OwnedFd,
@@ -61,7 +61,7 @@ pub(super) struct SpawnedChild {
     pub(super) exec_result_pipe: OwnedFd,
 }
 
-/// Why an exec failed.
+/// Why the exec, or a step that prepares it, failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ExecError {
     pub(super) step: Step,

@@ -151,7 +151,7 @@ impl WebStream {
         }
     }
 
-    /// Whether the session was resumed, which needs no signature.
+    /// Whether the session was resumed from a ticket.
     #[must_use]
     pub fn is_resumed(&self) -> bool {
         self.0.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed)

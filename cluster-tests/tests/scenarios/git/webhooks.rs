@@ -26,11 +26,11 @@ async fn a_signed_webhook_deploys_the_current_commit() -> Result<()> {
         secret: field(&cluster, "config webhook", "secret").await?,
     };
     let first = push_event("refs/heads/main", &shop.commit_version("one")?);
-    hook.github(&first, 409).await?;
+    hook.github(&first, 409).await?; // No repository is configured yet.
     let deploy_key = fleet(&cluster, "config publickey").await?;
     let server = GitServer::start(shop.repository.dir.clone(), &deploy_key).await?;
     fleet(&cluster, &format!("config repo {}", server.url)).await?;
-    check_refused_webhooks(&hook, &first).await?;
+    check_refused_and_ignored_webhooks(&hook, &first).await?;
 
     // The leader dies during the fetch.
     let fetch_lock = server.fetch_lock.write().await;
@@ -47,8 +47,7 @@ async fn a_signed_webhook_deploys_the_current_commit() -> Result<()> {
         format!("fetched branch main at {two}"),
         format!("X-Gitlab-Token: {}", hook.secret),
     );
-    // The first webhook reports the new commit, and the other three repeat earlier events. For
-    // each, fleet fetches the current commit of the branch, not the commit that the webhook names.
+    // Each webhook makes fleet fetch the branch's current commit, even if it names the old one.
     for (count, (header, body)) in (1..).zip([
         (token, second.clone()),
         (
@@ -79,7 +78,7 @@ async fn a_signed_webhook_deploys_the_current_commit() -> Result<()> {
     cluster.end()
 }
 
-async fn check_refused_webhooks(hook: &WebhookSender<'_>, push: &str) -> Result<()> {
+async fn check_refused_and_ignored_webhooks(hook: &WebhookSender<'_>, push: &str) -> Result<()> {
     for header in [
         "Accept: */*",
         "X-Gitlab-Token: wrong",

@@ -165,7 +165,7 @@ fn an_assignment_has_all_settings_of_its_service() {
 }
 
 #[test]
-fn a_plain_service_has_no_limits_hooks_or_checks() {
+fn a_service_with_only_a_command_has_no_limits_hooks_or_checks() {
     let assignment = assignment_of("plain");
     assert_eq!(assignment.limits, Limits::default());
     assert_eq!(

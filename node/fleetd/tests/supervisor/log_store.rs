@@ -110,7 +110,7 @@ async fn output_outlives_its_process_and_is_complete_after_a_shutdown() {
 }
 
 #[tokio::test]
-async fn a_running_process_is_labelled_and_logs_across_crashes() {
+async fn output_after_late_labelling_survives_writer_and_supervisor_crashes() {
     let mut supervisor = Supervisor::start().await;
     supervisor
         .client

@@ -11,7 +11,7 @@ use fleet_proto::internal::FrontendLoad;
 
 use crate::shards::Sharded;
 
-/// The buckets of the latency histogram. `FrontendLoad` in ingress.proto defines their bounds.
+/// The number of latency buckets. `FrontendLoad` in ingress.proto defines their bounds.
 pub(crate) const BUCKETS: usize = 128;
 
 /// How an attempt ended.

@@ -53,7 +53,7 @@ async fn a_request_in_flight_is_in_every_status() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn load_during_an_outage_is_reported_afterwards() {
+async fn load_during_a_control_plane_outage_is_reported_afterwards() {
     let upstream = MockUpstream::start(1).await;
     let (control, ingress) = start_ingress(table(1, &[&upstream])).await;
     // A status that is in transit when the connection to the leader breaks is lost, which leaves a

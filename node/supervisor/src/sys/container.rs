@@ -22,7 +22,7 @@ pub fn unshare_mounts() -> io::Result<()> {
     check(unsafe { libc::unshare(libc::CLONE_NEWNS) }.into()).map(drop)
 }
 
-/// Creates a user namespace that maps `count` ids from 0 to the host's ids from `first`.
+/// Creates a user namespace whose ids `0..count` are the host's ids `first..first + count`.
 pub fn user_namespace(first: u32, count: u32) -> io::Result<File> {
     // The id maps can only be written for a process, so clone a child. It waits until the pipe is
     // closed.

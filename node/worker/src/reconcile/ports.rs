@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_gets_the_declared_numbers_or_fails() {
+    fn an_agent_service_gets_the_declared_numbers_or_fails() {
         let ports = [TransportPort::tcp(8125), TransportPort::udp(8125)];
         let agent = Assignment {
             agent: true,
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn other_frontends_take_a_fixed_port_only_if_no_other_is_free() {
+    fn fixed_ports_come_from_a_part_of_the_range_that_other_frontends_use_last() {
         let fixed = |port| Assignment {
             fixed_port: Some(port),
             ..assignment(1)

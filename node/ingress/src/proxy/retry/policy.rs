@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_unprocessed_or_idempotent_requests_are_retried() {
+    fn only_safe_requests_are_retried_and_at_most_twice() {
         use Failure::{
             ClientTimedOut, ClosedEarly, Malformed, NotConnected, TimedOut, Unreachable,
         };

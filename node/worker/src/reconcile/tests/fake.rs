@@ -62,7 +62,6 @@ pub(crate) struct Machine {
     /// The exits of steps (init commands and hooks). An unlisted step succeeds, and `None` keeps a
     /// step running.
     step_ends: watch::Sender<Vec<(Step, Option<ProcessExit>)>>,
-    /// The number of started steps.
     started_steps: watch::Sender<usize>,
     subscribers: Mutex<Vec<mpsc::Sender<RuntimeEvent>>>,
 }
@@ -150,7 +149,6 @@ impl Executor for FakeExecutor {
     }
 
     async fn start(&self, launch: Launch) -> StartResult {
-        // Every start must already be recorded in the ledger, the worker's state file.
         let ledger = self.0.ledger.lock().unwrap().clone();
         if let Some(stored) = ledger.and_then(|ledger| ledger.read().unwrap()) {
             let is_recorded = stored.frontends.iter().any(|entry| {

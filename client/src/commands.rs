@@ -1,5 +1,4 @@
-//! The implementation of the commands, with one module for each noun (the first word of a command,
-//! such as `apps`).
+//! The implementation of the commands. A noun is the first word of a command, such as `apps`.
 
 mod apps;
 mod balancers;

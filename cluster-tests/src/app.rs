@@ -19,7 +19,6 @@ use crate::repository::Repository;
 use crate::wait;
 use crate::workload::{self, Load};
 
-/// The name of the app.
 pub const APP: &str = "shop";
 
 /// The page that returns the version of the app.

@@ -26,7 +26,6 @@ pub struct ProcessTracker {
 }
 
 impl ProcessTracker {
-    /// Adds one sample.
     pub fn record(&mut self, alive: &BTreeSet<Process>) {
         let keys: BTreeSet<(i32, u64)> = alive.iter().map(|p| (p.pid, p.started)).collect();
         self.first.get_or_insert(keys);

@@ -12,7 +12,7 @@ pub struct Environment {
     pub name: &'static str,
     /// The names of the packages on PyPI.
     pub packages: &'static [&'static str],
-    /// The modules to import, comma-separated.
+    /// Comma-separated modules that are imported to test the environment.
     pub modules: &'static str,
 }
 

@@ -8,7 +8,6 @@ use tokio::net::TcpStream;
 
 use crate::wait;
 
-/// An open connection.
 #[derive(Debug)]
 pub struct WebSocket {
     stream: TcpStream,

@@ -42,7 +42,7 @@ pub struct Origin {
     /// Provides the settings, and the data unless a snapshot is named.
     #[wire(1)]
     pub environment: Option<EnvironmentName>,
-    /// Does not fall back to the settings of the snapshot's environment.
+    /// Without `environment`, copies no settings instead of those of the snapshot's environment.
     #[wire(2)]
     pub no_settings: bool,
     #[wire(3)]

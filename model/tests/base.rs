@@ -1,8 +1,8 @@
 //! The base of a new release (the build and variables that it starts from), the status of releases,
 //! and how they are named.
 //!
-//! A change of variables creates a release that is pending until it is promoted (deployed). Level 1
-//! is the stored format, and so the behaviour, of fleet 0.1.0.
+//! A change of variables creates a release that is pending until it is promoted (deployed). A
+//! cluster at format level 1 stores its state, and behaves, like fleet 0.1.0.
 
 use fleet_model::{
     Command, Detail, Rejection,
@@ -251,7 +251,7 @@ fn code_that_was_unloaded_destroyed_or_failed_to_load_is_not_the_base() {
 }
 
 #[test]
-fn an_upgrade_discards_the_release_that_failed_before_it() {
+fn a_release_that_failed_at_format_level_1_is_not_the_base_after_an_upgrade() {
     let mut shop = Shop(Fleet::at_format_level_1(2, &[("web", web())]));
     let bad = shop.deploy("bbbb222");
     shop.fail_rollout();
@@ -262,7 +262,7 @@ fn an_upgrade_discards_the_release_that_failed_before_it() {
 }
 
 #[test]
-fn the_whole_name_of_a_build_wins_over_a_newer_build_that_starts_with_it() {
+fn an_exact_build_name_wins_over_a_newer_prefix_match_except_at_format_level_1() {
     let services = [("web", web())];
     for (mut fleet, expected) in [
         (Fleet::latest(2, &services), "bbbb222"),

@@ -19,8 +19,8 @@ use fleet_model::{
 
 use crate::common::{CheckedState, build_of, digest, environment, registration};
 
-/// Three nodes with all roles and one that is only a worker. One build has two replicas and placed
-/// frontends; another has a replica only on node 1.
+/// The nodes n1, n2 and n3 (ids 1, 3 and 4) have all roles; n4 (id 5) is only a worker. One build
+/// has replicas on n1 and n3, and placed frontends; another has a replica only on n1.
 fn cluster() -> CheckedState {
     let mut checked = CheckedState::new();
     let only_worker = {

@@ -45,7 +45,6 @@ use tokio_stream::wrappers::UnixListenerStream;
 use tonic::transport::Server;
 use tonic::{Code, Status};
 
-/// One recorded call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Call {
     pub(crate) method: String,
@@ -99,7 +98,6 @@ pub(crate) struct Script {
     pub(crate) backup_schedule: Option<fleet_proto::v1::BackupSchedule>,
     /// The received changes of autoscaling settings.
     pub(crate) autoscaling_changes: Vec<fleet_proto::v1::set_autoscaling_request::Change>,
-    /// The received ViewLog requests.
     pub(crate) view_log_requests: Vec<fleet_proto::v1::ViewLogRequest>,
     /// The remaining pages that ViewLog returns.
     pub(crate) view_log_pages: VecDeque<Vec<fleet_proto::v1::LogLine>>,
@@ -108,7 +106,6 @@ pub(crate) struct Script {
     pub(crate) log_responses: VecDeque<fleet_proto::v1::ReadLogsResponse>,
     /// The received Certificates.Add requests.
     pub(crate) certificates: Vec<fleet_proto::v1::AddCertificateRequest>,
-    /// The received SetRequestLimits requests.
     pub(crate) limit_requests: Vec<fleet_proto::v1::SetRequestLimitsRequest>,
     /// Whether Promote reports that the rollout is already running.
     pub(crate) rollout_running: bool,

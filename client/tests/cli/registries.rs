@@ -1,4 +1,4 @@
-//! `registries`: the sources of logins. Passwords are never printed.
+//! `fleet registries`: logins from arguments, stdin or Docker's config. No password is printed.
 
 use fleet_client::Exit;
 

@@ -87,15 +87,15 @@ impl Trace {
         self.rate.iter().copied().fold(0.0, f64::max)
     }
 
-    /// Returns whether all reports are lost in this second, including those of the ingresses.
+    /// Returns whether all samples are faulty in this second. Ingress reports are then lost too.
     pub fn is_total_outage(&self, second: u32) -> bool {
         let mut faults = self.faults.iter();
         faults.any(|period| period.percent == 100 && (period.from..period.until).contains(&second))
     }
 
-    /// Returns the fault in a frontend's sample for this second, if there is one. A fault lasts ten
-    /// seconds, because an outage of the node process that reports the samples affects several in a
-    /// row.
+    /// Returns the fault in a frontend's sample for this second, if there is one. The faulty
+    /// frontends are chosen again only every ten seconds, because a real outage affects several
+    /// samples in a row.
     pub fn fault(&self, second: u32, frontend: u32) -> Option<Fault> {
         let period = self
             .faults

@@ -54,7 +54,7 @@ const LATE_FAULTS: [(&[&str], &[&str]); 3] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_fault_is_rolled_back_with_a_specific_error() -> Result<()> {
+async fn each_fault_is_refused_or_rolled_back_with_a_specific_error() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let mut sources = Shop::deploy_with_manifest(&cluster, MANIFEST, "good").await?;
     let cli = cluster.cli.in_dir(&sources.repository.dir);

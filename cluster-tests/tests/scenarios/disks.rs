@@ -23,7 +23,7 @@ const DISK_BYTES: u64 = 200 << 20;
 const DISK_FULL_MESSAGE: &str = "disk is full";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn builds_are_deleted_with_their_releases() -> Result<()> {
+async fn only_the_newest_20_builds_and_their_blobs_are_kept() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let mut shop = Shop::create(cluster.path())?;
     let cli = cluster.cli.in_dir(&shop.repository.dir);
@@ -34,7 +34,7 @@ async fn builds_are_deleted_with_their_releases() -> Result<()> {
     }
     let objects = cluster.nodes[0].dir.join("blobs/objects");
     // Makes the builds' files (blobs) old enough to be removed together with their deleted builds,
-    // but too new for the periodic garbage collection. The cluster keeps the newest 20 builds.
+    // but too new for the periodic garbage collection.
     let earlier = SystemTime::now() - Duration::from_secs(600);
     for object in fs::read_dir(&objects)? {
         File::open(object?.path())?.set_modified(earlier)?;

@@ -49,7 +49,6 @@ async fn no_request_fails_while_every_node_is_replaced() -> Result<()> {
     cluster.end()
 }
 
-/// Scales `www` to exactly one frontend.
 async fn scale_to_one(cluster: &Cluster) -> Result<()> {
     let one = ["scale", "www", "--count", "1", "--min", "1", "--max", "1"];
     cluster

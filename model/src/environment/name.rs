@@ -32,7 +32,7 @@ fn reserved(name: &str) -> bool {
 }
 
 /// Subcommands of `fleet env`, words that stand for a release (such as `active`), and words
-/// reserved for future use. The list is sorted, and the CLI has the same one.
+/// reserved for future use. The list is sorted. The CLI has its own lists of these words.
 const RESERVED: &[&str] = &[
     "activate",
     "active",

@@ -175,8 +175,7 @@ impl ServiceSignals {
         self.latency.add(at, histogram);
     }
 
-    /// The 95th percentile of the last one to two minutes, in microseconds; `None` without
-    /// requests.
+    /// The p95 latency in this minute and the one before, in microseconds; `None` without requests.
     #[must_use]
     pub fn p95_usec(&self, now: Time) -> Option<u64> {
         self.latency.quantile(now, 95)
@@ -415,7 +414,7 @@ impl Latency {
     }
 }
 
-/// The longest latency a bucket holds, in microseconds (`fleet.internal.FrontendLoad`).
+/// The longest latency a bucket holds, in microseconds. ingress.proto defines the buckets.
 fn upper_bound(bucket: u64) -> u64 {
     if bucket < 4 {
         return bucket;

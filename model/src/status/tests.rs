@@ -137,7 +137,7 @@ fn short_interruptions_do_not_add_up() {
 }
 
 #[test]
-fn a_member_that_responds_must_make_progress() {
+fn a_responding_member_is_reported_if_far_behind_or_stuck() {
     let mut cluster = Cluster::new(3);
     for (behind, expected) in [(50_000, vec![(2, NotFollowing)]), (30, vec![])] {
         cluster.follower(2).entries_behind = behind;
@@ -163,7 +163,7 @@ fn missing_members_are_named_without_a_quorum() {
 }
 
 #[test]
-fn only_the_leader_reports_on_others_and_ages_survive_it() {
+fn only_the_leader_reports_on_others_and_problem_ages_survive_an_election() {
     let mut cluster = Cluster::new(4);
     let problem = Problem {
         age: Millis::seconds(900),
@@ -221,7 +221,7 @@ fn lost_agents_and_ingresses_and_full_disks_are_problems() {
 }
 
 #[test]
-fn a_report_outlives_an_earlier_stream_and_expires() {
+fn a_report_expires_but_is_not_dropped_when_an_older_stream_ends() {
     let (mut monitor, id) = (Monitor::default(), NodeId(1));
     monitor.receive(id, Source::Agent, Report::default(), Millis(500));
     monitor.disconnect(id, Source::Agent, Millis(100));
@@ -231,7 +231,7 @@ fn a_report_outlives_an_earlier_stream_and_expires() {
 }
 
 #[test]
-fn every_kind_is_documented() {
+fn every_problem_kind_is_documented_and_unknown_ones_parse_as_other() {
     let manual = include_str!("../../../docs/operating.md");
     for (_, name) in ProblemKind::NAMES {
         assert!(manual.contains(&format!("`{name}`")), "{name}");

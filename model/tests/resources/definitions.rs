@@ -6,11 +6,11 @@ use fleet_model::{resource::engine::Engine, retention::Retention};
 use super::*;
 
 #[test]
-fn a_redeploy_or_rollback_does_not_restart_a_resource() {
+fn a_new_version_restarts_a_resource_but_a_redeploy_or_rollback_does_not() {
     let mut shop = Shop::with(1, postgres());
     let first = shop.process();
     shop.deploy("same", Some(postgres()));
-    // The tag has moved to another image.
+    // The resource's image tag now names another image.
     shop.pulled_image_id = 2;
     shop.deploy("moved", Some(postgres()));
     assert_eq!(shop.process(), first);

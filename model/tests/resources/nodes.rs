@@ -27,7 +27,7 @@ impl Shop {
 }
 
 #[test]
-fn a_crashed_process_starts_again_with_its_node_and_port() {
+fn a_crashed_database_restarts_on_its_node_and_port_despite_a_drain() {
     let mut shop = Shop::with(3, postgres());
     let (first, node) = shop.process();
     shop.fleet.commit(drain(node, true));
@@ -73,7 +73,7 @@ fn a_database_never_starts_without_its_data() {
 }
 
 #[test]
-fn a_cache_moves_and_plain_processes_get_its_new_address() {
+fn a_cache_moves_and_frontends_that_use_its_ip_address_are_replaced() {
     let mut shop = Shop::with(3, spec("memcached", "1.6"));
     let (before, node) = (shop.variables(false), shop.process().1);
     let frontends = shop.fleet.healthy("web");

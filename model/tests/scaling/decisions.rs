@@ -309,9 +309,9 @@ proptest! {
     }
 }
 
-/// The properties above are vacuous unless the generator produces every kind of decision.
+/// The properties above are vacuous unless the generator produces these kinds of decision.
 #[test]
-fn the_generator_covers_every_kind_of_decision() {
+fn the_generator_covers_the_main_kinds_of_decision() {
     use proptest::{strategy::ValueTree as _, test_runner::TestRunner};
     let mut runner = TestRunner::deterministic();
     let mut cause_counts = std::collections::BTreeMap::new();

@@ -15,7 +15,7 @@ use super::cluster::Cluster;
 use crate::common::service;
 
 #[test]
-fn a_tenfold_load_is_scaled_for_within_three_seconds_plus_startup() {
+fn a_tenfold_load_gets_its_first_new_frontend_within_three_seconds_plus_startup() {
     let mut cluster = Cluster::new();
     cluster.policy(PolicyKind::Target);
     cluster.set(AutoscalingChange::Targets(TargetsChange {
@@ -120,9 +120,8 @@ fn step_adds_and_removes_by_its_rates_and_not_within_the_grace_period() {
     assert_eq!(cluster.count(), 2, "the minimum");
 }
 
-/// An oscillating load changes the count only a few times.
 #[test]
-fn an_oscillating_load_keeps_the_count_of_its_peaks() {
+fn the_count_settles_under_an_oscillating_load() {
     for period in [4, 10, 12, 60, 120] {
         let mut cluster = Cluster::new();
         cluster.target(50);

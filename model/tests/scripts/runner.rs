@@ -99,7 +99,7 @@ impl Runner {
                 let service = Service { whitelist, ..web() };
                 self.build(service, name, &message.join(" "))
             }
-            ["whitelist", ..] | ["env", "whitelist", ..] => access(words)?,
+            ["whitelist", ..] | ["env", "whitelist", ..] => whitelist_command(words)?,
             _ => match orders::command(&self.checked.state, words) {
                 Some(command) => command,
                 None => command(words),
@@ -128,7 +128,6 @@ impl Runner {
         result
     }
 
-    /// Returns the command that creates a build.
     fn build(&mut self, service: Service, name: &str, message: &str) -> Command {
         self.sequence += 1;
         Command::CreateBuild(NewBuild {
@@ -380,8 +379,7 @@ fn command(words: &[&str]) -> Command {
     }
 }
 
-/// Parses a whitelist command.
-fn access(words: &[&str]) -> Result<Command, Rejection> {
+fn whitelist_command(words: &[&str]) -> Result<Command, Rejection> {
     let change = match words {
         ["whitelist", "create", name] => AccessChange::Create {
             name: (*name).into(),
@@ -406,7 +404,6 @@ fn access(words: &[&str]) -> Result<Command, Rejection> {
     Ok(Command::Access(Box::new(change)))
 }
 
-/// Returns a `scale` command without changes.
 fn unchanged_scale(env: &str, service: &str) -> Scale {
     Scale {
         environment: key(env),

@@ -36,7 +36,7 @@ pub struct Dockerfile {
     pub secrets: BTreeMap<String, String>,
     pub target: Option<String>,
     pub no_cache: bool,
-    /// `app/service`. The services of one app share a cache.
+    /// `app/service`. The app selects the cache, and the whole key names the image in it.
     pub cache_key: String,
 }
 

@@ -25,7 +25,7 @@ pub(super) enum Source {
     /// The exit of a process that an earlier supervisor started, and that is therefore not a child
     /// of this one.
     Exit(ProcessId),
-    /// The time is up for which the leader allows this node to run singletons (processes that must
+    /// The expiry of the leader's permission for this node to run singletons (processes that must
     /// never run twice in the cluster).
     Lease,
     /// The socket to the log writer has space again.
@@ -52,7 +52,7 @@ impl Poll {
         })
     }
 
-    /// Waits for a descriptor to become readable, level-triggered.
+    /// Registers a descriptor for read events, level-triggered.
     pub(super) fn watch(&mut self, fd: &impl AsFd, source: Source) -> io::Result<Token> {
         let token = self.next;
         self.next += 1;

@@ -97,7 +97,7 @@ const WATCH: &str = "/grpc.health.v1.Health/Watch";
 const REFLECT: &str = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
 
 #[test]
-fn anonymous_callers_can_only_check_health_join_and_renew() {
+fn anonymous_callers_can_only_check_health_join_and_renew_expired_certificates() {
     for path in [
         "/grpc.health.v1.Health/Check",
         "/fleet.internal.Membership/Register",
@@ -158,7 +158,7 @@ async fn anonymous_calls_are_limited_in_number_and_time() {
 }
 
 #[test]
-fn a_node_without_state_returns_unavailable_for_any_token() {
+fn a_node_without_its_own_clusters_state_returns_unavailable_for_any_token() {
     let operator = |token| {
         let headers = headers(&[("authorization", token)]);
         let result = authorize(&state(), false, APPS, None, &headers);
@@ -244,7 +244,7 @@ fn the_state_overrides_the_roles_of_a_certificate() {
         let code = denial(path, Some(&removed), &[]);
         assert_eq!(code, Some(Code::PermissionDenied), "{path}");
     }
-    // This node has not applied the registration of node 6 yet.
+    // Node 6 is allowed, because the called node may not have applied its registration yet.
     assert_eq!(denial(VOTE, Some(&peer(6, &["control"])), &[]), None);
 }
 

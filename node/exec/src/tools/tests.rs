@@ -117,6 +117,7 @@ fn nothing_is_written_outside_the_destination() {
             false,
         ),
         (vec![link("../x"), ("link", FILE), END], true),
+        // Nested too deeply.
         (
             [vec![("d", DIRECTORY); 128], vec![END; 128]].concat(),
             false,

@@ -8,7 +8,7 @@ use fleet_supervisor::{ExitStatus, Phase};
 use super::harness::{Supervisor, TIMEOUT, id, run, sh, wait_for_output};
 
 #[tokio::test]
-async fn both_streams_are_kept_with_time_and_name() {
+async fn stdout_and_stderr_are_logged_with_time_and_stream_name() {
     let supervisor = Supervisor::start().await;
     run(
         &supervisor,
@@ -60,7 +60,7 @@ async fn rotation_keeps_the_newest_output() {
 }
 
 #[tokio::test]
-async fn a_process_may_open_its_output_by_name() {
+async fn a_process_can_open_dev_stderr() {
     let supervisor = Supervisor::start().await;
     let mut spec = sh("f-1", "echo once more > /dev/stderr");
     if supervisor.capabilities.own_uids {

@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_file_survives_a_round_trip() {
+    fn a_round_trip_keeps_files_links_and_attributes_but_not_sockets() {
         let (scratch, from, to) = directories();
         let long = format!("{0}/{0}", "n".repeat(200));
         fs::create_dir(from.join(&long[..200])).unwrap();

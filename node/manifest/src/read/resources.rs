@@ -131,7 +131,7 @@ fn check_type(name: &ResourceName, spec: &ResourceSpec) -> Result<(), String> {
     as_name.map_err(|error| format!("type {:?} {}", spec.kind, error.problem))
 }
 
-/// Reads a string or a number as it is written. `14.10` must not become `14.1`.
+/// Reads a string or a number. A decimal keeps its digits: `14.10` must not become `14.1`.
 fn scalar(source: &str, node: &Node, name: &str) -> Result<String, ManifestError> {
     match node.value {
         Value::Integer(number) => Ok(number.to_string()),
@@ -143,7 +143,7 @@ fn scalar(source: &str, node: &Node, name: &str) -> Result<String, ManifestError
             let written: String = rest
                 .take_while(|c| c.is_ascii_digit() || *c == '.')
                 .collect();
-            // An alias has the position of the reference, not of the number.
+            // The position of a YAML alias is that of `*name`, so no digits are found there.
             match written.parse() == Ok(number) {
                 true => Ok(written),
                 false => values::text(node, name),

@@ -22,7 +22,6 @@ const SLOT_BYTES: usize = 64;
 /// The sequence number, the index and the term. Their checksum follows.
 const BODY_BYTES: usize = 24;
 
-/// An open mark file.
 #[derive(Debug)]
 pub(super) struct MarkFile {
     file: File,

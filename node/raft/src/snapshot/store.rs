@@ -104,8 +104,8 @@ impl SnapshotDir {
         self.lock().clone()
     }
 
-    /// Writes a snapshot durably and makes it the current one. After an error, the previous
-    /// snapshot stays current and the new file is removed.
+    /// Writes a snapshot durably and makes it the current one, unless that is newer. If writing
+    /// fails, the unfinished file is removed.
     pub(crate) fn write(
         &self,
         meta: &SnapshotMeta,

@@ -22,7 +22,6 @@ const MAX_BYTES: u64 = 16 << 20;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The log file of a build.
 pub(super) struct BuildLog {
     file: File,
     size: u64,

@@ -192,10 +192,10 @@ mod tests {
             Health::starting().next_check_delay(&quick),
             Some(quick.interval)
         );
-        let settle = HealthCheck {
+        let uptime = HealthCheck {
             kind: CheckKind::Uptime,
             ..check
         };
-        assert_eq!(health.next_check_delay(&settle), None);
+        assert_eq!(health.next_check_delay(&uptime), None);
     }
 }

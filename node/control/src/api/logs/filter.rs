@@ -29,8 +29,8 @@ pub(super) async fn for_request(
         return Err(invalid(error.to_string(), hint));
     }
     let environment = select_environment(state, request)?;
-    // Try without asking the workers first, unless the request gives a release by name or id. Such
-    // a name can also belong to earlier releases, which only the workers know.
+    // The state may be enough to resolve the names. A release given by name or id always needs the
+    // workers, because it can match earlier releases, which only they know.
     if matches!(request.release.as_str(), "" | "active" | "previous")
         && let Ok(filter) = filter(state, environment, &[], request)
     {

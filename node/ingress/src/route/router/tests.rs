@@ -109,7 +109,7 @@ fn a_status_lists_busy_upstreams_and_outdated_revisions() {
 }
 
 #[test]
-fn an_upstream_that_returns_keeps_its_state() {
+fn an_upstream_that_is_added_again_keeps_its_state() {
     let router = Router::<()>::new();
     apply(&router, 1, &[1]);
     let before = acquire(&router, 0);

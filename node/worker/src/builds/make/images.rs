@@ -17,8 +17,8 @@ use crate::{
     usage,
 };
 
-/// Makes the image at index `number` of `order`, the leader's description of a build, and adds it
-/// and its new layers to `output`.
+/// Makes the image at index `number` of `order` (the leader's description of a build), and adds the
+/// image and its new layers to `output`.
 pub(super) async fn make<R: BuildRuntime, S: Source>(
     shared: &Shared<R, S>,
     order: &BuildOrder,

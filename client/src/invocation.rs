@@ -6,7 +6,6 @@ use std::path::PathBuf;
 
 /// The environment variables, working directory, standard streams and start time of a command.
 pub struct Invocation {
-    /// Environment variables.
     pub variables: BTreeMap<String, String>,
     pub directory: PathBuf,
     pub stdin: Box<dyn Read + Send>,

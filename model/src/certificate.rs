@@ -23,7 +23,6 @@ pub const WARNING_DAYS: [u32; 4] = [30, 7, 1, 0];
 
 const DAY: Millis = Millis::seconds(86_400);
 
-/// A named certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Certificate {
     #[wire(1)]
@@ -254,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_latest_warning_is_due_and_only_once() {
+    fn only_the_most_urgent_warning_is_due_and_only_once() {
         // It expires on day 100. Columns: day, last warning, due warning, day of the next warning.
         let table = [
             (69, None, None, Some(70)),

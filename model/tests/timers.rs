@@ -219,7 +219,7 @@ fn a_deploy_neither_repeats_nor_drops_a_run() {
 }
 
 #[test]
-fn only_times_at_which_the_release_is_active_run() {
+fn a_timer_runs_only_while_its_release_is_active() {
     let mut fleet = every_minute();
     fleet.commit(Command::Deactivate {
         environment: prod(),
@@ -250,7 +250,7 @@ fn after_an_outage_only_the_latest_missed_time_runs() {
 }
 
 #[test]
-fn a_recovery_does_not_repeat_what_the_lost_log_may_have_run() {
+fn a_cluster_recovery_skips_the_scheduled_times_before_it() {
     let mut fleet = every_minute();
     fleet.commit(Command::InitCluster {
         id: "c1".to_owned(),

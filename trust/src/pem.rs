@@ -14,7 +14,6 @@ pub fn certificates_to_pem<'a>(
     blocks.map(|der| pem_section("CERTIFICATE", der)).collect()
 }
 
-/// Parses all certificates in a PEM text.
 pub fn certificates_from_pem(text: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
     CertificateDer::pem_slice_iter(text.as_bytes()).collect()
 }
@@ -31,7 +30,6 @@ pub fn key_from_pem(text: &str) -> Option<NodeKey> {
     NodeKey::from_pkcs8(key.secret_pkcs8_der()).ok()
 }
 
-/// Encodes one PEM section.
 #[must_use]
 pub fn pem_section(label: &str, der: &[u8]) -> String {
     let text = STANDARD.encode(der);

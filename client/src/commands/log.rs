@@ -24,8 +24,7 @@ pub(super) use settings::{delete_release, settings};
 /// The time range that is shown without `--start-time`.
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
-/// The polling interval of `-f`. It is short, so that an autoscaling decision appears while it
-/// takes effect.
+/// How often `-f` polls for new autoscaling decisions.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(session: &mut Session, verb: LogVerb) -> Result {

@@ -141,7 +141,6 @@ async fn unset(session: &mut Session, names: Vec<String>, change: ChangeOptions)
     finish(session, response, change).await
 }
 
-/// Adds the request id, app, environment and release to `request`, and sends it.
 async fn send(
     session: &mut Session,
     request: SetVariablesRequest,

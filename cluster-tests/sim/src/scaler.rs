@@ -31,7 +31,6 @@ pub struct View<'a> {
     pub reports: &'a [Report],
 }
 
-/// The state of a frontend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrontendState {
     pub id: u32,

@@ -32,7 +32,7 @@ pub enum Setting {
     Recycling(#[wire(1)] EnvironmentKey, #[wire(2)] bool),
     #[wire(36)]
     Maintenance(#[wire(1)] EnvironmentKey, #[wire(2)] bool),
-    /// The time after a rolling update in which a failure causes a rollback.
+    /// The time after a promotion (a rolling update) in which a failure causes a rollback.
     #[wire(38)]
     Guard(#[wire(1)] EnvironmentKey, #[wire(2)] Millis),
     /// How long requests in flight may delay the stop of a frontend.
@@ -123,8 +123,8 @@ pub(super) fn limits(
     Ok(Detail::Done)
 }
 
-/// Moves the counts of a release into the new bounds. Counts within the bounds do not change. A
-/// release in a promotion is skipped; see `clamp_promotion_counts`.
+/// Moves the counts of a release into the new limits. A release in a promotion is skipped; see
+/// `clamp_promotion_counts`.
 fn clamp_desired(state: &mut State, key: &LoadedKey) {
     let rollout = state.rollouts.get(&key.environment);
     if !rollout.is_some_and(|rollout| rollout.is_promoting(&key.release))
@@ -136,7 +136,7 @@ fn clamp_desired(state: &mut State, key: &LoadedKey) {
     }
 }
 
-/// Applies the new bounds to the counts of a promotion in progress.
+/// Applies the new limits to the counts of a promotion in progress.
 fn clamp_promotion_counts(state: &mut State, key: &EnvironmentKey) {
     let rollout = state.rollouts.get(key).filter(|r| r.phase.shares_traffic());
     let (Some(environment), Some(rollout)) = (state.environments.get(key), rollout) else {
@@ -265,7 +265,7 @@ pub(super) fn desired(
     })
 }
 
-/// A promotion in progress controls the counts of its releases.
+/// Refuses a manual count during a promotion, which controls the counts of its releases.
 fn refuse_if_promoting(state: &State, key: &EnvironmentKey) -> Result<(), Rejection> {
     match state.rollouts.get(key) {
         Some(rollout) if rollout.phase.shares_traffic() => refuse_if_rolling(state, key),
@@ -273,7 +273,6 @@ fn refuse_if_promoting(state: &State, key: &EnvironmentKey) -> Result<(), Reject
     }
 }
 
-/// Sets the guard period: the time after a rolling update in which a failure causes a rollback.
 fn guard(
     state: &mut State,
     key: &EnvironmentKey,

@@ -24,5 +24,5 @@ pub struct NumberTemplate {
 }
 
 /// The templates of a service by key, such as `scale.memory`. If any key has a variable, the keys
-/// without variables are stored too, because they override the defaults that other keys imply.
+/// without variables are stored too, so that `health.interval` does not reset a constant timeout.
 pub type NumberTemplates = BTreeMap<String, NumberTemplate>;

@@ -17,7 +17,7 @@ pub enum Status {
     Stopping,
     /// Its last process failed, and the next one has not been placed.
     Failed,
-    /// The node of its data or its process is lost or was removed.
+    /// The node of its process is lost, or the node of its data is lost or was removed.
     Lost,
 }
 

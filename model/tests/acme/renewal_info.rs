@@ -66,7 +66,7 @@ fn a_window_does_not_apply_to_the_next_certificate() {
 }
 
 #[test]
-fn only_valid_certificates_are_queried_and_only_at_level_2() {
+fn only_unexpired_certificates_are_queried_and_only_at_level_2() {
     let queried = |level, day| {
         let state = issued(level).checked.state;
         state.needs_renewal_info(Time(day * DAY)).count()

@@ -51,7 +51,7 @@ fn a_promotion_in_the_middle_of_growth_ends_with_what_the_load_needs() {
 }
 
 #[test]
-fn a_promotion_that_is_cancelled_goes_back_to_what_the_load_needs() {
+fn after_a_cancelled_promotion_the_old_release_keeps_the_raised_count() {
     let mut cluster = growing();
     let targets = |cluster: &Cluster| {
         let roll = cluster.checked.state.rollouts[&prod()]
@@ -199,7 +199,7 @@ fn a_replaced_release_keeps_its_count_for_a_while_and_then_scales_down() {
 }
 
 #[test]
-fn a_warming_release_scales_up_with_the_active_one() {
+fn a_release_that_awaits_activation_scales_up_with_the_active_one() {
     let mut cluster = Cluster::new();
     cluster.target(50);
     cluster.build("bbbb222", 2, web());
@@ -230,7 +230,7 @@ fn a_warming_release_scales_up_with_the_active_one() {
     assert!(cluster.count() >= 8, "{}", cluster.count());
 }
 
-/// The low load of a release before its activation must not scale it down afterwards.
+/// A release has no traffic until it takes over. That must not scale it down afterwards.
 #[test]
 fn a_release_that_takes_over_keeps_the_count_that_the_load_needs() {
     for (by_requests, by_activation) in [(false, false), (false, true), (true, false), (true, true)]

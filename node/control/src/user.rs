@@ -1,5 +1,5 @@
-//! The user of an API call, for events and releases. The client sets it freely, so it grants no
-//! access.
+//! The user name of an API call, which events and releases record. It is not verified, so it grants
+//! no access.
 
 use std::sync::Arc;
 

@@ -8,8 +8,8 @@
 //! Invariants:
 //! - Each request is routed by a single table. After the ingress has acknowledged a version of the
 //!   table to the control plane, no new request is routed by an older one (see `route::router`).
-//! - An upstream that is neither in the acknowledged table nor reported as busy (it has requests
-//!   in flight) receives no more traffic from this process.
+//! - An upstream receives no more traffic from this process once it is absent from the acknowledged
+//!   table and is no longer reported as having requests in flight.
 //! - Without the control plane, the last table stays in use, also after a restart
 //!   (`control::table_store`).
 //! - A request is sent twice only if no upstream processed it, or if it is idempotent

@@ -25,8 +25,8 @@ pub struct Commit {
     directory: PathBuf,
 }
 
-/// Resolves a Git revision. Returns `None` if it is not a commit, the directory is not in a
-/// repository, or Git is not installed.
+/// Resolves a name such as `HEAD~1`. Returns `None` if it is not a commit, the directory is not in
+/// a repository, or Git is not installed.
 ///
 /// # Errors
 /// If Git refuses to read the repository.
@@ -57,7 +57,7 @@ pub(super) fn resolve(revision_name: &str, directory: &Path) -> Result<Option<Co
 }
 
 /// Returns the error if Git refused to read the repository, for example because another user owns
-/// it. With `--quiet`, Git prints nothing for a revision that does not exist.
+/// it. With `--quiet`, Git prints nothing for a name that does not exist.
 fn fatal_error(output: &Output) -> Option<Error> {
     let stderr = String::from_utf8_lossy(&output.stderr);
     let message = stderr
@@ -238,8 +238,8 @@ pub(super) fn is_ignored(directory: &Path) -> bool {
     let ignored = |path: &Path| {
         stdout(in_work_tree(directory, ["check-ignore", "--quiet"]).arg(path)).is_some()
     };
-    // A directory under `dist/*` counts as ignored only if the exceptions keep nothing but dot
-    // files such as `.gitkeep`.
+    // With a pattern such as `dist/*`, `dist` counts as ignored only if the `!` patterns keep
+    // nothing but dot files such as `.gitkeep`.
     let keeps_nothing = || {
         let list_unignored = ["ls-files", "-co", "--exclude-standard", ".", ":!.*"];
         stdout(&mut in_work_tree(directory, list_unignored)).is_some_and(|paths| paths.is_empty())

@@ -71,8 +71,9 @@ pub struct Capabilities {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Enforced,
-    /// The kernel does not enforce it. A weaker fallback is used, if there is one.
+    /// Not enforced; a weaker fallback is used, if there is one.
     Advisory,
+    /// An isolation or port feature is unavailable.
     Absent,
 }
 

@@ -318,7 +318,7 @@ pub(super) fn not_found(id: &ProcessId) -> Refused {
     refuse(Refusal::NotFound, format!("process {id} does not exist"))
 }
 
-/// Longer grace periods are capped, so that time arithmetic cannot overflow.
+/// Caps the wait for a stop or for readiness, so that time arithmetic cannot overflow.
 const MAX_GRACE: Duration = Duration::from_secs(24 * 3600);
 
 fn deadline_after(now: Now, pause: Duration) -> Instant {

@@ -91,7 +91,7 @@ pub(crate) enum PortState {
 
 #[derive(Clone, Debug)]
 pub(crate) enum RuntimeEvent {
-    /// All frontends that the runtime had at `listed_at`.
+    /// All frontends that existed on this node at `listed_at`.
     Inventory {
         listed_at: Instant,
         found: BTreeMap<FrontendId, InventoryState>,

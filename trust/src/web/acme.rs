@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_names_the_hosts_and_is_signed() {
+    fn a_signing_request_contains_the_hosts_and_the_public_key() {
         let key = NodeKey::generate().unwrap();
         let der = WebCertificate::signing_request(&key, ["a.shop.test", "b.shop.test"]).unwrap();
         for part in [&b"a.shop.test"[..], b"b.shop.test", key.public().as_bytes()] {

@@ -18,7 +18,7 @@ pub(in crate::view) struct SettingsView {
     /// The seconds for which the `step` policy keeps the count unchanged after a change.
     grace_period: u32,
     targets: TargetsView,
-    /// The `target` policy scales down only to the highest load of this many past seconds.
+    /// The seconds for which the `target` policy keeps the frontends that a load peak needed.
     cooldown: u32,
     #[serde(skip)]
     is_default: bool,
@@ -66,7 +66,6 @@ impl SettingsView {
         }
     }
 
-    /// Returns whether any setting differs from its default.
     pub(in crate::view) fn differs_from_default(&self) -> bool {
         !self.is_default
     }

@@ -81,9 +81,8 @@ fn plot(campaign: &Campaign, trace: &Trace) -> String {
 /// safely.
 #[derive(Clone, Copy)]
 struct Scale {
-    /// The highest count drawn.
+    /// The count at the top of the axis.
     count: f64,
-    /// The requests per second that one frontend serves.
     rate_per_frontend: f64,
 }
 
@@ -172,7 +171,7 @@ fn count_line(svg: &mut String, trace: &Trace, result: &RunResult, colour: &str,
     );
 }
 
-/// Draws a line for one autoscaler, with a mark for every missed minute.
+/// Draws one autoscaler's row below the plot, and marks the minutes with slow or refused requests.
 fn strip(
     svg: &mut String,
     trace: &Trace,

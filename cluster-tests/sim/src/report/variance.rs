@@ -14,9 +14,9 @@ const GROUP_SIZE: usize = 3;
 /// utilisation.
 pub const ALL: [Contender; 3] = [Contender::TARGET, Contender::HPA, Contender::KPA];
 
-/// Returns a Markdown table with a row per load pattern: the missed minutes (those over the latency
-/// goal) and instance-hours summed over all seeds, and the number of groups in which `target` is
-/// worse in both than the HPA or the KPA. The range of its ratios to the HPA follows the table.
+/// Returns a Markdown table with a row per load pattern: the missed minutes (with slow or refused
+/// requests) and instance-hours of all seeds, and the number of groups in which `target` is worse
+/// in both than the HPA, and than the KPA. Its ratios to the HPA follow the table.
 pub fn variance(campaign: &Campaign) -> String {
     let groups: Vec<Campaign> = campaign
         .seeds

@@ -72,8 +72,8 @@ fn spawn(cli: &Cli, script: &str) -> Result<(Child, ChildStdin, ChildStdout)> {
         .context("no pipes")
 }
 
-/// Returns about 1 MiB with every byte value. The pattern repeats after an odd number of bytes,
-/// which reveals lost, repeated or swapped messages.
+/// Returns about 1 MiB with every byte value. The pattern has an odd length, so it does not line up
+/// with the stream's messages, and a lost, repeated or swapped message changes the data.
 fn block(number: u32) -> Vec<u8> {
     let period: Vec<u8> = (0..=255).chain(format!("{number:07}").bytes()).collect();
     period.repeat(4000)

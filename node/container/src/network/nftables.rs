@@ -130,8 +130,8 @@ fn set_accept_rules(chain: &Chain, needed: bool) -> Result<(), Error> {
 }
 
 /// Adds the container interfaces to firewalld's trusted zone, or removes them. Rules cannot be
-/// inserted directly, because firewalld can make its table read-only for other processes. If the
-/// operator has assigned them to another zone, they stay there.
+/// inserted directly, because firewalld can make its table read-only for other processes.
+/// Interfaces that the operator has assigned to another zone stay there.
 fn set_firewalld_zone(ruleset: &Ruleset, needed: bool) -> Result<(), Error> {
     let [from, _] = container_matches();
     let mut rules = ruleset.rules(FIREWALLD_TABLE);

@@ -92,8 +92,8 @@ async fn the_security_context_changes_the_default_restrictions() {
         return;
     };
     // Prints uid:gid, the capability mask, NoNewPrivs, the seccomp mode, and a word for each
-    // operation that succeeds. The container hides the two paths at the end, so they must print
-    // nothing.
+    // operation that succeeds (`root`: writing to `/`). The last two paths are hidden, so they must
+    // print nothing.
     let script = "echo $(id -u):$(id -g) $(awk '/^(CapEff|NoNewPrivs|Seccomp):/ {print $2}' /proc/self/status) \
         $(touch /file 2>&- && echo root) $(touch /data/file 2>&- && echo volume) \
         $(unshare -U true 2>&- && echo unshare) $(ls /sys/firmware) $(cat /proc/timer_list 2>&-)";
@@ -127,7 +127,7 @@ async fn the_security_context_changes_the_default_restrictions() {
 }
 
 #[tokio::test]
-async fn a_new_agent_does_not_reuse_the_ids_of_a_running_container() {
+async fn a_restarted_agent_does_not_reuse_the_uids_of_a_running_container() {
     let Some(mut node) = Node::start().await else {
         return;
     };
@@ -222,7 +222,7 @@ async fn the_last_line_explains_why_a_program_cannot_start() {
 }
 
 #[tokio::test]
-async fn users_come_only_from_a_regular_file_of_the_image() {
+async fn a_symlink_or_fifo_as_passwd_and_root_under_run_as_non_root_fail_the_start() {
     let Some(node) = Node::start().await else {
         return;
     };

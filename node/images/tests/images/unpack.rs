@@ -35,7 +35,7 @@ fn the_formats_of_gnu_tar_reproduce_the_tree() {
 }
 
 #[test]
-fn pax_records_are_applied() {
+fn pax_records_set_allowed_xattrs_mtime_owner_and_size() {
     let Some(scratch) = Scratch::privileged(&[]) else {
         return;
     };
@@ -58,6 +58,7 @@ fn pax_records_are_applied() {
             is_kept.then_some(value)
         );
     }
+    // A uid above 16 bits becomes 65534 (nobody).
     let tar = [
         entry(
             EntryType::XGlobalHeader,
@@ -123,7 +124,7 @@ fn irregular_tars_are_accepted() {
 }
 
 #[test]
-fn whiteouts_hide_only_lower_layers_in_any_order() {
+fn whiteouts_hide_only_files_of_lower_layers_whatever_the_entry_order() {
     let Some(scratch) = Scratch::privileged(&[]) else {
         return;
     };

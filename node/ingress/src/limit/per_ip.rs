@@ -115,8 +115,8 @@ fn find_or_evict(bucket: &mut Bucket, tag: u64) -> Option<&mut Entry> {
     let existing = bucket.iter().position(|entry| entry.tag == tag);
     let evict = || {
         let entries = bucket.iter().enumerate();
-        let free = entries.filter(|(_, entry)| entry.in_flight == 0);
-        free.min_by_key(|(_, entry)| entry.next_due_ns)
+        let idle = entries.filter(|(_, entry)| entry.in_flight == 0);
+        idle.min_by_key(|(_, entry)| entry.next_due_ns)
             .map(|(index, _)| index)
     };
     let entry = &mut bucket[existing.or_else(evict)?];
@@ -148,7 +148,7 @@ mod tests {
 
     use super::*;
 
-    fn one_per_second() -> Option<RateLimit> {
+    fn one_per_second_burst_2() -> Option<RateLimit> {
         RateLimit::new(1, 2)
     }
 
@@ -181,7 +181,7 @@ mod tests {
     fn a_rate_limited_request_gets_a_retry_time_and_is_not_counted() {
         let table = Arc::new(PerIpTable::default());
         let client = address("192.0.2.1");
-        let acquire = |now_ns| table.acquire(1, client, Some(9), one_per_second(), now_ns);
+        let acquire = |now_ns| table.acquire(1, client, Some(9), one_per_second_burst_2(), now_ns);
         let _permits = [acquire(5).unwrap(), acquire(5).unwrap()];
         assert_eq!(acquire(5).unwrap_err(), RetryAfter(1_000_000_000));
         let tag = table.tag(1, client);
@@ -204,7 +204,7 @@ mod tests {
         let flood = 3 * (BUCKETS * BUCKET_SIZE) as u128;
         for number in 0..flood {
             let v6 = IpAddr::V6(Ipv6Addr::from_bits(number << 64));
-            let ip_permit = table.acquire(1, v6, None, one_per_second(), 7);
+            let ip_permit = table.acquire(1, v6, None, one_per_second_burst_2(), 7);
             assert!(ip_permit.is_ok(), "new client {number} was rejected");
         }
         // An entry with something in flight is never evicted.

@@ -52,12 +52,12 @@ mod tests {
             poll_fn(|cx| timer.poll(deadline_after(millis), cx)).await;
             assert!(
                 Instant::now() >= deadline_after(millis),
-                "{millis} ms too early"
+                "fired before the deadline of {millis} ms"
             );
         }
         assert!(
             Instant::now() < deadline_after(20_000),
-            "the timer did not fire"
+            "the timer waited for an outdated deadline"
         );
     }
 }

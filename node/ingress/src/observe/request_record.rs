@@ -24,7 +24,7 @@ struct Inner {
     /// The counters of the request's release.
     shard: ShardRef,
     started_at: Instant,
-    /// Until the end, its `received` lacks the bytes of the request body, which `body` counts.
+    /// `finish` adds the bytes of the request body, which `body` counts, to `summary.received`.
     summary: RequestSummary,
     body: Option<Arc<dyn ByteCounter>>,
     /// Set after a failed attempt: whether the upstream may have received the request.
@@ -70,7 +70,7 @@ impl RequestRecord {
         self.update(|inner| inner.body = Some(body));
     }
 
-    /// Records the id that the upstream gets. `id` is only called if the access log is enabled.
+    /// `id` returns the request id that is sent upstream. It is only called for the access log.
     pub(crate) fn set_request_id(&mut self, id: impl FnOnce() -> Option<HeaderValue>) {
         self.update(|inner| {
             if let Some(log_entry) = &mut inner.log_entry {

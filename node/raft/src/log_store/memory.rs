@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::io::{EntryVisitor, LogIo, Mark, MetaKey, Op};
 
-/// A disk with a written and a synced state. Clones share the disk: keep one to crash it.
+/// A disk with a written and a synced state. Clones share the same disk.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryDisk {
     shared: Arc<Shared>,

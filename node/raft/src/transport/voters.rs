@@ -1,5 +1,5 @@
 //! Adds the list of voters to this node's vote requests. A recipient with a damaged log may have
-//! lost its membership, and needs the list to ask the other voters how far their logs reach.
+//! lost the membership entries, and needs the list to ask the other voters how far their logs go.
 
 use std::sync::{Arc, OnceLock};
 

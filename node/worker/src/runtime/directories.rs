@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_a_user_owns_is_removed() {
+    fn a_uid_in_use_is_detected_and_only_its_own_entries_are_removed() {
         let dir = tempfile::tempdir().unwrap();
         let shared = dir.path().join("shared");
         fs::create_dir_all(shared.join("deep/er")).unwrap();

@@ -13,12 +13,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::server::context::Activity;
 
-/// A write first flushes the buffer if it has reached this size, which is a few full frames.
+/// Once the buffer has this size (a few full frames), the next write flushes it first.
 const MAX_BUFFERED: usize = 32 << 10;
 /// The buffer capacity that an idle connection keeps.
 const IDLE_CAPACITY: usize = 8 << 10;
 
-/// The stream that h2 uses. It buffers all writes.
+/// The client socket as h2 sees it. It buffers all writes.
 #[derive(Debug)]
 pub(crate) struct WriteCoalescer<S>(Arc<Mutex<Shared<S>>>);
 
@@ -40,6 +40,7 @@ pub(crate) struct CoalescingConnection<'a, C: Future, S> {
 
 #[derive(Debug)]
 struct Shared<S> {
+    /// The client socket, not an HTTP/2 stream.
     stream: S,
     buffer: Vec<u8>,
     /// The number of bytes at the start of `buffer` that have been written to `stream`.
@@ -50,7 +51,6 @@ struct Shared<S> {
     write_error: Option<io::Error>,
 }
 
-/// Wraps `stream`, and returns the handle that flushes it.
 pub(crate) fn coalesce<S>(stream: S) -> (WriteCoalescer<S>, FlushHandle<S>) {
     let shared = Arc::new(Mutex::new(Shared {
         stream,
@@ -210,7 +210,6 @@ mod tests {
 
     use super::*;
 
-    /// Counts the writes.
     #[derive(Debug)]
     struct WriteCounter {
         stream: DuplexStream,

@@ -14,7 +14,6 @@ use tonic::{Code, Request, Status};
 
 use crate::wait;
 
-/// The timeout of one call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A client of one node. It reuses its connection.
@@ -51,7 +50,7 @@ impl Api {
         })
     }
 
-    /// Returns a channel for the client of any service.
+    /// Returns a channel for the client of any gRPC service.
     pub fn channel(&self) -> InterceptedService<Channel, Bearer> {
         self.channel.clone()
     }

@@ -98,8 +98,8 @@ pub struct Count {
 }
 
 impl Count {
-    /// The count of one release must be between the minimum and the maximum. During a rollout, the
-    /// default settings allow half the minimum and twice the maximum.
+    /// Whether `desired` is between [`MIN`] and [`MAX`]. During a rollout, the default settings
+    /// allow half the minimum and twice the maximum.
     fn within_bounds(&self) -> bool {
         match self.rolling {
             false => (MIN..=MAX).contains(&self.desired),
@@ -116,7 +116,6 @@ pub struct CountSampler {
     task: JoinHandle<()>,
 }
 
-/// The sampling interval.
 const INTERVAL: Duration = Duration::from_millis(100);
 
 impl CountSampler {
@@ -144,7 +143,6 @@ impl CountSampler {
         }
     }
 
-    /// Returns the samples so far.
     pub fn so_far(&self) -> Vec<Count> {
         let samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
         samples.clone()

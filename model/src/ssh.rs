@@ -77,7 +77,7 @@ impl SshKey {
     }
 }
 
-/// Where a session runs. SSH does not transmit the host name, so the user name selects it.
+/// Where a session runs. It is parsed from the user name, because SSH transmits no host name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Destination {
     pub environment: EnvironmentKey,

@@ -111,7 +111,7 @@ fn a_certificate_outside_its_validity_is_rejected_unless_forced() {
 }
 
 #[test]
-fn names_and_sizes_have_bounds() {
+fn a_bad_name_an_oversized_chain_or_no_host_is_rejected() {
     let mut checked = cluster();
     let too_long = "a".repeat(64);
     for name in ["", "-a", "../etc", "Shop", "a b", &too_long, SELF_SIGNED] {
@@ -154,7 +154,7 @@ fn a_certificate_is_replaced_only_when_asked_to() {
 }
 
 #[test]
-fn environments_redirect_only_with_a_certificate_that_is_not_self_signed() {
+fn choosing_an_uploaded_certificate_enables_the_https_redirect_and_blocks_its_removal() {
     let mut checked = cluster();
     assert_eq!(
         certificate_and_redirect(&checked),
@@ -293,7 +293,7 @@ fn ticket_keys_rotate_and_the_oldest_is_removed() {
 }
 
 #[test]
-fn the_self_signed_certificate_matches_the_domain_and_is_renewed() {
+fn the_self_signed_certificate_must_match_the_domain_and_becomes_due_for_renewal() {
     let mut checked = cluster();
     let due = |checked: &CheckedState, day: u64| checked.state.self_signed_due(Time(day * DAY));
     assert!(due(&checked, 100));

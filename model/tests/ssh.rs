@@ -37,7 +37,7 @@ fn log_in(checked: &CheckedState, user: &str) -> Result<Destination, Denied> {
 }
 
 #[test]
-fn names_and_keys_are_unique_and_valid() {
+fn duplicates_invalid_names_and_unknown_environments_are_rejected() {
     let mut checked = cluster();
     add(&mut checked, key("alice", "a", None)).unwrap();
     for (key, code) in [

@@ -118,7 +118,7 @@ fn show(session: &mut Session, view: &Value, text: &str) -> Result {
         .print(view, |_| escape_lines(text).join("\n") + "\n")
 }
 
-/// Returns the app's Git settings and, unless `environment` is empty, the branch that it tracks.
+/// Returns the app's Git settings and the tracked branch of `environment`, if one is named.
 async fn get(session: &mut Session, environment: &str) -> Result<GetGitResponse> {
     let request = GetGitRequest {
         app: session.app().await?,

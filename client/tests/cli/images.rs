@@ -136,7 +136,7 @@ async fn bad_options_upload_nothing() {
 }
 
 #[tokio::test]
-async fn build_options_reach_check_and_create() {
+async fn build_options_are_sent_in_the_check_and_create_requests() {
     let project = Project::new(&FILES).await;
     project.script().progress_streams = [vec![final_line(ProgressOutcome::Ok, "")]].into();
     let line = project

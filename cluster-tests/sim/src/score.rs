@@ -10,7 +10,7 @@ pub struct Minute {
     /// The number of responses that exceeded the latency goal.
     pub slow: u64,
     pub refused: u64,
-    /// Includes starting and stopping instances.
+    /// Includes starting and stopping frontends.
     pub instance_seconds: u64,
     /// The maximum number of ready frontends.
     pub ready: u64,

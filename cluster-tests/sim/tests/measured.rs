@@ -68,7 +68,7 @@ fn target_misses_far_less_than_the_hpa_at_similar_cost() {
 }
 
 #[test]
-fn target_reacts_to_a_step_within_three_seconds() {
+fn target_scales_up_within_three_seconds_of_a_load_step() {
     let reaction = CAMPAIGN.reaction(Contender::TARGET);
     assert!(
         reaction.is_some_and(|seconds| seconds <= MAX_REACTION_SECONDS),

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn every_reason_in_an_autoscaling_event_is_translated() {
+    fn the_autoscaling_reasons_that_0_1_0_has_are_translated() {
         let (remaining, reported, expected) = (Millis::seconds(90), 1, 2);
         for hold in [
             Hold::Steady,

@@ -30,7 +30,7 @@ pub struct Remaining {
 /// Why a frontend, job or resource is still on the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaitReason {
-    /// It is out of the route table and is draining or stopping.
+    /// It is out of the route table and is finishing its requests or stopping.
     Ending,
     /// Its node is lost, so the drain does not wait for it.
     Lost,
@@ -93,7 +93,6 @@ pub fn remaining(state: &State, node: NodeId) -> Vec<Remaining> {
         .collect()
 }
 
-/// Describes one frontend of a draining node.
 pub(super) fn describe(state: &State, frontend: &Frontend) -> Remaining {
     Remaining {
         frontend: frontend.id,
@@ -138,7 +137,6 @@ fn wait_reason(state: &State, frontend: &Frontend) -> WaitReason {
     }
 }
 
-/// Returns a hint that tells the operator how to unblock the move.
 fn unblock_hint(state: &State, frontend: &Frontend, service: Option<&Service>) -> String {
     let key = &frontend.loaded.environment;
     let mut volumes = service.into_iter().flat_map(Service::volumes);

@@ -273,7 +273,7 @@ fn stop_all(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) 
 }
 
 /// The number of healthy frontends above the count; negative if there are too few. Only that many
-/// healthy frontends may be removed from routing. The count is for the whole service: if one slot
+/// healthy frontends may be removed from routing. The surplus covers the whole service: if a slot
 /// has two healthy frontends and another has none, both keep running.
 struct Surplus(i64);
 

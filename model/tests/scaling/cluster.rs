@@ -177,7 +177,6 @@ impl Cluster {
         self.plan();
     }
 
-    /// Simulates the workers.
     fn simulate_workers(&mut self) {
         let reports: Vec<Command> = self
             .checked

@@ -69,7 +69,7 @@ fn a_promotion_does_not_count_the_metric_twice() {
 }
 
 #[test]
-fn an_absolute_target_keeps_the_count_at_the_target_and_raises_it_above() {
+fn with_an_absolute_target_the_count_rises_only_when_the_metric_exceeds_it() {
     let mut cluster = Cluster::with_service(service(true));
     assert_eq!(report(&mut cluster, Some(100), 60), 2);
     assert!(report(&mut cluster, Some(200), 20) >= 4);

@@ -78,7 +78,7 @@ impl Proxy {
 }
 
 impl Builder {
-    /// Raises this process's limit of open files, because each connection needs two descriptors.
+    /// Also raises this process's limit of open files: each connection needs two descriptors.
     fn new() -> io::Result<Self> {
         let mut limit = getrlimit(Resource::Nofile);
         limit.current = limit.maximum;

@@ -234,8 +234,8 @@ async fn open_database(
     Ok(Arc::new(rocks))
 }
 
-/// Creates a runtime for Raft alone. On shared threads, scheduling, encoding and proxied calls
-/// could delay heartbeats and cause elections.
+/// Creates a runtime for Raft alone. On shared threads, other work could delay heartbeats and
+/// cause elections.
 fn create_threads(options: &Options) -> Result<Threads, OpenError> {
     if options.threads == 0 {
         return Ok(Threads(None));

@@ -64,8 +64,8 @@ pub const BUILD_IMAGE: &str = "build-image";
 
 /// Runs build steps. All methods are idempotent.
 pub(crate) trait BuildRuntime: Send + Sync + 'static {
-    /// Returns the builds that have a started step and were not closed, including those of an
-    /// earlier agent.
+    /// Returns the builds that have a started step and were not closed, including those from before
+    /// this process restarted.
     fn started(&self) -> impl Future<Output = Result<BTreeSet<BuildKey>, RuntimeError>> + Send;
 
     /// Makes the Unix user that runs the steps the owner of the [`SOURCE_TREE_DIR`] in `directory`.

@@ -1,4 +1,4 @@
-//! The Horizontal Pod Autoscaler of Kubernetes on CPU, with the defaults of its controller.
+//! The Horizontal Pod Autoscaler of Kubernetes on CPU, with default settings. Pods are frontends.
 //!
 //! Implemented from "Horizontal Pod Autoscaling" in the Kubernetes documentation
 //! (kubernetes.io/docs/concepts/workloads/autoscaling/horizontal-pod-autoscale), sections

@@ -77,7 +77,7 @@ fn the_healthcheck_of_the_image_decides_health() -> Result<()> {
 }
 
 #[test]
-fn a_drain_moves_containers() -> Result<()> {
+fn draining_a_node_moves_its_containers() -> Result<()> {
     isolated(BUSYBOX, async {
         let (cluster, _registry, app) = start_with_hello(2).await?;
         app.append("fleet.yml", "    scale: 1\n")?;

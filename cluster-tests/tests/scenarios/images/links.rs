@@ -79,6 +79,7 @@ fn containers_reach_the_ports_of_other_services() -> Result<()> {
         app.write("serve", SERVE)?;
         app.write("plain.py", PLAIN)?;
         app.write("index.html", "by tcp\n")?;
+        // A service without a container cannot reach others by name, so its link is refused.
         let refusal = ["service plain links to web", "WEB_URL"];
         app.cli
             .expect_failure(REFUSED, &refusal, &["deploy"])

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::{BUSYBOX, isolated, start_with_hello};
 
 #[test]
-fn exec_and_cp_share_the_container_and_a_job_has_its_own() -> Result<()> {
+fn exec_cp_and_proxy_use_the_container_of_the_frontend_and_a_job_has_its_own() -> Result<()> {
     isolated(BUSYBOX, async {
         let (cluster, _registry, app) = start_with_hello(1).await?;
         app.append("fleet.yml", "    scale: 1\n")?;

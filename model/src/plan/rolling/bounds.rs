@@ -5,7 +5,7 @@ use crate::manifest::Deployment;
 /// Bounds of the frontends of one service during a rollout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// The final count.
+    /// The number of frontends after the rollout.
     pub count: u32,
     /// The minimum of healthy frontends.
     pub minimum: u32,

@@ -161,7 +161,7 @@ fn a_restore_of_lost_data_fails_if_its_node_returns_first() {
 }
 
 #[test]
-fn a_restore_does_not_undo_a_deploy() {
+fn a_deploy_during_a_restore_is_not_undone() {
     let mut shop = shop();
     shop.take_snapshot("first", None);
     shop.restore(Selection::default()).unwrap();
@@ -190,7 +190,7 @@ fn a_resource_that_is_created_during_a_restore_keeps_its_password() {
 }
 
 #[test]
-fn the_users_of_a_lost_volume_follow_it_to_its_new_node() {
+fn frontends_follow_a_lost_volume_to_the_node_where_it_is_restored() {
     let mut shop = shop();
     shop.take_snapshot("first", None);
     shop.take_snapshot("database", Some(SourceKind::Resource));
@@ -215,7 +215,7 @@ fn the_users_of_a_lost_volume_follow_it_to_its_new_node() {
 }
 
 #[test]
-fn a_restore_fails_if_the_node_of_a_loaded_volume_is_lost() {
+fn a_restore_fails_if_the_node_of_a_filled_volume_is_lost() {
     let mut shop = shop();
     shop.take_snapshot("first", None);
     let old = shop.data();
@@ -275,7 +275,7 @@ fn a_resource_without_a_dump_tool_gets_its_files_back_with_their_password() {
         ..Selection::default()
     })
     .unwrap();
-    assert!(shop.state().resources.is_empty(), "files need no instance");
+    assert!(shop.state().resources.is_empty(), "files need no database");
     shop.run_all_transfers();
     assert!(matches!(shop.restore_progress(), Progress::Reached(_)));
     assert_eq!(shop.main().password, password);

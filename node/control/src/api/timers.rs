@@ -1,5 +1,5 @@
-//! `fleet.v1.Timers`. A timer runs a command on a cron schedule. Each run is a job, a process that
-//! runs once to completion.
+//! `fleet.v1.Timers`. A timer runs a command on a cron schedule. A `TimerRun` is a skipped run, or
+//! one job (a process that runs to completion) of a run.
 
 use fleet_model::{
     Command, Detail, State,

@@ -16,7 +16,7 @@ use super::http1::head::write_interim;
 
 /// The interim responses that the client has yet to get. The queue is filled while a request's
 /// future is polled, and emptied by the same task afterwards. It holds at most
-/// `limit::MAX_INTERIM_RESPONSES` per attempt.
+/// `limit::MAX_INTERIM_RESPONSES` for each upstream that the request is sent to.
 #[derive(Debug, Default)]
 pub(crate) struct InterimQueue {
     heads: Mutex<Vec<Parts>>,

@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_header_is_consumed_for_any_read_size() {
+    async fn only_the_header_is_consumed_however_the_input_is_split() {
         let v4 = Some(("192.0.2.7:4001", "198.51.100.1:443"));
         let v6 = Some(("[2001:db8::7]:4001", "[2001:db8::1]:443"));
         let mut addresses_6 = Vec::new();

@@ -254,7 +254,7 @@ impl IngressSessions for Service {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_ingress_follows_redirects_to_the_leader_and_failovers() {
+async fn the_ingress_finds_the_leader_by_redirect_and_after_a_failover() {
     let upstream = MockUpstream::start(1).await;
     let first = MockControl::start().await;
     let second = MockControl::start_with(first.authority.clone()).await;

@@ -159,7 +159,7 @@ pub fn write_cluster_key(paths: &Paths, key: &ClusterKey) -> Result<(), FilesErr
 }
 
 /// # Errors
-/// Also on a node without the control role, which has no cluster key.
+/// If the file is invalid or unreadable. Only control nodes have it.
 pub fn read_cluster_key(paths: &Paths) -> Result<ClusterKey, FilesError> {
     let path = paths.cluster_key();
     ClusterKey::parse(&read(&path)?).map_err(|source| FilesError::ClusterKey { path, source })

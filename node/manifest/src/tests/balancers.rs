@@ -37,7 +37,7 @@ fn every_form_of_ports_is_read() {
 }
 
 #[test]
-fn a_service_without_a_port_is_checked_at_its_first_tcp_target() {
+fn a_service_without_a_port_is_health_checked_at_its_first_tcp_target() {
     let balancer = "balancers: {a: {service: mqtt, ports: {1/udp: 11, 2: 12, 3: 13}}}";
     let manifest = parse(&format!("{SERVICES}{balancer}")).unwrap();
     let mqtt = manifest.services.values().next().unwrap();
@@ -118,7 +118,7 @@ fn invalid_balancers_are_refused() {
 }
 
 #[test]
-fn ports_with_tls_are_supported() {
+fn a_service_can_serve_tls_on_its_own_port() {
     for scheme in ["https", "secure-grpc"] {
         let manifest = parse(&format!(
             "services: {{www: {{command: x, port: '{scheme}:443'}}}}"

@@ -1,5 +1,5 @@
-//! Tests that the encoding of the supervisor's messages and files does not change. The expected
-//! bytes were produced by prost from the `.proto` file that an earlier version of fleet used.
+//! The stable encoding of the supervisor's messages and files, and the validation of specs. The
+//! expected bytes were produced by prost from the `.proto` file of an earlier version of fleet.
 #![allow(clippy::unwrap_used)]
 
 use std::fmt::Debug;
@@ -92,7 +92,7 @@ fn process() -> ProcessInfo {
 }
 
 #[test]
-fn specs_have_a_stable_encoding_and_hash() {
+fn specs_have_a_stable_encoding() {
     check(
         &minimal_spec(),
         "0a03662d3112047472756522012f32004a0058b0ea0160e0d403",

@@ -114,7 +114,6 @@ impl Table {
         }
     }
 
-    /// Handles a successful exec.
     pub(super) fn handle_exec_success(&mut self, id: &ProcessId, now: Now) {
         let Some(process) = self.processes.get_mut(id) else {
             return;
@@ -134,7 +133,6 @@ impl Table {
         }
     }
 
-    /// Marks a process as ready.
     pub(super) fn mark_ready(&mut self, id: &ProcessId, now: Now) {
         let Some(process) = self.processes.get_mut(id).filter(|process| !process.ready) else {
             return;

@@ -262,7 +262,7 @@ async fn the_leader_is_found_through_a_follower() {
 }
 
 #[tokio::test]
-async fn orders_are_executed_and_reported_between_heartbeats() {
+async fn orders_are_executed_and_reported_and_heartbeats_are_consecutive() {
     let authority = TestAuthority::new("c1");
     let mut control = Control::start(&authority).await;
     let worker = Worker::start(&authority, &[&control]).await;
@@ -422,7 +422,7 @@ async fn only_samples_taken_during_the_session_are_reported() {
 }
 
 #[tokio::test]
-async fn orders_have_no_size_limit() {
+async fn an_order_of_20_mib_is_executed() {
     let authority = TestAuthority::new("c1");
     let mut control = Control::start(&authority).await;
     let _worker = Worker::start(&authority, &[&control]).await;

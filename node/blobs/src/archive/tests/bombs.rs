@@ -19,7 +19,6 @@ fn padded_with_zeros(head: Vec<u8>, size: u64) -> Vec<u8> {
     packer.finish().unwrap()
 }
 
-/// Counts the bytes read, to check how early reading stopped.
 struct CountingReader<R> {
     inner: R,
     read: u64,
@@ -34,7 +33,7 @@ impl<R: Read> Read for CountingReader<R> {
 }
 
 #[test]
-fn a_size_beyond_the_limit_is_refused_before_its_first_byte() {
+fn an_entry_that_declares_too_large_a_size_is_refused_unread() {
     let head = Tar::new()
         .raw(header(b'0', b"zeros", b"", 8_000_000_000), b"")
         .without_end();
@@ -46,7 +45,7 @@ fn a_size_beyond_the_limit_is_refused_before_its_first_byte() {
 }
 
 #[test]
-fn a_file_of_zeros_stops_at_the_ratio() {
+fn a_file_of_zeros_stops_at_the_compression_ratio_limit() {
     let gigabytes = 2_000_000_000;
     let head = Tar::new()
         .raw(header(b'0', b"zeros", b"", gigabytes), b"")
@@ -105,7 +104,6 @@ fn ten_gigabytes_of_trailing_zeros_are_not_read() {
     assert!(counted.read < 1 << 20, "{} bytes were read", counted.read);
 }
 
-/// Repeats one frame.
 struct Repeated<'a> {
     frame: &'a [u8],
     remaining_frames: usize,

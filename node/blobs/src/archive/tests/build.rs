@@ -79,7 +79,6 @@ pub(super) fn header(kind: u8, name: &[u8], link: &[u8], size: u64) -> Block {
     with_checksum(block)
 }
 
-/// Sets the checksum of a header.
 pub(super) fn with_checksum(mut block: Block) -> Block {
     block[148..156].fill(b' ');
     let sum: u32 = block.iter().map(|byte| u32::from(*byte)).sum();

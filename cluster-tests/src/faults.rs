@@ -95,7 +95,6 @@ impl Drop for Frozen {
     }
 }
 
-/// Waits until the process has exited.
 pub async fn wait_for_exit(process: &Process) -> Result<()> {
     wait::until_true(&format!("process {} to exit", process.pid), async || {
         !process.is_alive()

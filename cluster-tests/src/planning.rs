@@ -1,5 +1,5 @@
 //! Measures the cost of planning: one pass in which the leader decides which frontends to start and
-//! stop. The cost is given in instructions, which do not depend on other load on the machine, and
+//! stop. The cost is given in instructions, which do not depend on how busy the machine is, and
 //! in CPU time. Counting instructions needs valgrind.
 
 use std::path::Path;
@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, ensure};
 /// rolling update.
 pub const SIZES: [u32; 4] = [10, 100, 1_000, 10_000];
 
-/// The cases of the benchmark `scaling_cost`: the number of services that have new load samples,
+/// The cases of the benchmark `scaling_cost`: the number of services that must be scaled up,
 /// out of [`SERVICES`] with ten frontends each.
 pub const CHANGED: [u32; 4] = [0, 100, 1_000, 10_000];
 pub const SERVICES: u32 = 10_000;

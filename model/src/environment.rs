@@ -60,11 +60,10 @@ pub struct Environment {
     /// balancers of the cluster listen on the same port.
     #[wire(2250)]
     pub balancer_ports: OrdMap<TransportPort, u16>,
-    /// `Some` while this environment waits for a copy of another one's data, and after that cloning
-    /// has failed.
+    /// `Some` while this environment waits for a copy of another one's data, or if the copy failed.
     #[wire(2350)]
     pub cloning: Option<Cloning>,
-    /// The environment is removed once all its releases are unloaded.
+    /// It is removed once nothing runs in it and no final snapshot is pending.
     #[wire(9)]
     pub destroying: bool,
     /// Log index of the last change.
@@ -181,7 +180,7 @@ pub const DEFAULT_DRAIN: Millis = Millis::seconds(30);
 /// The default of [`Settings::guard`].
 pub const DEFAULT_GUARD: Millis = Millis::seconds(30);
 
-/// The maximum count of one service. A larger value is probably a typo.
+/// The most frontends of one service. A larger value is probably a typo.
 pub const MAX_FRONTENDS: u32 = 10_000;
 
 impl Settings {

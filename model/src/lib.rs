@@ -1,9 +1,9 @@
 //! The pure domain model of fleet.
 //!
-//! [`State`] is the replicated state of the cluster. [`State::apply`] is the only way to change it,
-//! and [`plan::plan`] is the only place that decides what should change next. Both are synchronous
-//! and deterministic: this crate uses no clock, I/O, randomness or hash order. Every node therefore
-//! computes the same state from the same log, and a test can replay any history.
+//! [`State`] is the replicated state of the cluster. [`State::apply`] changes it by one command,
+//! and [`plan::plan`] decides what should change next. Both are synchronous and deterministic: this
+//! crate uses no clock, I/O, randomness or hash order. Every node therefore computes the same state
+//! from the same log, and a test can replay any history.
 //!
 //! The stored types carry their protobuf field numbers (`#[wire(N)]`, see [`fleet_wire`]). These
 //! define the format of the log, of Raft snapshots and of backups.

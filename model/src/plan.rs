@@ -1,13 +1,13 @@
-//! The planner: decides everything that the cluster does automatically.
+//! The planner: decides what the cluster does automatically.
 //!
 //! [`plan`] takes the state, the leader's [`Observations`] and the time. It returns the commands to
 //! commit, the reasons why work is waiting, and the time of the next run. It is pure and cannot
 //! fail.
 //!
 //! Invariants:
-//! - A plan never requests what is already in progress, and each command names the revision (change
-//!   counter) of the object that it modifies. `apply` rejects a command whose revision is out of
-//!   date. Planning twice before the first plan is applied is therefore harmless.
+//! - A plan never requests what is already in progress, and `apply` rejects a command that is out
+//!   of date, usually by comparing the revision (change counter) of the object that it modifies.
+//!   Planning twice before the first plan is applied is therefore harmless.
 //! - Observations that a new leader still lacks can delay an action, but never cause one.
 
 mod acme;

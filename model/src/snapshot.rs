@@ -175,7 +175,7 @@ pub struct SourceName {
     pub name: String,
 }
 
-/// The CLI calls these `database` and `nfs`.
+/// The CLI calls a resource `database`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub enum SourceKind {
     #[wire(1)]
@@ -291,8 +291,8 @@ impl Snapshot {
         matches!(self.status, Status::Available(_))
     }
 
-    /// Whether it can be restored. An available snapshot cannot if all nodes with a copy were
-    /// removed.
+    /// Whether it can be restored. That needs a replica of every part, and removing nodes can
+    /// lose the last.
     #[must_use]
     pub fn is_usable(&self) -> bool {
         self.is_available() && self.copies() > 0

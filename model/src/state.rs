@@ -227,7 +227,7 @@ impl State {
         state
     }
 
-    /// Releases loaded into an environment, by release id.
+    /// Releases loaded into an environment, in id order.
     pub fn loaded_in<'a>(
         &'a self,
         environment: &'a EnvironmentKey,
@@ -285,7 +285,7 @@ impl State {
         builds
     }
 
-    /// Environments of an app, by name.
+    /// Environments of an app, in name order.
     pub fn environments_of<'a>(
         &'a self,
         app: &'a AppName,
@@ -323,7 +323,7 @@ impl State {
             .filter_map(|id| self.frontends.get(id))
     }
 
-    /// Nodes with a role, by id.
+    /// Nodes with a role, in id order.
     pub fn nodes_with(&self, role: Role) -> impl Iterator<Item = &Node> {
         self.nodes.values().filter(move |node| node.has(role))
     }
@@ -348,13 +348,13 @@ impl State {
         !self.nodes.is_empty() && id.0 <= self.index && !self.nodes.contains_key(&id)
     }
 
-    /// Returns the index of the frontends of a service; `None` if it has none.
+    /// Returns the slots and counts of a service's frontends; `None` if it has none.
     #[must_use]
     pub fn group(&self, loaded: &LoadedKey, service: &ServiceName) -> Option<&Group> {
         self.groups.get(&(loaded.clone(), service.clone()))
     }
 
-    /// Whether a slot (a numbered position) of a service may never have two frontends at once.
+    /// Whether each slot (numbered position) of a service is limited to one frontend at a time.
     #[must_use]
     pub fn is_singleton(&self, loaded: &LoadedKey, service: &ServiceName) -> bool {
         let loaded = self.loaded.get(loaded);
@@ -367,7 +367,7 @@ impl State {
         self.leaving.iter().filter_map(|id| self.frontends.get(id))
     }
 
-    /// Returns those frontends of a slot (a numbered position of a service) that should run.
+    /// Returns those frontends of a slot that should run.
     pub(crate) fn frontends_in<'a>(
         &'a self,
         group: &Group,

@@ -6,7 +6,7 @@ use fleet_model::{Command, Time, format::FormatLevel, ids::AppName};
 use crate::common::CheckedState;
 
 #[test]
-fn events_about_an_app_name_it_from_level_2() {
+fn events_record_their_app_from_format_level_2() {
     let shop = AppName::parse("shop").unwrap();
     for (level, expected) in [(FormatLevel::V1, None), (FormatLevel::V2, Some(&shop))] {
         let mut cluster = CheckedState::new();

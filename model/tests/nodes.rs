@@ -4,7 +4,7 @@
 //! run two frontends at once. A node's lease is its liveness status, such as ready, suspect or
 //! lost.
 //!
-//! `Fleet::at_format_level_1(n, ..)` simulates `n` nodes that use the stored format and the messages of
+//! `Fleet::at_format_level_1(n, ..)` simulates `n` nodes with the stored format and the messages of
 //! fleet 0.1.0. `plan` runs only the leader's scheduling. `settle` also lets the workers report,
 //! until nothing changes, and `advance` does so for a number of seconds. `silence` stops the
 //! heartbeats and reports of a node.
@@ -21,7 +21,7 @@ use fleet_model::{
 use crate::common::{Fleet, agent, change, count, drain, prod, registration, removal, singleton};
 
 #[test]
-fn a_single_frontend_is_replaced_before_it_stops() {
+fn a_drain_starts_the_replacement_before_it_stops_a_frontend() {
     let mut fleet = Fleet::at_format_level_1(2, &[("web", count(1, |_| {}))]);
     assert_eq!(fleet.frontends_per_node("web"), [1, 0]);
     fleet.commit(drain(NodeId(1), true));
@@ -42,7 +42,7 @@ fn a_single_frontend_is_replaced_before_it_stops() {
 }
 
 #[test]
-fn a_singleton_stops_first() {
+fn a_drain_stops_a_singleton_before_it_starts_the_replacement() {
     let mut fleet = Fleet::at_format_level_1(2, &[("job", singleton())]);
     fleet.commit(drain(NodeId(1), true));
     for _ in 0..20 {
@@ -238,7 +238,7 @@ fn replacements_are_throttled_after_a_mass_failure() {
 }
 
 #[test]
-fn one_lost_node_is_replaced_at_once() {
+fn the_frontends_of_one_lost_node_are_replaced_at_once() {
     let mut fleet = Fleet::at_format_level_1(4, &[("web", count(80, |_| {}))]);
     fleet.silence(4);
     fleet.advance(17);
@@ -290,7 +290,7 @@ fn a_node_that_joins_gets_its_share_one_move_at_a_time() {
     assert_eq!(
         fleet.frontends_per_node("web"),
         [3, 3, 0],
-        "rebalancing waits for the settle time"
+        "rebalancing pauses after a join"
     );
     let mut peak_count = 0;
     for _ in 0..60 {

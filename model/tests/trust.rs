@@ -102,8 +102,8 @@ fn wrong_unknown_expired_and_used_tokens_get_the_same_rejection() {
 fn a_clock_that_is_behind_does_not_extend_a_token() {
     let mut checked = cluster();
     change(&mut checked, 1000, token("a", &Role::ALL, 1, 500)).unwrap();
-    // The next leader's clock is behind, but cluster time does not go back.
     change(&mut checked, 1600, token("b", &Role::ALL, 1, 500)).unwrap();
+    // The next leader's clock is behind, but cluster time does not go back.
     let refused = change(&mut checked, 1100, join(2, "a", 7));
     assert_eq!(code(refused), Some(Code::TokenRefused));
     change(&mut checked, 1100, join(2, "b", 7)).unwrap();

@@ -1,5 +1,5 @@
-//! Base32 (RFC 4648) in lowercase and without padding, which is easy to read aloud and needs no
-//! quoting in a shell.
+//! Base32 (RFC 4648) in lowercase and without trailing `=`, so that it is easy to read aloud and
+//! needs no quoting in a shell.
 
 const LETTERS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
 
@@ -24,8 +24,7 @@ fn letter(five_bits: u32) -> char {
     char::from(LETTERS[(five_bits & 31) as usize])
 }
 
-/// Decodes exactly `N` bytes. Returns `None` for invalid letters, a wrong length or set padding
-/// bits.
+/// Decodes exactly `N` bytes. Returns `None` for text that [`encode`] cannot produce from them.
 pub(crate) fn decode<const N: usize>(text: &str) -> Option<[u8; N]> {
     if text.len() != (N * 8).div_ceil(5) {
         return None;
@@ -43,7 +42,7 @@ pub(crate) fn decode<const N: usize>(text: &str) -> Option<[u8; N]> {
             filled += 1;
         }
     }
-    // The padding bits must be zero, so that the encoding is unique.
+    // The unused bits of the last letter must be zero, so that the encoding is unique.
     let rest = buffer & ((1 << bits) - 1);
     (filled == N && rest == 0).then_some(bytes)
 }

@@ -23,7 +23,7 @@ const DETECTORS: [Detector; 7] = [
 ];
 
 /// `web_command` is the command of the process `web` in the Procfile. It decides the language if
-/// the directory has files of several languages.
+/// the directory has files of several languages and no Dockerfile.
 pub(super) fn detect(directory: &Directory, web_command: Option<&str>) -> Result<Stack> {
     let mut words = web_command.unwrap_or_default().split_whitespace();
     let detector_for_command = words.find_map(|word| match word {

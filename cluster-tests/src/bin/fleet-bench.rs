@@ -135,7 +135,7 @@ fn planning_cost() -> Result<()> {
     autoscaling_cost(&program.with_file_name("scaling_cost"))
 }
 
-/// Prints how the cost of autoscaling grows with the number of services that have new load samples.
+/// Prints how the cost of autoscaling grows with the number of services that must be scaled up.
 fn autoscaling_cost(program: &Path) -> Result<()> {
     let services = planning::SERVICES;
     println!("planning: instructions and CPU time of one plan for {services} services with ten");
@@ -272,7 +272,7 @@ async fn ingress() -> Result<()> {
 
 async fn commits() -> Result<()> {
     let filter = std::env::args().nth(2).unwrap_or_default();
-    let etcd = installed("etcd").context("etcd is not installed; run ./dev bench commits")?;
+    let etcd = installed("etcd").context("etcd is missing; ./dev bench commits installs it")?;
     println!("commits: CPU time of three servers per commit; fleet with TLS, etcd without");
     commits_bench::measure(&etcd, &filter, |line| println!("  {line}")).await?;
     print_load();

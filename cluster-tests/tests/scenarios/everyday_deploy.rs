@@ -1,4 +1,4 @@
-//! A deploy, a failed deploy, a rollback and a deletion, with the output that the user sees.
+//! The everyday commands for releases, with the output that the user sees.
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
@@ -17,7 +17,7 @@ services:
 ";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failure_leaves_no_trace_in_later_releases() -> Result<()> {
+async fn deploy_rollback_and_delete_work_after_a_failed_variable_change() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let mut sources = Shop::create(cluster.path())?;
     sources.repository.write("fleet.yml", MANIFEST)?;

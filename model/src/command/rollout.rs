@@ -1,8 +1,8 @@
 //! Activation and deactivation: one Raft log entry changes the active release.
 //!
-//! A rollout replaces the outgoing release with the incoming one. It is either an activation, which
-//! switches all traffic at once, or a promotion, which is a rolling update. Counts are the desired
-//! numbers of frontends of each service.
+//! A rollout replaces the outgoing release with the incoming one. An activation switches all
+//! traffic at once, a deactivation has no incoming release, and a promotion is a rolling update.
+//! Counts are the desired numbers of frontends of each service.
 //!
 //! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
 //! Commands must then have exactly the same results as in that version.
@@ -114,8 +114,8 @@ pub(super) fn activate(
     })
 }
 
-/// Handles an activation that is still in progress. A request for the same release joins it. A
-/// request for its outgoing release replaces it, so that switching back is never refused. Returns
+/// Handles an earlier activation that is still in progress. Activating the same release joins it.
+/// Activating its outgoing release replaces it, so that switching back is never refused. Returns
 /// the result of the command, or `None` if the caller must begin a new activation.
 fn join_or_replace(
     state: &mut State,
@@ -217,7 +217,7 @@ fn refuse_unless_ready(
     }
 }
 
-/// Scales the incoming release up so that it can take over the load of the outgoing one.
+/// Scales the incoming release up so that it can take over the traffic of the outgoing one.
 fn warm_up(state: &mut State, incoming: &LoadedKey, outgoing: Option<&ReleaseId>) {
     let counts = warm_up::counts(state, incoming, outgoing);
     let index = state.index;

@@ -1,5 +1,5 @@
-//! Which snapshots of an environment are deleted. A snapshot is a copy of the data of its sources:
-//! its resources (databases and caches) and volumes. It is verified by a trial restore.
+//! Which snapshots of an environment are deleted. A snapshot copies the data of sources: resources
+//! (databases and caches) and volumes. It is verified by a trial restore.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::{
 /// user can see what went wrong.
 const KEPT_FAILURES: usize = 3;
 
-/// Returns the daily snapshots beyond the number that an environment keeps, and the unusable ones
+/// Returns the automated snapshots beyond the number that an environment keeps, and unusable ones
 /// beyond [`KEPT_FAILURES`]. Never returns one that a restore reads, or the last verified or last
 /// good snapshot of a source (see [`State::last_good_snapshot`]).
 pub(crate) fn surplus(state: &State, key: &EnvironmentKey) -> Vec<SnapshotId> {

@@ -4,7 +4,7 @@
 //! incarnation counts the frontends that were placed in it. A node's lease is its liveness status,
 //! such as ready or lost. A withdrawn frontend has been removed from the route table. A plan is the
 //! list of commands that the leader's planner derives from the state. A singleton is a service that
-//! must never run twice.
+//! must never run twice at once.
 
 mod rolling;
 
@@ -134,7 +134,7 @@ impl CheckedState {
         panic!("the plan is not empty after {MAX_PLAN_ROUNDS} rounds: {planned:#?}");
     }
 
-    /// Applies a command from the planner, and also checks the guarantees of the planner.
+    /// Applies a planned command and, unless it is rejected, checks the planner's guarantees.
     pub fn commit_planned(&mut self, now: Time, command: Command) {
         let before = self.state.clone();
         let context = format!("{command:?}");
@@ -363,7 +363,7 @@ fn statuses_follow_their_table(before: &State, after: &State, context: &str) {
 }
 
 /// The planner never reduces the healthy frontends of a service below the desired count, except in
-/// the case that [`only_replaced_were_withdrawn`] describes.
+/// the cases below, and never stops a routable frontend without withdrawing it first.
 fn counts_are_kept(before: &State, after: &State, context: &str) {
     let healthy = |state: &State, key: &LoadedKey, service: &ServiceName| {
         state

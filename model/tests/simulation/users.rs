@@ -183,7 +183,6 @@ impl World {
         (warm && state.loaded[&loaded].status == LoadedStatus::Running).then_some(loaded)
     }
 
-    /// Undrains all nodes.
     pub fn undrain_all(&mut self) {
         let nodes: Vec<NodeId> = self.checked.state.nodes.keys().copied().collect();
         for node in nodes {
@@ -230,7 +229,7 @@ impl World {
             let healthy = frontends_of_release.iter().filter(|f| f.healthy()).count();
             if !settled || frontends_of_release.len() != wanted || healthy != wanted {
                 return Some(format!(
-                    "{loaded:#?} has {wanted} of {frontends_of_release:#?}"
+                    "{loaded:#?} wants {wanted}, has {frontends_of_release:#?}"
                 ));
             }
         }

@@ -25,8 +25,7 @@ pub enum OpenError {
         cluster_id: String,
         node_id: u64,
     },
-    /// The log has lost entries or a vote that were durable. The store must be repaired before it
-    /// is used.
+    /// The log has lost entries or a vote that were durable.
     #[error(
         "the log in {dir} has lost data: it ends at index {last_index} (term {term}), but index {durable_index} (term {durable_term}) was durable"
     )]
@@ -86,8 +85,7 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// Returns the exit code of the process: 3 if a restart cannot help and the node must join
-    /// again with a new id, otherwise 1.
+    /// Only tests use this: `fleetd` exits with 1 after any of these errors.
     pub fn exit_code(&self) -> u8 {
         match self {
             OpenError::Wiped { .. }
@@ -134,13 +132,13 @@ pub enum MembershipError {
     /// Another change is in progress, or a quorum has not yet confirmed the new leader.
     #[error("another membership change is in progress")]
     InProgress,
-    /// The node is neither voter nor learner.
+    /// The node is not a member or, in a transfer of the leadership, not a voter.
     #[error("node {id} is not a member")]
     UnknownNode { id: u64 },
     /// The id is known at another address. Ids are never reused.
     #[error("node {id} is already a member at {address}")]
     IdInUse { id: u64, address: String },
-    /// A learner has not caught up. As a voter it would slow down the quorum.
+    /// The node is too far behind to become a voter or the leader.
     #[error("node {id} lags {behind} entries behind")]
     Lagging {
         id: u64,
@@ -150,10 +148,9 @@ pub enum MembershipError {
     /// The change would leave no voter.
     #[error("a cluster needs at least one voter")]
     NoVoters,
-    /// The change was written but not confirmed in time; it may still happen.
+    /// The change was not confirmed; it may still happen.
     #[error("outcome unknown: {reason}")]
     Unknown { reason: String },
-    /// The cluster already has members.
     #[error("this node already has a log: a cluster can only be created on an empty node")]
     AlreadyBootstrapped,
     /// Consensus has stopped on this node.

@@ -22,8 +22,8 @@ pub type FatalHook = Arc<dyn Fn(&str) + Send + Sync>;
 /// nodes.
 pub type RemovalReasonLookup = Arc<dyn Fn(u64) -> Option<String> + Send + Sync>;
 
-/// Opens a channel to a node that connects on first use, given its id and an endpoint with the
-/// configured timeouts.
+/// Creates a lazily connecting channel from a node's id and an endpoint with the configured
+/// timeouts.
 pub type Connect = Arc<dyn Fn(u64, &Endpoint) -> Channel + Send + Sync>;
 
 /// How to start a consensus node.
@@ -40,7 +40,6 @@ pub struct Options {
     pub node_id: u64,
     /// host:port at which the other control nodes reach this node's gRPC server.
     pub advertise: String,
-    /// Timers of elections and of replies.
     pub timers: Timers,
     /// A snapshot is written after this many entries, and the log below it is purged, except for
     /// `keep_entries`.

@@ -95,8 +95,8 @@ pub(crate) enum Request {
         #[wire(1)]
         grace: Duration,
     },
-    /// Extends the time until which singletons (processes that must never run twice in the cluster)
-    /// may run, in milliseconds of `CLOCK_BOOTTIME`.
+    /// Extends the time until which singletons (processes of which the cluster must never run two
+    /// at once) may run, in milliseconds of `CLOCK_BOOTTIME`.
     #[wire(80)]
     Renew {
         #[wire(1)]

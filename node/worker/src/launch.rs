@@ -122,7 +122,7 @@ mod tests {
     use crate::assignment::testing::{assignment, container};
 
     #[test]
-    fn system_variables_win_over_the_release() {
+    fn system_variables_are_set_and_override_those_of_the_release() {
         let mut assignment = assignment(1);
         assignment.variables.insert("PORT".into(), "80".into());
         assignment.variables.insert("RACK".into(), "mine".into());

@@ -1,4 +1,4 @@
-//! Snapshot tests of the autoscaling views.
+//! Snapshot tests of the autoscaling and log views.
 
 use super::*;
 
@@ -56,7 +56,7 @@ fn autoscaling_describe_shows_signals_and_decisions() {
 }
 
 #[test]
-fn logs_have_groups_and_lines() {
+fn log_groups_are_listed_and_log_lines_escaped() {
     let group = LogGroup {
         environment: "prod".to_owned(),
         release: "8ef9d2f".to_owned(),

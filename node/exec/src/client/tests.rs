@@ -31,7 +31,7 @@ async fn reconnect_at(offset: u64, terminal: bool) -> Result<SessionExit, Error>
 }
 
 #[tokio::test]
-async fn a_gap_in_the_output_is_an_error_without_a_terminal() {
+async fn a_gap_in_the_output_is_an_error_only_without_a_terminal() {
     reconnect_at(10, false).await.unwrap();
     reconnect_at(15, true).await.unwrap();
     let result = reconnect_at(15, false).await;

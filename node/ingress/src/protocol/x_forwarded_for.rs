@@ -55,7 +55,7 @@ impl TrustedProxies {
         Cow::Owned(Client::via_proxies(&hops, address, port, [scheme, proto]))
     }
 
-    /// Returns the hops from the nearest proxy to the client. The result is never empty. `received`
+    /// Returns the hops, with `peer` first and the client last; never empty. `received`
     /// yields the header's elements from the right. An invalid element ends the chain, which makes
     /// the last valid hop the client.
     fn chain<'a>(&self, peer: IpAddr, received: impl Iterator<Item = &'a str>) -> Vec<IpAddr> {

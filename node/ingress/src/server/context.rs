@@ -107,7 +107,6 @@ impl ConnectionContext {
 }
 
 impl Activity {
-    /// `written` counts the bytes written to the client.
     pub(crate) fn new(
         written: &Arc<AtomicU64>,
         idle_timeout: Duration,

@@ -1,4 +1,4 @@
-//! Manifests that use every documented form.
+//! Parses the manifests in `tests/examples`.
 
 use std::{fs, path::Path};
 
@@ -175,7 +175,7 @@ fn variables_are_kept_in_order() {
 /// An agent is a service with one frontend on each node. A singleton is a service that must never
 /// run twice at once.
 #[test]
-fn agents_and_singletons_change_one_at_a_time() {
+fn agents_and_singletons_deploy_one_at_a_time_and_startup_has_defaults() {
     let manifest = read("everything.yml");
     for name in ["metrics", "scheduler"] {
         let deployment = service(&manifest, name).deployment;
@@ -190,7 +190,7 @@ fn agents_and_singletons_change_one_at_a_time() {
 }
 
 #[test]
-fn unsupported_keys_are_recorded() {
+fn a_convox_manifest_is_parsed_and_its_unsupported_keys_recorded() {
     let manifest = read("convox.yml");
     assert_eq!(
         manifest

@@ -1,8 +1,8 @@
 //! Tests builds on a worker, with a fake runtime.
 //!
 //! An order is the leader's request for one attempt at a build. Its commands (the steps) are pairs
-//! of a directory and a line. The line `hang` never ends, and `vanish` ends once without an exit
-//! status. The artefact is the archive that the build produces.
+//! of a directory and a line. The line `hang` never ends, and `vanish` has no exit status on its
+//! first run, and `one` or `two` creates that file. The artefact is the archive of the files.
 #![allow(clippy::unwrap_used)]
 
 use std::{fs, sync::Arc, sync::atomic::Ordering, time::Duration};
@@ -72,7 +72,7 @@ async fn wait_until_ended(builds: &Builds, key: &BuildKey) -> Arc<BuildResult> {
 }
 
 #[tokio::test]
-async fn commands_run_in_order_and_their_output_is_packed() {
+async fn commands_run_in_order_and_their_files_are_packed_reproducibly() {
     let mut digests = Vec::new();
     for _ in 0..2 {
         let node = Node::new();
@@ -87,7 +87,8 @@ async fn commands_run_in_order_and_their_output_is_packed() {
         }
         assert_eq!(entries, ["fleet.yml", "one", "web", "web/two"]);
         let log = fs::read_to_string(&ended.log.as_ref().unwrap().file).unwrap();
-        let text: Vec<&str> = log.lines().filter_map(|line| line.get(29..)).collect();
+        let start = "1970-01-01T00:00:00.000Z out ".len();
+        let text: Vec<&str> = log.lines().filter_map(|line| line.get(start..)).collect();
         assert_eq!(text, ["web: one", "ran one", "web: two", "ran two"]);
         let steps = node.runtime.steps.lock().unwrap();
         assert_eq!(steps[0].env["APP"], "shop");
@@ -110,7 +111,7 @@ async fn a_failed_command_ends_the_build() {
 }
 
 #[tokio::test]
-async fn a_restarted_agent_continues_the_build() {
+async fn a_restart_gives_the_same_artefact_without_unpacking_again() {
     let node = Node::new();
     let builds = node.start_agent();
     builds.apply(vec![order(1, &[("", "one")])]);
@@ -141,7 +142,7 @@ async fn the_source_is_unpacked_again_if_no_step_has_started() {
 }
 
 #[tokio::test]
-async fn unlisted_builds_are_removed() {
+async fn builds_without_an_order_are_removed() {
     let node = Node::new();
     let builds = node.start_agent();
     let root = node.dir.path().join("builds");

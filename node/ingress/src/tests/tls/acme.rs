@@ -81,7 +81,7 @@ async fn a_host_that_the_certificate_does_not_cover_is_not_redirected() {
     routes.environments[0].redirect = true;
     let (_control, ingress) = start_ingress(routes).await;
     assert_eq!(ingress.get(HOST, "/").await, (200, "1".to_owned()));
-    // The host gets a self-signed certificate instead.
+    // The host gets a certificate from the cluster's CA instead.
     let client = Client::trusting(&[&ca.der], &[&version::TLS13]);
     let stream = client.handshake(ingress.https, HOST).await.unwrap();
     assert_eq!(get(stream, HOST, "/").await, (200, "1".to_owned()));

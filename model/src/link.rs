@@ -121,7 +121,7 @@ impl LinkGroup {
         };
         let routable = |id| state.frontends.get(&id).filter(|f| f.routable());
         let mut targets: Vec<_> = group.ready().filter_map(routable).collect();
-        // A frontend on a lost node may still respond.
+        // Fall back to frontends on lost nodes, which may still respond.
         if targets.is_empty() {
             targets.extend(group.not_healthy().filter_map(routable));
         }

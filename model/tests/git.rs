@@ -135,7 +135,7 @@ fn a_push_does_not_replace_a_later_manual_deploy() {
 }
 
 #[test]
-fn loading_replaces_the_previous_push_unless_it_was_activated() {
+fn loading_a_push_unloads_the_previous_push_unless_that_is_active() {
     let mut shop = Shop::tracking(Action::Load);
     for number in 1..=3 {
         shop.push("main", number);
@@ -178,7 +178,7 @@ fn untracked_branches_are_bounded_and_not_deployed() {
 }
 
 #[test]
-fn a_webhook_during_a_fetch_causes_another_and_only_new_commits_are_built() {
+fn a_fetch_request_during_a_fetch_stays_pending_and_known_commits_need_no_build() {
     let mut shop = Shop::tracking(Action::Build);
     let request = || GitChange::RequestFetch(branch("main"));
     assert_eq!(shop.change(request()).unwrap_err().code, Code::NotReady);
@@ -229,7 +229,7 @@ fn deleting_an_environment_or_app_removes_its_git_state() {
 }
 
 #[test]
-fn urls_and_branches_cannot_be_options_paths_or_commands() {
+fn urls_host_keys_and_branch_names_are_validated() {
     for url in [
         "git@example.org:team/shop.git",
         "ssh://git@[::1]:2222/~ada/shop",

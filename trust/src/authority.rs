@@ -13,7 +13,8 @@ use crate::{Fingerprint, NodeKey, NodeName, PublicKey};
 /// The lifetime of a node's certificate, the same as in Docker Swarm.
 pub const NODE_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(90 * 86_400);
 
-/// Certificates are backdated by this much, so that a peer with a slow clock accepts a new one.
+/// Backdates a certificate, so that a peer with a slow clock accepts it. For a node's certificate,
+/// it changes only [`SignedCertificate::begins`].
 pub(crate) const BACKDATE_MARGIN: Duration = Duration::from_secs(3600);
 
 /// The lifetime of the authority's certificate. It is long, because an authority is meant to be
@@ -32,8 +33,7 @@ pub struct Authority {
 #[derive(Clone, Debug)]
 pub struct SignedCertificate {
     pub certificate: CertificateDer<'static>,
-    /// The nominal start of the lifetime, used only to schedule renewal. The certificate itself is
-    /// valid from 1970.
+    /// The nominal start of the lifetime. The certificate itself is valid from 1970.
     pub begins: SystemTime,
     pub expires: SystemTime,
 }
@@ -49,8 +49,6 @@ pub enum AuthorityError {
 }
 
 impl Authority {
-    /// Generates a new authority.
-    ///
     /// # Errors
     /// If the system has no randomness, or the clock is before 1970.
     pub fn generate(cluster: &str, now: SystemTime) -> Result<Self, AuthorityError> {

@@ -6,7 +6,6 @@ use super::{
 };
 use crate::failure::Result;
 
-/// The default is Python 3.12.
 const DEFAULT_MINOR: u32 = 12;
 const PIP: &str = "pip install --no-cache-dir";
 
@@ -99,7 +98,7 @@ fn install(directory: &Directory, file: &str) -> &'static str {
 }
 
 /// Returns the lowest Python version that a `pyproject.toml` or `Pipfile` allows. Returns `None` if
-/// the range has no upper bound and includes the default version.
+/// the range includes the default version and all later versions of Python 3.
 fn required_version(text: &str) -> Option<String> {
     let mut pairs = text.lines().filter_map(|line| line.split_once('='));
     let keys = ["requires-python", "python", "python_version"];

@@ -17,8 +17,7 @@ use crate::programs::run;
 /// The number of networks that this process has created.
 static NETWORK_COUNT: AtomicU32 = AtomicU32::new(0);
 
-/// The maximum number of nodes in a /24 network. Each node uses four addresses, and so does the
-/// test.
+/// The nodes and the test each take a /30 subnet, and all must fit in one /24.
 const MAX_NODES: usize = 60;
 
 /// The network of one cluster. It is removed when the value is dropped.

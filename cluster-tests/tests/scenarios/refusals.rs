@@ -8,7 +8,7 @@ use fleet_cluster_tests::cli::{NOT_FOUND, REFUSED, USAGE};
 use fleet_cluster_tests::cluster::Cluster;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_refusal_gives_advice() -> Result<()> {
+async fn refused_commands_have_the_expected_exit_code_and_advice() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let mut sources = Shop::create(cluster.path())?;
     let active = app::go_live(&cluster.cli, &mut sources, "one").await?;
@@ -16,7 +16,7 @@ async fn every_refusal_gives_advice() -> Result<()> {
     let not_loaded = sources.commit_version("two")?;
     app::create_release(&cli, &not_loaded).await?;
 
-    // An unknown name: the error suggests the closest one.
+    // An unknown name: the error suggests a similar one, if there is one.
     cli.expect_failure(NOT_FOUND, &["shop"], &["env", "list", "-a", "shp"])
         .await?;
     cli.expect_failure(
@@ -74,7 +74,7 @@ async fn every_refusal_gives_advice() -> Result<()> {
     cli.expect_failure(REFUSED, &[&one, &two], &["env", "prod", "load", &prefix])
         .await?;
 
-    // A missing positional argument is an error. It does not select the default environment.
+    // `env load` without an environment is an error. It does not use the default one.
     cli.expect_failure(USAGE, &[], &["env", "load", &not_loaded])
         .await?;
     cluster.end()

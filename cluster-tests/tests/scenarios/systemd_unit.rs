@@ -43,7 +43,7 @@ fn systemd_accepts_the_unit() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stopped_agent_does_not_meet_the_restart_condition() -> Result<()> {
+async fn the_unit_restarts_only_on_failure_and_a_stop_exits_with_success() -> Result<()> {
     ensure!(unit()?.lines().any(|line| line == "Restart=on-failure"));
     let mut cluster = Cluster::start(1).await?;
     let status = cluster.nodes[0].stop_with_status().await?;

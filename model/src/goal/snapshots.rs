@@ -22,7 +22,7 @@ pub(super) fn verified(state: &State, id: SnapshotId) -> Progress {
         return Progress::Reached(format!("snapshot {} is AVAILABLE", snapshot.name));
     }
     match state.verification_of(id) {
-        Some(verification) => loading("verifying", verification),
+        Some(verification) => restore_progress("verifying", verification),
         None => Progress::pending(
             "creating",
             snapshot.blobs().count() as u32,
@@ -36,7 +36,7 @@ pub(super) fn restored(state: &State, key: &EnvironmentKey, id: RestoreId) -> Pr
         return Progress::Failed(format!("the restore of {} is no longer recorded", key.name));
     };
     match &restore.status {
-        restore::Status::Running(_) => return loading("restoring", restore),
+        restore::Status::Running(_) => return restore_progress("restoring", restore),
         restore::Status::Failed { reason } => return Progress::Failed(reason.clone()),
         restore::Status::Complete => {}
     }
@@ -68,7 +68,7 @@ pub(super) fn cloned(state: &State, key: &EnvironmentKey) -> Progress {
         (Some(ClonePhase::Failed { reason }), _) => {
             Progress::Failed(format!("environment {name} could not be created: {reason}"))
         }
-        (Some(_), Some(restore)) if restore.is_running() => loading("restoring", restore),
+        (Some(_), Some(restore)) if restore.is_running() => restore_progress("restoring", restore),
         (Some(_), Some(_)) => pending("finishing"),
         (Some(_), None) => pending("waiting for the snapshot"),
         (None, None) => running(),
@@ -79,7 +79,7 @@ pub(super) fn cloned(state: &State, key: &EnvironmentKey) -> Progress {
     }
 }
 
-fn loading(phase: &'static str, restore: &Restore) -> Progress {
+fn restore_progress(phase: &'static str, restore: &Restore) -> Progress {
     let done = restore.items.iter().filter(|i| !i.is_pending()).count();
     Progress::pending(phase, done as u32, restore.items.len() as u32)
 }

@@ -2,8 +2,8 @@
 
 use crate::network::{Network, NetworkError};
 
-/// The rule that a value violates, such as `must begin with one /`. It follows the key in a
-/// message.
+/// The rule that a value violates, such as `must begin with one /`. An error message puts it
+/// after the key.
 pub type Requirement = &'static str;
 
 /// Checks that a path cannot refer to another host or end the request line. It may have at most
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn host_names() {
+    fn host_names_are_validated() {
         for good in [
             "a.b",
             "shop.example.org",
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn networks() {
+    fn networks_are_validated() {
         for good in [
             "10.0.0.0/8",
             "192.0.2.7",

@@ -96,7 +96,7 @@ impl NumberTemplate {
 }
 
 /// Sets the numbers of a service. `substitute` replaces the variables in a text. An empty result
-/// leaves the default, except for the port.
+/// leaves the default; for the port it is an error.
 pub(super) fn set(
     service: &mut Service,
     substitute: impl Fn(&str) -> String,

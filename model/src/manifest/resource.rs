@@ -120,8 +120,8 @@ impl<'a> Binding<'a> {
         }
     }
 
-    /// Returns the variables that it sets. As in Convox, the last word of a chosen name selects the
-    /// value, and an unknown word selects the URL.
+    /// Returns the variables that it sets. If `variable` is set, its suffix, such as `_HOST`,
+    /// selects the credential. The default is the URL.
     #[must_use]
     pub fn variables(self) -> Vec<(String, Credential)> {
         let mut all = Credential::SUFFIXES.into_iter();

@@ -122,8 +122,8 @@ const FILTERS: &[Filter] = &[
         "do not have the architecture of its image",
     ),
     (
-        // Workers of version 0.1.0 ignore the directory. They are recognised by not reporting the
-        // containers capability at all, not even as missing.
+        // Workers of version 0.1.0 ignore `runtime.directory`. They do not report the containers
+        // capability at all, not even as missing.
         |c| {
             let directory = c.service.and_then(|s| s.runtime.directory.as_deref());
             directory.is_none_or(str::is_empty)
@@ -397,7 +397,7 @@ impl<'a> Placer<'a> {
     }
 
     /// Returns the nodes with a frontend of an agent service; empty for other services. Stopping
-    /// frontends count, because two agents on one node would compete for exclusive resources.
+    /// frontends count, because two agents on one node would compete for its ports.
     fn nodes_with_agent(
         &self,
         spec: Option<&Service>,
@@ -464,8 +464,7 @@ fn most_frequent_first(counts: impl IntoIterator<Item = (Cow<'static, str>, u32)
     refusals
 }
 
-/// Returns the nodes that have the artefact of a release: its replicas, and the nodes that run its
-/// frontends.
+/// Returns the nodes that store a copy of a release's artefact or run one of its frontends.
 fn nodes_with_artefact(state: &State, key: &LoadedKey) -> BTreeSet<NodeId> {
     let loaded = state.loaded.get(key);
     let build = loaded.and_then(|loaded| state.builds.get(&loaded.build));

@@ -160,7 +160,7 @@ fn plan_guard_period(
     ingresses: &Ingresses<'_>,
     draft: &mut Draft,
 ) -> Option<Advance> {
-    // Without a guard period, nothing is checked.
+    // A guard period of zero never causes a rollback.
     if rollout.since < until
         && let Some(failure_reason) = guard::rollback_reason(state, observations, rollout)
     {
@@ -187,7 +187,7 @@ fn plan_rollback(
     ingresses: &Ingresses<'_>,
     draft: &mut Draft,
 ) -> Option<Advance> {
-    // The outgoing release may be broken too, so the rollback ends at its deadline.
+    // The old release may be broken too, so the rollback ends by the deadline in any case.
     if is_replacement_done(state, rollout, ingresses) || rollout.deadline <= draft.now {
         return Some(Advance::Reverted);
     }

@@ -19,7 +19,7 @@ use crate::{
     time::Millis,
 };
 
-/// How long a loaded, inactive release keeps its count, so that traffic can be switched back to it.
+/// How long a loaded, inactive release is not scaled down, so that traffic can return to it.
 const KEEP_WARM: Millis = Millis::seconds(15 * 60);
 
 /// An autoscaled service.
@@ -49,7 +49,6 @@ pub(crate) struct AutoscaledService<'a> {
 /// Why a service is not autoscaled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SkipReason {
-    /// The service no longer exists.
     Gone,
     /// It is an agent service, with one frontend per node.
     Agent,
@@ -206,7 +205,7 @@ fn blockers(
         };
     }
     let blocker = if loaded.status == LoadedStatus::Active {
-        // Before this release became active, another one carried some or all of the load, so the
+        // Before this release became active, another one got some or all of the traffic, so the
         // metrics from that time are too low.
         let until = loaded.since.plus(policy.lookback());
         (until > now).then_some(ScaleDownBlocker::RecentlyActivated { until })
@@ -265,7 +264,6 @@ fn traffic_coverage(observations: &Observations, ingresses: &Ingresses<'_>, now:
     }
 }
 
-/// Returns the policy of a service of a loaded release.
 pub(crate) fn policy_of(loaded: &Loaded, service: &ServiceName, settings: &Settings) -> Policy {
     let spec = loaded.manifest.services.get(service);
     let own = spec.map(|service| service.targets).unwrap_or_default();

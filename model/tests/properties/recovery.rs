@@ -1,5 +1,5 @@
-//! Generates commands that back up a cluster, restore it from a backup, or recover it from one
-//! surviving control node. Each restore or recovery increases the epoch of the Raft log.
+//! Generates commands that schedule or record backups, restore a cluster from one, or recover it
+//! from one surviving control node. A restore or recovery starts a new epoch of the Raft log.
 
 use fleet_model::{
     Command, Time,

@@ -9,7 +9,7 @@ use fleet_model::{
 
 use crate::context::Context;
 
-/// A value that is encrypted with this string can be decrypted only with the same string.
+/// A label, not a key. Decryption fails unless it uses the same label as the encryption.
 const ENCRYPTION_PURPOSE: &str = "fleet registry password";
 
 pub(super) fn encrypt(

@@ -369,7 +369,7 @@ impl Ingress {
         Ok(())
     }
 
-    /// Goes through the shutdown phases until all connections have ended (see `lifecycle`).
+    /// Goes through the shutdown phases (see `lifecycle`) until all connections end or are aborted.
     async fn drain(
         &self,
         drain: Duration,

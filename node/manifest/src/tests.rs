@@ -161,7 +161,7 @@ fn the_example_app_is_parsed() {
 }
 
 #[test]
-fn short_forms_are_expanded() {
+fn short_forms_synonyms_and_defaults_are_resolved() {
     assert_eq!(
         www_with("health: /up?deep=1").health.path.as_deref(),
         Some("/up?deep=1")
@@ -277,7 +277,7 @@ fn anchors_merges_and_plain_scalars_are_supported() {
 }
 
 #[test]
-fn errors_name_the_position_and_suggest_a_key() {
+fn errors_name_the_position_and_the_problem() {
     let cases = [
         (
             "",

@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_interrupted_command_leaves_no_file() {
+    fn a_scratch_file_is_unlinked_at_once() {
         let (scratch, _) = Scratch::create().unwrap();
         let name = fs::read_link(scratch.path()).unwrap();
         assert!(name.to_string_lossy().ends_with(" (deleted)"), "{name:?}");

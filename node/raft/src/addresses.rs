@@ -34,7 +34,7 @@ impl Handle {
         }
     }
 
-    /// Contacts a member at `address` until its address in the membership changes.
+    /// Makes calls to a member use `address`, until its address in the membership changes.
     pub fn override_address(&self, id: u64, address: &str) {
         self.core().pool.set_address(id, address);
     }

@@ -4,7 +4,7 @@
 //!
 //! A client survives a restart of the supervisor: it reconnects when a call finds the connection
 //! closed, and a client from [`Client::connect_or_start`] also starts a new supervisor. A call
-//! whose reply is lost is repeated once, which is safe because requests are idempotent.
+//! that loses its connection is repeated once, which is safe because requests are idempotent.
 
 mod connection;
 mod freeze;
@@ -32,7 +32,7 @@ use super::{
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Added to the known duration of a call, for reading an executable from a slow disk or for killing
-/// a large tree on a loaded machine.
+/// a large tree on a busy machine.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(30);
 
 #[derive(Debug, thiserror::Error)]

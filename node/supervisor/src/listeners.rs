@@ -25,8 +25,8 @@ pub(super) struct Listeners {
     /// until a process that started after that time is ready. If `listen` is called for such an
     /// address again, the socket is reused, because an address cannot be bound twice.
     replaced: Vec<(String, Socket, Instant)>,
-    /// Sockets of the previous supervisor that have not been recovered yet.
-    unrecovered: Vec<ListenerRecord>,
+    /// The previous supervisor's sockets, recovered or not.
+    earlier: Vec<ListenerRecord>,
 }
 
 struct Socket {
@@ -71,7 +71,7 @@ impl Listeners {
         let list = fs::read(&path)
             .ok()
             .and_then(|bytes| ListenerList::decode(&bytes[..]).ok());
-        let unrecovered = list
+        let earlier = list
             .filter(|list| list.version <= record::VERSION)
             .unwrap_or_default()
             .listeners;
@@ -79,7 +79,7 @@ impl Listeners {
             path,
             sockets: BTreeMap::new(),
             replaced: Vec::new(),
-            unrecovered,
+            earlier,
         }
     }
 
@@ -106,7 +106,7 @@ impl Listeners {
         }
         // Keep the port that the kernel chose for the previous supervisor.
         let previous = self
-            .unrecovered
+            .earlier
             .iter()
             .find(|entry| entry.name == name && entry.requested == requested.to_string());
         let address = previous
@@ -144,15 +144,15 @@ impl Listeners {
 
     /// Closes all sockets with this name.
     pub(super) fn close(&mut self, name: &str) -> io::Result<()> {
-        let unrecovered_count = self.unrecovered.len();
-        self.unrecovered.retain(|entry| entry.name != name);
+        let earlier_count = self.earlier.len();
+        self.earlier.retain(|entry| entry.name != name);
         let replaced = self
             .replaced
             .extract_if(.., |(socket_name, _, _)| socket_name == name);
         replaced.for_each(|(_, socket, _)| socket.close());
         let socket = self.sockets.remove(name);
         let was_open = socket.map(Socket::close).is_some();
-        match was_open || self.unrecovered.len() < unrecovered_count {
+        match was_open || self.earlier.len() < earlier_count {
             true => self.save(),
             false => Ok(()),
         }
@@ -194,7 +194,7 @@ impl Listeners {
 
     /// Binds the sockets that could not be recovered.
     pub(super) fn rebind_unrecovered(&mut self) {
-        for entry in self.unrecovered.clone() {
+        for entry in self.earlier.clone() {
             let Ok(requested) = entry.requested.parse() else {
                 continue;
             };
@@ -209,8 +209,8 @@ impl Listeners {
 
     /// Returns the listeners of the previous supervisor for which no socket is open.
     fn missing(&self) -> impl Iterator<Item = &ListenerRecord> {
-        let unrecovered = self.unrecovered.iter();
-        unrecovered.filter(|entry| !self.sockets.contains_key(&entry.name))
+        let earlier = self.earlier.iter();
+        earlier.filter(|entry| !self.sockets.contains_key(&entry.name))
     }
 
     fn insert(&mut self, name: &str, socket: Socket) -> io::Result<()> {
@@ -292,7 +292,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_maps_to_one_socket_at_a_time() {
+    fn sockets_are_reused_replaced_and_closed_by_name() {
         let dir = tempfile::tempdir().unwrap();
         let mut listeners = Listeners::open(dir.path().join("listeners"));
         let any: SocketAddr = "127.0.0.1:0".parse().unwrap();

@@ -12,7 +12,7 @@ use fleet_cluster_tests::{faults, wait};
 use super::{Traffic, activate, check_writes, print_recovery, wait_for_recorded_addresses};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn voters_change_their_addresses_under_load() -> Result<()> {
+async fn two_voters_change_addresses_under_load_then_all_while_off() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let releases = version_app::deploy(&cluster, &["one", "two"]).await?;
     let leader = cluster.leader().await?;

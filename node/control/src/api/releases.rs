@@ -30,7 +30,7 @@ impl Releases for Api {
         let environment =
             resolve::existing_environment(&state, &request.app, &request.environment)?;
         let key = &environment.key;
-        // Newest first, so the key counts down.
+        // `sort_key` puts the newest release first.
         let releases = state.releases.values().filter(|r| r.environment == *key);
         let rows = releases.map(|record| {
             let age = page::key(u64::MAX - record.created.0);

@@ -1,5 +1,4 @@
-//! Tests the supervisor on machines that lack descriptors, system calls or cgroups for another
-//! process.
+//! Tests the supervisor when a system call is unavailable or a limit is reached.
 
 use std::{fs, process::Command};
 
@@ -45,7 +44,7 @@ fn a_process_starts_in_its_cgroup_without_clone3() {
 }
 
 #[test]
-fn a_kernel_without_pidfds_is_reported_at_the_start() {
+fn without_pidfds_the_supervisor_fails_and_names_the_required_kernel() {
     without_call(libc::SYS_pidfd_open, libc::ENOSYS, async || {
         let dir = tempfile::tempdir().unwrap();
         let error = Client::connect_or_start(dir.path(), exe())
@@ -91,7 +90,7 @@ async fn frontends_cannot_use_the_last_descriptors_but_the_ingress_can() {
 }
 
 #[tokio::test]
-async fn a_limit_of_the_kernel_fails_the_start_with_a_remedy() {
+async fn a_process_is_refused_when_the_cgroup_limit_is_reached() {
     let supervisor = Supervisor::start().await;
     let cgroups = cgroups_of(supervisor.dir.path());
     let mut limits = cgroups.iter().map(|dir| dir.join("cgroup.max.descendants"));

@@ -1,5 +1,4 @@
-//! The supervisor, the parent of a node's long-running processes, starts a process once, or refuses
-//! with a reason.
+//! How the supervisor, the parent of a node's long-running processes, starts and restarts them.
 
 use std::{fs, os::unix::fs::PermissionsExt as _, time::Duration};
 
@@ -98,7 +97,7 @@ async fn a_failed_exec_is_refused_with_the_reason_and_leaves_no_process() {
 }
 
 #[tokio::test]
-async fn a_program_that_the_user_may_not_reach_is_refused_for_that_user() {
+async fn a_program_that_the_requested_uid_cannot_execute_is_refused() {
     let supervisor = Supervisor::start().await;
     if !supervisor.capabilities.own_uids {
         skip("giving a process another uid needs root");

@@ -121,7 +121,7 @@ fn spool(content: impl Read) -> io::Result<File> {
     })?;
     let mut is_first = true;
     for_each_chunk(content, |chunk| {
-        // Do not copy a long or endless stream that is not a tar.
+        // Parse the first header, so that a stream that is not a tar fails early.
         if std::mem::take(&mut is_first) && Entry::read(&mut &*chunk)?.is_none() {
             return Err(invalid("the tar is empty"));
         }

@@ -8,7 +8,7 @@ use crate::harness::{
 };
 
 #[test]
-fn links_do_not_lead_outside() {
+fn a_layer_cannot_change_outside_files_through_links() {
     let Some(scratch) = Scratch::privileged(&[]) else {
         return;
     };

@@ -149,7 +149,7 @@ mod tests {
             *at += frame.len();
             Some(*at)
         }));
-        // Start at every early position, and then at every eleventh, because the payloads are long.
+        // The payloads are long, so try only every eleventh position and the first 300.
         for at in (0..all.len()).step_by(11).chain(0..300) {
             let mut tracker = FrameTracker::default();
             tracker.track(&all[..at]);

@@ -102,7 +102,7 @@ fn equivalent_spellings_are_stored_in_canonical_form() {
 }
 
 #[test]
-fn an_upstream_may_be_in_two_pools_of_its_environment() {
+fn two_pools_can_share_an_upstream_only_with_the_same_address() {
     let mut table = table();
     let shared = wire::ReleasePool {
         release: String::new(),

@@ -15,7 +15,7 @@ use tokio::net::UdpSocket;
 /// More than the largest datagram.
 pub(super) const BUFFER_SIZE: usize = 64 << 10;
 
-/// The size of the socket's buffer in the kernel, which caps it at `net.core.rmem_max`.
+/// The requested `SO_RCVBUF`. The kernel caps it at `net.core.rmem_max`.
 const RECEIVE_BUFFER: usize = 4 << 20;
 
 #[derive(Debug)]

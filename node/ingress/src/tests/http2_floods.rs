@@ -62,7 +62,7 @@ async fn flood(ingress: &Ingress, round: impl Fn(u32) -> Vec<u8>) -> (Option<u32
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn floods_are_answered_by_goaway() {
+async fn a_flooding_client_is_disconnected_and_another_is_still_served() {
     let upstream = MockUpstream::start(1).await;
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut other_client = ingress.connect().await;
@@ -110,7 +110,7 @@ async fn floods_are_answered_by_goaway() {
         assert_eq!(
             other_client.response().await.text(),
             "1",
-            "another client during {name}"
+            "another client after {name}"
         );
     }
     // The ingress's flood protection limits how many of the cancelled requests reach the upstream.

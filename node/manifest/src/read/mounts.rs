@@ -172,7 +172,7 @@ fn config_mount(node: &Node) -> Result<ServiceMount, ManifestError> {
     })
 }
 
-/// Returns the values of `configs` (the contents of files) that a service mounts. Unmounted ones
+/// Returns the values of `configs` (the contents of files) that any service mounts. The others
 /// are dropped: they have no effect, and storing any config would require a newer format of the
 /// cluster's state.
 pub(super) fn configs(

@@ -3,11 +3,11 @@
 //! openraft keeps only the newest completion: "append 7 is durable" implies that all earlier
 //! appends are. So there is exactly one thread. It takes all waiting requests, syncs once, and
 //! completes them in the order of submission. The next batch accumulates during the sync, which
-//! gives group commit without a timer. It also updates the [`Mark`], a separate record of the
-//! highest durable index and term, from which a restarted node learns whether it has lost entries.
+//! gives group commit without a timer. The thread also updates the [`Mark`], a separate record of
+//! the highest durable index and term, which shows a restarted node whether it has lost entries.
 //!
 //! After a failed sync the state of the disk is unknown, and a later successful sync proves
-//! nothing. The failure is latched, all waiting requests fail, and the process is aborted.
+//! nothing. So all waiting and later requests fail, and `on_fatal` aborts the process.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,7 +30,6 @@ const MAX_BATCH: usize = 4096;
 
 /// A request that waits for the next sync.
 pub(super) enum Request {
-    /// Entries up to an index.
     Append {
         last_index: u64,
         entries: u64,
@@ -38,7 +37,6 @@ pub(super) enum Request {
         has_membership: bool,
         done: IOFlushed<TypeConfig>,
     },
-    /// A vote.
     Vote {
         term: u64,
         done: oneshot::Sender<io::Result<()>>,
@@ -57,7 +55,7 @@ pub struct Counters {
     pub fsyncs: u64,
     /// Entries made durable.
     pub appended_entries: u64,
-    /// Appends made durable: several may share an fsync.
+    /// `Append` requests made durable, not batches of them. Several may share an fsync.
     pub batches: u64,
 }
 

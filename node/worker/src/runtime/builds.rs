@@ -29,8 +29,8 @@ const PRIVATE_DIR: &str = "own";
 /// A quarter of a frontend's cgroup CPU weight, so that serving takes priority over building.
 const CPU_WEIGHT: u32 = Limits::CPU_WEIGHT / 4;
 
-/// The variables of the agent, in upper or lower case, that a step that builds or pulls an image
-/// needs to find programs and registries.
+/// Environment variables of this process, in upper or lower case, that are passed to a step that
+/// builds or pulls an image.
 const INHERITED_VARIABLES: [&str; 8] = [
     "PATH",
     "HOME",

@@ -14,7 +14,7 @@ impl<C: Connections> Router<C> {
         // Moves the counts of releases that are no longer in use to `retired`.
         state.registry.sweep();
         let (mut in_flight, mut ejected) = (BTreeMap::new(), 0);
-        // Withdrawn upstreams have left the table, but may still have requests in flight.
+        // Includes upstreams that have left the table, which may still have requests in flight.
         for upstream in state.all_upstreams() {
             *in_flight.entry(&upstream.stats.labels).or_insert(0) += upstream.in_flight();
             ejected += u64::from(upstream.is_ejected(now_ms));

@@ -213,9 +213,8 @@ fn pauses_between_fetches_grow_to_half_a_minute() {
     assert_eq!(pauses.collect::<Vec<_>>(), [1, 2, 4, 8, 16, 30, 30, 30]);
 }
 
-// The call is a request to start or stop the process.
 #[test]
-fn an_exit_during_a_call_takes_effect_after_the_call() {
+fn an_exit_during_a_start_or_stop_call_takes_effect_after_the_call() {
     let now = clock::now();
     let assignment = assignment(1);
     let exit_outcome = || Outcome::Exited(super::fake::exit(3));

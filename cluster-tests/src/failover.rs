@@ -100,10 +100,10 @@ pub async fn etcd(cluster: &mut Etcd) -> Result<Duration> {
     Ok(took)
 }
 
-/// Starts writes to every node at a fixed interval, until one succeeds. `addresses` is the number
-/// of nodes. `write` receives the index of a node and the number of the attempt.
+/// Starts writes to every node at a fixed interval, until one succeeds. `write` receives the index
+/// of a node and the number of the attempt.
 async fn first_acknowledged<F: Future<Output = Result<()>>>(
-    addresses: usize,
+    node_count: usize,
     write: impl Fn(usize, u64) -> F,
 ) -> Result<()> {
     let mut ticks = tokio::time::interval(WRITE_INTERVAL);
@@ -114,7 +114,7 @@ async fn first_acknowledged<F: Future<Output = Result<()>>>(
             tokio::select! {
                 _ = ticks.tick() => {
                     attempt_number += 1;
-                    attempts.extend((0..addresses).map(|index| write(index, attempt_number)));
+                    attempts.extend((0..node_count).map(|index| write(index, attempt_number)));
                 }
                 Some(Ok(())) = attempts.next() => return,
             }

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
-/// A Git working directory. Commits have fixed authors and dates, so the same contents get the same
+/// A Git working directory. Commits have fixed authors and dates, so the same history gets the same
 /// hashes on every machine.
 #[derive(Debug)]
 pub struct Repository {
@@ -32,7 +32,6 @@ impl Repository {
             .with_context(|| format!("copying {} to {}", source.display(), self.dir.display()))
     }
 
-    /// Writes one file.
     pub fn write(&self, name: &str, contents: &str) -> Result<()> {
         let path = self.dir.join(name);
         if let Some(parent) = path.parent() {
@@ -97,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_contents_have_equal_hashes() {
+    fn equal_histories_have_equal_hashes() {
         let name = || {
             let dir = tempfile::tempdir().unwrap();
             let mut repository = Repository::create(dir.path()).unwrap();

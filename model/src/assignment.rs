@@ -76,7 +76,7 @@ pub struct Assignment {
     /// build).
     #[wire(25)]
     pub image: Option<AssignedImage>,
-    /// The image for `init_step`. `None` if that command runs like the main process.
+    /// The image for `init_step`. `None`: the same image as the main process, if it has one.
     #[wire(26)]
     pub init_image: Option<AssignedImage>,
     /// The working directory of a plain process, relative to the artefact.
@@ -223,8 +223,8 @@ pub enum Desired {
 /// The settings that only jobs have. A job starts at most once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct AssignedJob {
-    /// Whether the leader has committed that the job starts on this node. Until then it may move
-    /// the job to another node.
+    /// Whether the leader has committed that the job starts on this node. Until then the leader
+    /// can move the job to another node.
     #[wire(1)]
     pub may_start: bool,
     /// A client is waiting for the output.
@@ -339,7 +339,7 @@ pub struct RepeatedCheck {
     pub failure_threshold: u32,
 }
 
-/// The resource limits of a process tree. `None` means unlimited.
+/// The limits of a process tree. Memory and CPU are unlimited if they are `None`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Limits {
     #[wire(1, with = with::zero_is_none)]

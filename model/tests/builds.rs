@@ -223,7 +223,7 @@ fn a_step_that_failed_fails_its_build_and_keeps_its_log() {
 }
 
 #[test]
-fn a_step_moves_from_a_lost_worker_whose_report_is_then_stale() {
+fn a_lost_workers_step_moves_its_report_is_stale_and_three_losses_fail_the_build() {
     let mut shop = Shop::new();
     shop.commit(build_with_step("aaaa111", 1));
     shop.settle();

@@ -6,8 +6,8 @@
 //! counts as lost. A promotion is a rolling update; in its last phase, `Guarding`, the new release
 //! is active but can still be rolled back.
 //!
-//! `Fleet::at_format_level_1(n, ..)` simulates `n` nodes with the data format of fleet 0.1.0, running
-//! release `aaaa111`. `advance` takes seconds.
+//! `Fleet::at_format_level_1(n, ..)` simulates `n` nodes with the data format of fleet 0.1.0,
+//! running release `aaaa111`. `advance` takes seconds.
 
 use fleet_model::{
     Command,
@@ -29,7 +29,7 @@ fn ids(frontends: &[Frontend]) -> Vec<FrontendId> {
 }
 
 /// A singleton must not wait for an ingress that does not respond: the service would be down for
-/// all other ingresses.
+/// all other ingresses. Only the old frontend of `web` waits; `mail` has no port.
 #[test]
 fn a_silent_ingress_does_not_delay_the_replacement_of_a_singleton() {
     let without_port = |mut service: Service| {
@@ -81,7 +81,7 @@ fn old_frontends_that_stop_slowly_cause_no_rollback() {
 /// If the old frontend must stop first, its termination grace period extends the rollout's
 /// deadline.
 #[test]
-fn a_singleton_may_take_long_to_end() {
+fn a_singleton_that_stops_slowly_causes_no_rollback() {
     let slow = || {
         count(1, |service| {
             *service = singleton();
@@ -98,7 +98,7 @@ fn a_singleton_may_take_long_to_end() {
     assert_eq!(fleet.healthy("job").len(), 1);
 }
 
-/// A rollback also waits for new frontends to stop, and for old ones that were already stopping.
+/// A rollback waits for new frontends to stop, and for old ones that were already stopping.
 #[test]
 fn a_rollback_waits_for_frontends_that_stop_slowly() {
     let slow = |service: &mut Service| service.termination_grace = Millis::seconds(900);
@@ -176,10 +176,9 @@ fn an_unhealthy_frontend_blocks_neither_restart_nor_drain() {
     assert_eq!(fleet.healthy("web").len(), 3);
 }
 
-/// While a failed frontend waits one second for its replacement, the frontend on a draining node
-/// keeps running, so that the service keeps three healthy frontends.
+/// The failed frontend is replaced after one second. The service keeps three healthy frontends.
 #[test]
-fn a_replaced_frontend_stays_while_another_one_is_in_backoff() {
+fn a_frontend_on_a_draining_node_stays_while_a_failed_one_is_in_backoff() {
     let mut fleet = Fleet::at_format_level_1(4, &[("web", count(3, |_| {}))]);
     let before = fleet.healthy("web");
     fleet.commit(drain(before[0].node, true));
@@ -412,7 +411,7 @@ fn the_count_of_an_agent_cannot_be_set() {
 /// A node has two ingress processes while one is replaced, and the old one may report last. A new
 /// leader therefore waits for `LOST_AFTER` before it assumes that a frontend has no requests.
 #[test]
-fn a_new_leader_waits_for_all_ingresses_before_it_stops_a_frontend() {
+fn a_new_leader_gives_ingresses_time_to_report_before_it_stops_a_frontend() {
     let mut fleet = Fleet::at_format_level_1(2, &[("web", count(1, |_| {}))]);
     let before = fleet.healthy("web")[0].id;
     fleet.observations = Observations {

@@ -12,7 +12,7 @@ use crate::local_file::read_limited;
 use crate::session::Session;
 use crate::view::ConfigFileList;
 
-/// The cluster's size limit for a config file. A larger input is not read to its end.
+/// The cluster's size limit for a config file.
 const MAX_BYTES: usize = 256 * 1024;
 
 pub(super) async fn run(session: &mut Session, verb: ConfigFileVerb) -> Result {

@@ -109,8 +109,7 @@ impl ProcessView {
 }
 
 impl ProcessList {
-    /// Returns the table of `fleet ps`. Unlike its JSON output, it omits the environment and the
-    /// node.
+    /// Returns the table of `fleet ps`.
     pub(crate) fn text(&self, now_ms: u64, wide: bool) -> String {
         Table::plain(&self.0)
             .column("ID", |process| &process.id)

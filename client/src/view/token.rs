@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::{List, role_names};
 use crate::output::{Table, Time, escape};
 
-/// `node token create`. This is the only output that shows a join token.
+/// `node token create`. This is the only output that shows the token's secret text.
 #[derive(Debug, Serialize)]
 pub(crate) struct CreatedTokenView {
     token: String,

@@ -29,7 +29,7 @@ pub struct RunResult {
     pub trace: &'static str,
     pub contender: Contender,
     pub run: Run,
-    /// Seconds from the sudden rise of the load until the first scale-up, if the trace has one.
+    /// Seconds from the sudden rise of the load to the next scale-up; `None` if either is missing.
     pub reaction: Option<u32>,
 }
 
@@ -104,8 +104,8 @@ impl Campaign {
             .sum()
     }
 
-    /// Returns the longest [`RunResult::reaction`] over all seeds, or `None` if one run never
-    /// scaled up.
+    /// Returns the longest [`RunResult::reaction`] on the trace `step` over all seeds, or `None` if
+    /// one run never scaled up.
     pub fn reaction(&self, contender: Contender) -> Option<u32> {
         let results = self.results.iter();
         let step_results = results.filter(|r| r.contender == contender && r.trace == "step");

@@ -49,7 +49,7 @@ async fn wait_for_healthy(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_largest_release_can_be_read_copied_and_run() -> Result<()> {
+async fn variables_up_to_the_size_limit_reach_the_frontends_and_more_is_refused() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     // Ten frontends with these variables exceed the default message size of gRPC when they are sent
     // to the worker.

@@ -1,6 +1,6 @@
 //! OpenSSH's ssh, scp and sftp against two control nodes, and against an ingress node that relays
-//! SSH connections to them. The SSH user name is `[SERVICE.]ENV.APP`. Without a service, `admin` is
-//! preferred.
+//! SSH connections to them. The SSH user name is `[SERVICE.]ENV.APP`. SERVICE defaults to the
+//! service named `admin`, if there is one.
 
 use std::process::Stdio;
 

@@ -273,6 +273,7 @@ pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Reject
         set_desired(state, frontend, Desired::Withdrawn { route_version });
     }
     if applied == 0 {
+        // "move" means a shutdown step here, not rebalancing.
         return Err(Rejection::stale("every frontend that was to move"));
     }
     Ok(Detail::Batch { applied, stale })

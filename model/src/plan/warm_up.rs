@@ -1,6 +1,6 @@
 //! The warm-up before an activation, which switches traffic to a release that is already running.
 //!
-//! The incoming release takes over the whole load at once. Each service is therefore scaled to at
+//! The incoming release takes over all traffic at once. Each service is therefore scaled to at
 //! least the frontend count of the outgoing release ([`counts`]), and the switch waits until these
 //! frontends are healthy ([`of`]). `--now` skips both.
 

@@ -60,8 +60,8 @@ impl UpgradeView<'_> {
                 Some(Upgrade::Failed(reason)) => {
                     return UpgradeStep::Stop(format!("node {name}: {reason}"));
                 }
-                // An old supervisor does no harm, so the operator can continue by running the
-                // command again.
+                // Stop only for the node that just restarted. An old supervisor does no harm, so
+                // running `fleet cluster upgrade` again continues with the other nodes.
                 Some(Upgrade::Incomplete(reason)) if restarted == Some(node.id) => {
                     return UpgradeStep::Stop(format!("node {name}: {reason}"));
                 }

@@ -58,7 +58,7 @@ struct Simulation {
     started: BTreeMap<String, BTreeSet<u64>>,
     /// The minutes that had a leader.
     with_leader: BTreeSet<u64>,
-    /// The minutes during or next to a fault.
+    /// The minutes during or right after a fault.
     faulty: BTreeSet<u64>,
     /// The minutes that began while a job of the timer `forbid` was running.
     busy: BTreeSet<u64>,
@@ -67,7 +67,7 @@ struct Simulation {
 }
 
 #[test]
-fn each_scheduled_time_runs_once_for_30_days() {
+fn each_scheduled_time_runs_at_most_once_and_is_skipped_only_for_a_reason() {
     let mut sim = Simulation::new();
     while sim.now.0 < (MINUTES.end + 30) * MINUTE {
         sim.tick();
@@ -197,7 +197,7 @@ impl Simulation {
         }
     }
 
-    /// Returns the end of a fault that starts now.
+    /// Marks the minutes of a fault that starts now as `faulty`, and returns its end.
     fn begin_fault(&mut self, max_seconds: u64) -> Time {
         let until = self
             .now

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_object_has_its_own_limit_and_is_read_only_if_complete() {
+    async fn a_writer_raises_the_size_limit_and_reading_a_truncated_object_fails() {
         let dir = tempfile::tempdir().unwrap();
         let blobs = Store::open(dir.path(), 1_000).unwrap();
         let refused = store(&blobs, 100_000).await;

@@ -99,8 +99,8 @@ pub fn maintain(settings: &Settings) -> Result<String, String> {
     Ok(format!("{range}, masqueraded{warning}"))
 }
 
-/// Removes the firewall rules and turns off the IP forwarding that was turned on for containers,
-/// unless the machine still has a container.
+/// If the machine has no container left, removes the firewall rules and turns off the IP forwarding
+/// that was turned on for containers.
 pub fn cleanup() {
     if let Err(error) = firewall::remove_if_unused() {
         tracing::warn!(%error, "could not remove the firewall rules for containers");

@@ -67,7 +67,7 @@ fn compress(tar: impl Read, mut out: impl Write) -> io::Result<u64> {
 /// `directory` appears only when it is complete, verified and synced. If it already exists, it is
 /// kept. A killed process leaves a sibling whose name starts with `.`, for the caller to remove.
 ///
-/// The parent must exist. Only root may have access to it: layers contain set-user-ID programs.
+/// The parent must exist and be accessible only to root: layers contain set-user-ID programs.
 pub fn unpack(blob: impl Read, expected: &Digest, directory: &Path) -> Result<(), Error> {
     let failed = |error| Error::io(format!("unpack layer {expected:.12}"), error);
     let directory = std::path::absolute(directory).map_err(failed)?;

@@ -1,9 +1,9 @@
-//! Per-thread shards, each on its own cache lines, so that threads do not contend for counters.
+//! Splits a counter into shards on separate cache lines, so that threads rarely contend for it.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// More shards would cost memory with little gain, because collisions are already rare.
+/// More shards would cost memory with little gain, because threads already contend rarely.
 const MAX_SHARDS: usize = 8;
 
 /// A value on its own cache lines. The alignment is 128 because x86 prefetches lines in pairs.

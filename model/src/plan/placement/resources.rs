@@ -27,9 +27,9 @@ fn refusal(
     fits: impl FnOnce() -> Fit,
     now: Time,
 ) -> Option<&'static str> {
-    // There is no alternative to the node with the data, so accept that node even if it is draining
-    // or quarantined (avoided after repeated outages), if its `lease` shows that it sends
-    // heartbeats. The CPU and memory of the resource are already reserved there.
+    // The node with the data has no alternative, so it only has to send heartbeats (`lease`). It is
+    // accepted even while draining or quarantined (avoided after repeated outages), and the CPU and
+    // memory of the resource are already reserved there.
     match resource.data_node(state) {
         Some(id) if id != node.id => return Some("do not have its data"),
         Some(_) => return (node.lease != Lease::Ready).then_some("do not respond"),

@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn gaps_are_refused_and_wrong_bytes_are_discarded() {
+    fn uploads_with_a_gap_wrong_bytes_or_too_many_bytes_are_refused() {
         let (_dir, store) = store();
         let name = digest::of(CONTENT);
         let gap = store.resume(&name, 1).map(|_| ());

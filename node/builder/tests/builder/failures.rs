@@ -8,7 +8,7 @@ use std::path::Path;
 use crate::harness::{BASE, Node, assert_error, wait_for};
 
 #[test]
-fn a_killed_build_leaves_nothing_and_the_next_one_works() {
+fn a_killed_build_leaves_no_mounts_its_secrets_are_pruned_and_the_next_one_works() {
     let Some(mut node) = Node::new() else { return };
     let root = node.sh("findmnt -nft cgroup2 -o TARGET || true");
     let cgroup = Path::new(&root).join(format!("fleet-builder-test-{}", std::process::id()));
@@ -61,7 +61,7 @@ fn a_killed_build_leaves_nothing_and_the_next_one_works() {
 }
 
 #[test]
-fn a_build_stops_at_the_disk_reserve_and_frees_its_space() {
+fn a_build_fails_when_the_disk_is_nearly_full_and_frees_its_space() {
     let Some(mut node) = Node::new() else { return };
     let text = format!("{BASE}RUN dd if=/dev/zero of=/big bs=1M count=90; sleep 600\n");
     assert_error(node.build(&text), &["disk is full"]);

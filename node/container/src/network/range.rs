@@ -12,15 +12,15 @@ const DEFAULT: &str = "10.231.0.0/16";
 /// 2544, is for machines that route all private networks.
 const ALTERNATIVES: [&str; 3] = ["172.29.224.0/20", "192.168.224.0/20", "198.19.0.0/16"];
 
-/// Returns the configured range, or the first default that no route overlaps. Fails if a route
-/// overlaps the configured range. The routes of fleet's own container interfaces are ignored.
+/// Returns the configured range, or else the first of `DEFAULT` and `ALTERNATIVES` that is free.
+/// A range is refused if a route overlaps it, except a route of fleet's own container interfaces.
 pub(super) fn select(configured: Option<&str>, routes: &[Route]) -> Result<Network, Error> {
     let check = |text| {
         let range = parse(text)?;
         let conflicts = |route: &&Route| {
-            // Two kinds of route may contain the whole range. A prefix shorter than /8 is a default
-            // route, or a part of one, as VPNs add them. And an operator may configure a range that
-            // is part of a larger network behind a gateway.
+            // A route that contains the whole range is no conflict if it is shorter than /8 (a
+            // default route, or a VPN's part of one), or if it has a gateway and the operator
+            // configured the range.
             let may_cover =
                 route.prefix_length < 8 || (configured.is_some() && route.gateway.is_some());
             let overlaps = range.covers(&route.destination)

@@ -31,8 +31,8 @@ impl AccountClient {
         result.map_err(|error| AcmeError::from_response(&error, self.retry_after.until()))
     }
 
-    /// Waits for the `Retry-After` of the last response. instant-acme observes it only between two
-    /// polls.
+    /// Waits for the `Retry-After` of the last response. instant-acme does so between polls, but
+    /// not before the first.
     pub(super) async fn wait_before_polling(&self) {
         let delay = self.retry_after.remaining().min(ORDER_TIMEOUT);
         tokio::time::sleep(Duration::from_millis(delay.0)).await;

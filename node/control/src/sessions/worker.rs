@@ -279,9 +279,9 @@ async fn confirm_heartbeats(
     std::future::pending().await
 }
 
-/// Sends all assignments and builds of the worker, and then their changes. A heartbeat is confirmed
-/// together with everything committed before it, and only if the worker's liveness state (`lease`)
-/// is `Ready`. In any other state, a pending command might declare the worker lost.
+/// Sends all assignments and builds of the worker, and then their changes. An order that confirms a
+/// heartbeat includes all earlier changes. A heartbeat is confirmed only while the worker's
+/// liveness state (`lease`) is `Ready`; otherwise a pending command might declare the worker lost.
 async fn send_orders(
     context: &Context,
     node: NodeId,

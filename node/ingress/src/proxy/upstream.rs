@@ -125,9 +125,9 @@ pub(crate) struct ConnectionRequirements {
 }
 
 impl Connection {
-    /// Returns an idle connection or opens a new one. `handoff` provides direct connections to
-    /// containers on this node. Rarely used futures are boxed, here and elsewhere, so that they do
-    /// not enlarge the future of every request.
+    /// Returns an idle or new HTTP/1.1 connection, or a new HTTP/2 stream. `handoff` provides
+    /// direct connections to containers on this node. The futures that connect are boxed, so that
+    /// they do not enlarge the future of every request.
     pub(crate) async fn get(
         upstream: &Upstream<ConnectionPool>,
         requirements: ConnectionRequirements,

@@ -19,7 +19,7 @@ use crate::limit::per_ip::PerIpTable;
 use crate::limit::rate_limit::RetryAfter;
 use crate::observe::RequestStats;
 
-/// `C` is the connection pool of an upstream.
+/// `C` holds the connections to one upstream.
 #[derive(Debug)]
 pub(crate) struct Table<C> {
     /// The number of tables that this process has applied. Unlike the route version, which the

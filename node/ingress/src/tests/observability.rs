@@ -190,7 +190,7 @@ async fn every_request_is_counted_once_for_any_outcome() {
         ),
         (1.0, 1.0)
     );
-    let page = |reason| metrics["fleet_ingress_pages_total"].sum(&[("reason", reason)]);
+    let errors = |reason| metrics["fleet_ingress_pages_total"].sum(&[("reason", reason)]);
     let reasons = [
         "unknown_host",
         "maintenance",
@@ -198,7 +198,7 @@ async fn every_request_is_counted_once_for_any_outcome() {
         "bad_gateway",
         "timeout",
     ];
-    assert_eq!(reasons.map(page), [1.0, 1.0, 1.0, 1.0, 0.0]);
+    assert_eq!(reasons.map(errors), [1.0, 1.0, 1.0, 1.0, 0.0]);
     let time = &metrics["fleet_release_request_duration_seconds"];
     let counts = time.samples.iter().filter(|s| s.name.ends_with("_count"));
     assert_eq!(
@@ -258,7 +258,7 @@ async fn every_request_is_counted_once_for_any_outcome() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_release_is_dropped_after_its_last_request_but_stays_in_the_totals() {
+async fn a_removed_release_loses_its_metrics_after_its_last_request_but_stays_in_the_totals() {
     let (old, new) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let (control, observed) = ObservedIngress::start(table(1, &[&old])).await;
     for _ in 0..4 {

@@ -11,7 +11,7 @@ use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::{Request, Status};
 
 const VERSION_KEY: &str = "fleet-raft-version";
-/// The highest version that the caller supports. Version 0.1.0 does not send it.
+/// The highest protocol version that the caller supports. fleet 0.1.0 does not send it.
 const MAX_VERSION_KEY: &str = "fleet-raft-max-version";
 const CLUSTER: &str = "fleet-cluster-id";
 /// The metadata key for the sender's node id, which the server compares with the caller's

@@ -9,7 +9,7 @@ use crate::scaling::Count;
 
 #[derive(Debug, Default, PartialEq)]
 pub struct LoadChart {
-    /// The number of requests that were scheduled in each second.
+    /// The number of requests that were due to be sent in each second.
     pub load: Vec<usize>,
     /// The maximum number of healthy frontends in each second, or `None` if there is no sample.
     pub count: Vec<Option<u32>>,

@@ -5,8 +5,8 @@
 //! device, so they are lost silently, as with a broken switch. This needs `iproute2`, `nsenter`
 //! (util-linux) and the permission to create namespaces.
 //!
-//! Every fault proves that it had an effect: a cut counts the dropped packets, a test connection
-//! must fail while the cut exists, and it must succeed afterwards.
+//! A [`Fault`] is a set of cuts that proves its effect: each cut counts the dropped packets, and a
+//! test connection must fail while the cut exists and succeed afterwards.
 
 mod cut;
 mod isolation;

@@ -36,8 +36,8 @@ pub enum CredentialsError {
 }
 
 impl Credentials {
-    /// `valid_at` is any time at which the certificate is or was valid. A node with an expired
-    /// certificate must still start, and its peers then refuse it.
+    /// The certificate is verified at `valid_at`, any time in its validity period, so that a node
+    /// can start with an expired certificate. Its peers then refuse it.
     ///
     /// # Errors
     /// If the certificate, the key and the authorities do not match.
@@ -83,7 +83,7 @@ impl Credentials {
         self.client.clone()
     }
 
-    /// For calls without this node's certificate, which also work after it has expired.
+    /// For calls without this node's certificate. They also work after it has expired.
     #[must_use]
     pub fn anonymous_client_config(&self) -> Arc<ClientConfig> {
         self.anonymous.clone()

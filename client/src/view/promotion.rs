@@ -7,7 +7,7 @@ pub(crate) struct PromotionView {
     app: String,
     environment: String,
     release_id: String,
-    /// The release that was copied, for a rollback.
+    /// In a rollback, the earlier release of which `release_id` is a copy.
     pub(crate) source_id: Option<String>,
     /// The id of the rollout, or 0 if there was nothing to change.
     rollout: u64,

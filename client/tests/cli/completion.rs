@@ -17,7 +17,7 @@ async fn candidates(typed: &str, address: &str) -> String {
 }
 
 #[tokio::test]
-async fn names_come_from_the_cluster() {
+async fn commands_options_and_names_from_the_cluster_are_completed() {
     let address = Fake::default().serve().await;
     for (typed, expected) in [
         ("rol", "rollback"),
@@ -49,7 +49,7 @@ async fn names_come_from_the_cluster() {
 }
 
 #[tokio::test]
-async fn the_app_and_the_environment_of_the_line_are_used() {
+async fn the_options_already_typed_select_the_app_environment_and_cluster() {
     for typed in [
         "-a shop env qa activate ",
         "env activate qa --app=shop ",

@@ -3,8 +3,8 @@
 //! With n requests in a frontend, each progresses at `min(1, cores / n)` of a core, as threads do
 //! that share cores or a cgroup's quota (egalitarian processor sharing: Kleinrock, "Queueing
 //! Systems" II, 1976, chapter 4; with several cores Cohen, "The multiple phase service network with
-//! generalized processor sharing", Acta Informatica 12, 1979). The frontend refuses requests beyond
-//! `backlog`.
+//! generalized processor sharing", Acta Informatica 12, 1979). The frontend refuses a request if
+//! `backlog` requests are in flight.
 //!
 //! All requests progress at the same rate, so a virtual clock of the work done per request orders
 //! their completions: a request with work w that arrives at virtual time v ends at v + w. Only
@@ -60,12 +60,10 @@ impl Queue {
         self.requests.len()
     }
 
-    /// Returns the core-seconds used so far.
     pub fn cpu_seconds(&self) -> f64 {
         self.cpu_seconds
     }
 
-    /// Returns the integral of the requests in flight over time, in request-seconds.
     pub fn request_seconds(&self) -> f64 {
         self.request_seconds
     }
@@ -224,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cold_frontend_is_slower_at_the_same_utilisation() {
+    fn at_half_speed_a_request_takes_twice_the_time_and_cpu() {
         let mut queue = Queue::new(1.0, 2, 0.0);
         queue.speed = 0.5;
         assert!(queue.accept(1.0, 0));

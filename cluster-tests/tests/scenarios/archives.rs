@@ -12,7 +12,7 @@ use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
 use tar::{EntryType, Header};
 
-/// The exit codes for a failure, invalid usage and a refusal.
+/// The exit codes that count as refusing an archive: failed, invalid usage and refused.
 const REFUSALS: [i32; 3] = [1, 2, 3];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -127,7 +127,7 @@ fn special(kind: EntryType, name: &str) -> Entry {
     }
 }
 
-/// Writes the headers directly, because the library refuses to create such archives.
+/// Writes the headers directly, because the `tar` crate refuses to create such archives.
 fn write_archive(dir: &Path, name: &str, entries: &[Entry]) -> Result<PathBuf> {
     let path = dir.join(format!("{name}.tar"));
     let mut out = File::create(&path)?;

@@ -16,7 +16,7 @@ use fleet_cluster_tests::wait;
 use fleet_proto::v1;
 use futures::{StreamExt as _, TryStreamExt as _};
 
-/// The number of releases in the cluster. Each environment keeps its newest 20.
+/// The releases are spread over `ENVIRONMENTS`, because each environment keeps only its newest 20.
 const RELEASES: usize = 1_000;
 const ENVIRONMENTS: usize = 50;
 
@@ -106,7 +106,8 @@ async fn check_restore_with_artefacts(
     restored.end()
 }
 
-/// The state is the same, and the restore reports the builds that have lost their artefacts.
+/// Damaged files and an invalid node name are refused. A valid restore has the same state, and
+/// reports the builds that have lost their artefacts.
 async fn check_restore_without_artefacts(backup: &Backup, old_id: &str) -> Result<()> {
     check_damaged_files_are_refused(backup).await?;
     let refused = Cluster::restore(&backup.path, &["--name", "Node_1"]).await;
@@ -137,7 +138,6 @@ async fn check_restore_without_artefacts(backup: &Backup, old_id: &str) -> Resul
     restored.end()
 }
 
-/// A file that is truncated or has a flipped bit is refused.
 async fn check_damaged_files_are_refused(backup: &Backup) -> Result<()> {
     let bytes = std::fs::read(&backup.path)?;
     let mut flipped = bytes.clone();
@@ -234,7 +234,7 @@ async fn create_releases(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Returns the sorted ids of all releases.
+/// Returns the sorted ids of the releases in the `qa` environments.
 async fn releases(api: &Api) -> Result<Vec<String>> {
     let mut all = Vec::new();
     for number in 0..ENVIRONMENTS {

@@ -1,6 +1,6 @@
 //! Hostile clients: slow heads, slow bodies, slow readers, closed HTTP/2 windows, 10,000 idle
-//! connections, endless heads and HTTP/2 floods. From the start of an attack, the latency of normal
-//! clients barely changes, and the memory of the ingress stays bounded.
+//! connections, endless heads and HTTP/2 floods. During an attack, the p99 latency of normal
+//! clients stays below twice a baseline, and the memory of the ingress stays bounded.
 //!
 //! Each attack runs in a separate process, at a lower priority than the measured ones. Otherwise,
 //! on a small machine, its own CPU use would slow down the normal clients. The test has its own
@@ -8,8 +8,8 @@
 //! with and without an attack alternate, and the medians of their p99 latencies are compared,
 //! because the speed of a shared machine varies.
 //!
-//! The long run is selected with `FLEET_LONG`. In the default, short run, delays that also affect
-//! direct requests to the app are not attributed to the ingress.
+//! The long run is selected with `FLEET_LONG`. In the default, short run, the baseline is at least
+//! 500 ms, and at least the p99 of direct requests to the app.
 
 use std::fmt::Write as _;
 use std::process::Stdio;
@@ -28,7 +28,7 @@ use fleet_cluster_tests::workload::{Load, RunningLoad};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 
-/// The normal requests per second, and the number of requests in one period.
+/// The normal requests per second, and their minimum number in one period.
 const RATE: u32 = 150;
 const PERIOD_REQUESTS: usize = 150;
 /// The number of rounds through all attacks, in the short and the long run. An attack that exceeds
@@ -135,8 +135,8 @@ impl Experiment {
             ingresses: vec![node.http()],
             rate: RATE,
         };
-        // The measured processes get priority over the attacker, the attacked service and any other
-        // load.
+        // The measured processes get priority over the attacker, the attacked service and all other
+        // processes.
         let is_normal = |process: &Process| process.variable("SERVICE").as_deref() == Some("web");
         let normal_frontends: Vec<Process> =
             node.frontends().into_iter().filter(is_normal).collect();

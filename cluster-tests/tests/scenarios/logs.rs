@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
-/// `agent: true` runs one frontend on each node.
+/// `agent: true` runs one frontend on each node. It is unrelated to the daemon `Role::Agent`.
 const MANIFEST: &str = "services:
   www:
     agent: true

@@ -10,7 +10,7 @@ use crate::{
     time::Millis,
 };
 
-/// Bounds for the `Retry-After` between two queries.
+/// Bounds for the time between two queries, whatever `Retry-After` asks for.
 const MIN_INTERVAL: Millis = Millis::seconds(60);
 const MAX_INTERVAL: Millis = Millis::seconds(12 * 3_600);
 
@@ -36,9 +36,8 @@ pub struct RenewalWindow {
 }
 
 impl RenewalWindow {
-    /// Returns when to renew: a time in the window that is the same on every node. It is moved out
-    /// of a wrong window that would let the certificate expire or renew it right after it was
-    /// issued.
+    /// Returns when to renew: a time in the window that is the same on every node. The time leaves
+    /// the window if it would be too close to the expiry or too soon after issuance.
     pub(super) fn renewal(self, certificate: &Certificate, issued: &IssuedCertificate) -> Time {
         let offset = jitter_within(&certificate.name, issued.begins, self.end.since(self.start));
         let lifetime = issued.earliest_expiry().since(issued.begins);

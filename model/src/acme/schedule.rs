@@ -10,9 +10,9 @@ use crate::{
 };
 
 /// Returns when a certificate is renewed: after two thirds of its lifetime, plus a jitter of up to
-/// 1/24 of the lifetime. A certificate that was already old when it was stored is kept for half of
-/// its remaining time; otherwise it would be ordered again immediately. `name`, the certificate's
-/// name, seeds the jitter.
+/// 1/24 of the lifetime. It is not renewed before half of the time from `stored` to its expiry has
+/// passed; otherwise one that arrives old would be ordered again immediately. `name`, the
+/// certificate's name, seeds the jitter.
 #[must_use]
 pub fn renewal(name: &str, issued: &IssuedCertificate, stored: Time) -> Time {
     let ends = issued.earliest_expiry();

@@ -7,7 +7,7 @@
 //! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
 //! Commands must then have exactly the same results as in that version.
 //!
-//! The planner is the leader's scheduling logic. The base (module `base`) is the build and the
+//! The planner is the leader's scheduling logic. The module `base` tracks the build and the
 //! variables from which the environment's next release is created.
 
 use std::sync::Arc;
@@ -87,7 +87,7 @@ pub(super) fn load(
     Ok(Detail::Loaded { release, name })
 }
 
-/// A loaded release can be loaded again only if it failed or is being unloaded.
+/// A release can be loaded again only if it failed or, from format level 2, is being unloaded.
 fn reload(state: &State, loaded: &Loaded, key: &EnvironmentKey) -> Result<Loaded, Rejection> {
     let label = state.stored_label(&loaded.release, &loaded.name);
     let already_loaded = Rejection::new(

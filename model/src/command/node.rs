@@ -75,10 +75,9 @@ pub(super) fn register(
         // "It" is the existing node, which cannot return if it has lost its data.
         .hint("remove it first if its disk is gone: fleet node remove NAME"));
     }
-    // Only the first node chooses its id, because its Raft identity exists before the log.
     let id = match requested.id {
-        // Every other node gets the log index of its registration as its id, so this id must not be
-        // a future index.
+        // Only the first node chooses its id. Later nodes get the log index of their registration
+        // as their id, so the chosen one must not be a future index.
         Some(id) if state.nodes.is_empty() && id.0 <= state.index => id,
         Some(_) => return Err(Rejection::stale("the cluster")),
         None => NodeId(state.index),

@@ -103,7 +103,7 @@ fn observed(state: &State, current: &Frontend, report: Report) -> Option<Fronten
         exit: report.exit.or_else(|| before.exit.clone()),
         served: match report.phase {
             Phase::Healthy => true,
-            // Restarted in place: an ingress with an older table still sends requests to it.
+            // Restarted after a reboot: an ingress with an older route table still sends to it.
             Phase::Starting => before.served || before.phase > Phase::Starting,
             _ => false,
         },

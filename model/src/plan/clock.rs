@@ -43,9 +43,9 @@ pub fn adjustment(state: &State, now: Time, wall: Option<Time>) -> Option<Adjust
     (wall > now && !has_deadline(state)).then_some(Adjustment::Advance(wall))
 }
 
-/// Whether cluster time is so far ahead of the wall clock that setting it back justifies raising
-/// the format level, which rules out a downgrade. Version 0.1.0 would stall for as long as the time
-/// in the log is ahead of the wall clock.
+/// Whether cluster time is so far ahead of the wall clock that the format level must be raised to
+/// set it back. That rules out a downgrade, but version 0.1.0 would stall anyway for as long as the
+/// time in the log is ahead of the wall clock.
 #[must_use]
 pub fn needs_level_2(state: &State, now: Time, wall: Time) -> bool {
     state.format_level() < FormatLevel::V2 && now.since(wall) > Millis::seconds(60)

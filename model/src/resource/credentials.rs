@@ -49,7 +49,7 @@ impl Credentials {
     }
 
     /// Returns the URL for display, with the password masked. The options are omitted, because
-    /// those of a URL that the user has supplied can contain a password too.
+    /// those of a URL from outside fleet can contain a password too.
     #[must_use]
     pub fn masked_url(&self) -> String {
         let Some((scheme, rest)) = self.url.split_once("://") else {
@@ -69,7 +69,7 @@ impl Credentials {
     }
 }
 
-/// Returns the text unchanged if it has an escape that is not valid.
+/// Returns the text unchanged if it has an invalid escape, or decodes to NUL or invalid UTF-8.
 fn percent_decoded(text: &str) -> String {
     let decode = || {
         let mut parts = text.split('%');

@@ -109,7 +109,7 @@ impl Definition {
             && (self.port, &self.path) == (other.port, &other.path)
     }
 
-    /// Whether it may be started on the files that `older` wrote. If a version is unknown, as with
+    /// Whether it can use the data files that `older` wrote. If a version is unknown, as with
     /// the tag `latest`, returns `true` and leaves the check to the database server.
     pub(crate) fn can_open_data_of(&self, older: &Self) -> bool {
         if self.kind != older.kind || self.image.is_some() != older.image.is_some() {
@@ -128,8 +128,8 @@ impl Definition {
         let (old, new) = (older.series(engine), self.series(engine));
         // `8` is the newest `8.x`, so only the numbers that both have are compared.
         let difference = old.iter().zip(&new).find(|(old, new)| old != new);
-        // Only an upgrade is allowed, and not for SQL databases: PostgreSQL cannot read older
-        // files, and MySQL and MariaDB convert them irreversibly, so a rollback would fail.
+        // The series can only increase, and for SQL databases not even that: PostgreSQL cannot read
+        // older files, and MySQL and MariaDB convert them irreversibly, so a rollback would fail.
         difference.is_none_or(|(old, new)| !engine.is_sql() && old < new)
     }
 

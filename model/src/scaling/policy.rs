@@ -52,8 +52,7 @@ impl fmt::Display for PolicyKind {
     }
 }
 
-/// Adds a percentage of frontends above one CPU threshold and removes a fixed number below another.
-/// The grace period follows each change.
+/// Adds a percentage of frontends above one CPU threshold, removes a fixed number below another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub struct Step {
     /// Scales down when the mean CPU use in [`Step::DOWN_WINDOW`] is below this.
@@ -68,7 +67,7 @@ pub struct Step {
     /// Frontends added at once, in percent of the count, rounded down, and at least one.
     #[wire(4)]
     pub add_percent: u32,
-    /// The minimum time between two changes.
+    /// The grace period: the minimum time between two changes.
     #[wire(5)]
     pub grace: Millis,
 }
@@ -93,7 +92,7 @@ impl Default for Step {
 /// The shortest grace period.
 pub const MIN_GRACE: Millis = Millis::seconds(60);
 
-/// Runs enough frontends to keep the load of each at the targets below. The signal that needs the
+/// Runs enough frontends to keep the load of each at these targets. The signal that needs the
 /// most frontends determines the count. The fast window is that of the Knative pod autoscaler. The
 /// tolerance and the cooldown are those of the Kubernetes horizontal pod autoscaler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
@@ -104,10 +103,10 @@ pub struct Target {
     /// In percent of the memory request, or else of the limit. Ignored if neither is set.
     #[wire(2)]
     pub memory_percent: Option<u32>,
-    /// Requests per second per frontend.
+    /// HTTP requests per second per frontend.
     #[wire(3)]
     pub rps: Option<u32>,
-    /// Requests in flight per frontend.
+    /// HTTP requests in flight per frontend.
     #[wire(4)]
     pub concurrency: Option<u32>,
     /// In thousandths of the external metric per frontend. That metric is a number that the app
@@ -231,7 +230,7 @@ pub struct Size {
 }
 
 impl Size {
-    /// Uses the requests. The defaults are one core and the memory limit.
+    /// Uses the CPU and memory requests, or else one core and the memory limit.
     #[must_use]
     pub fn of(requests: Resources, limits: Resources) -> Self {
         let cpu = requests.cpu_millicores.filter(|cpu| *cpu > 0);

@@ -102,7 +102,7 @@ impl Group {
         self.slots.get(&slot).into_iter().flatten().copied()
     }
 
-    /// Returns the healthy frontends that are wanted, by slot.
+    /// Returns the healthy frontends that are wanted, in slot order.
     pub fn ready(&self) -> impl Iterator<Item = FrontendId> {
         let wanted = self.slots.values().flatten().copied();
         wanted.filter(|id| !self.not_healthy.contains_key(id))
@@ -124,13 +124,13 @@ impl Group {
         self.unsettled.iter().copied()
     }
 
-    /// Returns the occupied slots above `count`, in order.
+    /// Returns the slots above `count` that have wanted frontends, in order.
     pub fn slots_above(&self, count: u32) -> impl DoubleEndedIterator<Item = u32> {
         self.slots.range(count + 1..).map(|(slot, _)| *slot)
     }
 
-    /// Returns the empty slots from 1 to `count`, in order. In the usual case without gaps, the
-    /// cost is proportional to the result.
+    /// Returns the slots from 1 to `count` without a wanted frontend, in order. In the usual case
+    /// without gaps, the cost is proportional to the result.
     #[must_use]
     pub fn vacant(&self, count: u32) -> Vec<u32> {
         let beyond = self.slots_above(count).count();

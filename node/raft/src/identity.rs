@@ -1,8 +1,8 @@
 //! Binds a store (the Raft log and its metadata on disk) to one node id, permanently.
 //!
 //! The cluster id and the node id are written durably to a new store before anything else. From
-//! then on the node starts only on that store, and refuses an empty directory or another node's
-//! store with exit code 3. A node that starts empty with an old id could vote twice in one term, or
+//! then on the node starts only on that store, and exits with code 3 on an empty directory or
+//! another node's store. A node that starts empty with an old id could vote twice in one term, or
 //! elect a leader from an outdated membership. It must join as a new node instead.
 
 use std::io;

@@ -12,9 +12,9 @@
 //! 3. After a failed fsync nothing is written or acknowledged again, and the process aborts.
 //! 4. The log is purged only below a durable, verified snapshot ([`snapshot`]).
 //! 5. A node id belongs to one disk. A wiped or replaced disk is refused at start ([`identity`]). A
-//!    damaged store is rebuilt ([`salvage`]), and the node does not vote for a leader that lacks
-//!    the lost entries ([`repair`]).
-//! 6. Every call names its cluster and its recipient, and any node but that recipient refuses it
+//!    damaged store is rebuilt ([`salvage`]), and the node does not vote for a candidate that
+//!    lacks the lost entries ([`repair`]).
+//! 6. Every RPC names its cluster and its recipient, and any node but that recipient refuses it
 //!    ([`transport`]).
 //! 7. A log that is created from an existing state, after a lost quorum or from a backup, has its
 //!    own store and cluster id, so it never mixes with the log that the state came from

@@ -27,8 +27,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// The shortest interval between two measurements of a volume's size.
 const MIN_MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval between two measurements is at least this multiple of the duration of the last
-/// measurement, so that measuring a large volume takes no larger share of the time than measuring a
-/// small one.
+/// measurement, so that measuring a volume takes at most 0.5 % of the time.
 const MEASURE_INTERVAL_FACTOR: u32 = 200;
 
 /// The channels between the worker's session with the leader and the tasks that manage volumes. The

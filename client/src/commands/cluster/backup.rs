@@ -32,7 +32,7 @@ pub(super) async fn run(session: &mut Session, options: BackupArgs) -> Result {
     }
 }
 
-/// With `with_artefacts`, the backup includes the archives of all builds.
+/// With `with_artefacts`, the backup includes the files of builds and of data snapshots.
 async fn create_backup(session: &mut Session, file: &Path, with_artefacts: bool) -> Result {
     let connection = session.connection().await?;
     let path = session.invocation.directory.join(file);
@@ -85,7 +85,7 @@ impl Download {
         })
     }
 
-    /// Truncates the file. After a broken stream, the next node sends its backup from the start.
+    /// Truncates the file. After a broken stream, the retry sends a new backup from the start.
     fn begin(&mut self) -> Result {
         if self.bytes > 0 {
             let truncated = self.out.set_len(0).and_then(|()| self.out.rewind());

@@ -1,5 +1,5 @@
-//! The output of `fleet env logs`: how an environment's logs are kept, and the collectors (external
-//! servers) to which they are sent.
+//! The output of `fleet env logs`: the age and size limits of an environment's logs, and the
+//! collectors (external servers) to which the logs are sent.
 
 use fleet_proto::v1::GetLogSettingsResponse;
 use serde::Serialize;

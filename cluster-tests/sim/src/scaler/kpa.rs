@@ -4,9 +4,9 @@
 //! (knative.dev/docs/serving/autoscaling/kpa-specific), the neighbouring pages "Configuring
 //! concurrency" and "Configuring targets", the description of the package `autoscaler`
 //! (pkg.go.dev/knative.dev/serving) and the documented defaults of `config-autoscaler`: windows of
-//! 60 s and 6 s, panic mode at twice the capacity, a maximum rate of 1000 up and 2 down, and a tick
-//! of 2 s. The mean concurrency of each pod is scraped every second, and the mean of the responding
-//! pods is extrapolated to all pods.
+//! 60 s and 6 s, panic mode at twice the capacity, a change by at most a factor of 1000 up and 2
+//! down, and a tick of 2 s. The mean concurrency of each pod is scraped every second, and the mean
+//! of the responding pods is extrapolated to all ready pods.
 //!
 //! Scale to zero and the activator, which buffers requests when burst capacity is low, are omitted;
 //! no other autoscaler here has them. Where the documentation is not specific, this model favours
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn panic_mode_starts_at_twice_the_capacity_and_lasts_a_minute() {
+    fn a_short_burst_raises_the_count_at_once_for_about_a_minute() {
         let burst = |now| if (71..77).contains(&now) { 28.0 } else { 7.0 };
         let counts = counts(burst, 180);
         assert_eq!(counts[68], 10);

@@ -9,7 +9,7 @@ use crate::score::Run;
 
 pub(super) struct Member {
     pub(super) id: u32,
-    /// Like all times here, in seconds from the start of the simulation.
+    /// Like all points in time here, in seconds from the start of the simulation.
     pub(super) created: u32,
     pub(super) phase: Phase,
     pub(super) queue: Queue,
@@ -21,7 +21,7 @@ pub(super) struct Member {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RequestCounts {
     pub(super) in_flight: u64,
-    /// The number since the ingress last reported to the autoscaler, including refused requests.
+    /// Requests since the ingress last reported to the autoscaler, including the `refused` ones.
     pub(super) requests: u64,
     pub(super) refused: u64,
 }

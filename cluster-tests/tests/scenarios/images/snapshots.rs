@@ -1,4 +1,5 @@
-//! Snapshots of PostgreSQL and of a volume survive a change of leader, a restore and a backup.
+//! A snapshot of PostgreSQL and a volume completes although the leader is killed meanwhile, and is
+//! restored. The long run also restores it from a cluster backup.
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::cli::Cli;
@@ -27,7 +28,7 @@ services:
 const LOCK: &str = r#"psql "$MAIN_URL" -c 'begin; lock notes; select pg_sleep(600)'"#;
 
 #[test]
-fn a_snapshot_survives_a_change_of_leader_and_is_restored() -> Result<()> {
+fn a_snapshot_completes_across_a_leader_kill_and_is_restored() -> Result<()> {
     isolated("postgres", async {
         let cluster = Cluster::start(3).await?;
         let _registry = Registry::start_mirror(&cluster, "postgres:15").await?;

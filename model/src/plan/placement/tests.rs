@@ -136,7 +136,7 @@ fn requests_must_fit_the_capacity_of_a_node() {
     ] {
         state.nodes.get_mut(&NodeId(id)).unwrap().facts = facts;
     }
-    // Nodes 1 and 2 have capacity for two and one. Node 3 reported none, so it takes the rest.
+    // Node 1 fits two frontends and node 2 one. Node 3, of unknown capacity, takes the rest.
     let placements = placements(&state, 6);
     let on = |node: &str| placements.iter().filter(|place| *place == node).count();
     assert_eq!((on("1"), on("2"), on("3")), (2, 1, 3), "{placements:?}");
@@ -164,7 +164,7 @@ fn each_frontend_needs_its_own_gpus() {
     );
 }
 
-/// Requests depend on the settings of the environment.
+/// Placement needs the environment, because its settings can override resource requests.
 fn add_environment(state: &mut State) {
     let settings = crate::environment::Settings::initial(&key().environment.name);
     let environment = crate::environment::Environment {

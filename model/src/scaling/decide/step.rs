@@ -1,4 +1,4 @@
-//! The `step` policy: adds or removes frontends at fixed rates when CPU use crosses a threshold,
+//! The `step` policy: adds or removes frontends in steps when CPU use crosses a threshold,
 //! with a minimum time between changes (the grace period).
 //!
 //! A [`Hold`] is a reason to leave the count unchanged.
@@ -31,7 +31,7 @@ pub(super) fn decide(input: &DecisionInput<'_>, step: &Step) -> Decision {
         limit: u64::from(percent) * 1000,
         desired: needed,
     };
-    // Holds until the first CPU sample is at least `window` old.
+    // Returns a hold until the first CPU sample is at least `window` old.
     let filling_hold = |window: Millis| {
         let age = input.frontends.age(now);
         let remaining = Millis(window.0.saturating_sub(age.0));

@@ -41,7 +41,7 @@ pub fn any_move() -> impl Strategy<Value = Move> {
         6 => (any::<Index>(), requested).prop_map(|(which, requested)| Move::OnLoaded(which, requested)),
         12 => (any::<Index>(), select(phases), 0..4_u8)
             .prop_map(|(which, phase, port)| Move::Report(which, phase, port)),
-        // The end of a build step. `ago` is how many attempts ago it began.
+        // A report that a build step has ended: from its current attempt (0) or the previous (1).
         3 => (any::<Index>(), 0..2_u32, any::<bool>())
             .prop_map(|(which, ago, succeeded)| Move::EndStep(which, ago, succeeded)),
         2 => (any::<Index>(), planned).prop_map(|(which, planned)| Move::Decide(which, planned)),
@@ -152,7 +152,6 @@ fn command() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// Generates node changes.
 fn node_change() -> impl Strategy<Value = NodeChange> {
     let label = |zone: u8| [("zone".to_owned(), format!("z{zone}"))].into();
     prop_oneof![

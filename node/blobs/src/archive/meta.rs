@@ -66,8 +66,8 @@ impl PendingExtensions {
         }
         match self.size {
             // A pax size that differs from the header's is refused. Its only valid use is a size
-            // too large for the header, which exceeds every limit. Any other would make two parsers
-            // see different archives.
+            // too large for the header, and such a file exceeds every limit. Any other use would
+            // make two parsers see different archives.
             Some(extended) if extended != header.size => Err(Refusal::TwoSizes {
                 header: header.size,
                 extended,

@@ -31,8 +31,8 @@ const UNFINISHED_PREFIX: &str = ".unpacking-";
 
 /// Unpacks `reader` into the new directory `dir`. Its parent must exist.
 ///
-/// All files belong to the caller. Files have mode 0644, and executables and directories 0755.
-/// After an error, nothing is left behind.
+/// Everything belongs to the user of this process. Executables and directories have mode 0755,
+/// other files 0644. An error leaves no partial tree behind.
 pub fn unpack(reader: impl Read, dir: &Path, limits: &Limits) -> Result<Totals, Error> {
     if fs::symlink_metadata(dir).is_ok() {
         return Err(Error::Exists {
@@ -59,7 +59,7 @@ pub fn unpack(reader: impl Read, dir: &Path, limits: &Limits) -> Result<Totals, 
     Ok(totals)
 }
 
-/// Removes the unfinished trees of killed processes from `parent`. No unpack may be running.
+/// Removes the unfinished trees of killed processes from `parent`. Must not run during an unpack.
 pub fn remove_leftovers(parent: &Path) -> io::Result<()> {
     for entry in fs::read_dir(parent)? {
         let entry = entry?;

@@ -1,7 +1,7 @@
 //! The file in which the worker passes the links of a frontend to its keepers, the `fleetd keep`
 //! processes that run its containers. A link is a port of a resource (a database or cache) or of
-//! another service that a container reaches by host name. The keeper relays its connections to the
-//! link's targets, which are `host:port` addresses on nodes.
+//! another service that a container reaches by host name. The keeper relays the container's
+//! connections to the link's targets, which are `host:port` addresses on nodes.
 //!
 //! The worker replaces the file when a target changes. A keeper checks for a new file at each new
 //! connection, so the two processes need no connection and can restart independently.
@@ -24,7 +24,7 @@ struct Content {
 
 pub struct LinkFile {
     path: PathBuf,
-    /// The file that was read last. Its hard link count drops to 0 when the worker replaces it.
+    /// The file that was read last. Its `nlink` drops to 0 when the worker replaces it.
     file: File,
     /// The links as they were when the keeper started. Only their targets can change.
     links: Vec<Link>,

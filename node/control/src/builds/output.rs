@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_are_appended_until_a_new_session_or_attempt() {
+    fn a_reconnect_or_new_attempt_replaces_the_buffered_output() {
         let mut outputs = Outputs::default();
         outputs.append(chunk(1, 0, "one\n", true));
         outputs.append(chunk(1, 4, "two\n", false));

@@ -1,5 +1,5 @@
-//! The leader fetches and builds the branches that webhooks have named. Requests stay in the state
-//! until they are done, so the next leader repeats an interrupted one.
+//! The leader fetches and builds the branches that webhooks have named. Requests stay in the
+//! replicated state until they are done, so the next leader repeats an interrupted one.
 
 use std::{collections::BTreeSet, fs, path::PathBuf, sync::Arc, time::Duration};
 
@@ -122,8 +122,7 @@ impl Fetch<'_> {
 
     async fn attempt(&self) -> Result<CommitId> {
         // Read the state before fetching, because the build is conditional on the branch's commit
-        // in this state. If that commit changes during the fetch, the cluster refuses the outdated
-        // one.
+        // in this state. If that commit changes during the fetch, the cluster refuses the build.
         let state = read(self.context).await?;
         let app = state.apps.get(&self.app).context("the app was deleted")?;
         let repo = self.download(&state).await?;
@@ -150,7 +149,7 @@ impl Fetch<'_> {
             .remote
             .context("the repository was removed")?;
         let repo = Repo::open(root(self.context).join(self.request.to_string())).await?;
-        // A dirty repository is deleted when it is dropped.
+        // Marking the repository dirty makes `Drop` delete it.
         repo.set_dirty(true)?;
         let key = Credentials::derive(self.context, state, &self.app)?.deploy_key();
         fs::write(repo.path().join("deploy-key"), key.private_openssh())?;

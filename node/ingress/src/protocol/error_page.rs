@@ -9,7 +9,7 @@ use super::headers::is_grpc;
 /// methods, although the ingress forwards all except those two.
 const ALLOWED_METHODS: &str = "GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS";
 
-/// Why the ingress responds instead of an upstream. Most variants contain the requested host.
+/// Why the ingress responds itself. A `&str` is the requested host, except in `BadRequest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reason<'a> {
     /// Contains a description of the problem.
@@ -23,7 +23,7 @@ pub(crate) enum Reason<'a> {
     NoTable,
     /// The client is not in the allowlist.
     Forbidden(&'a str),
-    /// The request exceeds a limit of the environment. Contains the seconds for `Retry-After`.
+    /// The request exceeds a limit of the environment. The number is `Retry-After` in seconds.
     TooManyRequests(&'a str, u32),
     /// The request body exceeds the environment's limit.
     TooLarge(&'a str),

@@ -24,14 +24,14 @@ pub enum FirstStart {
     #[serde(rename = "anew")]
     Recovery {
         /// The number of the Raft log that this marker applies to; each recovery creates a new log.
-        /// An interrupted recovery leaves a marker for a log that was never created.
+        /// An interrupted recovery can leave a marker for a log that was never created.
         #[serde(rename = "generation")]
         log_epoch: u64,
     },
 }
 
 impl FirstStart {
-    /// Returns the marker if control has not finished its first start.
+    /// Returns the marker if the control process has not finished its first start.
     pub fn pending(paths: &Paths) -> io::Result<Option<Self>> {
         match std::fs::read_to_string(paths.first_start()) {
             Ok(text) => toml::from_str(&text).map(Some).map_err(io::Error::other),
@@ -46,7 +46,7 @@ impl FirstStart {
         write_atomic(&paths.first_start(), text.as_bytes(), 0o600)
     }
 
-    /// Removes the marker durably. Call it once the storage of control is durable.
+    /// Removes the marker durably. Call it once the Raft storage is durable.
     pub fn finish(paths: &Paths) -> io::Result<()> {
         let path = paths.first_start();
         match std::fs::remove_file(&path) {

@@ -17,7 +17,7 @@ fn settings(toml: &str, flags: Flags) -> Result<Settings, SettingsError> {
 }
 
 #[test]
-fn defaults_bind_the_api_to_loopback() {
+fn defaults_expose_http_https_and_ssh_but_not_the_api() {
     let settings = Settings::load(&Flags::default()).unwrap();
     assert_eq!(settings.api_listen.to_string(), "127.0.0.1:7400");
     assert_eq!(settings.advertise.to_string(), "127.0.0.1:7400");
@@ -75,7 +75,7 @@ fn settings_round_trip_through_the_file_for_child_processes() {
 }
 
 #[test]
-fn errors_name_the_invalid_setting() {
+fn invalid_settings_are_refused_with_a_reason() {
     let cases = [
         (
             "api_listen = 'localhost'",
@@ -130,7 +130,7 @@ fn errors_name_the_invalid_setting() {
 }
 
 #[test]
-fn only_connectable_endpoints_are_accepted() {
+fn an_endpoint_needs_a_specific_host_and_a_nonzero_port() {
     for good in ["n1:7400", "10.0.0.1:1", "[fe80::1]:65535", "a_b.c-d:80"] {
         assert_eq!(good.parse::<Endpoint>().unwrap().to_string(), good);
     }
@@ -187,7 +187,7 @@ fn an_identity_is_written_once_with_mode_0600() {
 }
 
 #[test]
-fn a_directory_with_another_nodes_state_is_refused() {
+fn raft_files_without_an_identity_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let paths = Paths::new(dir.path());
     std::fs::create_dir_all(paths.raft()).unwrap();
@@ -208,7 +208,7 @@ fn a_directory_with_another_nodes_state_is_refused() {
 }
 
 #[test]
-fn an_identity_of_another_format_version_is_refused() {
+fn an_identity_of_another_version_or_with_missing_fields_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let paths = Paths::new(dir.path());
     let text = toml::to_string(&Identity {
@@ -272,7 +272,7 @@ fn the_registered_name_and_roles_override_the_settings() {
 }
 
 #[test]
-fn a_torn_write_leaves_the_old_content() {
+fn a_leftover_temporary_file_does_not_block_an_atomic_write() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("file");
     write_atomic(&path, b"old", 0o600).unwrap();

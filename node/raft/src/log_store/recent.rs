@@ -1,5 +1,5 @@
 //! A cache of the last entries in decoded form. Replication and the state machine read each entry
-//! right after it is appended, which would otherwise read and decode it several times.
+//! right after it is appended, and would otherwise each fetch and decode it from the store.
 
 use std::collections::VecDeque;
 

@@ -145,7 +145,7 @@ fn start_response(
         }
         match length {
             _ if no_body || declared_length.is_some() => {}
-            // Send no length, because that of the corresponding GET response is unknown.
+            // The empty body of a HEAD response does not show the length that a GET would have.
             Length::Bytes(0) if method == Method::HEAD => {}
             Length::Bytes(length) => {
                 write_field(into, &CONTENT_LENGTH, length.to_string().as_bytes());

@@ -6,8 +6,8 @@
 //! exist. The result uses `envs` or `vars` instead of `env`, with global flags first and the verb
 //! before the name.
 //!
-//! Invariants: [`canonical`] never panics, it never supplies a default environment for a verb that
-//! needs one, and an unknown word is always an error.
+//! Invariants: [`canonical`] never panics, and it always returns an error for an unknown word, or
+//! if a verb needs an environment and the line names none.
 
 mod command;
 mod environment;

@@ -110,8 +110,8 @@ impl Attack {
         }
     }
 
-    /// Runs the attack until the future is dropped. Counts established connections in
-    /// `established`.
+    /// Runs the attack until the future is dropped. `established` counts the attackers that have
+    /// connected at least once.
     pub async fn run(self, address: SocketAddr, host: &str, established: Arc<AtomicUsize>) {
         let mut attackers = JoinSet::new();
         let mut steps = tokio::time::interval(self.connect_interval());
@@ -224,7 +224,7 @@ impl Attack {
     }
 }
 
-/// Returns the number of attack connections to `port` that a process still has open, from
+/// Returns the number of attack connections to `port` that the server still has open, from
 /// `/proc/net/tcp` (proc(5)).
 pub fn connections_at(port: u16) -> Result<usize> {
     let table = std::fs::read_to_string("/proc/net/tcp").context("reading /proc/net/tcp")?;

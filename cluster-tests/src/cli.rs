@@ -116,7 +116,7 @@ impl Cli {
         Ok(output)
     }
 
-    /// Runs a command that must succeed with `-o json`, and parses its output.
+    /// Like [`Self::ok`], but adds `-o json` and parses the output.
     pub async fn json(&self, arguments: &[&str]) -> Result<serde_json::Value> {
         self.ok(&[arguments, &["-o", "json"]].concat())
             .await?
@@ -130,8 +130,8 @@ impl Cli {
 
     /// Repeats a command until it reports that the cluster is unreachable.
     pub async fn wait_until_unreachable(&self, arguments: &[&str]) -> Result<Output> {
-        let refused = async || self.expect_failure(UNREACHABLE, &[], arguments).await;
-        wait::until("the cluster to be unreachable", refused).await
+        let attempt = async || self.expect_failure(UNREACHABLE, &[], arguments).await;
+        wait::until("the cluster to be unreachable", attempt).await
     }
 
     /// Runs a command that must exit with `code` and print every text in `expected_messages` on

@@ -112,8 +112,8 @@ pub fn surplus<'a>(names: &'a [String], newest: &str, keep: u32) -> Vec<&'a str>
     backups
 }
 
-/// Returns the file name of a scheduled backup. The time comes first, because log indexes restart
-/// in a restored cluster.
+/// Returns the file name of a scheduled backup. The time comes first, because a restore sets the
+/// log index back.
 #[must_use]
 pub fn file_name(at: Time, index: u64) -> String {
     format!("{PREFIX}{:015}-{index}{SUFFIX}", at.0)

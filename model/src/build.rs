@@ -128,7 +128,7 @@ impl Build {
     }
 
     /// Whether a service runs in a container with a network namespace of its own. A service with
-    /// `agent`, which has one frontend on each node, uses the node's network.
+    /// `agent`, which has one frontend on each worker, uses the node's network.
     #[must_use]
     pub fn has_own_network(&self, service: &ServiceName) -> bool {
         let spec = self.manifest.services.get(service);
@@ -226,7 +226,7 @@ impl Blob {
     }
 }
 
-/// The time limit of a build, including the wait for a worker. A longer build has probably hung.
+/// The time limit of a build step, with all its attempts and the wait for a worker.
 pub const STEP_DEADLINE: Millis = Millis::seconds(3_600);
 
 /// The maximum number of attempts, so that a step that crashes its machine cannot crash all

@@ -132,9 +132,8 @@ fn jobs_wait_for_capacity_and_record_their_exit_status() {
     assert_eq!(fleet.events_with("s3cret"), 0);
 }
 
-// Unlike those of `cluster`, this worker does not report `JOBS_CAPABILITY`.
 #[test]
-fn an_old_worker_gets_no_jobs() {
+fn a_worker_without_the_jobs_capability_gets_no_jobs() {
     let mut fleet = Fleet::at_format_level_1(1, &[("task", count(0, |_| {}))]);
     let id = submit(&mut fleet, "active", |_| {}).unwrap();
     assert_eq!(find_job(&fleet, id).node, None);
@@ -238,7 +237,7 @@ fn a_recovery_does_not_start_any_job_a_second_time() {
 }
 
 #[test]
-fn a_job_keeps_its_release_build_and_environment() {
+fn a_job_retains_its_release_and_build_and_stops_with_its_environment() {
     let mut fleet = cluster(1);
     let qa = environment("shop/qa");
     fleet.commit(Command::CreateEnvironment {
@@ -312,7 +311,7 @@ fn a_frequent_timer_displaces_only_its_own_history() {
 }
 
 #[test]
-fn invalid_and_surplus_jobs_are_refused() {
+fn invalid_jobs_and_jobs_over_the_limit_are_refused() {
     let mut fleet = cluster(1);
     for line in [" ", "a\0b", &"x".repeat(job::MAX_SPEC_BYTES)] {
         let result = submit(&mut fleet, "active", |spec| {

@@ -1,5 +1,5 @@
-//! Autoscaling: properties of decisions for any input ([`decisions`], [`implausible_samples`]), and
-//! the behaviour of a small simulated cluster under load ([`cluster`]).
+//! Autoscaling: properties of its decisions for any input, and its behaviour in a small simulated
+//! cluster under load, which [`cluster`] provides.
 
 mod cluster;
 mod decisions;

@@ -312,8 +312,7 @@ mod tests {
     use crate::name::CONTROL_HOST;
     use crate::{Authority, NodeKey, pinned_client_config};
 
-    /// Starts a control node with `limits`. Returns its address, its connections and its
-    /// credentials.
+    /// Starts a listener that presents the certificate of a control node.
     async fn listen(limits: Limits) -> (SocketAddr, Incoming, Arc<Credentials>) {
         let (authority, key) = (
             Authority::generate("c1", SystemTime::now()).unwrap(),
@@ -403,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn ipv6_is_limited_per_64_and_unused_addresses_are_removed() {
+    fn ipv6_is_limited_per_64_bit_prefix_and_unused_addresses_are_removed() {
         let limiter = AddressLimiter::new(1);
         let take = |address: &str| limiter.take(address.parse().unwrap());
         let permits = [take("2001:db8::1").unwrap(), take("192.0.2.1").unwrap()];

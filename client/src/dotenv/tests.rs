@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 
 #[test]
-fn reads_values_and_warns_where_tools_differ() {
+fn reads_values_and_warns_about_ambiguous_syntax() {
     for (text, value, warning) in [
         ("\u{feff}# c\r\n\r\n  export\tA = b c \r\n", "b c", None),
         ("B=1\r\u{feff}A=2\r", "2", None),
@@ -40,7 +40,7 @@ fn reads_values_and_warns_where_tools_differ() {
 }
 
 #[test]
-fn errors_have_only_the_line_number() {
+fn errors_give_the_line_number_and_not_the_text() {
     let wrapped = format!("A={}\nIGF0IGFsbA==", "aB3+".repeat(16));
     for (text, error) in [
         ("# c\n\nA=1\n  s3cret\nB=2", Error::NotAnAssignment(4)),

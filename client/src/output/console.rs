@@ -74,7 +74,7 @@ impl Console {
         self.stderr_is_terminal && !self.is_json()
     }
 
-    /// Shows a step that may take long, until [`Console::end_task`] is called.
+    /// Shows a task that may take long, until [`Console::end_task`] is called.
     pub(crate) fn begin_task(&mut self, text: &str) {
         if self.is_json() {
             return;
@@ -186,13 +186,12 @@ impl Console {
         self.status(&format!("{}\n", escape(text)))
     }
 
-    /// Prints the status line for a new release, and its id if `--id` is set.
+    /// Prints the status line for a new release, and its id if `id_only` is set.
     pub(crate) fn release_id(&mut self, id: &str) -> Result {
         self.line(&format!("Release: {id}"))?;
         self.id(id)
     }
 
-    /// Prints the id if `--id` is set.
     pub(crate) fn id(&mut self, id: &str) -> Result {
         if self.id_only && !self.is_json() {
             return self.write_status(&format!("{}\n", escape(id)));

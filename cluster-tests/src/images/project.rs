@@ -15,7 +15,7 @@ use crate::repository::copy_tree;
 use crate::wait;
 use crate::workload::{self, Load, RunningLoad};
 
-/// An app under test. Methods without a `service` argument use the service `web`.
+/// An app under test. `scale`, `expect_page` and `load` use its service `web`.
 #[derive(Debug)]
 pub struct Project {
     pub dir: PathBuf,

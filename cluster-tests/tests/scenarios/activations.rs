@@ -1,7 +1,7 @@
 //! Repeated activations of releases under load from keep-alive connections, new connections, HTTP/2
 //! with and without TLS, and WebSockets. No request fails, and each response comes from a release
-//! that was active. WebSockets stay open for the drain time, which a replaced release gets to
-//! finish its connections, and then receive a close frame.
+//! that was active. The WebSockets of a replaced release stay open for the drain time, and then
+//! receive a close frame.
 //!
 //! There are 12 activations, or 100 with `FLEET_LONG=1`.
 
@@ -55,7 +55,7 @@ async fn no_request_fails_and_websockets_stay_open_for_the_drain_time() -> Resul
             requested,
             acknowledged: requested + took,
         });
-        // Open WebSockets delay the end of the rollout by the drain time, and no longer.
+        // Open WebSockets delay the end of the rollout by the drain time, and not much longer.
         let rollout_duration = requested.elapsed();
         ensure!(
             rollout_duration >= DRAIN && rollout_duration < DRAIN + wait::DEFAULT_DEADLINE / 3,
@@ -110,7 +110,7 @@ fn check(
     for record in records {
         check_lifetime(switches, record)?;
     }
-    // Each switch closes all WebSockets that are open at that moment.
+    // On average, a switch closes at least as many WebSockets as one ingress has.
     ensure!(
         closed_count >= activation_count * SOCKETS_PER_INGRESS,
         "only {closed_count} were closed"

@@ -60,7 +60,7 @@ async fn a_push_through_any_node_is_deployed() -> Result<()> {
     .await?;
 
     check_failed_deploys(&ada, &mut shop, &two).await?;
-    check_refused_pushes(&cluster, &ada).await?;
+    check_push_targets_and_access(&cluster, &ada).await?;
     ada.ok(&push_old_commit("--force -o force shop@node0:"))
         .await?;
     wait_for_version(&cluster, "one").await?;
@@ -92,7 +92,7 @@ async fn check_failed_deploys(ada: &SshClient, shop: &mut Shop, tip: &str) -> Re
     Ok(())
 }
 
-async fn check_refused_pushes(cluster: &Cluster, ada: &SshClient) -> Result<()> {
+async fn check_push_targets_and_access(cluster: &Cluster, ada: &SshClient) -> Result<()> {
     ada.fails(
         &push(ada, "blog@node0: main"),
         128,
@@ -144,7 +144,7 @@ async fn untracked_branches(cluster: &Cluster, ada: &SshClient) -> Result<()> {
     }
     let caches =
         || std::fs::read_dir(cluster.nodes[0].dir.join("git/cache")).map_or(0, Iterator::count);
-    ensure!(caches() == 2);
+    ensure!(caches() == 2, "expected one Git cache per app");
     fleet(cluster, "apps delete blog --no-confirm").await?;
     wait::until_true("the cache to be removed", async || caches() == 1).await
 }

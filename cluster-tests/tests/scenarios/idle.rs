@@ -1,4 +1,4 @@
-//! An idle cluster keeps its connections and opens no new ones.
+//! An idle cluster opens no new connections.
 
 use std::time::Duration;
 

@@ -126,8 +126,8 @@ async fn one_command_recovers_the_cluster() -> Result<()> {
     cluster.end()
 }
 
-/// The returned node and the recovered cluster do not affect each other, and the returned node
-/// refuses commands.
+/// The returned node and the recovered cluster do not affect each other, and a command sent to
+/// the returned node fails as unreachable.
 async fn check_separation(cluster: &Cluster, returned_node: usize, survivor: usize) -> Result<()> {
     let old = cluster.api(returned_node)?;
     let applied = wait::until("the returned node to respond", async || {

@@ -91,7 +91,7 @@ fn inherit(
     Ok(())
 }
 
-/// Returns the parts of snapshots to load, and the id of the new snapshot if one was started for
+/// Returns the parts of snapshots to restore, and the id of the new snapshot if one was started for
 /// this clone.
 fn select_data(
     state: &mut State,
@@ -177,8 +177,8 @@ pub(super) fn advance(state: &mut State, key: &EnvironmentKey) -> Result<Detail,
         Transition::Complete => {
             restore::delete_clone_snapshot(state, key);
             set_cloning(state, key, None);
-            // The restore records show that later writes were lost. Clear them, because a new clone
-            // has had no writes.
+            // A restore record implies that the writes since the snapshot were lost, but a new
+            // clone has had none.
             snapshot::lifecycle::history(state, key).restored.clear();
             settings::record(
                 state,

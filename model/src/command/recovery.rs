@@ -1,8 +1,8 @@
 //! Starts a new Raft log, with a higher log epoch (the number of restores and recoveries so far):
 //! restores a backup, or recovers from the last control node.
 //!
-//! Either command is the first of its log. It removes the former control nodes, because they may
-//! have continued the old log, which must not mix with the new one.
+//! Either command is the first of its log. A restore removes all former nodes, and a recovery the
+//! other control nodes: they may have continued the old log, which must not mix with the new one.
 
 use std::{collections::BTreeSet, sync::Arc};
 

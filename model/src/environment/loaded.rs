@@ -1,6 +1,4 @@
 //! Releases that are loaded into an environment.
-//!
-//! In comments, `scale` alone means the overrides that were set with `fleet scale`.
 
 use std::sync::Arc;
 
@@ -229,7 +227,7 @@ impl LoadedStatus {
 }
 
 impl Loaded {
-    /// Returns the bounds of a service's count: from `scale`, else the manifest, else the
+    /// Returns the bounds of a service's count: from `fleet scale`, else the manifest, else the
     /// environment.
     #[must_use]
     pub fn bounds(&self, service: &ServiceName, settings: &Settings) -> Limits {
@@ -256,8 +254,8 @@ impl Loaded {
         }
     }
 
-    /// Returns the resource limits of each frontend: from `scale`, else the manifest. The CPU value
-    /// of `scale` is a limit only if the manifest has a CPU limit.
+    /// Returns the resource limits of each frontend: from `fleet scale`, else the manifest. The CPU
+    /// value of `fleet scale` is a limit only if the manifest has a CPU limit.
     #[must_use]
     pub fn limits(&self, service: &ServiceName, settings: &Settings) -> Resources {
         let spec = self.manifest.services.get(service);
@@ -272,7 +270,7 @@ impl Loaded {
         }
     }
 
-    /// Returns the resource requests of each frontend: from `scale`, else the manifest.
+    /// Returns the resource requests of each frontend: from `fleet scale`, else the manifest.
     #[must_use]
     pub fn requests(&self, service: &ServiceName, settings: &Settings) -> Resources {
         let spec = self.manifest.services.get(service);
@@ -285,8 +283,8 @@ impl Loaded {
         }
     }
 
-    /// Whether a service can be autoscaled: it is not an agent service (one frontend per node), and
-    /// its minimum is below its maximum.
+    /// Whether a service can be autoscaled: it is no agent service, and its minimum is below its
+    /// maximum.
     #[must_use]
     pub fn can_autoscale(&self, service: &ServiceName, settings: &Settings) -> bool {
         let Limits { min, max } = self.bounds(service, settings);

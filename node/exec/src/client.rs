@@ -1,5 +1,5 @@
 //! The client side of a session, which relays the input and output of a command on a node. The
-//! command belongs to `fleet exec` or is a job, as in `fleet run`, which also continues without a
+//! command belongs to `fleet exec`, or is a job (`fleet run`). A job keeps running without a
 //! client. The client reconnects without losing or repeating input or output, except that a job can
 //! discard output in the meantime.
 

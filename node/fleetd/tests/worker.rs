@@ -35,7 +35,7 @@ async fn with_timeout<T>(what: impl Future<Output = T>) -> T {
         .expect("timed out")
 }
 
-/// Responds to every request with its environment. Every Debian system has Perl.
+/// Responds to every request with its environment variables. Every Debian system has Perl.
 const APP: &str = r#"
 use IO::Socket::INET;
 $| = 1;
@@ -243,7 +243,7 @@ async fn a_failed_init_step_is_reported_with_its_output() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frontend_that_fails_its_liveness_check_is_stopped() {
+async fn a_failed_liveness_check_fails_the_frontend() {
     let mut control = Control::start(FAILS_LIVENESS).await;
     let node = Node::start(&control).await;
     let agent = node.agent();

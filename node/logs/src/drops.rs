@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use crate::{Record, Stream};
 
-/// The maximum number of counters. Further lines are added to the first counter, so the total stays
-/// right, but not their source and reason.
+/// The maximum number of counters. Lines that would need another one are added to the first, so
+/// the total stays right, but not their source and reason.
 const MAX_COUNTERS: usize = 1024;
 
 /// The number of dropped lines by source (the process that wrote them) and reason.

@@ -40,9 +40,9 @@ impl Retention {
 }
 
 impl Store {
-    /// Stores and applies the limits of all environments that exist, and deletes the other logs: at
-    /// once if the previous call listed the environment, and otherwise after [`UNLISTED_GRACE_US`]
-    /// without a change. Calls must not overlap.
+    /// Stores the limits of all environments and applies those that changed. Deletes the other
+    /// logs: at once if the previous call listed them, and otherwise once their directory has been
+    /// unmodified for [`UNLISTED_GRACE_US`]. Calls must not overlap.
     pub fn set_retention(&self, all: &BTreeMap<LogName, Retention>, now_us: u64) -> io::Result<()> {
         let previous = self.retention()?;
         for name in self.names()?.iter().filter(|name| !all.contains_key(name)) {
@@ -140,7 +140,6 @@ impl Store {
         let Some((_, dir)) = logs.into_iter().max() else {
             return Ok(());
         };
-        // The newest segment stays.
         let mut segments = segment::list(&dir)?;
         segments.pop();
         for segment in segments {

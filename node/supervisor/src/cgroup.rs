@@ -220,8 +220,8 @@ impl Cgroup {
             let _ = write(&dir.join("memory.memsw.limit_in_bytes"), &bytes.to_string());
         } else {
             write(&dir.join("memory.max"), &bytes.to_string())?;
-            // On OOM, kill the whole tree, which is rarely useful after losing a process. Old
-            // kernels lack this file.
+            // On OOM, kill the whole tree, because the rest of it is rarely useful. Errors are
+            // ignored, because these files can be absent.
             let _ = write(&dir.join("memory.oom.group"), "1");
             let _ = write(&dir.join("memory.swap.max"), "0");
         }

@@ -50,7 +50,7 @@ pub(super) async fn all_ports_require_authentication(
         let address = SocketAddr::from(([127, 0, 0, 1], port));
         plain_text_is_refused(address).await?;
         callers_without_a_certificate_are_refused(address, cluster).await?;
-        other_authorities_are_refused(address).await?;
+        a_node_with_another_ca_cannot_connect(address).await?;
         a_worker_can_open_only_its_own_session(address, &cluster.nodes[worker]).await?;
         a_node_cannot_claim_another_id(address, first_node).await?;
     }
@@ -108,8 +108,7 @@ async fn callers_without_a_certificate_are_refused(
     Ok(())
 }
 
-/// Connects as a node of another cluster, which has its own CA.
-async fn other_authorities_are_refused(address: SocketAddr) -> Result<()> {
+async fn a_node_with_another_ca_cannot_connect(address: SocketAddr) -> Result<()> {
     let authority = Authority::generate("c1", SystemTime::now())?;
     let key = NodeKey::generate()?;
     let roles = ["control", "worker", "ingress"];

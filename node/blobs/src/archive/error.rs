@@ -1,4 +1,4 @@
-//! The reasons for refusing an archive.
+//! The errors of reading and unpacking an archive.
 
 use std::{io, path::PathBuf};
 

@@ -12,7 +12,7 @@ use super::{
     tree::{Node, Tree},
 };
 
-/// Receives the entries after validation, parents before children.
+/// Receives validated entries in archive order. A parent directory may come later or never.
 pub(super) trait Sink {
     fn directory(&mut self, name: &Name) -> Result<(), Error>;
     fn file(
@@ -109,8 +109,7 @@ fn next_header(stream: &mut Stream<'_>) -> Result<Option<Header>, Error> {
     header::parse(&block).map_err(|problem| stream.malformed(problem))
 }
 
-/// The number of zero bytes allowed after the end marker. Writers pad to a full record, by default
-/// 10 KiB.
+/// The number of zero bytes allowed after the end marker. By default, tar pads to 10 KiB.
 const MAX_PADDING: usize = 1 << 20;
 
 /// Reads the rest of the stream, so that the checksum of the compression format is verified.
@@ -148,8 +147,7 @@ enum Entry {
     HardLink {
         name: Name,
         target: Name,
-        /// The link's target, for error messages.
-        printable_name: String,
+        printable_target: String,
     },
 }
 
@@ -195,15 +193,15 @@ impl Entry {
             }
             Kind::HardLink => {
                 require_no_body("hard link")?;
-                let printable_name = printable(&link);
+                let printable_target = printable(&link);
                 let outside = |_| Refusal::LinkOutsideArchive {
-                    target: printable_name.clone(),
+                    target: printable_target.clone(),
                 };
                 let target = Name::parse(&link).map_err(outside)?;
                 Ok(Self::HardLink {
                     name,
                     target,
-                    printable_name,
+                    printable_target,
                 })
             }
             _ => Ok(Self::File {
@@ -248,11 +246,11 @@ impl Entry {
             Self::HardLink {
                 name,
                 target,
-                printable_name,
+                printable_target,
             } => {
                 if tree.get(&target) != Some(Node::File) {
                     let refusal = Refusal::MissingLinkTarget {
-                        target: printable_name,
+                        target: printable_target,
                     };
                     return Err(Error::Refused {
                         entry: name.printable(),

@@ -47,7 +47,7 @@ impl Reader {
     }
 
     /// Returns the next lines that are available. If the step has ended in `state`, an empty result
-    /// means the end of the log.
+    /// means the end of the log, or a read error.
     pub(crate) async fn next(&mut self, state: &State) -> Vec<Line> {
         let stored = state.builds.get(&self.build).and_then(|b| b.log.clone());
         let (begin, data) = match stored {

@@ -162,7 +162,7 @@ fn a_truncated_state_is_rejected() {
 }
 
 #[test]
-fn records_must_be_in_order() {
+fn a_state_needs_a_known_version_ordered_records_and_an_end() {
     let header = |level| {
         let mut state = State::default();
         state.format = FormatLevel(level);
@@ -246,7 +246,7 @@ fn decoding_errors_name_the_field() {
 }
 
 #[test]
-fn manifests_are_shared_again_after_reading() {
+fn a_decoded_release_shares_the_manifest_of_its_build() {
     let state = state_after(Vec::new());
     let read = read_state(&mut encode_state(&state).as_slice()).unwrap();
     for loaded in read.loaded.values() {

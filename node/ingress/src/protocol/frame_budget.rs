@@ -2,9 +2,9 @@
 //!
 //! h2 limits what costs memory: header lists, continuations, streams, and streams that are reset
 //! before they are accepted. It does not limit what only costs CPU time: pings, settings,
-//! priorities, empty DATA frames and immediately cancelled requests. Here each frame has a cost,
-//! and useful traffic earns more credit than it costs: requests, and body bytes in either
-//! direction. Credit also accrues slowly over time.
+//! priorities, empty DATA frames and immediately cancelled requests. Here such frames cost credit
+//! or, for resets, have a rate limit. Credit is earned by requests, by bytes of bodies in either
+//! direction, and slowly over time.
 //!
 //! Replies to the server's frames are free: WINDOW_UPDATE and PING after a response head or chunk,
 //! and RST_STREAM after a response head. Chunks are counted as the upstream sent them, so a client
@@ -90,7 +90,6 @@ impl FrameBudget {
         }
     }
 
-    /// Returns the number of frames whose header has been read since the last call.
     pub(crate) fn take_frame_count(&mut self) -> u32 {
         std::mem::take(&mut self.frame_count)
     }

@@ -31,8 +31,8 @@ use crate::shards::{self, Sharded};
 const DEFAULT_RESPONSE_TIMEOUT_MS: u32 = 60_000;
 const DEFAULT_HOLD_MS: u32 = 2_000;
 
-/// One revision of an environment's routes. Tables share it until the routes change. `C` is the
-/// connection pool of an upstream.
+/// One revision of an environment's routes. Tables share it until the routes change. `C` holds the
+/// connections to an upstream.
 #[derive(Debug)]
 pub(crate) struct Environment<C> {
     pub(crate) key: EnvironmentKey,

@@ -1,4 +1,4 @@
-//! The names of all files and directories in the data directory.
+//! The layout of the data directory.
 //!
 //! The agent is the main `fleetd` process of a node, and the supervisor is the parent of the node's
 //! other processes. Control nodes are the members of the Raft cluster.

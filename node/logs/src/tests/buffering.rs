@@ -28,7 +28,7 @@ fn lines_do_not_depend_on_the_size_of_reads() {
 }
 
 #[test]
-fn labels_cannot_break_a_record_or_a_path() {
+fn release_and_app_names_cannot_break_a_record_or_a_path() {
     let release_name = &"a\tb\n".repeat(10_000);
     let text = Source {
         release_name,
@@ -74,7 +74,7 @@ fn floods_neither_displace_nor_delay_a_quiet_environment() {
 }
 
 #[test]
-fn lines_over_the_rate_limit_are_counted() {
+fn lines_over_the_rate_limit_are_dropped_and_counted_in_a_notice() {
     let (mut queue, now) = (Queue::default(), Instant::now());
     let (source, text) = (WEB.to_string(), batch(0));
     let mut sent = Vec::new();

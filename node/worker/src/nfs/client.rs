@@ -55,8 +55,8 @@ impl Client {
         self.directory(id).join(index.to_string())
     }
 
-    /// Mounts the NFS volumes that are not mounted yet. Only root and `user`, the user of a process
-    /// without a container, can reach them.
+    /// Mounts the NFS volumes that are not mounted yet. Only root and the group of `user` can
+    /// reach them. `user` is set for a frontend without a container.
     pub(crate) async fn mount(
         &self,
         assignment: &Assignment,
@@ -100,7 +100,7 @@ impl Client {
         for parent in [Path::new(ROOT), &self.root] {
             fs::set_permissions(parent, Permissions::from_mode(0o711))?;
         }
-        // The server gives every user of a mount full access, so this directory is the only barrier.
+        // The server gives every uid full access, so this directory is the only barrier.
         if let Some(user) = user {
             chown(&directory, None, Some(user.gid))?;
             fs::set_permissions(&directory, Permissions::from_mode(0o710))?;

@@ -1,5 +1,4 @@
 //! Lists the processes of the supervisor, the daemon that starts and watches this node's processes.
-//! Waits until each one either runs or has a known exit.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Suggestions for misspelt words.
 
-/// Returns the most similar candidate, if it differs by at most two edits and in fewer than half of
-/// its letters. Swapping two adjacent letters (`destory`) counts as one edit.
+/// Returns the most similar candidate, if the number of edits is at most two and less than half of
+/// its length. Swapping two adjacent letters (`destory`) counts as one edit.
 #[must_use]
 pub(crate) fn nearest<'a>(
     word: &str,

@@ -1,4 +1,4 @@
-//! An ext4 file system on a loop device, which a test can fill or cut off from power.
+//! An ext4 file system on a loop device, on which a test can simulate a full disk or a power cut.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};

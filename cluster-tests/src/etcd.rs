@@ -16,7 +16,6 @@ use crate::ports::PortBlock;
 use crate::process::{self, Process};
 use crate::wait;
 
-/// The timeout of one request.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The values of etcd's timer flags. etcd picks an election timeout between `election_ms` and twice
@@ -109,7 +108,6 @@ impl Etcd {
         Ok(())
     }
 
-    /// Kills a member with SIGKILL.
     pub fn kill(&mut self, index: usize) -> Result<()> {
         if let Some(mut child) = self.members[index].child.take() {
             child.kill()?;
@@ -118,7 +116,6 @@ impl Etcd {
         Ok(())
     }
 
-    /// Returns the processes of the running members.
     pub fn processes(&self) -> Result<Vec<Process>> {
         let children = self
             .members

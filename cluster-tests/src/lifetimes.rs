@@ -59,7 +59,6 @@ impl LifetimeWatcher {
         }
     }
 
-    /// Returns the number of samples so far.
     pub fn samples(&self) -> usize {
         self.samples.load(Ordering::Relaxed)
     }

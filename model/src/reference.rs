@@ -1,9 +1,9 @@
 //! Resolves the names that users type against the committed state.
 //!
-//! A build is named after its short commit hash (its git name), and can have several releases. The
-//! forms of a release reference are disjoint: an id (`R` and uppercase letters), a git name,
-//! `active`, `previous`, or the name of a loaded release in its environment. That name is the git
-//! name, with a suffix if it was already taken (`8ef9d2f-2`).
+//! A build is named after its short commit hash (its git name), and can have several releases. A
+//! release reference is an id (`R` and uppercase letters), a git name, `active`, `previous`, or the
+//! name of a loaded release: its git name, with a suffix if the environment already used that name
+//! (`8ef9d2f-2`). Messages also call a build a release, as `fleet release` does.
 //!
 //! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0
 //! (format level 1). Names must then be resolved exactly as in that version.
@@ -159,8 +159,7 @@ fn find_by_suffixed_name(
     found.map(|(key, _)| key.release.clone())
 }
 
-/// The argument of `load`: a release by id, or the newest build with this git name (its short
-/// commit hash).
+/// The argument of `load`: a release by id or suffixed name, or else a build, as in [`build`].
 #[derive(Debug)]
 pub enum Loadable<'a> {
     Release(ReleaseId),
@@ -217,8 +216,8 @@ pub fn check_available(build: &Build) -> Result<(), Rejection> {
     }
 }
 
-/// Resolves a release of `environment` by id, `active`, `previous`, or a git name that only one
-/// release has.
+/// Resolves a release of `environment` by id, suffixed name, `active` or `previous`, or as the only
+/// release of a build.
 pub fn release(
     state: &State,
     environment: &Environment,
@@ -314,7 +313,7 @@ pub fn build<'a>(
                 || is_hex(reference) && b.name.starts_with(reference)
         })
         .collect();
-    // At format level 1, a newer build with a longer name must win, as it does in 0.1.0.
+    // At format level 1, as in 0.1.0, a newer build that matches by prefix beats a whole name.
     if state.has_format_level_2() && matching.iter().any(|b| b.name == reference) {
         matching.retain(|b| b.name == reference);
     }

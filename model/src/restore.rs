@@ -69,8 +69,8 @@ pub struct Item {
     pub source: SourceName,
     #[wire(3)]
     pub stage: Stage,
-    /// The item may replace only data that does not exist or whose node is lost. This is checked
-    /// again after loading, because the node can return in the meantime.
+    /// Restore only if the current data is missing or its node is lost. This is checked again after
+    /// loading, because the node can return in the meantime.
     #[wire(4)]
     pub only_if_lost: bool,
 }

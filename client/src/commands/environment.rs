@@ -63,7 +63,7 @@ async fn mutate<C, Q: Clone>(
     receipt::report_with(session, response.receipt, message).await
 }
 
-/// Returns the fields that every mutation of an environment has.
+/// Returns a request that only names the environment.
 async fn base_request(session: &mut Session, environment: String) -> Result<EnvironmentRequest> {
     Ok(EnvironmentRequest {
         request_id: request_id(),

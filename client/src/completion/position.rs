@@ -203,8 +203,8 @@ impl<'a> Cursor<'a> {
         true
     }
 
-    /// Returns whether the first argument of the command is an environment that the line has
-    /// already named.
+    /// Whether the command's first positional is `ENV` and the line has already named an
+    /// environment.
     fn skips_environment(&self) -> bool {
         let first = self.command.get_positionals().next();
         self.globals.env.is_some() && first.is_some_and(|first| value_name(first, 0) == "ENV")

@@ -22,7 +22,7 @@ const ALIASES: &[(&str, &[&str])] = &[
 const DEFAULT_VERBS: [&str; 3] = ["list", "show", "status"];
 
 /// Nouns that this version does not implement. They come from Anchor Fleet and Convox, two
-/// platforms whose commands fleet accepts, and get a "not available yet" error.
+/// platforms whose CLIs fleet imitates, and get a "not available yet" error.
 const UNAVAILABLE_NOUNS: &[&str] = &[
     "api",
     "auth",

@@ -17,7 +17,7 @@ use fleet_cluster_tests::{faults, wait};
 use fleet_proto::v1;
 
 const LOW_RATE: u32 = 20;
-/// More than the autoscaling target of two frontends, but within their capacity.
+/// Requests per second that the `MIN` frontends can serve, but above their target of `RPS` each.
 const MEDIUM_RATE: u32 = 250;
 const HIGH_RATE: u32 = 400;
 
@@ -31,8 +31,7 @@ const REPORT_GAP: Duration = Duration::from_secs(12);
 const FAST_WINDOW: Duration = Duration::from_secs(6);
 
 /// A gap in the reports of an ingress blocks a scale-down until the gap has left the scale-down
-/// window. The test checks that the count stays for this long after the high load has left the
-/// window, which would not happen without the gap.
+/// window. The count must therefore stay for at least this long after the high load has left it.
 const SCALE_DOWN_DELAY: Duration = Duration::from_secs(8);
 
 /// The deadline for the count to return to the minimum, with a margin for a busy machine.
@@ -67,8 +66,7 @@ async fn missing_reports_never_lower_the_count() -> Result<()> {
         let load_dropped = Instant::now();
         // A frozen ingress loses data, because requests that are reported late cannot be assigned
         // to a time. A frozen agent does not: CPU time is a counter, so its next report covers the
-        // gap. If only the agent is frozen, the test therefore waits until the count is about to
-        // drop.
+        // gap. So the agent alone is frozen only when the count is about to drop.
         let loses_data = frozen_roles.contains(&Role::Ingress);
         if !loses_data {
             let until_scale_down = window(&scaled_up)?.saturating_sub(FAST_WINDOW);
@@ -166,8 +164,7 @@ async fn count_stays_at_least(api: &Api, count: u32, span: Duration) -> Result<(
 /// repeat nor undo a change of the count.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_neither_repeats_nor_undoes_a_step() -> Result<()> {
-    // After a pause of the machine, the load generator sends a burst that would cause another
-    // scale-up.
+    // If the test machine stalls, the load generator's next burst causes another scale-up.
     wait::retry_if_paused(kill_leader_during_scale_up).await
 }
 

@@ -1,5 +1,4 @@
-//! A volume keeps its files across deploys, ties its service to its node, and is deleted only on
-//! request.
+//! A volume keeps its files across deploys, and can be destroyed only when it is unused.
 
 use std::path::PathBuf;
 
@@ -44,8 +43,8 @@ async fn a_volume_outlives_deploys_and_is_deleted_on_request() -> Result<()> {
     cli.expect_failure(REFUSED, &["uses volume web:/data"], &destroy)
         .await?;
 
-    // Deploys with NFS only if the machine has no NFS server. Otherwise the deploy would change the
-    // machine's exports.
+    // Without an NFS server, a deploy with NFS is refused. With one, the test skips the deploy,
+    // which would change the machine's exports.
     let enabled = cli.ok(&["env", "nfs", "prod", "ON"]).await?;
     if enabled.stderr.contains("no node has an NFS server") {
         cli.expect_failure(REFUSED, &["has nfs ON, but no node"], &["deploy", "--wait"])

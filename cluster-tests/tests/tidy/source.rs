@@ -201,7 +201,7 @@ impl PathCollector {
         }
     }
 
-    /// Visits an item that has these attributes.
+    /// Runs `visit`, with `in_test` set if `attributes` include `#[cfg(test)]`.
     fn enter(&mut self, attributes: &[syn::Attribute], visit: impl FnOnce(&mut Self)) {
         let outer = self.in_test;
         self.in_test |= is_cfg_test(attributes);

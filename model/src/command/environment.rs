@@ -43,8 +43,8 @@ pub(super) fn create(
     apply_options(state, &key, options, actor)
 }
 
-/// Adds an empty environment. It replaces one of the same name only if that is a failed clone, an
-/// environment that should have received the settings and data of another one.
+/// Adds an empty environment. It replaces one of the same name only if that is a failed clone (a
+/// copy of another environment).
 pub(super) fn add(
     state: &mut State,
     app: &AppName,

@@ -23,7 +23,6 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
         .values()
         .filter_map(|build| Some((build, build.pending_step()?)))
         .collect();
-    // Oldest first.
     pending.sort_by_key(|(build, _)| (build.created, &build.id));
     let mut running: BTreeMap<NodeId, usize> = BTreeMap::new();
     for node in pending.iter().filter_map(|(_, step)| step.node) {
@@ -70,7 +69,7 @@ fn node_unless_lost(state: &State, node: NodeId) -> Option<&Node> {
 }
 
 /// The score of a worker; lower is better. In order of priority, the best worker has no full disk,
-/// has the app's layer cache from the last build, has fewest frontends, and is the oldest node.
+/// has the app's layer cache from the last build, has the fewest frontends, and has the lowest id.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Score {
     disk_full: bool,

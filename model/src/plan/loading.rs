@@ -85,7 +85,7 @@ fn failed_slot(loaded: &Loaded) -> Option<(&ServiceName, &Slot)> {
         .map(|((service, _), slot)| (service, slot))
 }
 
-/// Describes a failure: the service, its exit status and its last output.
+/// Describes how often a slot of `service` has failed, and its last failure.
 pub(super) fn failure(service: &ServiceName, slot: &Slot) -> String {
     with_cause(format!("{service} failed {}", Times(slot.failures)), slot)
 }

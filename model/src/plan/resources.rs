@@ -97,7 +97,7 @@ fn not_ready(state: &State, resource: &Resource) -> Option<Reason> {
     let status = resource.status(state);
     let is_failing = matches!(status, Status::Unhealthy | Status::Failed | Status::Lost);
     // A temporary resource exists only to load a snapshot during a restore. Report only its
-    // failures: the restore itself reports that it is starting, under the name that the user knows.
+    // failures: the restore already reports the wait for it, under the name that the user knows.
     if resource.temporary && !is_failing {
         return None;
     }
@@ -127,7 +127,6 @@ pub(super) fn delays_frontends(
     awaited.any(|resource| !serving || resource.outage(state).is_none())
 }
 
-/// Whether a release that is starting has its resources.
 pub(super) enum Readiness {
     Ready,
     Waiting,

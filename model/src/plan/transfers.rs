@@ -20,7 +20,7 @@ use crate::{
 /// The number of parts that are copied at once. Each can keep a core busy with compression.
 pub const MAX_CONCURRENT: usize = 4;
 
-/// How long a part waits for its database to accept connections.
+/// How long a part waits for its database or its volume's node to be ready.
 const START_DEADLINE: Millis = Millis::seconds(600);
 
 /// The time limit of copying one part, and of replicating a snapshot.

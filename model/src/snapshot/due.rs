@@ -24,7 +24,7 @@ pub(crate) fn trigger(state: &State, environment: &Environment, now: Time) -> Op
         return None;
     }
     // A volume that was created after the scheduled time does not trigger a snapshot until the next
-    // scheduled time. Nor does a volume whose node is lost or removed.
+    // scheduled time. A volume whose node is lost or removed triggers none.
     let mut sources = state.snapshot_sources(key).into_iter();
     let has_data = sources.any(|source| {
         let volume = state.volumes.get(&source.volume);

@@ -30,10 +30,7 @@ impl State {
         self.resources_of(environment).filter(|r| !r.temporary)
     }
 
-    /// Returns the resource that a user names.
-    ///
-    /// # Errors
-    /// If it does not exist or is temporary.
+    /// Returns a resource, or a rejection if it does not exist or is temporary.
     pub fn resource(&self, key: &ResourceKey) -> Result<&Resource, Rejection> {
         let found = self.resources.get(key).filter(|r| !r.temporary);
         found.ok_or_else(|| {
@@ -45,13 +42,12 @@ impl State {
         })
     }
 
-    /// Returns the resources that have a process, each with that process.
     pub fn resource_processes(&self) -> impl Iterator<Item = (&Resource, &Process)> {
         let all = self.resources.values();
         all.filter_map(|resource| Some((resource, resource.process.as_ref()?)))
     }
 
-    /// Returns the resources that have a process on a node.
+    /// Returns the resources that have a process on `node`.
     pub fn resources_on(&self, node: NodeId) -> impl Iterator<Item = (&Resource, &Process)> {
         let all = self.resource_processes();
         all.filter(move |(_, process)| process.node == node)

@@ -10,7 +10,7 @@ use fleet_model::{
 use super::fixture::{CA, Fixture, request};
 
 #[test]
-fn unused_accounts_are_evicted_at_the_limit() {
+fn at_the_limit_only_unused_accounts_are_evicted() {
     let mut fixture = Fixture::new();
     let manage = |name: &str, number: usize| {
         AcmeChange::Manage(NewManaged {
@@ -66,7 +66,7 @@ fn an_account_respects_the_rate_limit_for_orders() {
 }
 
 #[test]
-fn an_unknown_account_is_registered_again() {
+fn credentials_are_dropped_if_the_ca_does_not_know_them_or_the_email_changes() {
     let mut fixture = Fixture::new();
     fixture.request("shop", &["shop.test"]);
     let register = |fixture: &mut Fixture, expected_revision| {
@@ -108,8 +108,7 @@ fn an_unknown_account_is_registered_again() {
             .sealed_credentials
             .is_some()
     );
-    // A new contact address needs a new account. The orders of the old account restart without
-    // counting as failed.
+    // A new contact address needs a new account. The orders of the old account restart.
     fixture.request("other", &["third.test"]);
     fixture.settle();
     fixture.place("other");

@@ -1,4 +1,4 @@
-//! A cluster and a scripted ACME server.
+//! A cluster state, and commands that simulate an ACME server's responses.
 
 use std::collections::BTreeSet;
 

@@ -24,7 +24,7 @@ use crate::{
 
 /// The uid of the root directory of an unpacked volume whose files have lost their original owners.
 /// No process has this uid. When the worker finds it, it gives all files to the user of the next
-/// frontend without a container that uses the volume.
+/// frontend that uses the volume and runs without a container.
 pub const UNOWNED: u32 = u32::MAX - 1;
 
 /// Unpacks an archive into an empty directory that no other user can reach, and syncs it. Reads

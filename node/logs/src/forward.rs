@@ -67,7 +67,7 @@ impl Record {
 pub struct Progress {
     pub sent: u64,
     pub dropped: u64,
-    /// Why the last attempt failed.
+    /// The error of the last send, if it had one.
     pub error: Option<String>,
     /// The position after the last line that was sent or dropped.
     pub cursor: Option<crate::Cursor>,
@@ -165,8 +165,8 @@ impl Forwarder {
     /// Adds lines. If they do not fit, the oldest lines are dropped and counted.
     pub async fn push(&self, records: Vec<Record>) {
         let bytes: usize = records.iter().map(Record::bytes).sum();
-        // Wait for space, unless an earlier wait timed out and the collector still fails. If a
-        // single error ended the wait, a backlog would be dropped as fast as it is read.
+        // Wait for space, unless an earlier wait timed out and the collector still fails. An error
+        // alone must not end the wait, or a backlog would be dropped as fast as it is read.
         let is_down = |b: &Buffer| b.stalled && b.progress.error.is_some();
         let ready = |b: &Buffer| b.bytes + bytes <= BUFFER_BYTES || is_down(b);
         let timed_out = timeout(FULL_TIMEOUT, self.0.subscribe().wait_for(ready))

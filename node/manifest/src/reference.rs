@@ -17,7 +17,6 @@ pub fn reference() -> String {
 }
 
 fn section(text: &mut String, title: &str, keys: &[Key]) {
-    // Writing to a string cannot fail.
     let _ = write!(
         text,
         "### {title}\n\n| Key | Value | Default | Example | Meaning |\n|---|---|---|---|---|\n"

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_is_skipped_only_if_no_exception_reaches_into_it() {
+    fn a_directory_is_wholly_excluded_only_if_no_exception_can_match_below_it() {
         let skips = |text| parse(text).unwrap().excludes_all(Path::new("a"));
         assert!(skips("a\n!ab/c"));
         for text in ["b", "a\n!a/b/c", "a\n!**/c", "*\n!a*/c"] {

@@ -59,11 +59,11 @@ pub(crate) async fn probe(check: &HealthCheck, address: &str, host: &str) -> Res
 }
 
 async fn connect(address: &str) -> Result<TcpStream, String> {
-    let refused = |error: std::io::Error| match error.kind() {
+    let describe = |error: std::io::Error| match error.kind() {
         std::io::ErrorKind::ConnectionRefused => format!("nothing listens on {address}"),
         _ => format!("could not connect to {address}: {error}"),
     };
-    TcpStream::connect(address).await.map_err(refused)
+    TcpStream::connect(address).await.map_err(describe)
 }
 
 type Stream = Either<TcpStream, Box<AppStream>>;
@@ -106,7 +106,6 @@ async fn get(stream: Stream, host: &str, path: &str) -> Result<(), String> {
         drain(response.into_body()).await;
         Ok(())
     };
-    // Drive the connection during the exchange, and drop it afterwards.
     tokio::select! {
         result = exchange => result,
         Err(error) = async { connection.await.map_err(invalid) } => Err(error),

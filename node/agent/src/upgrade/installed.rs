@@ -1,5 +1,4 @@
-//! Notices a newly installed `fleetd` binary ("the program"), and checks it before the agent
-//! replaces itself with it.
+//! Notices a newly installed `fleetd` binary, and checks it before the agent restarts with it.
 
 use std::{
     os::unix::fs::MetadataExt as _,
@@ -24,17 +23,17 @@ pub(crate) struct Upgrades {
     exe: PathBuf,
     state: Mutex<UpgradeState>,
     check_requested: Notify,
-    /// Asks the agent to execute the installed program.
+    /// Asks the agent to execute the installed binary.
     pub(crate) restart: Arc<Notify>,
 }
 
 struct UpgradeState {
     /// The file that `installed` describes.
     file_version: Option<FileVersion>,
-    /// The version of the installed program, or why it cannot run. `None` if the agent already runs
-    /// that program.
+    /// The version of the installed binary, or why it cannot run. `None` if the agent already runs
+    /// that binary.
     installed: Option<Result<String, String>>,
-    /// The progress of replacing the control process and the ingress with the agent's program.
+    /// The progress of replacing the control process and the ingress with the agent's binary.
     processes: Upgrade,
 }
 
@@ -53,7 +52,7 @@ impl Upgrades {
         }
     }
 
-    /// Returns the state without waiting, and starts a check if the file has changed.
+    /// Returns the state at once. Requests a check if the file has changed or its check failed.
     pub(crate) fn state(&self) -> Upgrade {
         let state = self.lock_state();
         if file_version(&self.exe) != state.file_version {
@@ -71,7 +70,7 @@ impl Upgrades {
         }
     }
 
-    /// Records that the control process and the ingress run the agent's program.
+    /// Records that the control process and the ingress run the agent's binary.
     pub(crate) fn processes_are_current(&self) {
         let processes = &mut self.lock_state().processes;
         if *processes == Upgrade::InProgress {
@@ -79,7 +78,7 @@ impl Upgrades {
         }
     }
 
-    /// Waits until a restart is requested and the installed program can run.
+    /// Waits until a restart is requested and the installed binary can run.
     pub(crate) async fn wait_for_restart_request(&self) {
         loop {
             let is_requested = tokio::select! {
@@ -114,7 +113,7 @@ fn file_version(path: &Path) -> Option<FileVersion> {
 }
 
 /// Runs `fleetd check` with the arguments of the agent. Without this, a truncated file or a setting
-/// that the program does not know would make the agent exit after the upgrade.
+/// that the binary does not know would make the agent exit after the upgrade.
 async fn version_if_usable(exe: &Path) -> Result<String, String> {
     let mut command = Command::new(exe);
     command.args(std::env::args_os().skip(1)).arg("check");

@@ -22,7 +22,6 @@ use super::*;
 use crate::{Service, digest};
 use fleet_local::trust::testing::TestAuthority;
 
-/// One certificate authority for all tests of this file.
 static AUTHORITY: LazyLock<TestAuthority> = LazyLock::new(|| TestAuthority::new("c1"));
 
 /// How a fake replica responds to `Fetch`.
@@ -208,7 +207,7 @@ async fn the_next_replica_resumes_at_the_same_offset() {
 }
 
 #[tokio::test]
-async fn a_real_server_resumes_at_any_offset() {
+async fn a_real_server_resumes_at_an_unaligned_offset() {
     let fixture = Fixture::new();
     let dir = tempfile::tempdir().unwrap();
     let source = Store::open(dir.path(), 1 << 30).unwrap();
@@ -222,7 +221,7 @@ async fn a_real_server_resumes_at_any_offset() {
 }
 
 #[tokio::test]
-async fn after_damage_each_replica_is_asked_for_the_whole_object() {
+async fn after_a_digest_mismatch_the_fetch_restarts_at_offset_0() {
     let fixture = Fixture::new();
     let (correct, offsets) = fixture.replica(Behaviour::Correct).await;
     let (half, _) = fixture.replica(Behaviour::FailsAt(1_000_000)).await;
@@ -327,7 +326,7 @@ async fn concurrent_fetches_transfer_an_object_once() {
 }
 
 #[tokio::test]
-async fn a_layer_is_fetched_whatever_its_compressed_size() {
+async fn an_image_layer_is_fetched_although_its_compressed_size_is_not_the_expected_size() {
     let (replica, fixture) = (Fixture::new(), Fixture::new());
     let mut blob = Vec::new();
     layer::encode(&fixture.content[..], &fixture.object.digest, &mut blob).unwrap();

@@ -16,7 +16,7 @@ use crate::{Registry, log};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// Limits for a manifest, an image configuration or a token.
+/// Limits for a document: a manifest, an image configuration or a token.
 const DOCUMENT_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_DOCUMENT: usize = 4 << 20;
 const RETRIES: u32 = 3;
@@ -87,7 +87,7 @@ impl Client {
         }
     }
 
-    /// Requests `path` from byte `offset`. Any request can get a challenge, because tokens expire.
+    /// Requests `path` from byte `offset`. Authenticates after any 401, because tokens expire.
     pub(super) async fn get(&self, path: &str, offset: u64) -> Result<Response, Error> {
         let url = format!("{}/v2/{}/{path}", self.origin, self.repository);
         let url = Url::parse(&url).map_err(|error| self.unreachable(error))?;

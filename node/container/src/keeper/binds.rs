@@ -78,7 +78,7 @@ pub(super) fn stage(spec: &Spec, user: &User) -> Result<Vec<StagedMount>, Error>
 }
 
 /// Makes the container's user the owner of a directory that is new, or that a process without a
-/// container has used. Databases require that of their data directory.
+/// container has used. Databases must own their data directory.
 fn chown_to_user(bind: &Bind, spec: &Spec, user: &User) -> io::Result<()> {
     // The id that the container's root has in the source. Disk mounts are idmapped, so they store
     // the container's ids. A tmpfs is not, so it stores the host's, which start at `spec.first_id`.
@@ -110,7 +110,7 @@ fn mount(bind: &Bind, idmap: Option<&File>, at: &Path) -> io::Result<()> {
     match bind.kind {
         BindKind::Disk => sys::set_attributes(&tree, restricted, idmap),
         BindKind::Memory => sys::set_attributes(&tree, restricted, None),
-        // File systems such as /proc have no idmapped mounts. Their owner appears as `nobody`.
+        // File systems such as /proc cannot be idmapped. Their files appear to belong to `nobody`.
         BindKind::Host => sys::set_attributes(&tree, access, idmap)
             .or_else(|_| sys::set_attributes(&tree, access, None)),
     }?;

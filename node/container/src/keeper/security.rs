@@ -1,4 +1,4 @@
-//! Capabilities, the seccomp filter, and the paths that a container may not use.
+//! Capabilities, the seccomp filter, and the paths that are hidden or read-only in a container.
 
 use std::collections::BTreeSet;
 

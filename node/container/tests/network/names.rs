@@ -1,6 +1,7 @@
 //! `/etc/resolv.conf` and `/etc/hosts`.
 //!
-//! `maintain` restores the firewall rules of the container network and returns its status line.
+//! The argument of `resolv_conf` is whether the container uses the host's network. `maintain`
+//! returns the status line of the container network.
 
 use std::fs;
 

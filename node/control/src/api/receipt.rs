@@ -32,14 +32,14 @@ pub(super) fn of_environment(outcome: &CommandOutcome, key: &EnvironmentKey) -> 
     receipt
 }
 
-/// Returns a receipt that lets the client wait for `goal` of the whole environment.
+/// Returns a receipt that lets the client wait until the environment reaches `goal`.
 pub(super) fn with_goal(outcome: &CommandOutcome, key: &EnvironmentKey, goal: WaitGoal) -> Receipt {
     let mut receipt = of_environment(outcome, key);
     receipt.wait = Some(wait(goal, key, "", 0, outcome.index));
     receipt
 }
 
-/// Returns a receipt that lets the client wait for `goal` of the release in the command's result.
+/// Returns a receipt that lets the client wait until the release in `outcome` reaches `goal`.
 pub(super) fn of_release(
     outcome: &CommandOutcome,
     key: &EnvironmentKey,

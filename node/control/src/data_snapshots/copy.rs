@@ -26,8 +26,8 @@ use crate::{
     workers::volumes,
 };
 
-/// A dump or export that sends nothing for this long has failed. A dump can wait for a lock, and an
-/// export first copies the volume on its node.
+/// A database dump or volume export fails if it sends nothing for this long. The limit is high
+/// because a dump can wait for a lock, and an export first copies the volume.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// A tar archive without entries.

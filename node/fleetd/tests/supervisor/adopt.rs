@@ -53,7 +53,7 @@ async fn processes_survive_the_supervisor_and_are_adopted_with_their_output() {
 }
 
 #[tokio::test]
-async fn an_unobserved_exit_is_reported_and_its_tree_is_killed() {
+async fn an_exit_while_no_supervisor_runs_is_reported_and_the_descendants_are_killed() {
     let mut supervisor = Supervisor::start().await;
     let script = "(setsid sh -c 'echo child $$; exec sleep 1000' &); exec sleep 1000";
     let started = supervisor.client.start(sh("f-1", script)).await.unwrap();
@@ -69,7 +69,7 @@ async fn an_unobserved_exit_is_reported_and_its_tree_is_killed() {
     supervisor.recover().await;
     eventually("its descendants are killed", || !is_alive(child)).await;
     let mut ended = info(&supervisor, "f-1").await;
-    // In this phase, the supervisor kills the remaining processes of the tree.
+    // In this phase, the supervisor kills the remaining descendants.
     while ended.phase == Phase::Clearing {
         ended = info(&supervisor, "f-1").await;
     }

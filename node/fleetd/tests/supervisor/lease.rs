@@ -30,7 +30,7 @@ const TOLERANCE: Duration = Duration::from_secs(10);
 fn singleton(name: &str, script: &str) -> ProcessSpec {
     let mut spec = sh(name, script);
     spec.singleton = true;
-    // An expired lease must override this much longer grace period.
+    // An expired lease must use `GRACE` instead of this.
     spec.stop_grace = Duration::from_secs(600);
     spec
 }
@@ -94,7 +94,7 @@ async fn singletons_are_terminated_and_then_killed_when_the_lease_expires() {
         delay >= GRACE && delay < GRACE + TOLERANCE,
         "killed after {delay:?}"
     );
-    assert!(is_alive(other), "other processes are unaffected");
+    assert!(is_alive(other), "a non-singleton was stopped");
     supervisor.finish().await;
 }
 
@@ -108,11 +108,11 @@ async fn a_crash_of_the_supervisor_does_not_extend_the_lease() {
         .await;
     let pid = started.unwrap().pid.unwrap();
     supervisor.crash().await;
-    assert!(is_alive(pid), "it outlives the supervisor");
+    assert!(is_alive(pid), "it died with the supervisor");
     supervisor.recover().await;
     assert!(
         is_alive(pid) || BootTime::now() >= until,
-        "its lease is still valid"
+        "it was killed before its lease expired"
     );
     eventually("the singleton exits", || !is_alive(pid)).await;
     let delay = since(until);
@@ -136,7 +136,7 @@ async fn a_supervisor_that_starts_after_the_expiry_kills_singletons_immediately(
     event(&mut events, "f-1", |_| true).await;
     supervisor.crash().await;
     eventually("the grace period ends", || since(until) > GRACE).await;
-    assert!(is_alive(pid), "no supervisor was running to kill it");
+    assert!(is_alive(pid), "it died while no supervisor ran");
     let restart_time = BootTime::now();
     supervisor.recover().await;
     eventually("the singleton exits", || !is_alive(pid)).await;

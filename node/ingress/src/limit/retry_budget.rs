@@ -17,7 +17,6 @@ const RETRY_COST: i64 = 5;
 const MAX_TOKENS: i64 = 200 * RETRY_COST;
 
 impl RetryBudget {
-    /// Returns a full budget.
     pub(crate) fn new() -> Self {
         Self {
             tokens: AtomicI64::new(MAX_TOKENS),

@@ -19,7 +19,6 @@ pub(crate) const LATENCY_BUCKET_BOUNDS: [f64; 14] = [
 /// or that the status was 600 or above.
 pub(crate) const STATUS_CLASSES: [&str; 6] = ["none", "1xx", "2xx", "3xx", "4xx", "5xx"];
 
-/// The request counters of one release in one environment.
 #[derive(Debug)]
 pub(crate) struct RequestStats {
     pub(crate) labels: ReleaseLabels,
@@ -34,7 +33,7 @@ pub(crate) struct ReleaseLabels {
     pub(crate) release: String,
 }
 
-/// A reference to one shard. Each unfinished request record holds one.
+/// Each unfinished request holds one.
 pub(super) type ShardRef = Arc<Padded<Shard>>;
 
 /// The counters of one shard, in the same order as [`Totals`].
@@ -277,7 +276,7 @@ mod tests {
             8,
             "one request had no response"
         );
-        assert_eq!(totals.latency()[0], 8, "a bound belongs to its bucket");
+        assert_eq!(totals.latency()[0], 8, "upper bounds are inclusive");
         assert!((totals.latency_seconds() - 0.008).abs() < 1e-9);
 
         stats.shard().0.record(&summary(200, 60_001));

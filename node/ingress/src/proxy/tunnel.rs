@@ -1,6 +1,6 @@
 //! Relays bytes in both directions after a protocol upgrade.
 //!
-//! A tunnel expires when its host is routed elsewhere or the process stops (see `tunnel_lifetime`).
+//! A tunnel expires when its host is routed elsewhere or the ingress stops (see `tunnel_lifetime`).
 //! When a WebSocket tunnel expires, both sides get a close frame at a frame boundary, so the client
 //! knows that it can reconnect. Tunnels of other protocols are simply closed.
 

@@ -44,7 +44,7 @@ async fn start_with_short_timeouts(table: wire::RouteTable) -> (MockControl, Ing
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pause_in_the_upload_does_not_count_as_upstream_time() {
+async fn a_pause_in_the_upload_does_not_count_towards_the_response_timeout() {
     let upstream = MockUpstream::start(1).await;
     let mut routes = unbuffered_table(1, &[&upstream]);
     routes.environments[0].settings = Some(wire::RouteSettings {
@@ -180,7 +180,7 @@ async fn a_buffered_response_times_out_behind_a_small_window() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_timed_out_call_with_an_open_upload_ends_on_both_sides() {
+async fn a_send_timeout_during_an_upload_ends_the_client_and_upstream_streams() {
     let upstream = MockUpstream::with_protocol(1, Protocol::Http2).await;
     let (control, ingress) = start_for_upstream(&upstream).await;
     let mut client = client_with_window(&ingress, 0).await;

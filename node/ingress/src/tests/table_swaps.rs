@@ -111,7 +111,6 @@ async fn swaps_under_load_fail_no_request_and_take_effect_when_acknowledged() {
         control.send_table(table_at(version));
         control.wait_until_applied(version).await;
         version_range.0.store(version, Ordering::SeqCst);
-        // At this point, only one upstream is correct.
         let (status, id) = ingress.get(HOST, "/").await;
         assert_eq!((status, id), (200, (version % 2).to_string()));
     }
@@ -122,7 +121,7 @@ async fn swaps_under_load_fail_no_request_and_take_effect_when_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_waits_for_a_table_that_can_serve_it() {
+async fn a_request_to_an_empty_pool_succeeds_once_a_table_adds_an_upstream() {
     let upstream = MockUpstream::start(1).await;
     let mut routes = table(1, &[]);
     routes.environments[0].settings = Some(wire::RouteSettings {

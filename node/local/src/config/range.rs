@@ -32,7 +32,6 @@ impl Range {
         self.last
     }
 
-    /// Returns the number of values, which is at least 1.
     pub fn count(self) -> u64 {
         u64::from(self.last - self.first) + 1
     }

@@ -39,8 +39,8 @@ impl Filter {
     /// wrote during `span` can match.
     pub(super) fn select<'a>(&self, source: &'a str, span: Span) -> Option<Source<'a>> {
         let source = Source::parse(source)?;
-        // `created_ms` is 0 for a process that was started under version 0.1.0. Compare the time of
-        // its lines instead.
+        // `created_ms` is 0 in the source of a process that fleet 0.1.0 started. Compare the time
+        // of its lines instead.
         let same_environment = match source.created_ms {
             0 => span.last / 1000 >= self.created_ms,
             created => created == self.created_ms,

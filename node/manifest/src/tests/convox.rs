@@ -61,7 +61,7 @@ fn invalid_alternative_forms_are_refused() {
 }
 
 #[test]
-fn extension_keys_hold_anchors_in_files_from_any_editor() {
+fn anchors_in_x_keys_work_also_with_crlf_and_a_byte_order_mark() {
     let text = "\
 x-env: &env
   - A=1
@@ -83,13 +83,13 @@ services:
 }
 
 #[test]
-fn a_service_name_may_begin_like_an_extension_key() {
+fn a_service_name_with_the_prefix_x_is_not_ignored() {
     let manifest = parse("services: {x-ray: {command: run}}").unwrap();
     assert_eq!(manifest.services.len(), 1);
 }
 
 #[test]
-fn unknown_keys_are_warnings_only_in_convox_yml() {
+fn unknown_keys_are_errors_in_fleet_yml_and_warnings_in_convox_yml() {
     let text = "timer: {}\nservices:\n  www:\n    health: {path: /up, intervall: 2}\n";
     let expected = [
         r#"line 1, column 1: unknown key "timer" in the manifest; did you mean timers?"#,

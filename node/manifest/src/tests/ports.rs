@@ -1,4 +1,4 @@
-//! `ports`, the ports of checks, and `links`.
+//! `ports`, the ports of health checks, and `links`.
 
 use fleet_model::{ids::ServiceName, manifest::Service, release::Variables};
 
@@ -47,7 +47,7 @@ fn invalid_ports_are_errors() {
 }
 
 #[test]
-fn a_check_has_its_own_port_only_if_that_differs() {
+fn a_check_port_is_stored_only_if_it_differs_from_the_service_port() {
     let same = "port: 'grpc:80', health: {port: 80}, liveness: {path: /, port: 80}, \
                 startupProbe: {tcpSocketPort: '80'}";
     let service = www(same);
@@ -64,7 +64,7 @@ fn a_check_has_its_own_port_only_if_that_differs() {
 }
 
 #[test]
-fn a_check_keeps_its_port_if_that_of_the_service_is_a_variable() {
+fn a_check_port_is_compared_with_the_service_port_after_interpolation() {
     let manifest = parse("services: {www: {port: '${P}', health: {port: 80}}}").unwrap();
     for (value, expected) in [("80", ""), ("81", "80/tcp")] {
         let variables = Variables::unit("P".into(), value.into());

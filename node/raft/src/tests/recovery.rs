@@ -10,7 +10,6 @@ use crate::{
     read_stored_state,
 };
 
-/// Returns the names and contents of the files in a directory.
 fn read_files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
     let mut read_files = BTreeMap::new();
     for entry in std::fs::read_dir(dir).unwrap() {
@@ -45,7 +44,7 @@ async fn a_surviving_node_recovers_its_whole_log() {
     let lines = node.journal.lines();
     let term = node.handle.leadership().borrow().term;
     node.kill().await;
-    // A snapshot in progress still completes and replaces the previous one.
+    // Wait for a snapshot in progress, which completes even after `kill`.
     let one_snapshot = || async {
         let names: Vec<String> = read_files(&fixture.snapshot_dir()).into_keys().collect();
         (names.len() == 1 && names[0].ends_with(".snap")).then_some(())
@@ -119,7 +118,6 @@ async fn a_recovered_store_refuses_a_second_creation_and_the_old_cluster_id() {
         recovered.view().as_ref(),
     )
     .unwrap();
-    // A complete store is not created again.
     let second_creation = create_from_state(
         &options,
         stored.last,
@@ -137,7 +135,7 @@ async fn a_recovered_store_refuses_a_second_creation_and_the_old_cluster_id() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_starts_from_the_state_of_another_node() {
+async fn a_store_can_be_created_from_the_state_of_another_node() {
     let source = NodeFixture::new(7);
     let node = source.bootstrap().await;
     node.propose("from elsewhere").await;

@@ -11,8 +11,8 @@ use std::{
 /// event loop blocks.
 const READ_LIMIT: u64 = 1 << 20;
 
-/// The last `n` lines of the log in `dir`, oldest first, each with its stored prefix: the time and
-/// the stream (stdout or stderr).
+/// Up to `n` last lines of the log in `dir`, oldest first, each with its stored prefix: the time
+/// and the stream (stdout or stderr). [`READ_LIMIT`] can skip lines or cut one.
 pub(in super::super) fn tail(dir: &Path, n: usize) -> io::Result<Vec<Vec<u8>>> {
     let mut lines = last_lines(&dir.join("current"), n)?;
     if lines.len() < n {

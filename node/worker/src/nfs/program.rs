@@ -9,7 +9,7 @@ use std::{
 
 use tokio::{process::Command, time::timeout};
 
-/// Both programs wait for minutes if a host or a name server does not respond.
+/// Without it, both programs wait for minutes if a host or a name server does not respond.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) const EXPORTFS: Program = Program {
@@ -29,7 +29,7 @@ pub(super) struct Program {
 }
 
 impl Program {
-    /// Returns the program's path, or why the agent cannot use it.
+    /// Returns the program's path, or why fleetd cannot use it.
     pub(super) fn find(&self) -> Result<PathBuf, String> {
         let Self { name, package } = self;
         if !rustix::process::geteuid().is_root() {

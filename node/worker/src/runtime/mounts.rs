@@ -38,14 +38,14 @@ pub(super) struct Mounts {
     root: PathBuf,
     pub(super) volumes: Arc<Store>,
     pub(super) nfs: nfs::client::Client,
-    /// Without root, a directory that is meant to be in memory is on disk.
+    /// False without root. In-memory directories are then on disk.
     has_tmpfs: bool,
 }
 
-/// Returns the owner of the uid under which a plain process runs. A frontend with volumes cannot
-/// have its own uid, because the files outlive the frontend and other frontends share them. The uid
-/// then belongs to its exclusive volume (one that only one frontend may use at a time), or else to
-/// its environment.
+/// Returns what the uid of a plain process is reserved for. A frontend with volumes cannot have its
+/// own uid, because the files outlive the frontend and other frontends share them. The uid then
+/// belongs to its exclusive volume (one that only one frontend may use at a time), or else to its
+/// environment.
 pub(super) fn uid_owner(assignment: &Assignment) -> Owner {
     match volumes(assignment).max_by_key(|(_, mount)| mount.exclusive) {
         Some((id, mount)) if mount.exclusive => Owner::Volume(id),
@@ -243,7 +243,7 @@ fn create_file(path: &Path, content: &[u8]) -> io::Result<()> {
 }
 
 /// Lets only `user` enter `parent`, and makes `user` the owner of `path` if the mount is writable
-/// or is marked as [`UNOWNED`].
+/// or `path` has the uid [`UNOWNED`].
 fn chown_to_user(mount: &Mount, path: &Path, parent: &Path, user: User) -> io::Result<()> {
     chown(parent, None, Some(user.gid))?;
     fs::set_permissions(parent, Permissions::from_mode(0o710))?;

@@ -24,8 +24,8 @@ const DIRTY_FILE: &str = "dirty";
 /// unused base images.
 const MAX_AGE: Duration = Duration::from_hours(30 * 24);
 const BUILDS_PER_PRUNE: u32 = 10;
-/// buildah calls fsync in these directories many times in each step, also in a cached one. So each
-/// is covered with a volatile overlayfs mount, where fsync does nothing. `overlay-containers` is
+/// buildah calls fsync in these directories many times per step, even a cached one. So they are
+/// covered with volatile overlayfs mounts, where fsync does nothing. `overlay-containers` is
 /// left out: it can contain an overlayfs `upperdir`, which cannot itself be on overlayfs.
 const METADATA_DIRS: [&str; 3] = ["run", "root/overlay-images", "root/overlay-layers"];
 
@@ -136,8 +136,8 @@ impl<'a> Storage<'a> {
             }
         }
         self.capture(&["rm", "--all"])?;
-        // `buildah rm` skips a half-created container, and listing the images fails if one is
-        // half-written. Both cases count as damage.
+        // The storage is damaged if a container remains (`rm` skips half-created ones), or if
+        // `images` fails (an image is half-written).
         if !self
             .capture(&["containers", "--all", "--quiet"])?
             .is_empty()

@@ -131,8 +131,8 @@ async fn connections_are_not_reused_when_gunicorn_is_about_to_close_them() {
     if !installed(&["gunicorn"]) {
         return;
     }
-    // Threaded workers close an idle connection after 2 to 3 s. `/port` returns the source port of
-    // the ingress's connection, so a different port means a new connection.
+    // Threaded workers close an idle connection after 2 to 3 s. The first pause lets the ingress
+    // see that and shorten its idle timeout. `/port` returns the ingress's source port.
     let app = App::start("--threads 2").await;
     let mut ports = Vec::new();
     for idle in [3_300, 1_950].map(Duration::from_millis) {

@@ -2,8 +2,8 @@
 //!
 //! A slot is one numbered position of a service, like the ordinal of a StatefulSet pod. Its
 //! incarnation counts the frontends that were placed in it. A job is a process that runs one
-//! command to completion, for `fleet run` or a timer (a cron schedule). A balancer is a public TCP
-//! or UDP port. The route version increases with each change that the ingresses must receive.
+//! command to completion, for `fleet run` or a timer (a cron schedule). A balancer has public TCP
+//! or UDP ports. The route version increases with each change that the ingresses must receive.
 
 mod resources;
 mod snapshots;
@@ -242,7 +242,6 @@ fn build_steps_are_valid(state: &State, problems: &mut Vec<String>) {
     problems.extend(too_many.map(|(node, steps)| format!("node {node} runs {steps} build steps")));
 }
 
-/// The active release of each environment is loaded.
 fn active_release_is_loaded(state: &State, problems: &mut Vec<String>) {
     for environment in state.environments.values() {
         let Some(release) = &environment.active else {
@@ -337,7 +336,7 @@ fn incarnations_are_unique(state: &State, problems: &mut Vec<String>) {
     }
 }
 
-/// The desired number of frontends of each service is within its bounds, except during a rollout.
+/// The desired number of frontends of each service is within its bounds.
 fn counts_are_in_bounds(state: &State, problems: &mut Vec<String>) {
     for (key, loaded) in &state.loaded {
         let Some(environment) = state.environments.get(&key.environment) else {
@@ -345,8 +344,7 @@ fn counts_are_in_bounds(state: &State, problems: &mut Vec<String>) {
         };
         let rollout = state.rollouts.get(&key.environment);
         let rolling = rollout.is_some_and(|rollout| rollout.is_promoting(&key.release));
-        // Skips releases in a rollout: a rolling update scales the outgoing release to zero before
-        // it unloads it.
+        // A rolling update scales the outgoing release to zero before it unloads it.
         if rolling || !loaded.status.wants_frontends() {
             continue;
         }
@@ -461,7 +459,7 @@ fn repositories_are_consistent(state: &State, problems: &mut Vec<String>) {
     }
 }
 
-/// Names are unique, and restrictions refer to environments that exist.
+/// Key names are unique, and the environments that a key allows exist.
 fn ssh_keys_are_consistent(state: &State, problems: &mut Vec<String>) {
     let mut names = BTreeSet::new();
     for key in state.ssh_keys.values() {

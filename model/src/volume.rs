@@ -2,8 +2,8 @@
 //!
 //! The users of a volume are the frontends, jobs (one-off commands) or resource (a database or
 //! cache) that mount it. A volume is bound to a node when its first user is assigned to one, and
-//! never moves. A worker deletes its directory only when the leader sends its id for deletion,
-//! never because the state no longer lists it.
+//! never moves. A worker deletes a volume only when the leader asks it to, never because the state
+//! no longer lists the volume.
 
 pub(crate) mod check;
 pub mod mounts;

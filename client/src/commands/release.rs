@@ -1,5 +1,5 @@
 //! `fleet release`: lists, creates and destroys the builds of an app. These commands call a build a
-//! "release", and name it by its abbreviated commit hash.
+//! "release", and refer to it by a name such as `8ef9d2f`.
 
 mod create;
 

@@ -5,9 +5,8 @@ use std::sync::LazyLock;
 
 use crate::args::COMMANDS;
 
-/// The options of all commands that take the next word as their value, which is then not a
-/// positional. A short option that takes no value in some command, as `-f` in `logs`, is not
-/// included.
+/// The options, of any command, that take the next word as their value. A short option that takes
+/// no value in some command, as `-f` in `logs`, is not included.
 static VALUE_OPTIONS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
     // This option belongs to `env newrelic`, which is not available yet and so is not in
     // `COMMANDS`.

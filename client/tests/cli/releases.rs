@@ -26,6 +26,7 @@ async fn a_git_object_is_uploaded_only_once() {
     std::fs::write(repository.path().join("uncommitted"), "x").unwrap();
     let fake = Fake::default();
     let address = fake.serve().await;
+    // `one` is a tag.
     let create =
         || fleet("release create one --no-wait -a shop", &[&address]).directory(repository.path());
     let outcome = create().run().await;
@@ -75,7 +76,7 @@ async fn a_directory_and_an_archive_become_releases() {
     let work_dir = tempfile::tempdir().unwrap();
     let directory = work_dir.path().join("src");
     std::fs::create_dir(&directory).unwrap();
-    // More than one chunk, and not a whole number of them.
+    // More than one upload chunk, and not a whole number of them.
     let content: Vec<u8> = (0..700_001_u32).map(|i| (i % 251) as u8).collect();
     std::fs::write(directory.join("data"), &content).unwrap();
     std::fs::write(directory.join("fleet.yml"), "services: {}").unwrap();
@@ -148,7 +149,7 @@ async fn create_waits_for_the_build_and_reports_its_failure() {
 }
 
 #[tokio::test]
-async fn an_upload_fails_over_unless_the_archive_is_rejected() {
+async fn an_upload_fails_over_and_a_rejected_archive_is_a_usage_error() {
     let repository = Repository::new("Sell things\n\nMore.");
     let (first, second) = (Fake::default(), Fake::default());
     first.fail_next(Status::unavailable("the disk is full"));
@@ -194,7 +195,7 @@ async fn missing_and_ambiguous_sources_are_errors() {
     assert_eq!(missing.exit, Exit::NotFound);
     assert!(missing.errors.contains("git fetch"), "{}", missing.errors);
     assert_eq!(create("notes.txt").await.exit, Exit::Usage);
-    // `one` is both a Git object of the repository and a directory.
+    // `one` is both a Git tag and a directory.
     let ambiguous = create("one").await;
     assert_eq!(ambiguous.exit, Exit::Usage);
     assert!(ambiguous.errors.contains("./one"), "{}", ambiguous.errors);
@@ -221,7 +222,7 @@ async fn errors_of_git_are_passed_on() {
     assert_eq!(refused.status.code(), Some(1), "{errors}");
     assert!(errors.contains("dubious ownership"), "{errors}");
     assert!(errors.contains("hint: git config --global"), "{errors}");
-    // A directory is packed without git.
+    // Packing a directory does not need git, so its error is printed but not fatal.
     let built = as_other_user("build -a shop").output().await.unwrap();
     let errors = String::from_utf8(built.stderr).unwrap();
     assert!(built.status.success(), "{errors}");

@@ -67,17 +67,17 @@ fn retry_delays_increase_up_to_the_maximum() {
     }
     assert_eq!(delays[5], delays[7]);
     assert_eq!(delay(u32::MAX), delays[7]);
-    // Let's Encrypt allows five failed validations per hour, so the fifth attempt must come more
-    // than an hour after the first.
     assert!(
         delays[0] + delays[1] + delays[2]
             >= RETRY_DELAYS[0].0 + RETRY_DELAYS[1].0 + RETRY_DELAYS[2].0
     );
+    // Let's Encrypt allows five failed validations per hour, so the fifth attempt must come more
+    // than an hour after the first.
     assert!(delays[..3].iter().sum::<u64>() + delays[3] > 3_600_000);
 }
 
 #[test]
-fn a_new_host_does_not_displace_a_covered_one() {
+fn at_the_name_limit_a_new_host_does_not_displace_a_covered_one() {
     let names: BTreeSet<String> = (0..MAX_NAMES).map(|n| format!("m{n}.test")).collect();
     let issued = IssuedCertificate {
         names: names.iter().cloned().collect(),

@@ -121,7 +121,7 @@ pub enum Command {
         #[wire(2)]
         facts: Facts,
     },
-    /// Authorities, join tokens and node certificates. Large commands are boxed.
+    /// The cluster's CAs, join tokens and node certificates.
     #[wire(140)]
     Trust(Box<TrustChange>),
     /// The TLS certificates of the ingress.
@@ -312,7 +312,7 @@ pub enum Command {
         #[wire(2)]
         service: Option<String>,
     },
-    /// Commands that run on a schedule.
+    /// A timer starts jobs on a schedule.
     #[wire(1100)]
     Timer(TimerCommand),
     /// Snapshots of resources and volumes, and restores.
@@ -355,7 +355,7 @@ pub enum Command {
     Promote {
         #[wire(1)]
         environment: EnvironmentKey,
-        /// `None`: the active release with the pending changes.
+        /// `None`: the active release plus the changes not promoted yet.
         #[wire(2)]
         reference: Option<String>,
         /// If the release is already active, restarts its frontends.
@@ -387,7 +387,7 @@ pub enum Command {
         environment: EnvironmentKey,
     },
 
-    /// A job is a one-off command, such as that of `fleet run`.
+    /// A job is a one-off process, such as that of `fleet run`.
     #[wire(1080)]
     Job(Box<JobCommand>),
     /// A resource is a server, such as a database, that fleet runs for an app.
@@ -444,7 +444,7 @@ pub enum Command {
         #[wire(1)]
         to: Time,
     },
-    /// Sets the rate limit of rebalancing.
+    /// From a user, unlike its neighbours: limits the rate of `Move`.
     #[wire(162)]
     SetRebalanceRate {
         #[wire(1)]

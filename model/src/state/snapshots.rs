@@ -21,7 +21,7 @@ use crate::{
 };
 
 impl State {
-    /// Returns the snapshots that an environment has taken, newest first.
+    /// Returns an environment's snapshots that are not orphaned, newest first.
     pub fn snapshots_of<'a>(
         &'a self,
         key: &'a EnvironmentKey,
@@ -30,7 +30,7 @@ impl State {
         all.filter(move |snapshot| snapshot.environment == *key && snapshot.orphaned.is_none())
     }
 
-    /// Returns the snapshots of an app, which may have been deleted, newest first.
+    /// Returns the snapshots of an app, even of a deleted app, newest first.
     pub fn snapshots_of_app<'a>(&'a self, app: &AppName) -> impl Iterator<Item = &'a Snapshot> {
         let all = self.snapshots.values().rev();
         all.filter(move |snapshot| snapshot.environment.app == *app)
@@ -48,8 +48,8 @@ impl State {
         })
     }
 
-    /// Returns the newest snapshot of a resource or volume that can be restored. One whose
-    /// verification has failed is returned only if there is no other.
+    /// Returns the newest restorable snapshot of a resource or volume. One whose verification has
+    /// failed is returned only if there is no other.
     #[must_use]
     pub fn last_good_snapshot(
         &self,

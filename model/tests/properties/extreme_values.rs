@@ -1,4 +1,4 @@
-//! Extreme values: every command that can be decoded is applied or rejected without a panic.
+//! Commands with extreme, conflicting or outdated values cause no panic and no invalid state.
 
 use fleet_model::{
     Command, Time,
@@ -85,7 +85,7 @@ fn the_maximum_timestamp_does_not_overflow() {
 }
 
 #[test]
-fn the_id_of_the_first_node_is_never_reused() {
+fn the_first_node_cannot_choose_an_id_that_a_later_node_could_get() {
     let mut checked = CheckedState::new();
     let chosen = Command::RegisterNode(registration(1, Some(3)));
     // The first node chooses its id, here 3. Every later node's id is the index of its log entry.
@@ -105,7 +105,7 @@ fn the_id_of_the_first_node_is_never_reused() {
 }
 
 #[test]
-fn a_placement_on_a_node_that_was_lost_since_the_plan_is_stale() {
+fn a_placement_on_a_node_that_was_lost_since_the_plan_is_rejected() {
     let mut checked = cluster();
     checked.commit(Time(2), build_scaled(1, 1, 1)).unwrap();
     let command = Command::Load {

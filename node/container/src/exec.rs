@@ -44,13 +44,14 @@ const SOCKET: &str = "exec.sock";
 const START_POLL: Duration = Duration::from_millis(50);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Bytes at the end of its output that a failed check reports.
+/// A failed health check reports its last line of output, up to this many bytes.
 const REPORTED_OUTPUT: usize = 256;
 
 /// The wait status, or why the command did not start.
 pub(crate) type Reply = Result<i32, String>;
 
-/// Whether the container with this [directory](crate::Spec::directory) has been started.
+/// Whether the socket exists in this [directory](crate::Spec::directory). The keeper creates it
+/// just before it starts the container.
 #[must_use]
 pub fn is_available(directory: &Path) -> bool {
     directory.join(SOCKET).exists()

@@ -2,10 +2,9 @@
 //! caches) and volumes. `fleet_model` decides what is copied. (Raft's snapshots are in
 //! `fleet_raft`.)
 //!
-//! `work`, a `TransferId`, identifies a snapshot or restore in progress. That has one part for each
-//! resource or volume, and its `Transfer` is the progress of copying the current part. A revision
-//! is the log index of the transfer's last change; the state machine rejects a step that names an
-//! older one.
+//! `work`, a `TransferId`, identifies a snapshot or restore in progress. It copies one part per
+//! resource or volume, and its `Transfer` is the progress of the current part. A revision is the
+//! log index of the transfer's last change; the state machine rejects a step with an older one.
 
 mod copy;
 mod tool;

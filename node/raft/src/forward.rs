@@ -138,7 +138,6 @@ impl Handle {
         }
         let mut leadership = self.leadership();
         leadership.mark_unchanged();
-        // Retry after a timeout as well as after a change.
         let _ = timeout_at(retry_deadline.min(now + RETRY_PAUSE), leadership.changed()).await;
         true
     }

@@ -30,8 +30,7 @@ pub(super) fn attach(cgroup: &Cgroup, ports: PortRedirect, confined: bool) -> io
 
 /// Checks that this machine supports redirects, by attaching one to a temporary, empty cgroup.
 pub(super) fn probe(hierarchy: &Hierarchy, landlock_abi: u32) -> io::Result<()> {
-    // Other cgroups have the supervisor's name for their process, such as `f-17`, which never
-    // contains an underscore.
+    // No collision: the names of processes' cgroups, such as `f-17`, never contain an underscore.
     let cgroup = Cgroup::create(hierarchy, "_probe", &Limits::default())?;
     let ports = PortRedirect {
         from: 1,

@@ -70,7 +70,7 @@ struct DecisionView {
 #[derive(Debug, Serialize)]
 struct PointView {
     at: Time,
-    /// The load of the whole service, by the signal that needs the most frontends.
+    /// The service-wide value of the signal that needs the most frontends.
     load: Option<f64>,
     unit: String,
     count: u32,

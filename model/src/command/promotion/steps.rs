@@ -86,8 +86,8 @@ fn roll(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<()
     Ok(())
 }
 
-/// Makes the incoming release active once it is complete and the outgoing one is gone or on
-/// standby.
+/// Makes the incoming release active once it has enough healthy frontends and the outgoing one is
+/// scaled down to its standby frontends.
 fn settle(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<(), Rejection> {
     set_active_release(state, key, rollout)?;
     if let (Some(incoming), Some(roll)) = (rollout.incoming_key(), rollout.rolling_update())
@@ -271,6 +271,7 @@ fn reverted(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Resul
     }
     if let Some(incoming) = rollout.incoming_key() {
         match (&roll.incoming, &rollout.outgoing) {
+            // It was already loaded before the promotion, with these counts.
             (Some(counts), _) => {
                 set_counts(state, &incoming, counts);
                 change_status(state, &incoming, LoadedStatus::Running)?;

@@ -86,9 +86,8 @@ impl Resources for Api {
         let command = Command::Resource(key.clone(), ResourceCommand::Destroy { force });
         let outcome = self.commit(&id, command).await?;
         let mut receipt = receipt::of_environment(&outcome, &key.environment);
-        if let Some(user) = state.user_of_resource(&key) {
-            // `user` describes a release or a one-off command that needs the resource.
-            let notice = format!("{user} uses it, so an empty instance replaces it");
+        if let Some(release_or_job) = state.user_of_resource(&key) {
+            let notice = format!("{release_or_job} uses it, so an empty instance replaces it");
             receipt.notices.push(notice);
         }
         reply(v1::DestroyResourceResponse {
@@ -197,9 +196,9 @@ fn reason(state: &State, resource: &Resource) -> Option<String> {
 /// address. If no service uses it, they contain the host name if the resource runs from an image.
 fn credentials(state: &State, resource: &Resource) -> Option<Credentials> {
     let by_address = resource.credentials_by_address()?;
-    let mut users = state.services_using(&resource.key).peekable();
-    let by_name = match users.peek() {
-        Some(_) => users.any(|(key, service)| state.has_own_network(key, service)),
+    let mut services = state.services_using(&resource.key).peekable();
+    let by_name = match services.peek() {
+        Some(_) => services.any(|(key, service)| state.has_own_network(key, service)),
         None => resource.definition.image.is_some(),
     };
     Some(match by_name {

@@ -57,9 +57,8 @@ fn frontend(name: &str, host: &str, from: u16, to: u16, script: &str) -> Process
     spec
 }
 
-/// Starts a supervisor, or skips the test on a machine without root, cgroups or BPF. It does not
-/// skip on the capability `port_redirect`, because a BPF program that the kernel rejects must fail
-/// the tests.
+/// Starts a supervisor, or skips the test on a machine without root, cgroups or BPF. On any other
+/// machine, a missing `port_redirect` capability fails the test: the kernel rejected the program.
 async fn supervisor() -> Option<Supervisor> {
     let supervisor = Supervisor::start().await;
     let has_bpf = std::path::Path::new("/proc/sys/kernel/unprivileged_bpf_disabled").exists();
@@ -147,7 +146,7 @@ async fn other_programs_get_the_same_results_as_without_a_redirect() {
 }
 
 #[tokio::test]
-async fn the_redirect_survives_the_supervisor() {
+async fn the_redirect_survives_a_supervisor_crash() {
     let Some(mut supervisor) = supervisor().await else {
         return;
     };

@@ -95,9 +95,9 @@ impl Server {
         }
     }
 
-    /// Accepts connections until the process begins to drain. An accepted connection is always
-    /// served, and the backlog is left to the next process on the socket. `port` is the public
-    /// port, which upstreams get in `X-Forwarded-Port`.
+    /// Accepts connections until the process begins to drain. Those already accepted continue, and
+    /// the backlog is left to the next process on the socket. `port` is the public port, which
+    /// upstreams get in `X-Forwarded-Port`.
     pub(crate) async fn accept(
         self: Arc<Self>,
         listener: TcpListener,

@@ -1,6 +1,6 @@
 //! Admission, routing and lifetime of the TCP connections and UDP flows of a balancer. A balancer
-//! is a public TCP or UDP port that the ingress forwards to a service. A flow is the UDP traffic of
-//! one client address and port.
+//! has public ports that the ingress forwards to a service. A flow is the UDP traffic of one client
+//! address and port.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -49,12 +49,13 @@ fn the_size_limit_keeps_the_newest_lines() {
     let mut log = Fixture::new();
     log.set_limits(3600, 1 << 20);
     log.write(BLOG, 0, "unaffected");
+    // A batch is 50 numbered lines.
     for number in 0..2500 {
         log.write(WEB, 0, &batch(number));
     }
     assert!((3 << 18..=1 << 20).contains(&log.size()), "{}", log.size());
     let kept = numbers(&log.read(match_all()));
-    assert!(kept[0] > 0 && (kept[0]..125_000).eq(kept));
+    assert!(kept[0] > 0 && (kept[0]..2500 * 50).eq(kept));
     log.set_limits(3600, 1 << 18);
     assert!(log.size() < 1 << 19);
     assert_eq!(log.files(BLOG).len(), 1);

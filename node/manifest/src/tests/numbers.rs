@@ -1,4 +1,4 @@
-//! Numbers with variables.
+//! Variables in numeric fields, such as `port: ${N}`.
 
 use super::*;
 
@@ -71,7 +71,7 @@ fn an_unset_variable_selects_the_default() {
 }
 
 #[test]
-fn an_invalid_value_is_rejected_without_quoting_it() {
+fn invalid_values_are_rejected_and_non_numeric_text_is_not_quoted() {
     for (keys, value, expected) in [
         ("port: ${N}", "", r#"port "${N}" is invalid"#),
         ("port: ${N}", "65536", "from 1 to 65535"),

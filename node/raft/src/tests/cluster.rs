@@ -1,4 +1,4 @@
-//! Three nodes over loopback: commits, failover, catching up and membership changes.
+//! Nodes over loopback: commits, failover, catching up and membership changes.
 
 use std::sync::Arc;
 
@@ -124,7 +124,7 @@ async fn a_learner_far_behind_gets_a_snapshot() {
     let leader = fixtures[0].create().await;
     leader.handle.bootstrap().await.unwrap();
     leader.wait_until_leader().await;
-    // Large enough for several messages, and too random to compress away.
+    // The snapshot must need several messages, even after compression.
     for n in 0..200u64 {
         let noise: String = (0..400)
             .map(|k| {
@@ -162,7 +162,7 @@ async fn a_learner_far_behind_gets_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_is_transferred_and_members_are_removed() {
+async fn leadership_is_transferred_a_member_is_removed_and_invalid_changes_fail() {
     let mut cluster = Cluster::start().await;
     let first = cluster.leader().await;
     let next = if first == 3 { 2 } else { 3 };

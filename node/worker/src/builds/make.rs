@@ -1,6 +1,6 @@
-//! Runs one build: unpacks its source, builds its images, runs its commands (the steps) and packs
-//! the resulting tree into an archive, the artefact. A build with only images has no artefact. A
-//! build order is the leader's request to run a build.
+//! Runs one build: unpacks its source, builds its images, runs its commands and packs the
+//! resulting tree into an archive, the artefact. A build with only images has no artefact. A step
+//! builds one image or runs one command. A build order is the leader's request to run a build.
 
 mod images;
 
@@ -29,7 +29,7 @@ use crate::{
     error::{RuntimeError, blocking, error_chain},
 };
 
-/// The limits of a build step, comparable to a small machine of a hosted build service.
+/// The limits of a command, comparable to a small machine of a hosted build service.
 const LIMITS: Limits = Limits {
     memory_bytes: Some(2 << 30),
     cpu_millicores: Some(2_000),
@@ -211,7 +211,7 @@ fn log_failed(error: io::Error) -> AttemptError {
     AttemptError::Transient(format!("cannot write the build log: {error}"))
 }
 
-/// Returns the environment variables of a step: the build arguments from the manifest, overridden
+/// Returns the environment of a command: the build arguments from the manifest, overridden
 /// by `APP` and `BUILD`. The variables of a release are excluded, because all environments of the
 /// app share an artefact.
 fn environment(
@@ -245,7 +245,6 @@ fn pack(directory: &Path, created: u64) -> Result<BlobFile, AttemptError> {
     with_digest(&file).map_err(transient)
 }
 
-/// Computes the digest of a file.
 fn with_digest(file: &Path) -> io::Result<BlobFile> {
     let mut hasher = digest::Hasher::default();
     let mut content = File::open(file)?;

@@ -155,7 +155,7 @@ impl<E: Executor> EventLoop<E> {
     }
 
     /// Executes pending stops when the ledger cannot be written. This is safe because the runtime
-    /// keeps the exit for the next agent. Drops all other pending actions of the stopped frontends.
+    /// keeps exit statuses for the next agent. Drops the other pending actions of these frontends.
     pub(super) fn execute_stops(&mut self) {
         let (stops, mut others): (Vec<_>, Vec<_>) = std::mem::take(&mut self.pending)
             .into_iter()
@@ -252,7 +252,6 @@ impl<E: Executor> EventLoop<E> {
     }
 }
 
-/// Returns the check to run for `kind`.
 fn check(assignment: &Assignment, kind: ProbeKind) -> Option<HealthCheck> {
     let repeated = |check: &RepeatedCheck| HealthCheck {
         kind: check.kind,

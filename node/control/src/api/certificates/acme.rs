@@ -62,7 +62,7 @@ fn roots(pem: &[u8]) -> Result<Option<Vec<Arc<[u8]>>>, Status> {
     }
 }
 
-/// Returns the ACME status, or `None` for an uploaded certificate.
+/// Returns the ACME status, or `None` if ACME does not manage the certificate.
 pub(super) fn to_api(state: &State, certificate: &Certificate) -> Option<v1::Acme> {
     let managed = certificate.managed.as_deref()?;
     let account = state.acme_accounts.get(&managed.directory);

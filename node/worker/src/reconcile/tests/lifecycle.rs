@@ -115,7 +115,7 @@ async fn a_lower_fence_is_refused_also_after_a_restart() {
 }
 
 #[tokio::test]
-async fn an_exit_is_reported_with_status_and_last_lines_and_not_repeated() {
+async fn an_exit_is_reported_and_the_frontend_is_not_restarted() {
     let node = Node::new();
     let reconciler = node.start().await;
     reconciler.apply(full(10, vec![run(1)])).await.unwrap();
@@ -130,7 +130,7 @@ async fn an_exit_is_reported_with_status_and_last_lines_and_not_repeated() {
     let failed = wait_for_phase(&reconciler, 1, Phase::Failed).await;
     assert_eq!(failed.exit, Some(oom.into()));
     assert_eq!(failed.reason, "ran out of its memory limit");
-    // Repeating the assignment does not restart it. Control assigns a new frontend instead.
+    // A repeated assignment causes no restart. The leader assigns a new frontend instead.
     reconciler.apply(full(11, vec![run(1)])).await.unwrap();
     assert_eq!(
         wait_for_phase(&reconciler, 1, Phase::Failed)
@@ -142,7 +142,7 @@ async fn an_exit_is_reported_with_status_and_last_lines_and_not_repeated() {
 }
 
 #[tokio::test]
-async fn three_failed_checks_mark_a_frontend_unhealthy_without_stopping_it() {
+async fn failed_checks_mark_a_frontend_unhealthy_without_stopping_it() {
     let node = Node::new();
     let reconciler = node.start().await;
     reconciler.apply(full(10, vec![run(1)])).await.unwrap();
@@ -223,7 +223,7 @@ async fn an_invalid_assignment_is_reported_as_failed() {
 }
 
 #[tokio::test]
-async fn frontends_are_stopped_while_the_ledger_cannot_be_written() {
+async fn with_an_unwritable_ledger_stops_are_executed_and_starts_wait() {
     let node = Node::new();
     let reconciler = node.start().await;
     reconciler
@@ -232,7 +232,7 @@ async fn frontends_are_stopped_while_the_ledger_cannot_be_written() {
         .unwrap();
     wait_for_phase(&reconciler, 1, Phase::Healthy).await;
     wait_for_phase(&reconciler, 2, Phase::Healthy).await;
-    // A directory at the path makes the rename fail.
+    // A directory in its place makes writing the ledger fail.
     let path = node.ledger().path().to_owned();
     std::fs::remove_file(&path).unwrap();
     std::fs::create_dir(&path).unwrap();
@@ -269,9 +269,9 @@ async fn frontends_are_stopped_while_the_ledger_cannot_be_written() {
     wait_for_phase(&reconciler, 3, Phase::Healthy).await;
 }
 
-/// Artefacts are the cached code of releases. Collecting deletes the unused ones.
+/// Artefacts are the cached code of releases.
 #[tokio::test]
-async fn artefacts_are_collected_after_the_first_order() {
+async fn artefact_garbage_collection_runs_after_the_first_order() {
     let node = Node::new();
     let mut gc_count = node.machine.gc_count.subscribe();
     let reconciler = node.start().await;

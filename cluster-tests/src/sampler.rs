@@ -10,7 +10,6 @@ use tokio::time::MissedTickBehavior;
 
 use crate::api::Api;
 
-/// The sampling interval.
 pub const INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +46,6 @@ impl Sampler {
         Sampler { stop, task }
     }
 
-    /// Returns all samples.
     pub async fn stop(self) -> Result<Vec<Sample>> {
         // Sending fails only if the task has panicked, which the join reports.
         let _ = self.stop.send(true);

@@ -45,7 +45,7 @@ pub struct Node {
     /// response.
     #[wire(63)]
     pub unreachable_since: Option<Time>,
-    /// How often it returned from being lost without a stable period in between. See
+    /// How many times it returned from being lost without a stable period in between. See
     /// [`Node::quarantined_until`].
     #[wire(64)]
     pub flap_count: u32,
@@ -127,7 +127,7 @@ pub enum Vote {
     #[default]
     #[wire(1)]
     Automatic,
-    /// `node promote`: it is chosen as a voter first.
+    /// `node promote`: it is preferred when voters are chosen.
     #[wire(2)]
     Always,
     /// `node demote`: it stays a learner.
@@ -146,7 +146,7 @@ impl Vote {
     }
 }
 
-/// A voter that does not respond for this time is replaced by a learner.
+/// If a voter does not respond for this time, a learner becomes a voter in its place.
 pub const UNREACHABLE_AFTER: Millis = Millis::seconds(600);
 
 /// A flapping node gets no new frontends for this time after its second return. The time doubles
@@ -154,7 +154,7 @@ pub const UNREACHABLE_AFTER: Millis = Millis::seconds(600);
 pub const MIN_QUARANTINE: Millis = Millis::seconds(30);
 pub const MAX_QUARANTINE: Millis = Millis::seconds(1_800);
 
-/// [`Node::flap_count`] is reset once a node has not been lost for this time.
+/// [`Node::flap_count`] starts again from 0 if a node is lost at least this long after its return.
 pub const FLAP_RESET_AFTER: Millis = Millis::seconds(1_800);
 
 /// A worker without a heartbeat for this time is suspect. Workers send one every second.

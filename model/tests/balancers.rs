@@ -17,8 +17,8 @@ use fleet_model::{
 
 use crate::common::{Fleet, app, count, environment, manifest, prod, service};
 
-/// A manifest with an internal service (one without a public host name), and a balancer from each
-/// of `ports` to its main port.
+/// A manifest with an internal service (one without a public host name), and one balancer that
+/// forwards `ports` to the service's main port.
 fn with_ports(ports: &[u16], whitelist: &[&str]) -> Arc<Manifest> {
     let web = count(2, |service| service.internal = true);
     let target = web.port.as_ref().unwrap().number;
@@ -109,7 +109,7 @@ fn a_second_environment_gets_another_port_and_keeps_it() {
 }
 
 #[test]
-fn the_ports_of_fleet_are_substituted() {
+fn ports_that_fleet_itself_uses_are_substituted() {
     let (fleet, _) = cluster(&[443, 7400, 20_000]);
     let ports = listening(&fleet, &prod());
     assert!(
@@ -119,7 +119,7 @@ fn the_ports_of_fleet_are_substituted() {
 }
 
 #[test]
-fn a_port_cannot_move_to_one_that_is_in_use() {
+fn moving_an_unknown_port_or_to_a_used_or_invalid_one_is_refused() {
     let (mut fleet, _) = cluster(&[5000, 5001]);
     for (from, to, expected) in [
         (5000, 5001, "used by environment prod"),
@@ -136,7 +136,7 @@ fn a_port_cannot_move_to_one_that_is_in_use() {
 }
 
 #[test]
-fn a_loaded_release_gets_no_connections() {
+fn a_loaded_release_gets_no_connections_until_it_is_activated() {
     let (mut fleet, _) = cluster(&[5000]);
     let active = backends(&fleet);
     fleet.build_manifest("cccc333", with_ports(&[5000, 5001], &["10.0.0.0/8"]));
@@ -153,9 +153,8 @@ fn a_loaded_release_gets_no_connections() {
     assert_eq!(route(&fleet, 5000).whitelists.len(), 1);
 }
 
-/// On standby, they keep running without traffic, and get it back if the new release fails.
 #[test]
-fn the_old_frontends_of_a_promotion_are_on_standby() {
+fn the_old_frontends_get_the_traffic_back_when_a_promoted_release_fails() {
     let (mut fleet, _) = cluster(&[5000]);
     let old = backends(&fleet);
     fleet.build_manifest("cccc333", with_ports(&[5000], &[]));

@@ -112,7 +112,7 @@ pub struct UnloadArgs {
     pub no_confirm: bool,
 }
 
-/// The `--no-` forms are also accepted without a source, when they change nothing.
+/// The `--no-` forms are also accepted without a source, and then have no effect.
 #[derive(Debug, Args)]
 pub struct CloneOptions {
     /// Copy the settings, variables and data of this environment

@@ -92,7 +92,7 @@ fn read_password(session: &mut Session) -> Result<String> {
     let text = if session.console.stdin_is_terminal {
         session.console.read_password()?
     } else {
-        // Read all lines: the JSON key of a service account is used as a password.
+        // Read all lines: the password may be a multi-line JSON key of a service account.
         session.console.read_all()?
     };
     let password = text

@@ -2,8 +2,7 @@
 
 /// How an app is built and started.
 pub(super) struct Stack {
-    /// A line for the user with the file that identifies the language and the result, such as
-    /// `Gemfile: Ruby 3`.
+    /// Tells the user what was detected from which file, such as `Gemfile: Ruby 3`.
     pub(super) finding: String,
     /// The generated Dockerfile, or `None` if the app has its own.
     pub(super) dockerfile: Option<String>,

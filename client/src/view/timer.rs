@@ -27,6 +27,7 @@ pub(crate) struct TimerView {
 /// `timers history` and `timers run`.
 pub(crate) type TimerRunList = List<RunView>;
 
+/// One job of a run, or a skipped run.
 #[derive(Debug, Serialize)]
 pub(crate) struct RunView {
     timer: String,

@@ -1,4 +1,5 @@
-//! The time from a one-line change until a second node serves it, with fleet and with a registry.
+//! The time from a one-line change until a second node serves it: `fleet deploy` compared with
+//! buildah and a registry.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Stdio;
@@ -109,7 +110,7 @@ impl Baseline {
         let build = self.builder.publish(&app.dir, &self.base, &destination)?;
         let pull = ["from", "--name=web", "--pull-always", "--tls-verify=false"];
         run(self.runner.command(&pull).arg(&self.reference))?;
-        // The container ends when its standard input is closed, which `wait` does.
+        // The container ends when its standard input is closed, which `container.wait` does.
         let start = ["run", "--network=host", "web", "sh", "-c", "nginx && cat"];
         let mut start = self.runner.command(&start);
         let mut container = start.stdin(Stdio::piped()).stdout(Stdio::null()).spawn()?;

@@ -1,6 +1,6 @@
 //! The network between five nodes is partitioned: in two with the leader on either side, in one
 //! direction only, and into a ring. Acknowledged writes survive, a minority refuses writes quickly,
-//! and all nodes agree on a leader within 15 seconds after the network heals.
+//! and all nodes agree on a leader after the network heals.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -18,8 +18,7 @@ const NODES: usize = 5;
 /// long test runs (`FLEET_LONG=1`).
 const AGREED_WITHIN: Duration = Duration::from_secs(15);
 
-/// Without a quorum, a node refuses a command after the proposal timeout at the latest. The rest is
-/// a margin for a busy machine.
+/// Without a quorum, a node refuses a command within 10 s. This adds 5 s for a busy machine.
 const REFUSED_WITHIN: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, Copy)]
@@ -117,11 +116,11 @@ impl Writer {
         } else {
             wait::DEFAULT_DEADLINE
         };
-        let now = wait_for_common_leader(cluster, within).await?;
+        let new_leader = wait_for_common_leader(cluster, within).await?;
         eprintln!(
             "{shape:?} ({what}): node{} led, {lost_packets} packets lost, node{} leads {:.1?} after healing",
             leader + 1,
-            now + 1,
+            new_leader + 1,
             healed_at.elapsed()
         );
         // This includes the writes during the partition.

@@ -1,7 +1,7 @@
 //! The leader's control process (its Raft member), an agent (the main process of `fleetd`) or the
 //! `fleet` command is killed at five points of a promotion (a rolling update). The promotion
 //! completes, enough frontends stay healthy, not too many exist at once, and no request fails.
-//! Repeating the command shows the rest of the promotion.
+//! A killed `fleet` command is run again, and must end with `OK`.
 //!
 //! The tests shorten the *guard period* to 3 s. It is the last step of a promotion, in which fleet
 //! watches the new release and rolls back if it fails.
@@ -17,7 +17,7 @@ use fleet_cluster_tests::sampler::{self, Sampler};
 use fleet_cluster_tests::{faults, wait};
 use tokio::process::Child;
 
-/// Lines in the output of a promotion. The kill follows the first match.
+/// Texts in the output of a promotion. For each, a process is killed when it first appears.
 const KILL_POINTS: [&str; 5] = [
     "Status: Running => Pending",
     " Placed on ",
@@ -39,7 +39,7 @@ enum Victim {
 const VICTIMS: [Victim; 3] = [Victim::Leader, Victim::Agent, Victim::CommandLine];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_promotion_survives_the_kill_of_any_process() -> Result<()> {
+async fn a_promotion_survives_the_kill_of_the_leader_an_agent_or_the_client() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let sources = Shop::deploy(&cluster, "one").await?;
     let cli = cluster.cli.in_dir(&sources.repository.dir);
@@ -114,10 +114,9 @@ async fn promote_and_kill(
             faults::wait_for_replacement(node, &killed).await?;
         }
         Victim::Agent => {
-            // The agent of a follower is killed.
-            let index = (cluster.leader().await? + 1) % 3;
-            faults::kill(&cluster.nodes[index], Role::Agent).await?;
-            cluster.nodes[index].start().await?;
+            let follower = (cluster.leader().await? + 1) % 3;
+            faults::kill(&cluster.nodes[follower], Role::Agent).await?;
+            cluster.nodes[follower].start().await?;
             promotion.expect_success().await?;
         }
         Victim::CommandLine => {

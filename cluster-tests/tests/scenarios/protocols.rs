@@ -1,5 +1,5 @@
 //! Third-party clients through the ingress: Python's grpcio, a WebSocket client, curl with HTTP/1
-//! and HTTP/2, and h2load. The apps are served with and without TLS between ingress and frontend.
+//! and HTTP/2, and h2load. All but h2load run with and without TLS between ingress and frontend.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -162,9 +162,8 @@ fn big_file() -> Result<tempfile::NamedTempFile> {
     Ok(file)
 }
 
-/// Runs h2load with 100 concurrent streams. Returns `false` if it is not installed. Each stream may
-/// need a connection to the app, whose backlog is 128; more connections would be delayed by a
-/// second.
+/// Runs h2load with 100 concurrent streams. Each may need a connection to the app, so they must fit
+/// in its listen backlog of 128. Returns `false` if h2load is not installed.
 async fn h2load(ingress: SocketAddr, host: &str) -> Result<bool> {
     let output = Command::new("h2load")
         .args(["-n", "2000", "-c", "1", "-m", "100"])

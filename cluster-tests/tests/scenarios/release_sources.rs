@@ -1,5 +1,5 @@
-//! A release can be created from a commit, a directory or an archive. A release whose frontends do
-//! not run can be destroyed.
+//! A release can be created from a commit, a directory or an archive. A release that is not loaded
+//! can be destroyed.
 
 use std::process::Command;
 

@@ -1,5 +1,5 @@
 //! Timers from a manifest and from crontabs, on real nodes whose clocks jump past the scheduled
-//! time. A timer runs a command on a cron schedule, and each run is a job.
+//! time. A timer runs a command on a cron schedule, and each run starts one or more jobs.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -44,7 +44,7 @@ async fn timers_run_once_when_the_leader_is_killed_at_the_scheduled_time() -> Re
     }
     faults::kill(&cluster.nodes[leader], Role::Control).await?;
     cluster.wait_until_ready().await?;
-    // The timer, the exit status and the logged line of each run.
+    // The timer, the exit status and the logged line of each job.
     let expected = [
         ("crontab-admin-1", 0, "100% admin"),
         ("crontab-fe-1", 0, "fe 0"),

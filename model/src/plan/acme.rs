@@ -1,4 +1,4 @@
-//! Begins ACME orders, allows their validation, and enforces their timeout.
+//! Begins ACME orders, decides when the CA may validate them, and enforces their timeout.
 //!
 //! Orders are in the replicated state, so a new leader continues them and orders nothing twice. The
 //! certificates whose order has been due longest are ordered first.
@@ -55,7 +55,6 @@ pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) 
     }
 }
 
-/// Groups the environments by certificate in one pass.
 fn environments_by_certificate(state: &State) -> BTreeMap<&str, Vec<&Environment>> {
     let mut environments_by_certificate = BTreeMap::<_, Vec<_>>::new();
     for environment in state.environments.values() {

@@ -51,7 +51,7 @@ pub fn required_replicas(state: &State) -> usize {
 }
 
 /// Returns the under-replicated blobs for which `node` is a preferred replica. All control nodes
-/// compute the same order: by node id, starting at an offset derived from the digest.
+/// rank the nodes alike: by node id, starting at an offset derived from the digest.
 #[must_use]
 pub fn to_fetch(state: &State, node: NodeId) -> BTreeSet<Digest> {
     let required = required_replicas(state);

@@ -31,17 +31,16 @@ pub enum Move {
     Command(Command),
     /// A command with one of a few request ids, so that some are retries.
     CommandWithId(u8, Command),
-    /// A change of a node's liveness status, from the first value to the second. It expects the
-    /// node's current revision.
+    /// Changes a node's liveness status from the first value to the second.
     Mark(NodeId, Lease, Lease),
-    /// A user command for one of the releases that are running in an environment.
+    /// A user command for one of the releases that are loaded in an environment.
     OnLoaded(Index, LoadedCommand),
     /// A worker reports the phase of a frontend, and the last digit of its port (0: no address).
     Report(Index, Phase, u8),
     /// A report of a build step: which step, how many attempts before the current one the report is
     /// from, and whether it succeeded.
     EndStep(Index, u32, bool),
-    /// A planner command for one of the rollouts or running releases.
+    /// A planner command for one of the rollouts or loaded releases.
     Decide(Index, PlannerCommand),
     /// Plans and commits all commands.
     Plan,
@@ -99,7 +98,7 @@ pub struct Run {
 }
 
 impl Run {
-    /// Three nodes and an app with two environments, two complete builds and two with a build step.
+    /// Three nodes and an app with two environments, two finished builds and two unfinished ones.
     pub fn new() -> Self {
         let mut run = Self {
             checked: CheckedState::new(),

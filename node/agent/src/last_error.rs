@@ -2,8 +2,8 @@
 
 use serde::Deserialize as _;
 
-/// Returns the message of the last line that is a JSON record with level `ERROR` or plain text,
-/// such as a panic message. Skips the `note: ` line that Rust prints after a panic.
+/// Returns the message of the last line that is either plain text, such as a panic message, or a
+/// JSON record with level `ERROR`. Skips the `note: ` line that Rust prints after a panic.
 pub(super) fn find(lines: &[String]) -> Option<String> {
     let is_error = |line: &&String| match line.starts_with('{') {
         true => line.contains(r#""level":"ERROR""#),

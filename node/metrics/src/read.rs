@@ -13,7 +13,7 @@ pub struct ParsedFamily {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sample {
-    /// The family's name. For a histogram it ends in `_bucket`, `_sum` or `_count`.
+    /// The family's name, for a histogram followed by `_bucket`, `_sum` or `_count`.
     pub name: String,
     /// In the order of the page.
     pub labels: Vec<(String, String)>,
@@ -51,33 +51,33 @@ pub fn read(page: &str) -> Result<BTreeMap<String, ParsedFamily>, ReadError> {
         };
         if let Some(rest) = line.strip_prefix("# HELP ") {
             let (name, help) = rest.split_once(' ').ok_or_else(|| failed("no help"))?;
-            let series = ParsedFamily {
+            let family = ParsedFamily {
                 help: unescaped(help),
                 ..ParsedFamily::default()
             };
-            if families.insert(name.to_owned(), series).is_some() {
+            if families.insert(name.to_owned(), family).is_some() {
                 return Err(failed("a family is repeated"));
             }
             current = name.to_owned();
         } else if let Some(rest) = line.strip_prefix("# TYPE ") {
             let (name, kind) = rest.split_once(' ').ok_or_else(|| failed("no type"))?;
             let kinds = ["counter", "gauge", "histogram"];
-            let series = families.get_mut(name).filter(|_| name == current);
-            let series = series.ok_or_else(|| failed("a type without its help"))?;
-            if !series.kind.is_empty() || !kinds.contains(&kind) {
+            let family = families.get_mut(name).filter(|_| name == current);
+            let family = family.ok_or_else(|| failed("a type without its help"))?;
+            if !family.kind.is_empty() || !kinds.contains(&kind) {
                 return Err(failed("an unknown or repeated type"));
             }
-            kind.clone_into(&mut series.kind);
+            kind.clone_into(&mut family.kind);
         } else {
             let sample = sample(line).ok_or_else(|| failed("not a sample"))?;
             if !known_series.insert((sample.name.clone(), sample.labels.clone())) {
                 return Err(failed("a series is repeated"));
             }
-            let series = families
+            let family = families
                 .get_mut(&current)
                 .filter(|s| s.accepts(&current, &sample));
-            let series = series.ok_or_else(|| failed("does not match the current family"))?;
-            series.samples.push(sample);
+            let family = family.ok_or_else(|| failed("does not match the current family"))?;
+            family.samples.push(sample);
         }
     }
     Ok(families)

@@ -64,7 +64,6 @@ const ZSTD_LEVEL: i32 = 1;
 /// The size limit for a header. Real headers are far smaller, so a greater length indicates damage.
 const MAX_HEADER: u32 = 1 << 20;
 
-/// Writes a file.
 pub struct Writer<W: Write> {
     out: Hashing<W>,
     block: Vec<u8>,
@@ -362,7 +361,7 @@ mod tests {
         writer.finish().unwrap()
     }
 
-    /// Incompressible bytes, so that blocks have the same length on disk as in memory.
+    /// Incompressible bytes, so that blocks are about as long on disk as in memory.
     fn noise(length: usize) -> Vec<u8> {
         let mut state = 1u64;
         let step = |_| {
@@ -418,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_after_the_end_and_other_versions_are_refused() {
+    fn trailing_bytes_other_versions_and_other_files_are_refused() {
         let mut long = file(b"x");
         long.push(0);
         assert!(verify(&long).is_err());

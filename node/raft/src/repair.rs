@@ -60,7 +60,8 @@ pub(super) async fn may_vote(handle: &Handle, request: &RaftVoteRequest) -> bool
 }
 
 /// Whether a log that ends at `last` holds everything that this node is known to have lost, and
-/// every committed entry that still exists on any voter.
+/// every committed entry that still exists on any voter. False if a voter must be asked and does
+/// not answer.
 async fn is_electable(
     handle: &Handle,
     repair: &RaftRepair,
@@ -74,8 +75,7 @@ async fn is_electable(
         return false;
     };
     let own_id = handle.node_id();
-    // `repair.lost` is a position that this node's log had reached before the damage, if the intact
-    // part ends before it.
+    // `repair.lost` is the highest position that this node is known to have lost.
     if !voters.contains_key(&own_id)
         || repair
             .lost

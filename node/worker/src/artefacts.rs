@@ -184,6 +184,7 @@ mod tests {
     use super::*;
     use crate::assignment::testing::assignment;
 
+    /// Counts fetches, and fails the one that finds the count at 0.
     #[derive(Default)]
     struct CountingSource(AtomicUsize);
 
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn concurrent_requests_fetch_once() {
+    async fn concurrent_requests_share_the_first_successful_fetch() {
         let dir = tempfile::tempdir().unwrap();
         let source = Arc::new(CountingSource::default());
         let cache = Artefacts::open(dir.path().join("cache"), source.clone()).unwrap();

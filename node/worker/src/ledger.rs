@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_while_writing_leaves_the_previous_one() {
+    fn a_partly_written_temporary_file_does_not_affect_the_ledger() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("ledger.pb");
         let ledger = Ledger::at(&path);
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_layout_is_refused_and_kept() {
+    fn a_newer_format_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let ledger = Ledger::at(dir.path().join("ledger.pb"));
         ledger

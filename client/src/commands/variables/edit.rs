@@ -62,7 +62,6 @@ async fn send_changes(
     }
 }
 
-/// Adds the path of the edited file to the hint.
 fn with_path_hint(file: &Path, mut failure: Failure) -> Failure {
     let place = format!("your text is kept in {}", file.display());
     failure.hint = Some(match failure.printed_hint() {

@@ -1,8 +1,7 @@
 //! Compares the output for resources (databases and caches), volumes and their snapshots with
 //! stored text (`assert_snapshot!`).
 //!
-//! A clone is an environment that starts with a copy of another one's data. Anchor Fleet is a
-//! platform whose commands fleet accepts.
+//! A clone is an environment that starts with a copy of another one's data.
 
 use fleet_proto::v1::*;
 use insta::assert_snapshot;
@@ -65,7 +64,7 @@ fn with_data() -> EnvironmentDescription {
     }
 }
 
-/// Returns the output of `env describe` without its first block, the names and values.
+/// Returns the output of `env describe` without the table of properties at its top.
 fn sections(description: &EnvironmentDescription) -> String {
     let text = DescriptionView::from(description).text(false);
     text.split_once("\n\n").unwrap().1.to_owned()
@@ -80,7 +79,7 @@ fn describe_shows_the_only_copy_and_the_last_snapshot() {
 }
 
 #[test]
-fn describe_shows_the_data_of_a_lost_node() {
+fn describe_shows_which_data_is_on_a_lost_node() {
     let mut description = with_data();
     for resource in description.resources.iter_mut().filter(|r| r.copies > 0) {
         (resource.status, resource.node_lost) = (ResourceStatus::Lost.into(), true);
@@ -115,7 +114,7 @@ fn describe_shows_why_a_clone_failed() {
 }
 
 #[test]
-fn snapshot_list_has_the_columns_of_anchor_fleet() {
+fn snapshot_list_and_restore_plan_match_the_stored_text() {
     let parts = vec![
         part("main", SnapshotType::Database),
         part("uploads", SnapshotType::Volume),

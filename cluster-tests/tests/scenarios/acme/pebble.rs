@@ -20,7 +20,7 @@ use crate::certificates::client::Client;
 /// A domain for which the CA rejects orders.
 pub(super) const BLOCKED: &str = "blocked.example.org";
 
-/// The lifetime of certificates in seconds. They are renewed after two thirds of it.
+/// The lifetime of certificates in seconds. fleet renews them after two thirds of it.
 pub(super) const LIFETIME: u32 = 45;
 
 const PROGRAMS: [&str; 2] = ["pebble", "pebble-challtestsrv"];
@@ -152,7 +152,7 @@ impl Pebble {
         format!("https://localhost:{}/dir", self.ports.api().port())
     }
 
-    /// Returns the root of the issued certificates as PEM. It is new after each start.
+    /// Returns the CA root of the issued certificates as PEM. pebble generates it at each start.
     pub(super) async fn root(&self) -> Result<String> {
         let response = self.client.get(self.ports.http(), "localhost", "/roots/0");
         let (status, pem) = response.await?;
@@ -160,7 +160,7 @@ impl Pebble {
         Ok(pem)
     }
 
-    /// Returns pebble's log, as context for errors.
+    /// Returns the combined output of pebble, the DNS server and the proxy.
     pub(super) fn log(&self) -> String {
         std::fs::read_to_string(self.dir.join("log")).unwrap_or_default()
     }

@@ -111,8 +111,8 @@ fn until_nul(field: &[u8]) -> &[u8] {
     &field[..end.unwrap_or(field.len())]
 }
 
-/// Parses an octal number, or a GNU base-256 number (high bit set, big-endian). Returns `None` if
-/// it is negative.
+/// Parses an octal number, or a GNU base-256 number (0x80, then big-endian bytes). Returns `None`
+/// if it is negative (first byte 0xff).
 fn number(field: &[u8]) -> Result<Option<u64>, &'static str> {
     match field[0] {
         0xff => Ok(None),

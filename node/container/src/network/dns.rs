@@ -13,7 +13,8 @@ const UPSTREAM_FILES: [&str; 3] = [
 ];
 
 /// The machine's resolver configuration, without the servers that the container cannot reach. If
-/// none is left, the first of [`UPSTREAM_FILES`] with a reachable server is used instead.
+/// none is left, the first of [`UPSTREAM_FILES`] with a reachable server is used instead. With
+/// `host_network`, the configuration is returned unchanged.
 pub fn resolv_conf(host_network: bool) -> String {
     if host_network {
         return read(RESOLV_CONF);

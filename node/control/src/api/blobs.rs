@@ -54,8 +54,8 @@ impl Blobs for Api {
             largest if header.size > largest => Err(to_status(store::Error::TooLarge { largest })),
             _ => Ok(()),
         };
-        // Image layers have a higher size limit than other blobs. Only the first chunk shows
-        // whether this is a layer, so the higher limit is checked first.
+        // Image layers have a higher size limit than other blobs. Until the first chunk shows
+        // whether this is a layer, the higher limit applies.
         check_size(true)?;
         let remaining = header.size.saturating_sub(header.offset);
         self.0.blobs.ensure_space(remaining).map_err(to_status)?;
@@ -76,8 +76,7 @@ impl Blobs for Api {
         check_size(incoming.is_layer())?;
         let size = incoming.written();
         if size < header.size {
-            // The received part is kept, so that the client can resume.
-            let hint = "send the rest; it is kept for a day";
+            let hint = "send the rest; the received part is kept for a day";
             let text = format!("the upload ended after {size} of {} bytes", header.size);
             return Err(invalid(text, hint));
         }

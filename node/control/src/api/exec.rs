@@ -59,7 +59,7 @@ impl Api {
     ) -> Result<exec::Request, Status> {
         request_id(&target.request_id)?;
         let state = self.0.quorum_read().await?;
-        // `preferred_app` is the client's guess, and replaces `app` only if such an app exists.
+        // The client guesses `preferred_app` from its directory name. Use it if that app exists.
         let mut apps = state.apps.keys().map(|app| app.as_str());
         let app = apps
             .find(|app| *app == target.preferred_app)

@@ -17,7 +17,7 @@ use super::harness::{
     Supervisor, TIMEOUT, eventually, id, info, is_alive, kill, poll_delay, sh, wait_for_output,
 };
 
-/// Responds to every connection on descriptor 3 with its name, and exits on SIGTERM after the
+/// Responds to every connection on descriptor 3 with `$NAME`, and exits on SIGTERM after the
 /// current connection. It uses Perl, which every Debian system has, because a shell cannot accept
 /// connections.
 const SERVER: &str = r#"
@@ -304,7 +304,7 @@ async fn connections_wait_until_a_process_accepts_them() {
 }
 
 #[tokio::test]
-async fn sockets_are_recovered_from_the_process_that_has_them() {
+async fn a_restarted_supervisor_recovers_sockets_from_the_running_server() {
     let mut supervisor = Supervisor::start().await;
     let address = supervisor.client.listen("http", any_port()).await.unwrap();
     let old = supervisor.client.start(server("ingress-1")).await.unwrap();

@@ -16,10 +16,9 @@ pub(super) const CONNECTIONS_SCOPE: u64 = 0;
 pub(super) const HANDSHAKES_SCOPE: u64 = 1;
 static NEXT_SCOPE: AtomicU64 = AtomicU64::new(2);
 
-/// The requests of all clients of one environment.
+/// The counters for the requests of all clients of one environment.
 #[derive(Debug)]
 pub(crate) struct EnvironmentUsage {
-    /// Separates this environment's entries in the [`PerIpTable`] from those of others.
     scope: u64,
     in_flight: AtomicU32,
     /// The state of the rate limit: when the next request is due at an even rate, in nanoseconds

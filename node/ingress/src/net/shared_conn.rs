@@ -28,7 +28,7 @@ pub(crate) struct ConnState {
     stream: Option<WriteTimeout<ClientStream>>,
     /// Bytes that were read from the socket but not consumed yet.
     pub(crate) unread: BytesMut,
-    /// The bytes of the current request body that have not been consumed.
+    /// The number of bytes of the current request body that have not been consumed.
     body_remaining: u64,
     /// Wakes a body reader that runs in another task.
     body_waker: Option<Waker>,
@@ -106,8 +106,8 @@ impl SharedConn {
         Some(stream)
     }
 
-    /// Closes the connection after a response, and discards input for a short time. Otherwise the
-    /// kernel would reset the connection, and the client could lose the response.
+    /// Shuts down the sending side, and discards input for a short time. Unread input would make
+    /// the kernel reset the connection, and the client could lose the response.
     pub(crate) async fn lingering_close(&self) {
         let lingering_close = async {
             if let Some(mut stream) = self.close().await {
@@ -186,8 +186,8 @@ impl ConnState {
 
     /// Returns `Ready` when the client disconnects while it waits for a response.
     pub(crate) fn poll_disconnected(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
-        // The end of the stream cannot be read here: the body reader owns the next bytes, or a
-        // pipelined request comes first.
+        // Reading cannot detect the disconnect while the next bytes belong to the body reader or to
+        // a pipelined request.
         if self.body_remaining > 0 || !self.unread.is_empty() {
             let disconnected = self.stream().map_or(true, WriteTimeout::is_abandoned);
             return match disconnected {

@@ -4,7 +4,7 @@
 //! connections", it does not send all ingresses to the same upstream at once.
 //!
 //! A new upstream starts with a reduced weight (slow start), because its caches are cold and its
-//! code is not compiled yet.
+//! code is not JIT-compiled yet.
 
 /// The state of an upstream that load balancing considers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,8 +43,8 @@ pub(crate) fn slow_start_weight(age_ms: u64) -> u32 {
     INITIAL_WEIGHT + added_weight as u32
 }
 
-/// Random pairs that are drawn before all candidates are scanned. If at least half are available,
-/// all 8 pairs miss once in 65,536 selections.
+/// How many random pairs may be drawn before all candidates are scanned. If half of the candidates
+/// are available, at most one selection in 65,536 needs the scan.
 const MAX_DRAWS: usize = 8;
 
 /// Returns the index of one of `count` candidates, or `None` if all have been tried.

@@ -172,12 +172,12 @@ impl Flow {
             // ingress stops. An upstream that keeps sending would otherwise keep the flow open.
             () = forwarder.expired(client, guard, guard.drain_timeout(), Phase::ClosingIdle) => Ok(()),
         };
-        // The upstream's machine has reported that nothing listens or that it is unreachable.
+        // An error means that the upstream's port is closed or its machine is unreachable.
         result.inspect_err(|_| forwarder.record(guard, Outcome::Failed))
     }
 
-    /// Forwards datagrams until the flow is idle or no longer routed, or the ingress is stopping.
-    /// Then waits until no more replies arrive.
+    /// Forwards datagrams until the flow is idle, its upstream leaves the route table, or the
+    /// ingress is stopping. Then waits until no more replies arrive.
     async fn send_requests(
         &self,
         upstream: &UdpSocket,

@@ -31,7 +31,6 @@ impl Endpoint {
         self.port
     }
 
-    /// Returns the same host with another port.
     pub fn with_port(&self, port: u16) -> Self {
         Self {
             host: self.host.clone(),

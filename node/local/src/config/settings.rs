@@ -355,7 +355,7 @@ fn ports(text: Option<String>) -> Result<Range, SettingsError> {
 
 fn uids(text: Option<String>) -> Result<Range, SettingsError> {
     let range = range("frontend_uids", text, FRONTEND_UIDS)?;
-    // The two highest uids mean "no user" to the kernel.
+    // The highest uid (-1) is invalid, and some systems use the one below (-2) for `nobody`.
     if range.first() == 0 || range.last() > u32::MAX - 2 {
         return Err(SettingsError::UidRange);
     }

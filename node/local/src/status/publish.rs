@@ -17,8 +17,8 @@ use crate::{
 };
 
 /// At every interval, calls `next` for a report and its recipients, and sends the report. Runs
-/// until dropped. `restart` is notified when a control node asks the node's agent to upgrade by
-/// executing the installed program.
+/// until dropped. `restart` is notified when a control node asks this node's agent to restart, so
+/// that it runs the installed version of `fleetd`.
 pub async fn publish(
     trust: &Trust,
     source: Source,

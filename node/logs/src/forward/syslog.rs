@@ -26,7 +26,7 @@ pub(super) struct Syslog {
     host: ServerName<'static>,
     port: u16,
     tls: Option<TlsConnector>,
-    /// The connection between two batches, and the time of its last use.
+    /// The connection that is kept for the next batch, and the time of its last use.
     idle: Option<(Box<dyn Connection>, Instant)>,
 }
 
@@ -46,7 +46,7 @@ impl Syslog {
         })
     }
 
-    /// An error or a timeout closes the connection, so no message follows a partly written one.
+    /// An error or cancellation closes the connection, so no message follows a partly written one.
     pub(super) async fn send(&mut self, origin: &Origin, batch: &[Record]) -> io::Result<()> {
         let mut connection = self.connection().await?;
         let frames: String = batch.iter().map(|record| frame(origin, record)).collect();

@@ -4,7 +4,8 @@
 //! As in a container, all descendants are killed when the main process exits. The exit is reported
 //! only after the tree is gone, so that its port is free and none of its processes can still act.
 //!
-//! A process is in `Phase::Clearing` from the exit of its main process until its tree is gone.
+//! A `Process` stands for a whole tree. It is in `Phase::Clearing` from the exit of the main
+//! process until the tree is gone.
 //!
 //! An adopted process was started by an earlier supervisor. It is not a child of this one, so its
 //! exit status is read from a pidfd instead of with waitpid.
@@ -256,7 +257,6 @@ fn is_status_pending(process: &mut Process, now: Now) -> bool {
     false
 }
 
-/// Decodes a wait status.
 fn decode(status: i32) -> ExitStatus {
     if libc::WIFEXITED(status) {
         ExitStatus::Code(libc::WEXITSTATUS(status))

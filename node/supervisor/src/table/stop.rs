@@ -1,7 +1,7 @@
 //! Stops processes: SIGTERM to the main process, then SIGKILL to the tree (it and all its
-//! descendants) after the grace period. When a process is replaced by a new one and its spec sets
-//! `retire_grace`, it gets SIGUSR1 instead of SIGTERM, and has that long to finish its work. It
-//! still gets SIGTERM if a stop is requested meanwhile.
+//! descendants) after the grace period. If the spec of a replaced process sets `retire_grace`, that
+//! process gets SIGUSR1 instead of SIGTERM, and has that long to finish its work. It still gets
+//! SIGTERM if a stop is requested meanwhile.
 //!
 //! Only the main process gets SIGTERM. Servers such as nginx, gunicorn and puma drain their workers
 //! themselves, and signalling all workers at once would drop the requests that the grace period
@@ -37,8 +37,8 @@ impl Table {
         self.reply_when(id, caller, WaitCondition::Exited);
     }
 
-    /// Stops all processes with `grace`, or each with its own grace period. This includes processes
-    /// that were replaced and are still finishing their work.
+    /// Stops all processes, including replaced ones that are still finishing their work. If `grace`
+    /// is `None`, each gets the `stop_grace` of its spec.
     pub(in super::super) fn shut_down(
         &mut self,
         grace: Option<Duration>,

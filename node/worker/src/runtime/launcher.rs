@@ -1,6 +1,5 @@
-//! Starts frontends, init steps, hooks and build steps without overloading the supervisor, the
-//! process that starts and watches all of them. An init step is a command that runs before a
-//! frontend starts.
+//! Asks the supervisor (the node's process manager) to start frontends and steps. A step runs
+//! to completion, as a hook or a build does. Only starts of frontends are throttled.
 
 use std::sync::Arc;
 
@@ -11,7 +10,7 @@ use fleet_supervisor::{Client, Error, EventKind, ProcessInfo, ProcessSpec, Refus
 
 /// The supervisor has one thread and handles calls in order. A long queue of starts would delay
 /// stops, and the periodic calls without which the supervisor kills singletons (frontends that must
-/// never run twice).
+/// never overlap with their replacement).
 const CONCURRENT_STARTS: usize = 16;
 
 pub(super) struct Launcher {
@@ -49,8 +48,7 @@ impl Launcher {
         }
     }
 
-    /// Runs a step, a process that runs to completion. Starts it, unless it was started before, and
-    /// waits until it has ended.
+    /// Starts a step, unless it was started before, and waits until it has ended.
     pub(super) async fn run(&self, spec: ProcessSpec) -> Result<ProcessInfo, Error> {
         loop {
             // Subscribe before the start, so that the exit cannot be missed.

@@ -42,8 +42,7 @@ fn tar() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
-/// Follows a link independently of the code under test, and checks that every step stays below
-/// `root`.
+/// Whether every step of a link stays below `root`. It does not use the code under test.
 fn stays_inside(root: &Path, link: &Path) -> bool {
     let target = fs::read_link(link).unwrap();
     let mut at = link.parent().unwrap().to_owned();
@@ -112,9 +111,8 @@ fn listing(archive: &[u8]) -> BTreeMap<PathBuf, u64> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..Default::default() })]
 
-    /// An accepted archive stays inside its directory, and another parser sees the same files.
     #[test]
-    fn entries_in_any_order_stay_inside(archive in tar()) {
+    fn an_accepted_archive_stays_inside_its_directory_and_matches_the_tar_crate(archive in tar()) {
         let sandbox = Sandbox::new();
         let unpacked = sandbox.unpack(&archive, &Limits::default()).map_err(message);
         let inspected = inspect(&archive[..], &Limits::default()).map(|found| found.totals);
@@ -127,7 +125,7 @@ proptest! {
         }
     }
 
-    /// Damage never causes a panic or a file outside the directory.
+    /// `Sandbox::unpack` asserts that nothing is written outside the directory.
     #[test]
     fn damage_is_refused_or_harmless(
         archive in tar(),

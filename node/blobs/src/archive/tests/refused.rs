@@ -38,7 +38,7 @@ fn unsafe_and_overlong_names_are_refused() {
         check(&gzip(&Tar::new().file(name, "x").end()), expected);
         check(&zstd(&Tar::new().file(name, "x").end()), expected);
     }
-    // These names do not fit in a header and need an extension.
+    // A header cannot hold these names, so they are given as a pax record or a GNU long name.
     let long_names = [
         (
             long.as_str(),
@@ -82,7 +82,7 @@ fn the_prefix_field_is_checked_too() {
 }
 
 #[test]
-fn links_that_can_leave_the_archive_are_refused() {
+fn escaping_links_and_invalid_hard_links_are_refused() {
     let cases = [
         (
             "l",
@@ -160,7 +160,7 @@ fn duplicates_and_entries_below_non_directories_are_refused() {
 }
 
 #[test]
-fn special_files_are_refused() {
+fn special_files_and_data_in_non_files_are_refused() {
     let cases = [
         (b'3', "is a character device"),
         (b'4', "is a block device"),
@@ -192,7 +192,7 @@ fn special_files_are_refused() {
 }
 
 #[test]
-fn ambiguous_archives_are_refused() {
+fn ambiguous_and_malformed_archives_are_refused() {
     check(
         &Tar::new().pax(&[("size", "512")]).file("f", "x").end(),
         r#"entry "f" has two sizes, 1 and 512"#,
@@ -287,7 +287,7 @@ fn truncated_archives_are_refused() {
 }
 
 #[test]
-fn other_formats_are_refused() {
+fn other_formats_and_damaged_gzip_are_refused() {
     let no_tar = "not a tar archive, nor one compressed with gzip or zstd";
     check(b"", no_tar);
     check(&[b'x'; 5000], no_tar);

@@ -120,7 +120,7 @@ async fn a_refused_connection_goes_to_another_upstream() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_open_connection_is_load_and_keeps_its_upstream_busy() {
+async fn an_open_connection_counts_as_in_flight_and_keeps_its_upstream_busy() {
     let (old, new) = (Echo::tcp(1).await, Echo::tcp(2).await);
     let mut balancer = Balancer::new(&[&old.backend]).await;
     let _ingress = balancer.start().await;
@@ -137,7 +137,7 @@ async fn an_open_connection_is_load_and_keeps_its_upstream_busy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_connection_is_reset_after_the_drain_time() {
+async fn a_connection_that_lost_its_route_is_reset_after_the_drain_time() {
     let echo = Echo::tcp(1).await;
     let changes: [fn(&mut Balancer); 3] = [
         |balancer| balancer.pool().backends.clear(),
@@ -216,7 +216,7 @@ async fn a_port_in_use_is_reported_until_it_is_free() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_port_of_the_node_is_never_bound() {
+async fn a_port_that_the_node_reserves_is_not_bound() {
     let echo = Echo::tcp(1).await;
     let mut balancer = Balancer::new(&[&echo.backend]).await;
     let port = u32::from(balancer.address.port());
@@ -234,7 +234,7 @@ async fn a_port_of_the_node_is_never_bound() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replaced_process_refuses_no_connection_and_lets_open_ones_finish() {
+async fn replacing_the_ingress_refuses_no_connection_and_lets_open_ones_finish() {
     let echo = Echo::tcp(1).await;
     let mut balancer = Balancer::new(&[&echo.backend]).await;
     balancer.setup.drain = Duration::from_millis(10);

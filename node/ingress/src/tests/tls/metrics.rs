@@ -9,7 +9,7 @@ use crate::tests::mock_upstream::MockUpstream;
 use crate::tests::observability::ObservedIngress;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn handshakes_are_counted_by_result() {
+async fn handshakes_are_counted_by_result_and_the_tls_version_is_logged() {
     let upstream = MockUpstream::start(1).await;
     let certificate = TestCertificate::new(&[HOST]);
     let mut routes = with_certificates(

@@ -114,7 +114,7 @@ impl Shop {
         Ok(self.fleet.checked.commit(self.fleet.now, command)?.detail)
     }
 
-    /// Returns the images that a build needs if its manifest defines the resource as `main`.
+    /// Returns the images that a build needs. `main` is the resource in its manifest, if any.
     fn select(&self, main: Option<ResourceSpec>) -> Selection {
         let bindings = self.bindings.iter().map(ToString::to_string).collect();
         let web = count(2, |web| web.resources = bindings);
@@ -200,7 +200,6 @@ impl Shop {
         self.fleet.checked.state.resources.get(&main_key())
     }
 
-    /// Returns the resource `main`.
     fn main(&self) -> &Resource {
         self.find_main().unwrap()
     }
@@ -339,7 +338,7 @@ fn a_release_fails_with_the_reason_of_its_resource() {
 }
 
 #[test]
-fn a_release_fails_if_no_node_has_the_memory_of_its_resource() {
+fn a_release_fails_if_no_node_has_enough_memory_for_its_resource() {
     let mut shop = Shop::new(1);
     let memory = "2048".to_owned();
     let large = ResourceSpec {
@@ -374,7 +373,7 @@ fn containers_get_a_host_name_and_plain_processes_an_address() {
 }
 
 #[test]
-fn setting_the_url_variable_replaces_the_instance_with_an_external_one() {
+fn a_resource_whose_url_variable_is_set_is_external_and_has_no_instance() {
     let mut shop = Shop::new(1);
     shop.bindings = vec!["main:DATABASE_URL", "main:DB_HOST", "main:DSN"];
     let url = "postgres://ada:x@db.example.org/shop";
@@ -454,7 +453,7 @@ fn a_resource_is_removed_only_on_request_or_with_its_app() {
     assert!(state.resources.is_empty() && state.discarded_volumes.contains_key(&volume));
     assert_eq!(shop.destroy(false).unwrap_err().code, Code::UnknownResource);
 
-    // It keeps no data, so the deletion does not wait for a final snapshot.
+    // memcached keeps no data, so the deletion does not wait for a final snapshot.
     shop.deploy("again", Some(spec("memcached", "1.6")));
     shop.fleet.commit(Command::DeleteApp { app: app("shop") });
     shop.fleet.settle();

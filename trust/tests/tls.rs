@@ -124,7 +124,7 @@ async fn both_sides_refuse_another_authority() {
 }
 
 #[tokio::test]
-async fn certificates_are_valid_until_they_expire() {
+async fn peers_refuse_expired_certificates_but_accept_those_from_the_future() {
     let (authority, now) = (new_authority(), SystemTime::now());
     let hour = Duration::from_secs(3600);
     let valid_node = || node(&authority, 1, &["control"], now, &[&authority]);
@@ -135,7 +135,7 @@ async fn certificates_are_valid_until_they_expire() {
         (now + 2 * hour, true),
         (now + 10 * NODE_CERTIFICATE_LIFETIME, true),
     ] {
-        // A node can start with this certificate. Only its peers check the validity.
+        // `node` accepts even an expired certificate. Only peers check the dates.
         let other = || node(&authority, 2, &["control"], signed_at, &[&authority]);
         let as_client = call(valid_node(), ExpectedPeer::Control, other().client_config()).await;
         assert_eq!(as_client.is_ok(), is_valid, "{as_client:?}");

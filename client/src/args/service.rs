@@ -63,7 +63,7 @@ fn parse_pair(text: &str) -> Result<ScaleTarget, &'static str> {
 }
 
 impl ScaleArgs {
-    /// Only a single service may be given without a count.
+    /// A service without a count must be the only service.
     pub(super) fn validate(&self) -> Result<(), clap::Error> {
         match &self.service {
             Some(ScaleTarget { name, count: None }) if !self.others.is_empty() => {

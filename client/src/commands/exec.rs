@@ -21,7 +21,7 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::session::Session;
 
-/// How long to retry opening an exec session. It covers an election or a restart of `fleetd`.
+/// The minimum time to retry opening an exec session. It covers an election or a `fleetd` restart.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long to wait for the node to confirm that the exec session is closed.
@@ -70,7 +70,7 @@ pub(super) fn terminal(session: &Session) -> Option<TerminalSize> {
     (session.console.stdin_is_terminal && session.console.stdout_is_terminal).then(tty::size)
 }
 
-/// Wraps a single word that contains shell syntax in `sh -c`. Other commands are unchanged.
+/// Wraps the command in `sh -c` if it is one argument that contains shell syntax.
 pub(super) fn argv(words: Vec<String>) -> Vec<String> {
     let is_syntax = |c: char| c.is_whitespace() || "|&;<>()$`*?".contains(c);
     match &words[..] {

@@ -56,7 +56,7 @@ async fn contexts_are_kept_private_and_used() {
     fleet_with_home(LIST).run().await;
     let bearers = |fake: &Fake| -> Vec<String> {
         let calls = fake.calls();
-        // Each list requests two pages.
+        // Each run of `LIST` makes two calls, one per page.
         calls
             .iter()
             .step_by(2)
@@ -111,6 +111,7 @@ async fn the_local_daemon_is_the_fallback() {
     daemon.serve_unix(&dev.join("agent.sock")).await;
     let found = local(LIST).without("FLEET_SOCKET").run().await;
     assert_eq!(found.exit, Exit::Done, "{}", found.errors);
+    // `--local` saves the daemon's credentials as a context, which then works without the daemon.
     local("context add home --local").run().await;
     let without_daemon = local(LIST)
         .variable("FLEET_SOCKET", "/nonexistent")
@@ -154,7 +155,7 @@ async fn the_error_for_an_invalid_contexts_file_names_the_file() {
 }
 
 #[tokio::test]
-async fn init_and_join_use_the_local_socket() {
+async fn init_join_and_replace_ingress_use_the_local_socket() {
     let work_dir = tempfile::tempdir().unwrap();
     let socket = work_dir.path().join("agent.sock");
     Fake::default().serve_unix(&socket).await;

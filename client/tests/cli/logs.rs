@@ -99,7 +99,7 @@ async fn the_options_of_convox_and_anchor_fleet_work() {
 }
 
 #[tokio::test]
-async fn only_terminals_get_colours() {
+async fn a_terminal_gets_colours_unless_no_color_is_set() {
     let (outcome, _) = run("logs", FleetCommand::terminal).await;
     assert!(outcome.output.starts_with("\x1b[33mwww www-12\x1b[0m "));
     assert!(outcome.output.contains("\x1b[31m[stderr]\x1b[0m"));

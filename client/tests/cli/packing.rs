@@ -15,7 +15,7 @@ const SOURCES: [&str; 2] = [".", "HEAD"];
 const MANIFEST: (&str, &str) = ("fleet.yml", "services: {web: {port: 80}}");
 
 #[tokio::test]
-async fn no_rule_removes_the_manifest_or_the_dockerfile() {
+async fn no_ignore_rule_excludes_the_manifest_or_the_dockerfile() {
     let project = Project::new(&[
         MANIFEST,
         (".dockerignore", "\u{feff}**\r\n!src/app\r\n"),
@@ -101,8 +101,8 @@ async fn a_context_without_an_ignore_file_has_the_root_rules() {
     }
 }
 
-/// Such an app must be packed to the same bytes as in earlier versions, because a restore needs an
-/// upload with the same digest.
+/// Such an app must be packed to the same bytes as in earlier versions, because only an upload with
+/// the same digest replaces a lost artefact.
 #[tokio::test]
 async fn an_app_without_a_dockerfile_keeps_its_digest() {
     let project = Project::new(&[

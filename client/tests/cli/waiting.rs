@@ -141,7 +141,7 @@ async fn json_is_one_document_after_the_wait() {
 async fn the_timeout_flag_limits_the_wait() {
     let fake = Fake::default();
     let address = fake.serve().await;
-    // Every stream ends at once, so without `--timeout` the client would reconnect for 30 s.
+    // Every stream ends immediately, so without `--timeout` the client would reconnect for 30 s.
     let outcome = fleet(
         "env activate prod 8ef9d2f -a shop -w --timeout 5s",
         &[&address],

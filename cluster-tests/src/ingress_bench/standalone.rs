@@ -90,8 +90,8 @@ fn rewrite(
     std::fs::write(path, bytes).with_context(|| format!("writing {}", path.display()))
 }
 
-/// All hosts lead to the same frontends, as with the other proxies. Otherwise the benchmark would
-/// measure rarely used upstream connections instead of routing.
+/// All hosts lead to the same frontends, as in the runs of haproxy and nginx. Otherwise the
+/// benchmark would measure rarely used upstream connections instead of routing.
 fn environment(routes: usize, backend: SocketAddr) -> wire::EnvironmentRoutes {
     let (release, service) = ("R1".to_owned(), "www".to_owned());
     // Two frontends, so that the balancer has to choose. Both have the same address.

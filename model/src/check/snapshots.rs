@@ -71,9 +71,9 @@ pub(super) fn snapshots_are_consistent(state: &State, problems: &mut Vec<String>
     }
 }
 
-/// An environment has at most one restore besides verifications. Running restores have their
-/// snapshots. Every temporary resource or volume, into which a snapshot is loaded, belongs to a
-/// restore.
+/// Each restore has an environment, which has at most one restore besides trial restores. Running
+/// restores have their snapshots. Every temporary resource or volume, into which a snapshot is
+/// loaded, belongs to a restore.
 pub(super) fn restores_are_consistent(state: &State, problems: &mut Vec<String>) {
     let (mut environments, mut instances) = (BTreeSet::new(), BTreeSet::new());
     let mut volumes = BTreeSet::new();

@@ -261,7 +261,6 @@ fn change_targets(
     })
 }
 
-/// From the planner: applies scaling decisions.
 pub(super) fn rescale(state: &mut State, items: Vec<Rescale>) -> Result<Detail, Rejection> {
     let (mut applied, mut stale) = (0, 0);
     for item in items {
@@ -366,8 +365,8 @@ fn max_count(state: &State, key: &LoadedKey, service: &ServiceName) -> Option<u3
     Some(state.loaded.get(key)?.bounds(service, settings).max)
 }
 
-/// Scales the incoming release of an activation up with the outgoing one, whose load it will take
-/// over.
+/// Scales the incoming release of an activation up with the outgoing one, whose traffic it will
+/// take over.
 fn scale_up_incoming_release(state: &mut State, key: &LoadedKey, service: &ServiceName, to: u32) {
     let index = state.index;
     let incoming = state

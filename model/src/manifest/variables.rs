@@ -1,8 +1,8 @@
 //! Selects the variables that a service receives.
 //!
-//! As in Convox, whose manifest format fleet accepts, a service receives only the variables
-//! declared at the top of the manifest or in its own entry; `"*"` declares all. Unlike in Convox,
-//! if the manifest declares none at all, every service receives every variable.
+//! As in Convox, whose manifest format fleet accepts, a service receives the variables declared at
+//! the top of the manifest or in its own entry; `"*"` declares all. Unlike in Convox, if the
+//! manifest declares none at all, every service receives every variable.
 //!
 //! System variables, such as `PORT`, are those that fleet sets for every frontend. A service's
 //! `links` name other services, each of which has a variable such as `MY_API_URL`.
@@ -35,9 +35,9 @@ impl Manifest {
         missing.into_iter().collect()
     }
 
-    /// Returns the variables of a service: the declared ones with their defaults, and those that
-    /// its commands (as `${NAME}`) or its `links` refer to. The worker adds the system variables.
-    /// An unknown service gets none.
+    /// Returns the variables of a service: the declared ones (with their defaults if unset), and
+    /// those that its commands (as `${NAME}`) or its `links` refer to. The worker adds the system
+    /// variables. An unknown service gets none.
     #[must_use]
     pub fn variables_of(
         &self,
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_receives_only_declared_variables() {
+    fn a_service_receives_declared_and_referenced_variables_or_all_if_none_is_declared() {
         let set = [("A", "1"), ("B", "2"), ("C", "3")];
         /// The declarations (top level, web, job), and the expected variables (web, job).
         type Case = ([&'static [&'static str]; 3], [&'static str; 2]);

@@ -1,5 +1,5 @@
 //! Moves each clone (a new environment that gets the settings and data of another one) to its next
-//! phase.
+//! phase when it is ready.
 
 use super::Draft;
 use crate::{Command, State, cloning::transition};

@@ -46,7 +46,7 @@ pub(super) fn plan(
             .chunks(BATCH_SIZE)
             .map(|chunk| Command::Rescale(chunk.to_vec())),
     );
-    // Missing reports trigger no plan, so check again periodically.
+    // Nothing triggers planning when samples stop arriving, so check again periodically.
     draft.wake(draft.now.plus(SWEEP_INTERVAL));
 }
 

@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_cdi_the_device_files_of_nvidia_and_amd_count() {
+    fn nvidia_and_amd_gpus_are_found_by_their_device_files() {
         let root = tempfile::tempdir().unwrap();
         for (path, text) in [
             ("dev/nvidia0", ""),

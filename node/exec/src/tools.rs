@@ -22,9 +22,9 @@ pub use self::{pack::pack, record::Totals, unpack::unpack};
 /// A tool and its arguments, as described in `fleet/v1/exec.proto`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tool {
-    /// Writes the file or directory `path` to standard output.
+    /// Writes the file or directory `path` to standard output as a stream of records.
     Pack { path: String },
-    /// Writes what `Pack` produced to `path`, or to `path/name` if `path` is a directory.
+    /// Extracts the output of `Pack` to `path`, or to `path/name` if `path` is a directory.
     Unpack { path: String, name: String },
     /// Connects standard input and output to a TCP connection.
     Connect { host: String, port: u16 },

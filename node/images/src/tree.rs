@@ -1,7 +1,7 @@
 //! Walks a directory tree that untrusted processes may change at the same time.
 //!
-//! Each file is opened from its parent without following links, and is then used only through its
-//! descriptor. A link that replaces a directory therefore cannot lead out of the tree.
+//! Each file is opened from its parent without following symlinks, and is then used only through
+//! its descriptor. A symlink that replaces a directory therefore cannot lead out of the tree.
 
 use std::{
     fs::{self, File, Metadata},
@@ -76,8 +76,8 @@ fn descend(
     Ok(())
 }
 
-/// Changes the owner of a whole tree. The root is last, so its owner shows that the change is
-/// complete.
+/// Changes the owner of a whole tree. `root` is changed last, so its owner shows whether the change
+/// is complete.
 pub fn set_owner(root: &Path, uid: u32, gid: u32) -> io::Result<()> {
     let (user, group) = (Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)));
     walk(root, |node| {

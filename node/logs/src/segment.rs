@@ -159,7 +159,7 @@ pub(crate) fn list(dir: &Path) -> io::Result<Vec<Segment>> {
 /// The segments in order, each once and without gaps, also while the writer seals one.
 pub(crate) fn list_consistently(dir: &Path) -> io::Result<Vec<Segment>> {
     let mut segments = list(dir)?;
-    // Everything before the newest segment is sealed by now, so a second listing contains it.
+    // All segments before the newest are sealed by now, so a second listing misses none.
     let newest = segments.last().map_or(0, |segment| segment.number);
     segments.extend(list(dir)?.iter().filter(|segment| segment.number < newest));
     segments.sort_by_key(|segment| (segment.number, segment.sealed.is_none()));

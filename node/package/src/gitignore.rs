@@ -1,7 +1,8 @@
 //! Which files Git ignores.
 //!
 //! Inside a repository `git status` decides, because only Git knows all its settings and which
-//! files are tracked. Where Git cannot list the ignored files, the ignore files are read directly.
+//! files are tracked. If Git cannot list the ignored files, or ignores the whole start directory,
+//! the ignore files are read directly.
 
 use std::collections::HashSet;
 use std::io;

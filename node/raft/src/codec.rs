@@ -53,7 +53,6 @@ pub(super) fn to_value(message: &impl Message) -> Bytes {
     out.freeze()
 }
 
-/// Decodes a value of the database.
 pub(super) fn from_value<M: Message + Default>(mut value: Bytes) -> Result<M, DecodeError> {
     if value.is_empty() {
         return Err(DecodeError::Empty);
@@ -66,7 +65,6 @@ pub(super) fn from_value<M: Message + Default>(mut value: Bytes) -> Result<M, De
     M::decode(body).map_err(|error| DecodeError::Malformed(error.to_string()))
 }
 
-/// Decodes a log entry of the database.
 pub(super) fn entry_from_value(value: Bytes) -> Result<Entry, DecodeError> {
     entry_from_proto(from_value(value)?)
 }

@@ -29,13 +29,13 @@ pub struct Leadership {
 /// The state that all append streams from leaders share.
 #[derive(Debug, Default)]
 pub(super) struct LeaderContact {
-    /// The number of streams that have ended. If it changes during a probe, the probe is repeated.
+    /// The number of streams that have ended. If one ends during a probe, the probe is repeated.
     pub(super) ended_streams: AtomicU64,
     /// Locked while the leader's port is probed, after a stream has ended, to find out whether the
     /// leader's process has died. All streams of a leader end at the same time, and one probe is
     /// enough.
     pub(super) probing: Mutex<()>,
-    /// The sender and the time of the last append, unless a stream has broken since.
+    /// The leader's id and the time of its last append, unless a stream has broken since.
     pub(super) last_append: watch::Sender<Option<(u64, Instant)>>,
 }
 

@@ -4,7 +4,6 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Some fields of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Fields {
     pub(super) begins: SystemTime,
@@ -34,7 +33,7 @@ const ORGANIZATION: &[u8] = &[0x55, 0x04, 0x0a];
 /// 2.5.29.35 (RFC 5280, 4.2.1.1).
 const AUTHORITY_KEY_IDENTIFIER: &[u8] = &[0x55, 0x1d, 0x23];
 
-/// Returns `None` if the input is not a certificate.
+/// Returns `None` if the input is not a certificate, or has a date before 1970.
 pub(super) fn fields(certificate: &[u8]) -> Option<Fields> {
     // RFC 5280, 4.1: version, serial number, algorithm, issuer, validity, subject.
     let mut certificate = Reader(certificate).expect(SEQUENCE)?;
@@ -217,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_two_rfc_5280_time_formats_are_accepted() {
+    fn times_need_an_rfc_5280_format_and_a_year_from_1970() {
         let read = |tag: u8, text: &str| {
             let bytes = [&[tag, text.len() as u8], text.as_bytes()].concat();
             let time = Reader(&bytes).time()?;

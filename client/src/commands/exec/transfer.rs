@@ -65,7 +65,7 @@ pub(crate) async fn run(
     };
     close(client, matches!(result, Ok((Ok(_), _)))).await;
 
-    // A local error also ends the session, so it is reported first.
+    // A local error also makes the remote command fail, so it is reported first.
     let (exit, written) = result?;
     let written = written.unwrap_or_else(|error| Err(io::Error::other(error)));
     let messages = written.map_err(|error| stdio::write_failure(&error))?;
@@ -89,7 +89,6 @@ async fn show_progress(console: &Console, bytes: &AtomicU64) -> std::convert::In
     }
 }
 
-/// A stream that adds its bytes to a counter.
 struct CountingStream<T>(T, Arc<AtomicU64>);
 
 impl<T> CountingStream<T> {

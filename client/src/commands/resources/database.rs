@@ -28,7 +28,8 @@ pub(crate) async fn run(session: &mut Session, verb: DatabaseVerb) -> Result {
 }
 
 /// Returns the SQL resource and, optionally, a database in it. The name that the user gave selects
-/// the resource with that name. If there is none, it names a database in the only SQL resource.
+/// the resource with that name. If no resource has it, it names a database in the only SQL
+/// resource.
 async fn select(
     session: &mut Session,
     options: DatabaseArgs,

@@ -64,7 +64,6 @@ pub enum NodeChange {
     Address(String),
 }
 
-/// The maximum number of labels per node.
 const MAX_LABELS: usize = 64;
 const MAX_LABEL_BYTES: usize = 63;
 
@@ -279,7 +278,7 @@ fn set_unreachable(
     if !unresponsive {
         return Ok(format!("the control process of node {name} responds again"));
     }
-    // The membership change is logged separately. This event only suggests a remedy.
+    // The leader moves the vote in a separate step. This event only suggests a remedy.
     let can_take_over_vote = |other: &Node| {
         other.id != node.id
             && !other.leaving

@@ -33,9 +33,9 @@ pub(super) fn enforce_deadlines(state: &State, draft: &mut Draft) {
     }
 }
 
-/// Stops the frontends of the agent `service` on each draining node once only agents run there,
-/// because other frontends and jobs (one-off commands) may need them. Returns the number of its
-/// healthy frontends on draining nodes.
+/// Stops the agent `service` on each draining node that runs nothing but agents. Until then, other
+/// frontends and jobs (one-off commands) may need it. Returns the number of the service's healthy
+/// frontends on draining nodes.
 pub(super) fn stop_agents(
     reconciler: &Reconciler<'_>,
     service: &ServiceName,

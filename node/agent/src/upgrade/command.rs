@@ -18,8 +18,8 @@ use crate::lock::Lock;
 const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Waits until all processes of a node run the installed program. Returns `false` if the node's
-/// agent (its main process) is not running; the agent then replaces the other processes at its next
+/// Makes all processes of a node run the installed program. Returns `false` if the node's agent
+/// (its main process) is not running; the agent then replaces the other processes at its next
 /// start.
 ///
 /// # Errors

@@ -59,8 +59,8 @@ fn check_adoption(
             run_dir.join("processes").join(id).exists(),
             "process {id} has no record and would be killed"
         );
-        // Only "steps", which are builds and one-off commands such as lifecycle hooks, have a dot
-        // in their id. Their exit status is their result, so it must not be lost.
+        // Only "steps", which build apps or run one-off commands such as hooks, have a dot in their
+        // id. Their exit status is their result, so it must not be lost.
         ensure!(
             capabilities.exit_status_after_adoption || !id.contains('.'),
             "step {id} is running, and this kernel would lose its exit status"

@@ -24,7 +24,7 @@ const NODE_PORT: u16 = 20000;
 const PORT: u16 = 3000;
 
 #[test]
-fn the_node_port_is_open_only_while_the_program_listens_on_any_address() {
+fn the_node_port_is_open_only_while_the_program_listens_on_some_address() {
     isolated(|| {
         let container = Namespace::new();
         let container_address = &*attach(&AUTOMATIC_RANGE, container.pid())
@@ -113,7 +113,7 @@ fn a_slow_receiver_blocks_its_sender_and_no_other_connection() {
 }
 
 #[test]
-fn finishing_delivers_the_last_output_or_resets() {
+fn finishing_delivers_the_last_output_and_resets_stalled_connections() {
     isolated(|| {
         let container = Namespace::new();
         let proxy = start(&container, NODE).unwrap();
@@ -139,7 +139,7 @@ fn finishing_delivers_the_last_output_or_resets() {
 }
 
 #[test]
-fn a_connection_from_the_unix_socket_does_not_depend_on_the_proxy() {
+fn a_connection_obtained_through_the_unix_socket_outlives_the_proxy() {
     isolated(|| {
         fs::create_dir(socket_dir()).unwrap();
         env::set_current_dir(socket_dir()).unwrap();

@@ -11,11 +11,11 @@ pub(super) const FLUSH: &str = "0000";
 const CAPABILITIES: &str = "report-status delete-refs side-band-64k ofs-delta push-options";
 
 const MAX_REFS: usize = 20;
-/// The maximum number of packets in a request. Most of them list the boundary of a shallow clone.
+/// The limit on packets before a flush. A shallow clone sends one for each boundary commit.
 const MAX_PACKETS: usize = 1000;
 const MAX_PACKET: usize = 1024;
-/// The maximum number of characters in a progress line, which fits into one packet even when
-/// escaped.
+/// The maximum number of characters in a line sent to the user. Even when escaped, it stays below
+/// Git's packet limit; `MAX_PACKET` applies only to received packets.
 const MAX_LINE: usize = 4096;
 
 #[derive(Debug, Default)]

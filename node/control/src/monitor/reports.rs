@@ -24,7 +24,7 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
-    /// The latest report of a process; `None` if it is not connected.
+    /// The latest report of a process; `None` if it has sent none in the last 10 s.
     pub(crate) fn report(&self, node: NodeId, source: Source) -> Option<Report> {
         self.lock().report(node, source, now())
     }

@@ -75,7 +75,7 @@ async fn a_confined_process_has_no_privileges() {
 }
 
 #[tokio::test]
-async fn a_confined_process_cannot_access_other_files() {
+async fn a_confined_process_cannot_access_other_files_unshare_or_mount() {
     let supervisor = Supervisor::start().await;
     if !supervisor.capabilities.own_uids || supervisor.capabilities.landlock_abi == 0 {
         skip("needs root and a kernel with Landlock");
@@ -119,7 +119,7 @@ async fn a_confined_process_cannot_access_other_files() {
 }
 
 #[tokio::test]
-async fn a_confined_process_binds_only_its_port_and_signals_only_itself() {
+async fn a_confined_process_binds_only_its_port_and_cannot_signal_a_neighbour() {
     let supervisor = Supervisor::start().await;
     if !supervisor.capabilities.own_uids || supervisor.capabilities.landlock_abi < 6 {
         skip("needs root and Landlock ABI 6 (kernel 6.12)");

@@ -21,7 +21,6 @@ impl Quota {
         Self { free }
     }
 
-    /// Returns an empty share.
     pub(crate) fn share(&self) -> Share {
         let quota = self.clone();
         Share { quota, bytes: 0 }

@@ -14,7 +14,6 @@ pub(crate) enum MaybeTls<T> {
     Tls(Box<T>),
 }
 
-/// Evaluates an expression for either variant.
 macro_rules! either {
     ($stream:expr, $inner:ident => $body:expr) => {
         match $stream {

@@ -117,7 +117,7 @@ impl WebhookRelay {
         Ok((bytes, reserved))
     }
 
-    /// Retries until it is cancelled, because Git servers do not repeat a failed delivery.
+    /// Retries until the caller times out, because Git servers do not resend a failed webhook.
     async fn deliver(&self, message: WebhookRequest) -> Option<WebhookResponse> {
         let node = self.node.as_ref()?;
         let _call = self.calls.acquire().await.ok()?;

@@ -72,7 +72,7 @@ async fn next_data(response: &mut Response<Incoming>) -> Bytes {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn both_sides_of_a_call_stream_at_once_and_trailers_pass_both_ways() {
+async fn request_and_response_bodies_overlap_and_trailers_pass_both_ways() {
     let upstream = MockUpstream::with_protocol(1, Protocol::Http2).await;
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut client = client(&ingress).await;
@@ -129,7 +129,7 @@ async fn an_http_1_client_reaches_an_http_2_upstream() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_requests_share_few_connections_and_are_all_counted() {
+async fn many_requests_share_few_connections_and_keep_the_upstream_busy() {
     const CALLS: usize = 150;
     let (upstream, next) = (
         MockUpstream::with_protocol(1, Protocol::Http2).await,
@@ -173,7 +173,7 @@ async fn many_requests_share_few_connections_and_are_all_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_grpc_client_gets_unavailable_without_upstreams() {
+async fn a_grpc_client_gets_unavailable_if_the_upstream_is_down() {
     let mut upstream = MockUpstream::with_protocol(1, Protocol::Http2).await;
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     upstream.kill().await;
@@ -190,7 +190,7 @@ async fn a_grpc_client_gets_unavailable_without_upstreams() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pool_can_override_the_response_timeout() {
+async fn an_upstream_group_can_have_its_own_response_timeout() {
     for protocol in [Protocol::Http1, Protocol::Http2] {
         let upstream = MockUpstream::with_protocol(1, protocol).await;
         let mut table = table(1, &[&upstream]);
@@ -215,7 +215,6 @@ pub(super) async fn manual_upstream(protocol: Protocol) -> (TcpListener, wire::R
     (listener, routes)
 }
 
-/// Returns RST_STREAM with NO_ERROR for stream 1.
 fn reset_without_error() -> Vec<u8> {
     frame(RST_STREAM, 0, 1, &0u32.to_be_bytes())
 }

@@ -23,7 +23,7 @@ fn is_long() -> bool {
     std::env::var_os("FLEET_LONG").is_some()
 }
 
-/// Returns whether all these programs and absolute paths exist. Otherwise the test is skipped.
+/// Returns whether all these programs and absolute paths exist. If not, prints `SKIPPED`.
 fn installed(names: &[&str]) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let exists = |name: &&str| std::env::split_paths(&path).any(|dir| dir.join(name).exists());

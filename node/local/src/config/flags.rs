@@ -1,9 +1,8 @@
 //! The command line of `fleetd`. An absent flag is `None`, so that the settings file can supply it.
 //! docs/settings.md is generated from the help texts.
 //!
-//! A resource is a database or cache that fleet runs for an app. The "packages" of a node are the
-//! programs that are installed on it, such as Debian's PostgreSQL. `RACK` is an environment
-//! variable.
+//! In these texts, a resource is a database or cache that fleet runs for an app, a node's
+//! "packages" are its installed programs, and `RACK` is an environment variable.
 
 use std::num::NonZeroU16;
 use std::path::PathBuf;

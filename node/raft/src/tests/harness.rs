@@ -260,8 +260,8 @@ impl Node {
         }
     }
 
-    /// Proposes, and retries refusals, which a loaded machine can cause. Any other error, such as
-    /// an unknown outcome, fails the test. While nodes are being killed, use
+    /// Proposes, and retries on `Unavailable`, which a loaded machine can cause. Any other error,
+    /// such as an unknown outcome, fails the test. While nodes are being killed, use
     /// `propose_until_applied`.
     pub(super) async fn propose(&self, text: &str) -> u64 {
         wait_until(|| async {
@@ -275,7 +275,6 @@ impl Node {
         .await
     }
 
-    /// Waits for a linearizable read.
     pub(super) async fn read_barrier(&self) -> u64 {
         wait_until(|| async { self.handle.read_barrier().await.ok() }).await
     }
@@ -309,7 +308,6 @@ impl Node {
             .unwrap();
     }
 
-    /// Stops the node gracefully.
     pub(super) async fn shutdown(mut self) {
         self.server.close();
         tokio::time::timeout(TIMEOUT, self.consensus.shutdown())
@@ -363,7 +361,7 @@ impl Cluster {
         self.nodes[id as usize - 1].take().unwrap().kill().await;
     }
 
-    /// Stops all nodes and waits for their databases to close. RocksDB aborts a process that exits
+    /// Kills all nodes and waits for their databases to close. RocksDB aborts a process that exits
     /// while a database is still closing.
     pub(super) async fn stop(self) {
         for node in self.nodes.into_iter().flatten() {
@@ -438,7 +436,6 @@ pub(super) async fn set_voters(leader: &Node, ids: &[u64]) {
     .await;
 }
 
-/// Polls `attempt` until it returns a value.
 pub(super) async fn wait_until<T, F: Future<Output = Option<T>>>(
     mut attempt: impl FnMut() -> F,
 ) -> T {

@@ -156,7 +156,7 @@ async fn one_intact_copy_repairs_a_damaged_majority() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_snapshot_is_fetched_from_the_running_cluster() {
+async fn a_damaged_snapshot_is_replaced_from_the_running_cluster() {
     let mut cluster = Cluster::start().await;
     let index = cluster.node(1).propose("first").await;
     cluster.wait_for_equal_states(index).await;
@@ -192,7 +192,7 @@ async fn a_single_node_continues_after_damage_beyond_the_mark() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn recovery_reports_the_loss_before_during_and_after_a_rebuild() {
+async fn read_stored_state_reports_the_loss_before_during_and_after_a_rebuild() {
     let (fixture, victim) = stopped_node_with_three_entries().await;
     damage_victim(&fixture, victim + 1);
     let check = || {

@@ -22,7 +22,6 @@ pub(crate) enum Purpose {
     Forward,
 }
 
-/// The connections to one node.
 struct Target {
     address: String,
     channels: HashMap<Purpose, Channel>,

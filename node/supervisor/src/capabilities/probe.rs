@@ -32,7 +32,7 @@ pub(in super::super) fn probe(hierarchy: &Result<Hierarchy, CgroupError>) -> Cap
         landlock_abi: sys::landlock_abi(),
         seccomp: sys::has_seccomp(),
         own_uids: root
-            && maps_every_uid(&fs::read_to_string("/proc/self/uid_map").unwrap_or_default()),
+            && maps_a_million_uids(&fs::read_to_string("/proc/self/uid_map").unwrap_or_default()),
         user_namespaces: sys::may_create_user_namespace(),
         // Adoption: a restarted supervisor takes over processes that are not its children.
         exit_status_after_adoption: sys::keeps_exit_status(),
@@ -41,8 +41,7 @@ pub(in super::super) fn probe(hierarchy: &Result<Hierarchy, CgroupError>) -> Cap
                 .inspect_err(|error| tracing::info!(%error, "port redirects are not supported"))
                 .is_ok()
         }),
-        // This version can record which volumes and GPUs a process uses. It needs no kernel
-        // feature.
+        // Recording which volumes and GPUs a process uses needs no kernel feature.
         claims: true,
         cgroup_problem: hierarchy
             .as_ref()
@@ -53,7 +52,7 @@ pub(in super::super) fn probe(hierarchy: &Result<Hierarchy, CgroupError>) -> Cap
 
 /// Returns whether uids up to one million exist. In a user namespace, root has only the mapped
 /// uids, usually 65,536.
-fn maps_every_uid(uid_map: &str) -> bool {
+fn maps_a_million_uids(uid_map: &str) -> bool {
     uid_map.lines().any(|line| {
         let fields: Vec<u64> = line
             .split_whitespace()
@@ -68,9 +67,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn root_of_a_container_may_have_few_uids() {
-        assert!(maps_every_uid("         0          0 4294967295\n"));
-        assert!(!maps_every_uid("         0     100000      65536\n"));
-        assert!(!maps_every_uid("      1000       1000          1\n"));
+    fn only_a_large_uid_map_from_0_is_enough() {
+        assert!(maps_a_million_uids("         0          0 4294967295\n"));
+        assert!(!maps_a_million_uids("         0     100000      65536\n"));
+        assert!(!maps_a_million_uids("      1000       1000          1\n"));
     }
 }

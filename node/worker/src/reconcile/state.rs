@@ -55,7 +55,7 @@ pub(crate) struct WorkerState {
     changed_links: BTreeSet<FrontendId>,
     statuses: BTreeMap<FrontendId, Arc<FrontendStatus>>,
     /// The time until which singletons (frontends that must never run twice) may run. `None` until
-    /// the leader confirms this node.
+    /// the leader acknowledges a heartbeat.
     lease: Option<Instant>,
     dirty: bool,
 }
@@ -284,8 +284,8 @@ impl WorkerState {
         Arc::new(self.statuses.clone().into_iter().chain(invalid).collect())
     }
 
-    /// Returns whether the state has changed since [`WorkerState::clear_dirty`]. If so, it must be
-    /// written before any action is executed or any status is published.
+    /// Returns whether the state must be written to the ledger before any action is executed or any
+    /// status is published.
     pub(crate) fn is_dirty(&self) -> bool {
         self.dirty
     }
@@ -363,7 +363,6 @@ impl WorkerState {
         }
     }
 
-    /// Updates the status of one frontend.
     fn refresh(&mut self, id: FrontendId) {
         let status = self
             .frontends

@@ -23,7 +23,7 @@ const READ: &[&str] = &[
     "/run/resolvconf",
 ];
 
-/// All users share this directory, and its files outlive their processes.
+/// All uids share this directory, and its files outlive their processes.
 pub(super) const SHARED_MEMORY: &str = "/dev/shm";
 
 const WRITE: &[&str] = &[
@@ -62,7 +62,7 @@ pub(super) fn sandbox(code: &Path, private_dirs: &PrivateDirs, bind_tcp: Vec<u16
 pub(super) enum Owner {
     Frontend(FrontendId),
     Build(BuildKey),
-    /// The exclusive user of a volume, such as a database.
+    /// A process, such as a database, that uses a volume exclusively.
     Volume(VolumeId),
     /// The frontends of `APP/ENVIRONMENT` that use volumes, but none exclusively.
     Environment(String),

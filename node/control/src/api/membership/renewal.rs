@@ -49,9 +49,9 @@ pub(super) async fn issue(
     Ok(certificate)
 }
 
-/// Renews an expired certificate. That certificate names the node, and the node's public key in the
-/// state authenticates the caller. The new certificate is for that same key, so a replayed request
-/// is of no use without the private key.
+/// Renews an expired certificate. That certificate names the node, and the caller must prove that
+/// it has the key recorded for that node. The new certificate is for that same key, so a replayed
+/// request is of no use without the private key.
 pub(super) async fn renew_expired(
     context: &Context,
     request: RenewExpiredRequest,
@@ -75,7 +75,7 @@ pub(super) async fn renew_expired(
     })
 }
 
-/// Returns the node of a certificate that is valid except for its dates.
+/// Returns the node of an expired but otherwise valid certificate. Fails if it is still valid.
 fn expired_node(context: &Context, expired: &NodeCertificate) -> Result<NodeId, Status> {
     let credentials = context.node.trust.credentials();
     let certificate = CertificateDer::from(&*expired.certificate);

@@ -1,5 +1,5 @@
-//! Generates commands and results of every kind. The set of names is small, so that the commands of
-//! a sequence often refer to the same objects.
+//! Generates commands and their results. The set of names is small, so that the commands of a
+//! sequence often refer to the same objects.
 
 mod access;
 mod backups;

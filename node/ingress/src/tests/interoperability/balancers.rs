@@ -15,7 +15,7 @@ use crate::tests::raw_connection::RawConnection;
 use crate::tests::upstreams::{EARLY_HINTS, FINAL_RESPONSE};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn haproxy_reports_the_tls_that_it_terminates() {
+async fn x_forwarded_proto_shows_whether_haproxy_terminated_tls() {
     if !installed(&["haproxy", "curl"]) {
         return;
     }
@@ -66,7 +66,7 @@ async fn haproxy_reports_the_tls_that_it_terminates() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nginx_passes_on_a_response_that_has_early_hints() {
+async fn the_final_response_after_early_hints_passes_through_nginx() {
     if !installed(&["nginx"]) {
         return;
     }

@@ -16,7 +16,7 @@ pub(crate) struct Nginx {
 }
 
 impl Nginx {
-    /// Returns `None` if nginx is not installed.
+    /// Returns `None` if nginx is not installed or does not start listening.
     pub(super) fn in_front_of(backend: SocketAddr) -> Option<Self> {
         let program = ["/usr/sbin/nginx", "/usr/local/sbin/nginx", "/usr/bin/nginx"];
         let program = program.into_iter().find(|path| Path::new(path).exists())?;

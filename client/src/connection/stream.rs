@@ -9,9 +9,13 @@ use super::attempt::{AttemptError, FailedAttempts, with_deadline};
 use super::{Connection, MAX_BACKOFF, MIN_BACKOFF, Method};
 use crate::failure::{Failure, Result};
 
-/// How long after a stream's last message the client keeps trying to reopen it. This covers an
-/// election and the restart of a node's control plane.
+/// How long the client keeps trying to reopen a stream. This covers an election and the restart of
+/// a node's control plane.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A stream that breaks sooner than this, and without a message, counts as a failed attempt to
+/// reopen it: the timeout does not start again.
+const MIN_WORKING_TIME: Duration = Duration::from_secs(10);
 
 /// Whether to keep reading a stream.
 #[derive(Debug)]
@@ -47,7 +51,9 @@ impl Connection {
                 let call = method.invoke(channel, self.request(request.clone()));
                 with_deadline(deadline, call).await
             };
-            let error = match open_stream.await {
+            let opened = open_stream.await;
+            let opened_at = Instant::now();
+            let error = match opened {
                 Err(error) => error,
                 Ok(mut stream) => loop {
                     let received = match end {
@@ -67,6 +73,9 @@ impl Connection {
                     }
                 },
             };
+            if opened_at.elapsed() >= MIN_WORKING_TIME {
+                (deadline, backoff) = (next_deadline(), MIN_BACKOFF);
+            }
             failed_attempts.record(error)?;
             self.next_address().await;
             if Instant::now() + backoff >= deadline {

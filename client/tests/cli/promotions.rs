@@ -52,7 +52,7 @@ async fn a_broken_stream_is_reopened_without_promoting_again() {
     {
         let mut script = fake.script.lock().unwrap();
         // The first stream has no final line, as if the node had failed.
-        let first = vec![step_line(1, "system/myapp", "Status: Running => Pending")];
+        let first = vec![step_line(3, "system/myapp", "Status: Running => Pending")];
         let rest = vec![
             step_line(5, "system/myapp", "Status: Pending => Updating"),
             final_line(ProgressOutcome::Ok, "done"),
@@ -65,7 +65,7 @@ async fn a_broken_stream_is_reopened_without_promoting_again() {
     assert_eq!(
         outcome.output,
         "Promoting RCDEFGHIJK...\n\
-         2019-01-01T00:00:01Z system/myapp Status: Running => Pending\n\
+         2019-01-01T00:00:03Z system/myapp Status: Running => Pending\n\
          2019-01-01T00:00:05Z system/myapp Status: Pending => Updating\n\
          OK\n"
     );
@@ -74,8 +74,8 @@ async fn a_broken_stream_is_reopened_without_promoting_again() {
         .iter()
         .map(|wait| wait.target.as_ref().unwrap().since_index)
         .collect();
-    // 41 is the Raft log index of both the promotion and the first line.
-    assert_eq!(since, [41, 41], "resumed at the last index seen");
+    // The promotion has the Raft log index 41, and the first line 43.
+    assert_eq!(since, [41, 42], "resumed just before the last index seen");
     let calls = fake.calls();
     assert_eq!(calls.len(), 1, "the promotion is requested once");
 }

@@ -55,6 +55,7 @@ mod ports_changed;
 mod power_loss;
 mod promotion_survives;
 mod protocols;
+mod quiet_stream;
 mod quorum_lost;
 mod reflection;
 mod refusals;

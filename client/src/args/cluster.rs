@@ -79,7 +79,7 @@ pub struct BackupArgs {
     /// Output file; write ./schedule or ./list for a file of that name
     #[arg(required = true)]
     pub file: Option<PathBuf>,
-    /// Include the artefacts of all builds
+    /// Include the artefacts of builds and the snapshots of data
     #[arg(long)]
     pub with_artefacts: bool,
 }

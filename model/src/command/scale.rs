@@ -117,7 +117,7 @@ fn refuse_count_for_agent(
         format!("{service} is an agent: it runs once on every node it may run on, not by a count"),
     )
     .hint(format!(
-        "choose its nodes by their labels: services.{service}.nodeSelector in the manifest"
+        "choose its nodes by their labels: services.{service}.nodeSelectorLabels in the manifest"
     )))
 }
 

@@ -43,7 +43,7 @@ pub(crate) struct NoQuorum(#[from] ReadError);
 
 impl From<NoQuorum> for Status {
     fn from(error: NoQuorum) -> Self {
-        unavailable(&error.to_string())
+        no_quorum(&error.to_string())
     }
 }
 
@@ -76,7 +76,7 @@ fn status_code(code: Code) -> tonic::Code {
 fn not_proposed(error: &ProposeError) -> Status {
     let message = error.to_string();
     match error {
-        ProposeError::Unavailable { .. } => unavailable(&message),
+        ProposeError::Unavailable { .. } => no_quorum(&message),
         ProposeError::Unknown { .. } => {
             let hint = "the command may still take effect; repeat it with the same request id, or check its result";
             with_reason(
@@ -95,14 +95,19 @@ fn not_proposed(error: &ProposeError) -> Status {
     }
 }
 
-/// The call had no effect and can be retried. Reason and hint always blame a missing quorum.
+/// The call had no effect and can be retried, on this or another node.
 pub(super) fn unavailable(message: &str) -> Status {
+    with_reason(tonic::Code::Unavailable, "UNAVAILABLE", message, "")
+}
+
+/// Like [`unavailable`], where the cause is that no leader with a quorum was reached.
+pub(super) fn no_quorum(message: &str) -> Status {
     let hint = "a majority of the control nodes must be up; running frontends are not affected; use --stale to read without a quorum";
     with_reason(tonic::Code::Unavailable, "NO_QUORUM", message, hint)
 }
 
 pub(super) fn leader_changed() -> Status {
-    unavailable("the leader changed; try again")
+    no_quorum("the leader changed; try again")
 }
 
 /// Rejects a request that is invalid in any state.

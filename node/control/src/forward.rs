@@ -8,7 +8,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use crate::{context::Context, errors::unavailable};
+use crate::{context::Context, errors::no_quorum};
 
 /// Connects to the leader. Returns `None` if this node is the leader.
 pub(super) async fn leader(context: &Context) -> Result<Option<Channel>, Status> {
@@ -17,7 +17,7 @@ pub(super) async fn leader(context: &Context) -> Result<Option<Channel>, Status>
         return Ok(None);
     }
     let Some(peer) = leadership.leader else {
-        return Err(unavailable("the cluster has no leader at the moment"));
+        return Err(no_quorum("the cluster has no leader at the moment"));
     };
     let expected = ExpectedPeer::Node(peer.id);
     connect(context, &peer.address, expected).await.map(Some)
@@ -28,7 +28,7 @@ pub(super) async fn leader(context: &Context) -> Result<Option<Channel>, Status>
 pub(super) fn relayed(status: Status) -> Status {
     let lost = status.source().is_some() || status.message().contains("h2 protocol error");
     if lost {
-        unavailable("the connection to the leader was lost; try again")
+        no_quorum("the connection to the leader was lost; try again")
     } else {
         status
     }
@@ -48,7 +48,7 @@ pub(super) async fn connect(
         .keep_alive_timeout(Duration::from_secs(2))
         .keep_alive_while_idle(true);
     let channel = context.node.trust.connect(&endpoint, expected).await;
-    channel.map_err(|error| unavailable(&format!("failed connecting to {address}: {error}")))
+    channel.map_err(|error| no_quorum(&format!("failed connecting to {address}: {error}")))
 }
 
 #[cfg(test)]

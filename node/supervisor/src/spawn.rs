@@ -95,7 +95,8 @@ impl ExecError {
             }
             (Step::Directory, _) => format!("working directory {cwd} cannot be entered: {error}"),
             (step, _) => {
-                format!("{program:?} was not executed: {step:?} failed: {error}").to_lowercase()
+                let cause = format!("{step:?} failed: {error}").to_lowercase();
+                format!("{program:?} was not executed: {cause}")
             }
         }
     }

@@ -84,19 +84,6 @@ pub enum OpenError {
     Start(String),
 }
 
-impl OpenError {
-    /// Only tests use this: `fleetd` exits with 1 after any of these errors.
-    pub fn exit_code(&self) -> u8 {
-        match self {
-            OpenError::Wiped { .. }
-            | OpenError::Foreign { .. }
-            | OpenError::LostTail { .. }
-            | OpenError::Unrepairable(_) => 3,
-            _ => 1,
-        }
-    }
-}
-
 /// A proposal was not applied, or its outcome is unknown.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {

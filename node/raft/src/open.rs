@@ -64,8 +64,7 @@ impl Consensus {
     /// Starts a node on its existing store, and repairs the store if it is damaged.
     ///
     /// # Errors
-    /// If the store is missing, belongs to another node, or cannot be repaired. See
-    /// [`OpenError::exit_code`].
+    /// If the store is missing, belongs to another node, or cannot be repaired.
     pub async fn open(options: Options, machine: impl StateMachine) -> Result<Self, OpenError> {
         let io = open_database(&options, salvage::open).await?;
         Self::start(options, io, machine).await

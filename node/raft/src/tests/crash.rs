@@ -348,7 +348,6 @@ async fn a_disk_that_lost_durable_entries_is_refused() {
         .err()
         .expect("started with a shorter log than it had");
     assert!(matches!(error, OpenError::LostTail { .. }), "{error}");
-    assert_eq!(error.exit_code(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

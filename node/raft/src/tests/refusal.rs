@@ -22,7 +22,6 @@ async fn a_wiped_disk_is_refused() {
         matches!(error, OpenError::Wiped { node_id: 1, .. }),
         "{error}"
     );
-    assert_eq!(error.exit_code(), 3);
     assert!(
         !fixture.log_dir().exists(),
         "refusing must leave nothing behind"
@@ -76,7 +75,6 @@ async fn a_foreign_disk_is_refused() {
         ),
         "{error}"
     );
-    assert_eq!(error.exit_code(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

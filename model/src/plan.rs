@@ -60,7 +60,8 @@ use crate::{
 /// What the leader has observed since its election. It is not replicated.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observations {
-    /// When this leader began to receive reports. Timeouts count from here until the first report.
+    /// When this node became the leader. For a worker or ingress that has not reported to it yet,
+    /// timeouts count from this time.
     pub since: Time,
     /// The time of each worker's last heartbeat.
     pub workers: BTreeMap<NodeId, Time>,

@@ -12,7 +12,7 @@ use fleet_cluster_tests::scaling::{
 };
 use fleet_cluster_tests::wait;
 
-/// In requests per second, like `RPS`, the autoscaler's target for one frontend.
+/// The total load in requests per second. `RPS` is the autoscaler's target for one frontend.
 const LOW_RATE: u32 = 20;
 const HIGH_RATE: u32 = 400;
 

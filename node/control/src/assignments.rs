@@ -184,12 +184,12 @@ fn service_assignment(
     let environment = state.environments.get(&key.environment);
     let mut process_variables = manifest.variables_of(name, variables);
     process_variables.extend(link::variables(build, manifest, name, variables));
-    let release = Dependencies {
+    let resources = Dependencies {
         environment: &key.environment,
         manifest,
         variables,
     };
-    process_variables.extend(release.variables(state, name, build.has_own_network(name)));
+    process_variables.extend(resources.variables(state, name, build.has_own_network(name)));
     Some(Assignment {
         app: key.environment.app.to_string(),
         environment: key.environment.name.to_string(),

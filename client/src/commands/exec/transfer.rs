@@ -19,10 +19,10 @@ use crate::session::Session;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Runs `argv` in the remote process (such as a database) named `target`, with `source` as its
-/// input and `destination` as its output, and returns the number of bytes that it read and wrote.
-/// If the command fails, its standard error becomes the error message. Otherwise its standard error
-/// is printed as warnings.
+/// Runs `argv` next to `target` (a frontend or a resource), as `fleet exec` does, with `source` as
+/// its input and `destination` as its output, and returns the number of bytes that it read and
+/// wrote. If the command fails, its standard error becomes the error message. Otherwise its
+/// standard error is printed as warnings.
 pub(crate) async fn run(
     session: &mut Session,
     target: &str,

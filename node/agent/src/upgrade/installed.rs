@@ -78,7 +78,7 @@ impl Upgrades {
         }
     }
 
-    /// Waits until a restart is requested and the installed binary can run.
+    /// Waits for a restart request. Discards each request at which the installed binary cannot run.
     pub(crate) async fn wait_for_restart_request(&self) {
         loop {
             let is_requested = tokio::select! {

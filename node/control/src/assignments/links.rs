@@ -101,13 +101,13 @@ fn links(state: &State, group: &LinkGroup, id: FrontendId) -> Option<Vec<Link>> 
             (job.build(state)?, job.manifest(state)?, variables)
         }
     };
-    let release = Dependencies {
+    let resources = Dependencies {
         environment: &group.release.environment,
         manifest: &manifest,
         variables,
     };
     let mut links = match build.has_own_network(&group.service) {
-        true => release.links(state, &group.service),
+        true => resources.links(state, &group.service),
         false => Vec::new(),
     };
     links.extend(group.links(state, build, &manifest));

@@ -31,7 +31,7 @@ impl Api {
         let bearer = Bearer(
             format!("Bearer {}", credentials.operator_token)
                 .parse()
-                .context("a token is ASCII")?,
+                .context("the token is not ASCII")?,
         );
         let tls = pinned_client_config(&[credentials.ca_fingerprint.parse()?])?;
         let endpoint = Endpoint::from_shared(format!("https://{address}"))?

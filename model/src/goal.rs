@@ -157,6 +157,7 @@ fn drained(state: &State, id: NodeId) -> Progress {
     Progress::pending("draining", 0, remaining.len() as u32)
 }
 
+/// The messages say "release", because `fleet release create` calls a build that.
 fn build(state: &State, id: &BuildId) -> Progress {
     match state.builds.get(id).map(|build| (build, &build.status)) {
         None => Progress::Failed("the release was destroyed".to_owned()),
@@ -262,9 +263,9 @@ fn count(state: &State, key: &LoadedKey) -> Progress {
         return Progress::Failed("the release was unloaded".to_owned());
     };
     let desired: u32 = loaded.desired.values().sum();
-    let live = state.frontends_of(key).count() as u32;
+    let existing = state.frontends_of(key).count() as u32;
     let progress = warm_up::of(state, key);
-    if progress.is_warm() && live == desired {
+    if progress.is_warm() && existing == desired {
         return Progress::Reached(format!(
             "{desired} frontends of {} are healthy",
             state.release_label(&key.release)

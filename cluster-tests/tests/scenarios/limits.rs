@@ -133,7 +133,7 @@ async fn failure_reports_larger_than_a_raft_log_entry_are_recorded() -> Result<(
 async fn the_harness_removes_the_cgroups_of_a_node_that_is_off() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let node = &cluster.nodes[0];
-    let mut cgroups = wait::until("an ingress", async || node.cgroups()).await?;
+    let mut cgroups = wait::until("the node's cgroups", async || node.cgroups()).await?;
     // Ignores cgroups that systemd has delegated: systemd removes those, not the harness.
     cgroups.retain(|cgroup| !cgroup.to_string_lossy().contains(".slice"));
     if cgroups.is_empty() {

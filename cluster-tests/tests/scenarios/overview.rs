@@ -67,6 +67,7 @@ async fn explains_a_crash(cluster: &Cluster, cli: &Cli) -> Result<()> {
     })
     .await?;
     let why = cli.ok(&["why", &name]).await?.stdout;
+    // `why` lists the newest event first.
     let (_, earlier) = why.rsplit_once("SIGKILL").context(why.clone())?;
     ensure!(earlier.contains("placed on"), "{why}");
     ensure!(

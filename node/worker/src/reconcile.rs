@@ -18,8 +18,8 @@
 //! Invariants:
 //! - Each frontend has at most one executor call in flight (a health check may overlap a stop).
 //! - A frontend is not started while a process with its id may be running.
-//! - No frontend is stopped because the control plane is unreachable. Only the supervisor stops
-//!   singletons, when their lease expires.
+//! - This loop stops no frontend because the control plane is unreachable. Singletons do stop in
+//!   that case: the supervisor stops them when their lease expires.
 
 mod action;
 mod end;

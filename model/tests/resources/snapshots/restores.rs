@@ -275,7 +275,10 @@ fn a_resource_without_a_dump_tool_gets_its_files_back_with_their_password() {
         ..Selection::default()
     })
     .unwrap();
-    assert!(shop.state().resources.is_empty(), "files need no database");
+    assert!(
+        shop.state().resources.is_empty(),
+        "files are restored before the resource is created"
+    );
     shop.run_all_transfers();
     assert!(matches!(shop.restore_progress(), Progress::Reached(_)));
     assert_eq!(shop.main().password, password);

@@ -124,7 +124,9 @@ fn limit(limit: Limit) -> Option<v1::RequestLimit> {
 
 fn previous(state: &State, environment: &Environment) -> v1::PreviousRelease {
     let (status, id) = match &environment.previous {
+        // No release was ever active.
         Previous::Never => (PreviousReleaseState::Never, None),
+        // The active release is the first one, or the one before it was unloaded.
         Previous::None => (PreviousReleaseState::None, None),
         Previous::Release(id) => (PreviousReleaseState::Release, Some(id)),
     };

@@ -119,6 +119,7 @@ impl fmt::Display for Hold {
             ),
             Self::NothingReady => f.write_str("no frontend is ready to be measured"),
             Self::MissingExternalMetric => f.write_str("the external metric has no recent value"),
+            // None of the autoscaling targets applies to this service.
             Self::NoTarget => f.write_str("no target can be measured"),
         }
     }

@@ -40,7 +40,8 @@ pub(crate) struct Proxy {
     /// The quota for growing HTTP/2 receive windows.
     pub(crate) http2_window_quota: Quota,
     pub(crate) buffers: Buffers,
-    /// Connects directly to the containers on this node.
+    /// Gets sockets that are already connected inside this node's containers from their port
+    /// proxies, so that requests bypass those.
     pub(crate) handoff: Handoff,
     /// Passes the webhooks of Git servers to a control node.
     pub(crate) webhooks: WebhookRelay,

@@ -277,7 +277,7 @@ fn earliest<const N: usize>(
 fn deadline_message(health: &Health, check: &HealthCheck) -> String {
     let seconds = check.start_deadline.as_secs_f64();
     let problem = match &check.kind {
-        CheckKind::Http => format!("did not answer GET {}", check.path),
+        CheckKind::Http => format!("did not pass the health check GET {}", check.path),
         CheckKind::Grpc => "did not pass the gRPC health check".to_owned(),
         CheckKind::Tcp => "did not accept a connection".to_owned(),
         CheckKind::Command => "did not pass HEALTHCHECK".to_owned(),

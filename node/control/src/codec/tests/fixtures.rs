@@ -1,5 +1,5 @@
-//! Checks the protobuf field numbers of the replicated data against bytes that version 0.2.0 wrote
-//! with prost.
+//! Checks the protobuf field numbers of the replicated data against bytes that a development build
+//! of fleet 0.2.0 wrote with prost.
 //!
 //! The files contain generated values of every command and result, and several states. They never
 //! change. If a test fails, a field was renumbered or removed, or its type was changed.

@@ -170,7 +170,7 @@ async fn a_frontend_that_never_becomes_healthy_is_stopped_and_fails() {
         .await
         .unwrap();
     let failed = wait_for_phase(&reconciler, 1, Phase::Failed).await;
-    let expected = "did not answer GET /health within 0.3 s of its start: answered with status 500";
+    let expected = "did not pass the health check GET /health within 0.3 s of its start: answered with status 500";
     assert_eq!(failed.reason, expected);
     assert!(node.machine.running.lock().unwrap().is_empty());
 }

@@ -46,8 +46,8 @@ pub fn totals(campaign: &Campaign) -> String {
     text
 }
 
-/// Returns the cost and the minutes over the latency goal of each autoscaler at several target
-/// utilisations (set points), and marks the Pareto front.
+/// Returns the cost and the missed minutes of each autoscaler at several target utilisations (set
+/// points), and marks the Pareto front.
 pub fn set_points(campaign: &Campaign) -> String {
     let mut text = String::new();
     let scores: Vec<Score> = campaign
@@ -112,9 +112,9 @@ pub fn ratio(campaign: &Campaign, one: Contender, other: Contender) -> Ratio {
         .iter()
         .map(|name| (campaign.score(name, one), campaign.score(name, other)))
         .collect();
-    // A minute is missed if it violates the latency goal. A trace in which neither autoscaler
-    // missed a minute is skipped. If only one of them missed none, a minute is added to both, to
-    // avoid a zero in the ratio.
+    // A minute is missed if it violates the latency goal or has a refused request. A trace in which
+    // neither autoscaler missed a minute is skipped. If only one of them missed none, a minute is
+    // added to both, to avoid a zero in the ratio.
     let missed: Vec<f64> = pairs
         .iter()
         .map(|(one, other)| (one.violated_minutes, other.violated_minutes))

@@ -248,8 +248,8 @@ impl Edit<'_> {
 
     fn set_remote(&mut self, remote: Option<Remote>) {
         self.record(match &remote {
-            Some(remote) => format!("repository of {} set to {}", self.app, remote.url),
-            None => format!("repository of {} removed", self.app),
+            Some(remote) => format!("remote repository of {} set to {}", self.app, remote.url),
+            None => format!("remote repository of {} unset", self.app),
         });
         self.repository.remote = remote;
     }
@@ -259,7 +259,7 @@ impl Edit<'_> {
         if !current
             .is_some_and(|remote| remote.url == fetched_remote.url && remote.host_key.is_none())
         {
-            return Err(Rejection::stale("the repository"));
+            return Err(Rejection::stale("the remote repository"));
         }
         self.record(format!("host key of {} stored", fetched_remote.url));
         self.repository.remote = Some(fetched_remote);
@@ -298,7 +298,7 @@ impl Edit<'_> {
 
     fn request_fetch(&mut self, branch: BranchName) -> Result<(), Rejection> {
         if self.repository.remote.is_none() {
-            let message = format!("app {} has no repository", self.app);
+            let message = format!("app {} has no remote repository", self.app);
             let hint = format!("fleet config repo URL -a {}", self.app);
             return Err(Rejection::new(Code::NotReady, message).hint(hint));
         }
@@ -316,7 +316,7 @@ impl Edit<'_> {
             branch.fetched = result.clone().ok().or(branch.fetched.take());
         }
         let message = match result {
-            Err(error) => format!("cannot build branch {name}: {error:.MAX_ERROR$}"),
+            Err(error) => format!("cannot fetch or build branch {name}: {error:.MAX_ERROR$}"),
             Ok(commit) => format!("fetched branch {name} at {commit:.7}"),
         };
         for key in self.state.environments_tracking(self.app, name) {

@@ -211,9 +211,8 @@ fn create_token(
     if !(1..=MAX_TOKEN_USES).contains(&requested.uses) {
         return invalid(format!("a join token has 1 to {MAX_TOKEN_USES} uses"));
     }
-    // The message omits the lower limit, but it is stored and so cannot change.
     if requested.ttl.0 == 0 || requested.ttl > MAX_TOKEN_TTL {
-        return invalid("a join token is valid for at most 168h".to_owned());
+        return invalid("the lifetime of a join token must be above 0 and at most 168h".to_owned());
     }
     remove_old_tokens(state);
     if state.trust.tokens.len() >= MAX_TOKENS {

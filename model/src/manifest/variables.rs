@@ -5,7 +5,7 @@
 //! manifest declares none at all, every service receives every variable.
 //!
 //! System variables, such as `PORT`, are those that fleet sets for every frontend. A service's
-//! `links` name other services, each of which has a variable such as `MY_API_URL`.
+//! `links` name other services, whose URLs it receives in variables: `MY_API_URL` for `my-api`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -43,8 +43,7 @@ pub enum OpenError {
         cluster_id: String,
         node_id: u64,
     },
-    /// Something on disk is damaged, or was written by a newer version.
-    #[error("the store in {dir} is damaged: {what}")]
+    #[error("the store in {dir} is damaged or was written by a newer version: {what}")]
     Corrupt {
         dir: PathBuf,
         /// What was being read, and how it failed.
@@ -116,11 +115,9 @@ pub enum MembershipError {
         /// The leader, if this node knows it.
         leader: Option<Peer>,
     },
-    /// Another change is in progress, or a quorum has not yet confirmed the new leader.
-    #[error("another membership change is in progress")]
+    #[error("another membership change is in progress, or the leader is new; try again")]
     InProgress,
-    /// The node is not a member or, in a transfer of the leadership, not a voter.
-    #[error("node {id} is not a member")]
+    #[error("node {id} is not a member or, as the next leader, not a voter")]
     UnknownNode { id: u64 },
     /// The id is known at another address. Ids are never reused.
     #[error("node {id} is already a member at {address}")]

@@ -43,7 +43,7 @@ async fn order_and_renew(cluster: &Cluster, pebble: &Pebble, directory: &str) ->
     ensure!(log.matches("proxy: finalized").count() == 1);
 
     // The server suggests an immediate renewal of the first certificate. Only the second one gets a
-    // renewal window in the future, whose URL appears in the events.
+    // renewal window in the future, with an explanation URL that appears in the events.
     wait::until("the window of the renewed certificate", async || {
         let events = cluster.cli.ok(&["events"]).await?.stdout;
         ensure!(events.contains("https://ca.test/regular"), "{events}");

@@ -45,7 +45,7 @@ pub enum AutoscalingVerb {
         environment: String,
         seconds: u32,
     },
-    /// Set the scaling policy; `scale.targets` in the manifest overrides it
+    /// Set the scaling policy; scale.targets in the manifest overrides it
     Policy {
         #[arg(value_name = "ENV")]
         environment: String,

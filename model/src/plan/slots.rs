@@ -33,6 +33,8 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
     // Limits the new frontends while many workers are lost at once.
     let mut throttle = Throttle::of(state, draft.now);
     draining::enforce_deadlines(state, draft);
+    let draining_nodes = state.nodes.values().filter(|node| node.draining);
+    let draining_nodes: Vec<NodeId> = draining_nodes.map(|node| node.id).collect();
     for (key, loaded) in &state.loaded {
         let Some(environment) = state.environments.get(&key.environment) else {
             continue;
@@ -52,6 +54,7 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
             environment,
             key,
             loaded,
+            draining_nodes: &draining_nodes,
         };
         if rollout.is_none() {
             update_agent_counts(state, key, loaded, draft);
@@ -116,6 +119,8 @@ struct Reconciler<'a> {
     environment: &'a Environment,
     key: &'a LoadedKey,
     loaded: &'a Loaded,
+    /// Collected once per plan, so that a service does not scan all nodes.
+    draining_nodes: &'a [NodeId],
 }
 
 impl Reconciler<'_> {
@@ -142,9 +147,9 @@ impl Reconciler<'_> {
         &'b self,
         service: &'b ServiceName,
     ) -> impl Iterator<Item = u32> + 'b {
-        let drained = self.state.nodes.values().filter(|node| node.draining);
-        drained
-            .flat_map(|node| self.state.frontends_on(node.id))
+        self.draining_nodes
+            .iter()
+            .flat_map(|node| self.state.frontends_on(*node))
             .filter(move |f| f.loaded == *self.key && f.service == *service)
             .filter(|f| f.desired == Desired::Run)
             .map(|f| f.slot)

@@ -2,7 +2,7 @@
 //!
 //! Wall time is unreliable on a shared machine, so most rows report the CPU time of the proxy. All
 //! proxies have one worker thread and the same backend. Their runs alternate, and the medians are
-//! compared. The ingress is the one that `./dev build` produces.
+//! compared. The ingress is that of the release build.
 
 mod backend;
 mod connector;

@@ -231,7 +231,7 @@ async fn failovers() -> Result<()> {
 async fn ingress() -> Result<()> {
     let filter = std::env::args().nth(2).unwrap_or_default();
     println!("ingress: ./dev bench ingress {filter}");
-    println!("  one worker thread each; fleet as built by ./dev build");
+    println!("  one worker thread each; the release build of fleet");
     let mut has_header = false;
     ingress_bench::measure(&filter, |row, names| {
         if !std::mem::replace(&mut has_header, true) {

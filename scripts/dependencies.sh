@@ -77,7 +77,7 @@ ensure_acme_server() {
     install_packages pebble || say "pebble could not be installed: the ACME scenarios are skipped"
 }
 
-# For the Go example of docs/api.md.
+# For the Go example of docs/reference/api.md.
 ensure_api_client_tools() {
     local program missing=()
     command -v go >/dev/null || missing+=(golang-go)

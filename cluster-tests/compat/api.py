@@ -10,8 +10,8 @@ The last two exit 1 if they list anything. Needs the module google.protobuf, and
 import os, re, subprocess, sys, tempfile
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
 
-HOST = "control.fleet.internal"  # what every control node is called in its certificate (docs/security.md)
-# Typed by people and scripts, and listed by no help (docs/cli.md).
+HOST = "control.fleet.internal"  # what every control node is called in its certificate (docs/reference/security.md)
+# Typed by people and scripts, and listed by no help (docs/reference/cli.md).
 UNLISTED = [["fleet", *words.split()] for words in ("envs", "vars", "racks", "switch", "env healthcheck")]
 BY_NAME, BY_SYMBOL, LIST = 3, 4, 7  # questions of reflection
 

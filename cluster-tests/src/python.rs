@@ -23,7 +23,7 @@ pub const GRPC: Environment = Environment {
     modules: "grpc, grpc_reflection",
 };
 
-/// The packages that docs/api.md installs, and server reflection.
+/// The packages that docs/reference/api.md installs, and server reflection.
 pub const API_CLIENT: Environment = Environment {
     name: "python-api-client",
     packages: &[

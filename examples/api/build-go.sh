@@ -1,6 +1,6 @@
 #!/bin/sh
 # build-go.sh DIR [MAIN [PROTOC-OPTION]]: generates the Go code of the API and builds DIR/client.
-# docs/api.md lists the Debian packages that it needs.
+# docs/reference/api.md lists the Debian packages that it needs.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 mkdir -p "$1/src/example.com/client"

@@ -1,4 +1,4 @@
-"""A client of the fleet API: connecting, retries, errors, paging and watching. See docs/api.md.
+"""A client of the fleet API: connecting, retries, errors, paging and watching. See docs/reference/api.md.
 
 usage: FLEET_TOKEN=... client.py HOST:PORT CA-FILE NEW-APP
 """

@@ -1,4 +1,4 @@
-# docs/manifest.md describes all keys.
+# docs/reference/manifest.md describes all keys.
 services:
   # Without `scale`, the autoscaling limits of the environment apply.
   www:

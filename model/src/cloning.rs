@@ -1,4 +1,4 @@
-//! Clones: new environments with the settings and data of another one (docs/data.md).
+//! Clones: new environments with the settings and data of another one (docs/reference/data.md).
 //!
 //! The data is loaded by a [`crate::restore::Restore`], which also runs the app's saved SQL scripts
 //! on it and gives the data to the environment only if all succeed. Until then, the environment can

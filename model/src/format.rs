@@ -2,7 +2,7 @@
 //!
 //! A replica that skips a command or drops a field diverges. So a command is proposed only when the
 //! cluster has reached its level, and the level is raised only when every control node supports it
-//! (docs/compatibility.md).
+//! (docs/guides/upgrading.md).
 
 mod rules;
 pub(crate) mod v1_messages;

@@ -1,4 +1,4 @@
-//! Push to deploy: the branches of an app and the environments that track them (docs/deploying.md).
+//! Push to deploy: the branches of an app and the environments that track them (docs/reference/deploying.md).
 //!
 //! Nothing here refers to a node or a time, so neither a restore from a backup nor a correction of
 //! the clock needs to adjust this state.

@@ -1,4 +1,4 @@
-//! Jobs: processes that run one command of a release to completion (docs/deploying.md).
+//! Jobs: processes that run one command of a release to completion (docs/reference/deploying.md).
 //!
 //! A job starts at most once. Its worker first fetches the code and reports that it is ready, and
 //! starts the process only after that report is committed. Until then the job can move to another

@@ -1,4 +1,4 @@
-//! Resources: the databases and caches of an environment (docs/data.md).
+//! Resources: the databases and caches of an environment (docs/reference/data.md).
 //!
 //! A resource belongs to its environment, not to a release. It is created when a release or job (a
 //! process that runs once, such as that of `fleet run`) that declares it starts, and is removed

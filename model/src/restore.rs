@@ -1,4 +1,4 @@
-//! Restores: loading snapshots into new volumes (docs/data.md). A snapshot has one part for each
+//! Restores: loading snapshots into new volumes (docs/reference/data.md). A snapshot has one part for each
 //! resource (a database or cache) and volume.
 //!
 //! Each part is loaded into a temporary instance of the resource, or a temporary volume, that no

@@ -1,4 +1,4 @@
-//! Selects the process for `exec`, `cp`, `proxy`, `attach` and SSH (docs/deploying.md).
+//! Selects the process for `exec`, `cp`, `proxy`, `attach` and SSH (docs/reference/deploying.md).
 
 use std::{collections::BTreeSet, net::SocketAddr};
 

@@ -1,4 +1,4 @@
-//! Snapshots of the resources (databases and caches) and volumes of an environment (docs/data.md).
+//! Snapshots of the resources (databases and caches) and volumes of an environment (docs/reference/data.md).
 //! They are unrelated to Raft's snapshots, which contain the replicated state.
 //!
 //! A snapshot has one part for each resource or volume. The leader copies the parts one after the

@@ -98,7 +98,7 @@ impl Problem {
     }
 }
 
-/// The kinds of problems. docs/operating.md explains each.
+/// The kinds of problems. docs/reference/operating.md explains each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ProblemKind {
     NoLeader,

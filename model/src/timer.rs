@@ -1,4 +1,4 @@
-//! Timers: commands of the active release that run on a schedule (docs/deploying.md).
+//! Timers: commands of the active release that run on a schedule (docs/reference/deploying.md).
 //!
 //! One log entry both advances the [cursor](TimerState::cursor) of a timer and creates its jobs
 //! (the processes that run the command once), so a scheduled time runs once regardless of leader

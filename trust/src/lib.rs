@@ -4,7 +4,7 @@
 //! contains the node's id and roles. All connections between nodes use mutual TLS 1.3. A joining
 //! machine and the CLI know only the [`Fingerprint`] of the authority, from a [`JoinToken`] or from
 //! the CLI's saved connection settings. This crate authenticates callers, and the control process
-//! authorises them. See docs/security.md.
+//! authorises them. See docs/reference/security.md.
 
 mod accept;
 mod app;

@@ -21,7 +21,7 @@ pub enum ClusterVerb {
     /// Create a cluster on this machine from a backup
     #[command(
         after_help = "The cluster gets a new id and this machine a new node id; the old \
-                            nodes are not members. See docs/operating.md."
+                            nodes are not members. See docs/reference/operating.md."
     )]
     Restore {
         file: PathBuf,
@@ -32,7 +32,7 @@ pub enum ClusterVerb {
     /// Recover the cluster from this node after losing the majority
     #[command(
         after_help = "Refused while a quorum responds. Changes that only the lost nodes had received \
-                            are lost. See docs/operating.md."
+                            are lost. See docs/reference/operating.md."
     )]
     Recover {
         /// The node whose data is kept
@@ -45,7 +45,7 @@ pub enum ClusterVerb {
     /// Restart the nodes that have a new fleetd, one by one
     #[command(
         after_help = "Install the new version on all nodes first, with FLEETD_UPGRADE=later. \
-                            See docs/compatibility.md."
+                            See docs/guides/upgrading.md."
     )]
     Upgrade {
         /// Raise the format level instead. Older versions cannot run control nodes afterwards

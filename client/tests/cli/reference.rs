@@ -1,9 +1,9 @@
-//! Generates the tables of `docs/cli.md` from the clap definitions.
+//! Generates the tables of `docs/reference/cli.md` from the clap definitions.
 
 use clap::{Arg, Command};
 use fleet_client::args;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/cli.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/cli.md");
 const BEGIN: &str = "<!-- begin generated: UPDATE_DOCS=1 cargo test --workspace reference -->\n";
 const END: &str = "<!-- end generated -->\n";
 
@@ -115,7 +115,7 @@ fn the_reference_is_up_to_date() {
     } else {
         assert!(
             page == expected,
-            "docs/cli.md is outdated: run this test with UPDATE_DOCS=1"
+            "docs/reference/cli.md is outdated: run this test with UPDATE_DOCS=1"
         );
     }
 }

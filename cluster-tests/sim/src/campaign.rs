@@ -9,7 +9,7 @@ use crate::load::{self, Trace};
 use crate::score::{Run, Score};
 use crate::world;
 
-/// The first seed of the table in docs/autoscaling.md. It differs from the seeds 1 to 3, on which
+/// The first seed of the table in docs/reference/autoscaling.md. It differs from the seeds 1 to 3, on which
 /// the parameters of fleet's `target` policy were tuned.
 pub const SEED: u64 = 101;
 

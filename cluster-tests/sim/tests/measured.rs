@@ -1,4 +1,4 @@
-//! Checks the results in docs/autoscaling.md and the goals for fleet's `target` autoscaling policy.
+//! Checks the results in docs/reference/autoscaling.md and the goals for fleet's `target` autoscaling policy.
 //! It is compared with the Kubernetes HPA and the Knative KPA by instance-hours (cost) and by the
 //! minutes in which the latency goal was missed.
 //!
@@ -21,7 +21,7 @@ static CAMPAIGN: LazyLock<Campaign> =
 
 #[test]
 fn the_table_in_the_manual_is_current() {
-    const PATH: &str = "../../docs/autoscaling.md";
+    const PATH: &str = "../../docs/reference/autoscaling.md";
     const START: &str = "<!-- measured -->";
     const END: &str = "<!-- /measured -->";
     let text = std::fs::read_to_string(PATH).expect(PATH);

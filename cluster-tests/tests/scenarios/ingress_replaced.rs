@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 
 use crate::activations::Clients;
 
-/// How long an old process keeps WebSockets open (docs/ingress.md).
+/// How long an old process keeps WebSockets open (docs/reference/ingress.md).
 const DRAIN: Duration = Duration::from_secs(30);
 
 /// The duration of a slow upload. It exceeds the time after which a stopping process is killed, to

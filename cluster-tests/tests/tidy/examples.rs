@@ -107,6 +107,9 @@ fn missing_documents_are_reported() {
     expect(
         style::missing_documents,
         &[("x/src/a.rs", missing)],
-        &[("x/src/b.rs", "// `docs/api.md`"), ("docs/api.md", "")],
+        &[
+            ("x/src/b.rs", "// `docs/reference/api.md`"),
+            ("docs/reference/api.md", ""),
+        ],
     );
 }

@@ -1,5 +1,5 @@
 //! What the next release of an environment is based on: the active release plus the changes that
-//! were not promoted yet (docs/deploying.md).
+//! were not promoted yet (docs/reference/deploying.md).
 //!
 //! This base is stored as `Environment::variables` and the build of `Environment::newest_release`.
 //! While the cluster still uses the data format of fleet 0.1.0 (`has_format_level_2` is false), the

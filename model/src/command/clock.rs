@@ -1,5 +1,5 @@
 //! Adjusts the stored times when the cluster's clock is set forward or back (a "step", as in NTP).
-//! See docs/operating.md.
+//! See docs/reference/operating.md.
 //!
 //! Times that are only displayed, such as those of events, stay as they were recorded.
 

@@ -78,7 +78,8 @@ fn refuse_if_volumes_on_different_nodes(
     let describe = |volume: &Volume| format!("{} on node {}", volume.name, volume.node_name);
     let (first, other) = (describe(first), describe(other));
     let message = format!("service {name} cannot use both volume {first} and volume {other}");
-    let hint = "volumes stay on their node; to move one, restore a snapshot (docs/data.md)";
+    let hint =
+        "volumes stay on their node; to move one, restore a snapshot (docs/reference/data.md)";
     Err(Rejection::new(Code::InvalidValue, message).hint(hint))
 }
 

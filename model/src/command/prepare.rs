@@ -207,8 +207,9 @@ fn check_gpus(
     if max_gpus < gpus {
         let message =
             format!("service {service} has gpu: {gpus}, but no node has more than {max_gpus}");
-        return Err(Rejection::new(Code::Unsupported, message)
-            .hint("add a worker with GPUs; fleet node describe shows them (docs/containers.md)"));
+        return Err(Rejection::new(Code::Unsupported, message).hint(
+            "add a worker with GPUs; fleet node describe shows them (docs/reference/containers.md)",
+        ));
     }
     Ok(())
 }

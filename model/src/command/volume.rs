@@ -172,7 +172,7 @@ pub fn refuse_if_node_has_volumes(state: &State, node: NodeId) -> Result<(), Rej
     let (node, name, key) = (&first.node_name, &first.name, &first.environment);
     let message = format!("node {node} has the only copy of volume {name} of {key}{others}");
     Err(Rejection::new(Code::InUse, message).hint(format!(
-        "move the data with a snapshot (docs/data.md); to lose it: fleet node remove {node} --force"
+        "move the data with a snapshot (docs/reference/data.md); to lose it: fleet node remove {node} --force"
     )))
 }
 

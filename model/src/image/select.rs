@@ -156,7 +156,7 @@ impl Selector<'_> {
             Err(problem) => problems.push(problem),
         }
         let security = service.runtime.security_error.clone();
-        problems.extend(security.map(|error| invalid(error, "see docs/containers.md")));
+        problems.extend(security.map(|error| invalid(error, "see docs/reference/containers.md")));
         problems
     }
 
@@ -416,7 +416,9 @@ fn check_workers(state: &State, images: &[BuildImage]) -> Vec<Rejection> {
     // Resources, such as databases, can also run without containers, from the Debian packages that
     // are installed on a node.
     let packages = match images.iter().all(only_resources) {
-        true => "runc catatonit nftables; or run resources from packages: see docs/data.md",
+        true => {
+            "runc catatonit nftables; or run resources from packages: see docs/reference/data.md"
+        }
         false => "runc catatonit nftables",
     };
     problems.extend(missing_capability(

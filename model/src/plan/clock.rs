@@ -1,4 +1,4 @@
-//! How cluster time follows the leader's wall clock (docs/operating.md).
+//! How cluster time follows the leader's wall clock (docs/reference/operating.md).
 //!
 //! Cluster time is the time of log entries and of the leader's automatic decisions (plans). It
 //! advances with the monotonic clock, and jumps only when [`adjustment`] requires it. A step is a

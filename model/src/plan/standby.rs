@@ -1,5 +1,5 @@
 //! Standby frontends: those of the outgoing release that keep running without traffic until a
-//! promotion is complete, so that a rollback only changes routes (docs/deploying.md).
+//! promotion is complete, so that a rollback only changes routes (docs/reference/deploying.md).
 //!
 //! Their desired state stays `Run`: [`super::rolling`] keeps their count, and the route table omits
 //! them.

@@ -232,7 +232,7 @@ fn a_report_expires_but_is_not_dropped_when_an_older_stream_ends() {
 
 #[test]
 fn every_problem_kind_is_documented_and_unknown_ones_parse_as_other() {
-    let manual = include_str!("../../../docs/operating.md");
+    let manual = include_str!("../../../docs/reference/operating.md");
     for (_, name) in ProblemKind::NAMES {
         assert!(manual.contains(&format!("`{name}`")), "{name}");
     }

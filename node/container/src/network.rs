@@ -1,7 +1,7 @@
 //! Outbound traffic of containers: a veth pair each, masquerading, and name resolution.
 //!
 //! All state is in the kernel, so several nodes can share a machine and a killed process leaves
-//! nothing to release. All functions block. See docs/containers.md.
+//! nothing to release. All functions block. See docs/reference/containers.md.
 
 mod dns;
 mod firewall;

@@ -1,4 +1,4 @@
-//! Push to deploy (docs/deploying.md). A commit arrives through `push`, or through `fetch` after a
+//! Push to deploy (docs/reference/deploying.md). A commit arrives through `push`, or through `fetch` after a
 //! `webhook`. `build` turns it into builds. Each environment that tracks the branch then loads or
 //! deploys its build, if it is configured to.
 

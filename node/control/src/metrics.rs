@@ -1,4 +1,4 @@
-//! The Prometheus metrics of the control process. docs/metrics.md describes them.
+//! The Prometheus metrics of the control process. docs/reference/metrics.md describes them.
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
@@ -146,7 +146,7 @@ mod tests {
             &Process::start(),
         );
         let read = fleet_metrics::read(&text).unwrap();
-        let path = "../../docs/metrics.md";
+        let path = "../../docs/reference/metrics.md";
         let manual = std::fs::read_to_string(path).unwrap();
         let expected =
             fleet_metrics::replace_docs_table(&manual, "## Control metrics", &read).unwrap();

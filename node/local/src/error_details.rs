@@ -1,5 +1,5 @@
 //! Rewrites `grpc-status-details-bin` of the public API into the format that the client can read
-//! (docs/api.md).
+//! (docs/reference/api.md).
 //!
 //! Handlers attach a bare [`ErrorDetail`], which is what fleet 0.1.0 sent. gRPC libraries expect a
 //! `google.rpc.Status`.

@@ -2,7 +2,7 @@
 //!
 //! All processes of a node share one certificate. The agent renews it ([`sync_with_cluster`]). Each
 //! process polls the files and uses new ones for new connections. `fleet_trust` implements TLS, and
-//! the control process authorises calls. See docs/security.md.
+//! the control process authorises calls. See docs/reference/security.md.
 
 mod files;
 mod renewal;

@@ -139,7 +139,7 @@ pub(super) fn unknown(key: &node::Key, label: &str, known: &[Key]) -> ManifestEr
     let advice = match keys::nearest(name, known) {
         Some(nearest) => format!("did you mean {nearest}?"),
         // There are too many keys to list.
-        None if known.len() > 12 => "docs/manifest.md lists the known keys".to_owned(),
+        None if known.len() > 12 => "docs/reference/manifest.md lists the known keys".to_owned(),
         None => {
             let names: Vec<_> = known.iter().map(|key| key.name).collect();
             format!("expected one of {}", names.join(", "))

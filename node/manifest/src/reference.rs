@@ -1,4 +1,4 @@
-//! Generates the key reference in `docs/manifest.md` from the table of keys.
+//! Generates the key reference in `docs/reference/manifest.md` from the table of keys.
 
 use std::fmt::Write as _;
 

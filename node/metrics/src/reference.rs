@@ -1,4 +1,4 @@
-//! Generates the tables of docs/metrics.md from the metrics pages that the processes serve.
+//! Generates the tables of docs/reference/metrics.md from the metrics pages that the processes serve.
 
 use std::collections::BTreeMap;
 

@@ -59,7 +59,7 @@ pub(super) struct FinishedRequest {
     pub(super) aborted_by: Option<&'static str>,
 }
 
-/// The serialised form. docs/ingress.md describes each field.
+/// The serialised form. docs/reference/ingress.md describes each field.
 #[derive(Debug, Serialize)]
 struct JsonLine<'a> {
     time: String,
@@ -282,7 +282,7 @@ mod tests {
 
     #[test]
     fn the_fields_match_the_manual() {
-        let text = include_str!("../../../../docs/ingress.md");
+        let text = include_str!("../../../../docs/reference/ingress.md");
         let section = text.split("### Access log").nth(1).unwrap();
         let section = section.split("\n##").next().unwrap();
         let rows = section.lines().filter_map(|row| row.strip_prefix("| `"));

@@ -439,7 +439,7 @@ async fn the_metrics_match_the_manual_and_pass_promtool() {
     let page = observed.page().await;
     let exposed = fleet_metrics::read(&page).unwrap();
     assert!(exposed.values().all(|series| !series.samples.is_empty()));
-    let path = "../../docs/metrics.md";
+    let path = "../../docs/reference/metrics.md";
     let manual = std::fs::read_to_string(path).unwrap();
     let expected =
         fleet_metrics::replace_docs_table(&manual, "## Ingress metrics", &exposed).unwrap();

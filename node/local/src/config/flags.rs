@@ -1,5 +1,5 @@
 //! The command line of `fleetd`. An absent flag is `None`, so that the settings file can supply it.
-//! docs/settings.md is generated from the help texts.
+//! docs/reference/settings.md is generated from the help texts.
 //!
 //! In these texts, a resource is a database or cache that fleet runs for an app, a node's
 //! "packages" are its installed programs, and `RACK` is an environment variable.

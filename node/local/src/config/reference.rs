@@ -1,4 +1,4 @@
-//! Generates docs/settings.md from the help texts, and checks that the page is up to date.
+//! Generates docs/reference/settings.md from the help texts, and checks that the page is up to date.
 
 #![allow(clippy::unwrap_used)]
 
@@ -9,7 +9,7 @@ use clap::{Arg, CommandFactory as _};
 use super::file::File;
 use super::{Cli, RaftTimers};
 
-const PAGE: &str = "../../docs/settings.md";
+const PAGE: &str = "../../docs/reference/settings.md";
 
 const INTRODUCTION: &str = "\
 # Settings of fleetd

@@ -32,14 +32,14 @@ pub(crate) const SERVICE: &[Key] = &[
         "bufferRequests",
         Kind::Flag,
         "false",
-        "the ingress reads a request's body before it chooses a frontend (docs/ingress.md); `false` passes it on as it arrives",
+        "the ingress reads a request's body before it chooses a frontend (docs/reference/ingress.md); `false` passes it on as it arrives",
     )
     .defaults_to("true"),
     key(
         "build",
         Kind::ShortOrSection(&Kind::Text, BUILD),
         "{command: make}",
-        "the source directory, with its Dockerfile if it has one, or the build options (docs/deploying.md)",
+        "the source directory, with its Dockerfile if it has one, or the build options (docs/reference/deploying.md)",
     )
     .defaults_to("`.`"),
     key("certificate", Kind::Anything, "{duration: 2160h}", "the certificate of `domain`").ignored(),
@@ -124,7 +124,7 @@ pub(crate) const SERVICE: &[Key] = &[
         "{preStop: ./deregister}",
         "hooks that run when a frontend starts and stops",
     ),
-    key("links", Kind::Texts, "[api]", "services whose addresses a container gets as `NAME_URL` (docs/containers.md)"),
+    key("links", Kind::Texts, "[api]", "services whose addresses a container gets as `NAME_URL` (docs/reference/containers.md)"),
     key(
         "liveness",
         Kind::Section(LIVENESS),
@@ -152,7 +152,7 @@ pub(crate) const SERVICE: &[Key] = &[
          with `grpc`, the ingress connects with HTTP/2",
     )
     .defaults_to("none: no endpoint, healthy while it runs"),
-    key("ports", Kind::Ports, "[5000, 5001/udp]", "up to 32 further ports, for other services and balancers; an agent listens on them on its node (docs/containers.md)"),
+    key("ports", Kind::Ports, "[5000, 5001/udp]", "up to 32 further ports, for other services and balancers; an agent listens on them on its node (docs/reference/containers.md)"),
     key("privileged", Kind::Flag, "true", "give the container all capabilities and devices of its node, which must have the setting `allow_privileged`").defaults_to("false"),
     key("resources", Kind::Texts, "[main]", "the resources whose variables the service receives; `main:DATABASE_URL` sets only that variable"),
     key(
@@ -163,7 +163,7 @@ pub(crate) const SERVICE: &[Key] = &[
          number to the environment",
     )
     .defaults_to("the environment's autoscaling limits decide"),
-    key("securityContext", Kind::Anything, "{runAsNonRoot: true}", "user, capabilities and other restrictions of a container (docs/containers.md); plain processes ignore it"),
+    key("securityContext", Kind::Anything, "{runAsNonRoot: true}", "user, capabilities and other restrictions of a container (docs/reference/containers.md); plain processes ignore it"),
     key(
         "singleton",
         Kind::Flag,
@@ -241,7 +241,7 @@ const BUILD: &[Key] = &[
         "command",
         Kind::Command,
         "make",
-        "a command that a worker runs in the source directory; the resulting directory is the artefact (docs/deploying.md)",
+        "a command that a worker runs in the source directory; the resulting directory is the artefact (docs/reference/deploying.md)",
     )
     .defaults_to("none: the source is the artefact"),
     key("context", Kind::Text, "web", "alias of `path`"),

@@ -22,14 +22,14 @@ fn assert_file(path: &str, expected: &str) {
 
 #[test]
 fn docs_are_written_from_the_table() {
-    let path = "../../docs/manifest.md";
+    let path = "../../docs/reference/manifest.md";
     let docs = fs::read_to_string(path).unwrap();
     let begin = docs.find("<!-- keys:").unwrap();
     let begin = begin + docs[begin..].find('\n').unwrap();
     let end = docs.find("<!-- end of keys -->").unwrap();
     let (before, after) = (&docs[..begin], &docs[end..]);
     assert_file(
-        "docs/manifest.md",
+        "docs/reference/manifest.md",
         &format!("{before}\n\n{}{after}", reference()),
     );
 }

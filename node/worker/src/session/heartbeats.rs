@@ -4,7 +4,7 @@
 //! The leader measures the silence of a worker from the time it received a heartbeat. The worker
 //! measures from the earlier time at which it sent it. So the lease always expires before the
 //! leader starts those services elsewhere, regardless of network and leader delays (see
-//! docs/operating.md).
+//! docs/reference/operating.md).
 
 use std::collections::VecDeque;
 

@@ -15,7 +15,7 @@ use tonic::Status;
 use super::images;
 use crate::{api::resolve, context::Context};
 
-const MANIFEST_HINT: &str = "see docs/manifest.md";
+const MANIFEST_HINT: &str = "see docs/reference/manifest.md";
 
 /// The maximum number of problems in a response. A manifest of 1 MiB can have more than fit in a
 /// message.

@@ -117,7 +117,7 @@ pub struct AcmeState {
     #[wire(7)]
     pub order: Option<Order>,
     /// The renewal time that the ACME server suggests for the current certificate. Always `None` at
-    /// format level 1, the stored format of fleet 0.1.0.
+    /// format level 1.
     #[wire(10)]
     pub renewal_window: Option<RenewalWindow>,
 }

@@ -22,8 +22,7 @@ pub struct App {
     /// Prevents deletion (`apps lock`).
     #[wire(5)]
     pub locked: bool,
-    /// The scripts that run in the database of each new clone (an environment that starts with a
-    /// copy of another's data), by name.
+    /// The scripts that run in the database of each new clone, by name.
     #[wire(2350)]
     pub sql_scripts: OrdMap<String, SqlScript>,
     /// The Raft log index of the last change.

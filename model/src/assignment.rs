@@ -29,8 +29,7 @@ use crate::{
     port::{NodePorts, TransportPort},
 };
 
-/// Everything that a worker needs to run one frontend, job (a one-off process, e.g. `fleet run`)
-/// or resource (a server such as a database).
+/// Everything that a worker needs to run one frontend, job or resource.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Assignment {
     #[wire(1)]
@@ -56,7 +55,7 @@ pub struct Assignment {
     pub build_description: String,
     #[wire(6)]
     pub service: String,
-    /// Its numbered position in the service, like the ordinal of a StatefulSet pod.
+    /// Its slot in the service.
     #[wire(7)]
     pub slot: u32,
     /// Increases with every frontend that is placed in the slot.
@@ -72,8 +71,7 @@ pub struct Assignment {
     /// `None` only with an image, whose CMD then applies.
     #[wire(11)]
     pub command: Option<Run>,
-    /// `None` for a plain process, which runs from the artefact (the unpacked archive of the
-    /// build).
+    /// `None` for a plain process, which runs from the artefact.
     #[wire(25)]
     pub image: Option<AssignedImage>,
     /// The image for `init_step`. `None`: the same image as the main process, if it has one.

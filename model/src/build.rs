@@ -1,8 +1,6 @@
 //! Builds. A build is an immutable artefact: an archive of the app's files, plus any image layers.
 //! Its build step is the work that a worker does to produce them: it builds or pulls the images and
 //! runs the build commands.
-//!
-//! A worker is a node that runs builds and frontends. A control node is a member of the Raft group.
 
 use std::sync::Arc;
 
@@ -148,8 +146,7 @@ impl Build {
         self.images.iter().filter(|image| image.image.is_none())
     }
 
-    /// Whether a worker needs this capability (a feature that a node reports) to build or pull the
-    /// pending images.
+    /// Whether a worker needs this capability to build or pull the pending images.
     #[must_use]
     pub fn needs(&self, capability: &str) -> bool {
         self.pending_images()
@@ -207,7 +204,8 @@ pub struct BuildStep {
     pub since: Time,
 }
 
-/// A log, an image layer or a part of a data snapshot, stored and copied like an artefact.
+/// A file that is named by its digest: a log, an image layer or a part of a data snapshot, stored
+/// and copied like an artefact.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Blob {
     #[wire(1)]

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-/// The built-in, read-only whitelist (a list of allowed client networks) that allows all clients.
+/// The built-in, read-only whitelist that allows all clients.
 pub const ALLOW_ALL: &str = "allow-all";
 
 /// The name of the built-in certificate, which environments use by default.

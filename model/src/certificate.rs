@@ -1,8 +1,7 @@
 //! The TLS certificates and session ticket keys of the ingress. The API parses certificates; the
 //! model only compares times and names.
 //!
-//! All private keys are encrypted with the cluster key, a secret that all control nodes share; see
-//! [`crate::trust`].
+//! All private keys are encrypted with the cluster key; see [`crate::trust`].
 
 use std::sync::Arc;
 

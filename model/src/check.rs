@@ -1,9 +1,4 @@
 //! Invariants of the state. Tests check them after every command.
-//!
-//! A slot is one numbered position of a service, like the ordinal of a StatefulSet pod. Its
-//! incarnation counts the frontends that were placed in it. A job is a process that runs one
-//! command to completion, for `fleet run` or a timer (a cron schedule). A balancer has public TCP
-//! or UDP ports. The route version increases with each change that the ingresses must receive.
 
 mod resources;
 mod snapshots;
@@ -166,8 +161,8 @@ fn log_settings_are_valid(state: &State, problems: &mut Vec<String>) {
     }
 }
 
-/// Environments refer to existing whitelists (of client networks), the built-in one is unchanged,
-/// and all are within their limits.
+/// Environments refer to existing whitelists, the built-in one is unchanged, and all are within
+/// their limits.
 fn whitelists_are_consistent(state: &State, problems: &mut Vec<String>) {
     for environment in state.environments.values() {
         let name = environment.settings.whitelist.as_str();
@@ -222,8 +217,7 @@ fn acme_is_consistent(state: &State, problems: &mut Vec<String>) {
     }
 }
 
-/// Only running builds have a build step (work assigned to a worker), and no worker exceeds its
-/// limit of steps.
+/// Only running builds have a build step, and no worker exceeds its limit of steps.
 fn build_steps_are_valid(state: &State, problems: &mut Vec<String>) {
     let mut steps: BTreeMap<NodeId, usize> = BTreeMap::new();
     for build in state.builds.values() {
@@ -359,8 +353,7 @@ fn counts_are_in_bounds(state: &State, problems: &mut Vec<String>) {
     }
 }
 
-/// The target counts of a promotion (a rolling update) are within bounds and include what
-/// autoscaling added.
+/// The target counts of a promotion are within bounds and include what autoscaling added.
 fn promotion_targets_are_in_bounds(state: &State, problems: &mut Vec<String>) {
     for rollout in state.rollouts.values().filter(|r| !r.phase.has_ended()) {
         let Some(roll) = rollout.rolling_update() else {

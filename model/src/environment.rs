@@ -1,5 +1,4 @@
-//! Environments and the releases loaded into them. A loaded release runs frontends, whether or not
-//! it receives traffic.
+//! Environments and the releases loaded into them.
 
 mod cloning;
 mod limits;
@@ -151,8 +150,7 @@ pub struct Settings {
     /// Releases that are loaded from now on mount the environment's NFS volume at `/nfs/shared`.
     #[wire(2100)]
     pub nfs: bool,
-    /// The contents of configs (files that services mount) set with `config set`, by id. They
-    /// override those of the manifest.
+    /// The contents of configs set with `config set`, by id. They override those of the manifest.
     #[wire(2101)]
     pub configs: OrdMap<String, Arc<str>>,
     #[wire(2300, with = with::omit_default)]

@@ -29,7 +29,7 @@ pub struct Event {
     #[wire(6)]
     pub environment: Option<EnvironmentKey>,
     /// The app, if the event is about an app or a build outside any environment. Always `None` at
-    /// format level 1, the stored format of fleet 0.1.0.
+    /// format level 1.
     #[wire(9)]
     pub app: Option<AppName>,
     /// The affected object, such as a release, frontend or node.

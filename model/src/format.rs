@@ -1,8 +1,12 @@
-//! Format levels: which commands and fields the log and the state may contain.
+//! Format levels: the versions of the stored format and of the rules for applying commands. A level
+//! determines which commands and fields the log and the state may contain.
 //!
 //! A replica that skips a command or drops a field diverges. So a command is proposed only when the
 //! cluster has reached its level, and the level is raised only when every control node supports it
 //! (docs/guides/upgrading.md).
+//!
+//! Level 1 is the format of fleet 0.1.0. At that level, commands must have exactly the same results
+//! as in that version.
 
 mod rules;
 pub(crate) mod v1_messages;

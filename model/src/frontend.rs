@@ -1,10 +1,7 @@
 //! Frontends: the running instances of a service of a loaded release.
 //!
 //! The desired state ([`Desired`]) and the observed state ([`Observed`]) never share a field.
-//! Workers report the observed state. The planner, the leader's scheduling logic, sets the desired
-//! state.
-//!
-//! A slot is one numbered position of a service, like the ordinal of a StatefulSet pod.
+//! Workers report the observed state. The planner sets the desired state.
 
 use std::fmt;
 
@@ -17,7 +14,7 @@ use crate::{
     port::{NodePorts, TransportPort},
 };
 
-/// One instance, in one slot, on one node.
+/// One running instance of a service, in one slot, on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Frontend {
     #[wire(1)]
@@ -199,8 +196,7 @@ impl fmt::Display for Exit {
 }
 
 impl Frontend {
-    /// Whether it belongs in the route table and in the targets of links (connections by name from
-    /// other containers).
+    /// Whether it belongs in the route table and in the targets of links.
     #[must_use]
     pub fn routable(&self) -> bool {
         let may_respond = match self.observed.phase {

@@ -1,6 +1,4 @@
-//! The conditions that a client can wait for after a command, and their progress. A loaded release
-//! is one that is started in an environment, with or without traffic. A resource is a database or
-//! cache.
+//! The conditions that a client can wait for after a command, and their progress.
 
 mod snapshots;
 
@@ -31,8 +29,8 @@ pub enum Goal {
     Gone(EnvironmentKey),
     /// The release has exactly the desired number of frontends, and they are healthy.
     CountReached(LoadedKey),
-    /// A draining node has no frontends or jobs (one-off commands) left, or is lost. Resources
-    /// whose data is on the node stay.
+    /// A draining node has no frontends or jobs left, or is lost. Resources whose data is on the
+    /// node stay.
     Drained(NodeId),
     ResourceReady(ResourceKey),
     /// A snapshot of databases and volumes is complete and has passed a trial restore.
@@ -209,10 +207,10 @@ fn superseded(state: &State, later: &Rollout, release: Option<&ReleaseId>) -> Pr
     }
 }
 
-/// Returns the progress of stopping the old frontends, which a promotion (a rolling update) keeps
-/// running for a fast rollback. The client waits for them, so that its next command finds the old
-/// release unloaded. It does not wait after a rollback to a release that was healthy before, or for
-/// a node or ingress that does not respond.
+/// Returns the progress of stopping the old frontends, which a promotion keeps running for a fast
+/// rollback. The client waits for them, so that its next command finds the old release unloaded. It
+/// does not wait after a rollback to a release that was healthy before, or for a node or ingress
+/// that does not respond.
 fn stopping(state: &State, rollout: &Rollout, waiting: &[Waiting]) -> Option<Progress> {
     let key = rollout.outgoing_key()?;
     let unloading = state.loaded.get(&key)?.status == LoadedStatus::Unloading;

@@ -74,12 +74,11 @@ name!(
     ServiceName, "service", 31
 );
 name!(
-    /// A resource (database or cache) of a manifest. With the prefix `resource-`, it is a DNS
-    /// label.
+    /// A resource of a manifest. With the prefix `resource-`, it is a DNS label.
     ResourceName, "resource", 48
 );
 name!(
-    /// A timer (a command that runs on a schedule) of a manifest or a crontab.
+    /// A timer of a manifest or a crontab.
     TimerName, "timer", 63
 );
 name!(
@@ -204,13 +203,12 @@ number!(
     NodeId
 );
 number!(
-    /// A frontend, a job (a process that runs once) or the process of a resource. Ids are never
-    /// reused: the replacement of a frontend has a new one.
+    /// A frontend, a job or the process of a resource. Ids are never reused: the replacement of a
+    /// frontend has a new one.
     FrontendId
 );
 number!(
-    /// A rollout (a change of an environment's active release): the log index of the command that
-    /// began it.
+    /// A rollout: the log index of the command that began it.
     RolloutId
 );
 number!(

@@ -16,7 +16,7 @@ use crate::{
     node::Node,
 };
 
-/// The capability (a feature that a worker reports) of pulling and running images.
+/// The capability of pulling and running images.
 pub const CONTAINERS_CAPABILITY: &str = "containers";
 
 /// The capability of a worker that can build a Dockerfile.
@@ -33,7 +33,7 @@ pub struct BuildImage {
     /// The services that name it in `initContainer.image`.
     #[wire(5)]
     pub init_steps: BTreeSet<ServiceName>,
-    /// The resources (databases and caches) that run it.
+    /// The resources that run it.
     #[wire(2000)]
     pub resources: BTreeSet<ResourceName>,
     /// `None` until a worker has built or pulled it.

@@ -26,8 +26,8 @@ pub const JOBS_CAPABILITY: &str = "jobs";
 pub const MAX_ACTIVE_PER_ENVIRONMENT: usize = 200;
 pub const MAX_ACTIVE: usize = 2_000;
 
-/// The number of ended jobs that are kept for each timer (a command with a cron schedule), and for
-/// the one-off commands of each environment.
+/// The number of ended jobs that are kept for each timer, and for the one-off commands of each
+/// environment.
 pub const KEPT_PER_GROUP: usize = 100;
 /// The number of ended jobs that are kept in the cluster.
 pub const KEPT: usize = 2_000;
@@ -127,6 +127,8 @@ pub struct JobOptions {
     pub singleton: bool,
 }
 
+/// A process that runs one command of a release to completion: that of `fleet run`, of a timer, or
+/// the release command.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Job {
     #[wire(1)]

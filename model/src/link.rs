@@ -3,10 +3,6 @@
 //!
 //! Every result here changes only together with the environment's entry in
 //! [`State::route_changes`], so a caller can cache it until that entry changes.
-//!
-//! An assignment is the description of a frontend, including its links, that its node receives. A
-//! job is a process that runs once, such as that of `fleet run`. An agent is a service with one
-//! frontend per node.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,5 @@
-//! Detects the loss of many workers (nodes that run frontends) at once. The planner, which assigns
-//! frontends to nodes, then throttles the placement of new frontends.
-//!
-//! A node's lease is its liveness status: `New` until it first connects, `Lost` after its
-//! heartbeats have stopped.
+//! Detects the loss of many workers at once. The planner then throttles the placement of new
+//! frontends.
 
 use std::fmt;
 

@@ -13,7 +13,7 @@ pub struct Node {
     pub id: NodeId,
     #[wire(2)]
     pub name: String,
-    /// The address of its control process (its Raft member and API server), `host:port`.
+    /// The address of its control process, `host:port`.
     #[wire(3)]
     pub address: String,
     #[wire(4)]
@@ -92,7 +92,7 @@ impl Role {
     }
 }
 
-/// The committed liveness status of a worker.
+/// The committed liveness status of a worker, which follows from its heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum Lease {
     /// It has not connected since it joined.
@@ -162,8 +162,8 @@ pub const SUSPECT_AFTER: Millis = Millis::seconds(3);
 /// A worker without a heartbeat for this time is lost.
 pub const LOST_AFTER: Millis = Millis::seconds(15);
 
-/// A worker without contact to a control node stops its singletons (frontends that must never
-/// overlap with their replacement) this long after its last confirmed heartbeat.
+/// A worker without contact to a control node stops its singletons this long after its last
+/// confirmed heartbeat.
 pub const SINGLETONS_STOP_AFTER: Millis = Millis::seconds(10);
 
 /// This long after its last confirmed heartbeat, a worker kills its remaining singletons,

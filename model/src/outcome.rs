@@ -1,8 +1,6 @@
 //! The results of commands.
 //!
-//! A job is a process that runs once, such as that of `fleet run`. A rollout is the change of an
-//! environment from one active release to another. A `name` is an abbreviated Git hash, such as
-//! `8ef9d2f`.
+//! A `name` is an abbreviated Git hash, such as `8ef9d2f`.
 
 use fleet_wire::Wire;
 

@@ -136,8 +136,8 @@ pub fn problems(state: &State, waiting: &[Waiting], environment: &Environment) -
     problems
 }
 
-/// Describes a failure in the latest run of a timer (a scheduled command). A run consists of jobs
-/// (one-off processes) with the same creation time. Runs in which no job has ended yet are skipped.
+/// Describes a failure in the latest run of a timer. A run consists of the jobs with the same
+/// creation time. Runs in which no job has ended yet are skipped.
 fn timer_failure(state: &State, key: &EnvironmentKey, name: &str) -> Option<String> {
     let jobs = || {
         let ended = state.jobs.ended();

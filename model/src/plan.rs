@@ -6,8 +6,8 @@
 //!
 //! Invariants:
 //! - A plan never requests what is already in progress, and `apply` rejects a command that is out
-//!   of date, usually by comparing the revision (change counter) of the object that it modifies.
-//!   Planning twice before the first plan is applied is therefore harmless.
+//!   of date, usually by comparing the revision of the object that it modifies. Planning twice
+//!   before the first plan is applied is therefore harmless.
 //! - Observations that a new leader still lacks can delay an action, but never cause one.
 
 mod acme;
@@ -110,7 +110,7 @@ pub fn plan(state: &State, observations: &Observations, now: Time) -> Plan {
         ..Draft::default()
     };
     let ingresses = ingress::Ingresses::of(state, observations, now);
-    // Updates the lease (liveness status) of each worker from its heartbeats.
+    // Updates the lease of each worker from its heartbeats.
     lease::plan(state, observations, &mut draft);
     let liveness_changes = draft.commands.len();
     resources::plan(state, &observations.full_disks, &mut draft);
@@ -118,8 +118,8 @@ pub fn plan(state: &State, observations: &Observations, now: Time) -> Plan {
     jobs::plan(state, &observations.full_disks, &mut draft);
     withdrawal::plan(state, &ingresses, &mut draft);
     loading::plan(state, &mut draft);
-    // Timers (commands that run on a schedule) are planned before rollouts, so that a due timer
-    // runs with the release that is active now.
+    // Timers are planned before rollouts, so that a due timer runs with the release that is active
+    // now.
     timers::plan(state, observations, &mut draft);
     rollout::plan(state, observations, &ingresses, &mut draft);
     builds::plan(state, &observations.full_disks, &mut draft);

@@ -5,8 +5,7 @@
 //! name of a loaded release: its git name, with a suffix if the environment already used that name
 //! (`8ef9d2f-2`). Messages also call a build a release, as `fleet release` does.
 //!
-//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0
-//! (format level 1). Names must then be resolved exactly as in that version.
+//! At format level 1, names must be resolved exactly as in fleet 0.1.0.
 
 use std::cmp::Reverse;
 
@@ -246,7 +245,7 @@ pub fn release(
 }
 
 /// Returns the only release of a build in an environment, and rejects several as ambiguous. At
-/// format level 1 (the behaviour of fleet 0.1.0), returns the newest one instead.
+/// format level 1, returns the newest one instead.
 fn only_release_of(
     state: &State,
     key: &EnvironmentKey,

@@ -109,7 +109,6 @@ pub enum Code {
     UnknownService,
     #[wire(1100)]
     UnknownTimer,
-    /// A resource is a database or cache.
     #[wire(2000)]
     UnknownResource,
     #[wire(2300)]

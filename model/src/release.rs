@@ -37,7 +37,7 @@ pub struct Release {
     pub description: String,
     #[wire(6)]
     pub created: Time,
-    /// The user who created it; empty at format level 1, the stored format of fleet 0.1.0.
+    /// The user who created it; empty at format level 1.
     #[wire(1160)]
     pub user: Arc<str>,
     /// When it last became active and stayed healthy. Only such a release is a default rollback

@@ -1,9 +1,4 @@
 //! The reasons why the planner is waiting. `env describe`, `--wait` and events show the same text.
-//!
-//! The planner is the loop in the leader that places frontends and advances rollouts. A rollout
-//! switches an environment from the outgoing to the incoming release; a promotion is a rollout that
-//! does so gradually. A job is a one-off command, and a resource is a database or cache that fleet
-//! runs for an app.
 
 use std::{borrow::Cow, fmt};
 
@@ -68,8 +63,7 @@ pub enum Reason {
         /// The number of frontends that wait to be placed.
         held_back: u32,
     },
-    /// A frontend failed, and the next start in its slot (its numbered position in the service) is
-    /// delayed.
+    /// A frontend failed, and the next start in its slot is delayed.
     BackOff {
         service: ServiceName,
         slot: u32,
@@ -113,7 +107,7 @@ pub enum Reason {
     Building { node: NodeName },
     /// No worker can take the build step.
     NoBuilder { refusals: Vec<Refusal> },
-    /// Control nodes are copying the artefact, the stored files of a build.
+    /// Control nodes are copying the artefact.
     Copies { have: u32, want: u32 },
     /// These nodes cannot store artefacts.
     DiskFull { nodes: Vec<NodeName> },

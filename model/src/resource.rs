@@ -1,10 +1,9 @@
 //! Resources: the databases and caches of an environment (docs/reference/data.md).
 //!
-//! A resource belongs to its environment, not to a release. It is created when a release or job (a
-//! process that runs once, such as that of `fleet run`) that declares it starts, and is removed
-//! only on request or with the environment. Its volume ties it to one node, so a second instance
-//! cannot start elsewhere. Its process therefore needs no lease (a permission to run that the
-//! leader must keep renewing), and keeps running without a quorum.
+//! A resource belongs to its environment, not to a release. It is created when a release or job
+//! that declares it starts, and is removed only on request or with the environment. Its volume ties
+//! it to one node, so a second instance cannot start elsewhere. Its process therefore needs no
+//! lease, and keeps running without a quorum.
 
 pub mod credentials;
 mod definition;
@@ -37,6 +36,7 @@ pub struct ResourceKey {
     pub name: ResourceName,
 }
 
+/// A server, such as a database or cache, that fleet runs for an environment.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Resource {
     #[wire(1)]

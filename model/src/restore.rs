@@ -1,9 +1,9 @@
-//! Restores: loading snapshots into new volumes (docs/reference/data.md). A snapshot has one part for each
-//! resource (a database or cache) and volume.
+//! Restores: loading snapshots into new volumes (docs/reference/data.md).
 //!
-//! Each part is loaded into a temporary instance of the resource, or a temporary volume, that no
-//! service sees. A restore with [`Purpose::Verify`] then discards it. Any other restore replaces
-//! the environment's resources and volumes in one command at its end, so a failure changes nothing.
+//! Each part of a snapshot is loaded into a temporary instance of the resource, or a temporary
+//! volume, that no service sees. A restore with [`Purpose::Verify`] then discards it. Any other
+//! restore replaces the environment's resources and volumes in one command at its end, so a failure
+//! changes nothing.
 
 pub mod select;
 
@@ -18,6 +18,7 @@ use crate::{
     snapshot::{SourceName, Transfer},
 };
 
+/// Loads snapshots into new volumes, to replace the data of an environment or to verify them.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Restore {
     #[wire(1)]

@@ -1,13 +1,9 @@
 //! Rollouts: activations, deactivations and promotions.
 //!
 //! A promotion is a rolling update; an activation switches all traffic at once; a deactivation
-//! leaves no release active. The guard period is the time after a rolling update in which a failure
-//! still causes a rollback. Standby frontends are those of the old release that keep running
-//! without traffic, for a fast rollback.
+//! leaves no release active.
 //!
-//! Counts are the numbers of frontends of each service. A route version is a version of the
-//! ingresses' route table. An ingress confirms it by reporting that it uses it, and is live while
-//! it keeps reporting.
+//! An ingress confirms a route version by reporting that it uses it.
 
 use std::sync::Arc;
 
@@ -40,7 +36,7 @@ pub struct Rollout {
     pub phase: Phase,
     #[wire(6)]
     pub started: Time,
-    /// The user who requested it; empty at format level 1, the stored format of fleet 0.1.0.
+    /// The user who requested it; empty at format level 1.
     #[wire(1160)]
     pub user: Arc<str>,
     /// When `phase` began.

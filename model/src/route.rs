@@ -1,6 +1,4 @@
 //! The route table, derived from the state.
-//!
-//! A promotion is a rolling update from the active release to an incoming one.
 
 mod balancer;
 

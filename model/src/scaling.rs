@@ -1,5 +1,5 @@
-//! Autoscaling: computes the count (number of frontends) of a service from the metrics of its
-//! frontends and of the ingresses.
+//! Autoscaling: computes the count of a service from the metrics of its frontends and of the
+//! ingresses.
 //!
 //! - [`Signals`] holds the metrics in windows of a fixed size. It is not replicated, so a new
 //!   leader starts without any.

@@ -17,8 +17,7 @@ use crate::{
 /// The service that is preferred when the user names none.
 const DEFAULT_SERVICE: &str = "admin";
 
-/// A frontend, a job (a process that runs one command to completion) or the process of a resource
-/// (a database or cache). All three have a [`FrontendId`].
+/// A frontend, a job or the process of a resource. All three have a [`FrontendId`].
 #[derive(Clone, Copy, Debug)]
 pub enum Process<'a> {
     Frontend(&'a Frontend),

@@ -1,9 +1,9 @@
-//! Snapshots of the resources (databases and caches) and volumes of an environment (docs/reference/data.md).
-//! They are unrelated to Raft's snapshots, which contain the replicated state.
+//! Snapshots of the resources and volumes of an environment (docs/reference/data.md). They are
+//! unrelated to Raft's snapshots, which contain the replicated state.
 //!
 //! A snapshot has one part for each resource or volume. The leader copies the parts one after the
-//! other into blobs: files that control nodes store and replicate. The snapshot is available once
-//! the blobs are replicated, and is then verified by a [`crate::restore::Restore`].
+//! other into blobs. The snapshot is available once the blobs are replicated, and is then verified
+//! by a [`crate::restore::Restore`].
 
 pub(crate) mod due;
 pub(crate) mod retention;

@@ -1,5 +1,4 @@
-//! SQL scripts, which run in the database of a new clone before any service can use it. A clone is
-//! an environment that starts with a copy of another's data.
+//! SQL scripts, which run in the database of a new clone before any service can use it.
 
 mod template;
 

@@ -81,8 +81,7 @@ impl SshKey {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Destination {
     pub environment: EnvironmentKey,
-    /// A service, a frontend, or a job (a process that runs once, as for `fleet run`). Empty: the
-    /// default service.
+    /// A service, a frontend, or a job. Empty: the default service.
     pub target: String,
 }
 

@@ -60,8 +60,7 @@ use crate::{
 pub struct State {
     pub cluster: Cluster,
     pub format: FormatLevel,
-    /// Log index at which the format level (the version of the stored format) was last raised; 0 at
-    /// level 1.
+    /// Log index at which the format level was last raised; 0 at level 1.
     pub format_since: u64,
     pub backups: Backups,
     /// Log index of the last applied command.
@@ -126,7 +125,7 @@ pub struct State {
     pub(crate) by_loaded: OrdMap<LoadedKey, OrdSet<FrontendId>>,
     pub(crate) by_node: OrdMap<NodeId, OrdSet<FrontendId>>,
     pub(crate) groups: OrdMap<(LoadedKey, ServiceName), Group>,
-    /// The frontends that are withdrawn (removed from the route table) or stopping.
+    /// The frontends that are withdrawn or stopping.
     pub(crate) leaving: OrdSet<FrontendId>,
 }
 
@@ -328,9 +327,8 @@ impl State {
         self.nodes.values().filter(move |node| node.has(role))
     }
 
-    /// Returns `None` if any worker has the capability (a feature of its machine). Otherwise
-    /// returns the reason of the first worker that gives one, as a suffix such as ` (node a: …)`,
-    /// or an empty string.
+    /// Returns `None` if any worker has the capability. Otherwise returns the reason of the first
+    /// worker that gives one, as a suffix such as ` (node a: …)`, or an empty string.
     #[must_use]
     pub fn lacks_capability(&self, name: &str) -> Option<String> {
         let workers = || self.nodes_with(Role::Worker);
@@ -354,7 +352,7 @@ impl State {
         self.groups.get(&(loaded.clone(), service.clone()))
     }
 
-    /// Whether each slot (numbered position) of a service is limited to one frontend at a time.
+    /// Whether each slot of a service is limited to one frontend at a time.
     #[must_use]
     pub fn is_singleton(&self, loaded: &LoadedKey, service: &ServiceName) -> bool {
         let loaded = self.loaded.get(loaded);

@@ -32,13 +32,12 @@ pub enum Source {
 pub struct Report {
     /// Version and commit.
     pub build: String,
-    /// The highest format level (version of the stored format) that the process supports.
+    /// The highest format level that the process supports.
     pub format_level: u32,
     /// Its wall clock.
     pub clock: Time,
     pub disk: Option<Disk>,
-    /// Whether the node's processes run the installed `fleetd`. Only a node's agent (its main
-    /// fleetd process) sets this.
+    /// Whether the node's processes run the installed `fleetd`. Only a node's agent sets this.
     pub upgrade: Upgrade,
     /// Its own problems. The leader adds the problems of other nodes that only the leader can
     /// detect.

@@ -1,8 +1,7 @@
 //! Timers: commands of the active release that run on a schedule (docs/reference/deploying.md).
 //!
-//! One log entry both advances the [cursor](TimerState::cursor) of a timer and creates its jobs
-//! (the processes that run the command once), so a scheduled time runs once regardless of leader
-//! changes.
+//! One log entry both advances the [cursor](TimerState::cursor) of a timer and creates its jobs, so
+//! a scheduled time runs once regardless of leader changes.
 
 mod active;
 mod schedule;

@@ -88,8 +88,7 @@ pub struct Token {
     /// The remaining number of uses.
     #[wire(4)]
     pub uses: u32,
-    /// In cluster time (the timestamps of the Raft log), so that the clock of a single machine
-    /// cannot extend the token's lifetime.
+    /// In cluster time, so that the clock of a single machine cannot extend the token's lifetime.
     #[wire(5)]
     pub expires: Time,
     #[wire(6)]

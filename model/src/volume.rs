@@ -1,9 +1,8 @@
 //! Volumes: directories on a node that outlive processes and releases.
 //!
-//! The users of a volume are the frontends, jobs (one-off commands) or resource (a database or
-//! cache) that mount it. A volume is bound to a node when its first user is assigned to one, and
-//! never moves. A worker deletes a volume only when the leader asks it to, never because the state
-//! no longer lists the volume.
+//! The users of a volume are the frontends, jobs or resource that mount it. A volume is bound to a
+//! node when its first user is assigned to one, and never moves. A worker deletes a volume only
+//! when the leader asks it to, never because the state no longer lists the volume.
 
 pub(crate) mod check;
 pub mod mounts;
@@ -23,8 +22,8 @@ pub const SHARED_DIRECTORY: &str = "/nfs/shared";
 /// resources.
 pub const MAX_VOLUMES: usize = 100;
 
-/// The capability (a feature that a worker reports) of exporting volumes with NFS, and mounting
-/// them too. The text reported with it is the directory in which the worker stores volumes.
+/// The capability of exporting volumes with NFS, and mounting them too. The text reported with it
+/// is the directory in which the worker stores volumes.
 pub const NFS_SERVER_CAPABILITY: &str = "nfs server";
 
 /// The worker can mount the volumes of other nodes.

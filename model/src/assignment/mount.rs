@@ -1,5 +1,4 @@
-//! The directories and files that a frontend or job (a one-off command) gets in addition to its
-//! code. The capabilities below are features that a worker reports to the leader.
+//! The directories and files that a frontend or job gets in addition to its code.
 
 use std::{fmt, sync::Arc};
 

@@ -1,7 +1,6 @@
 //! The ports of a frontend on its node, and its links to other frontends.
 //!
-//! They are part of an assignment, which tells a worker (the part of fleetd that runs frontends on
-//! a node) what to run. Extra ports are those that a service has besides its main `port`.
+//! Extra ports are those that a service has besides its main `port`.
 
 use fleet_wire::Wire;
 
@@ -11,11 +10,10 @@ use crate::port::TransportPort;
 /// health checks of extra ports. Older workers would ignore them.
 pub const PORTS_CAPABILITY: &str = "ports and links";
 
-/// Lets a container reach a port of another service or of a resource (such as a database) by name.
+/// Lets a container reach a port of another service or of a resource by name.
 ///
-/// The names resolve to a loopback address in the container, where the keeper (the fleetd process
-/// that runs the container) listens on `port` and relays to a target. Links with the same first
-/// name share one address.
+/// The names resolve to a loopback address in the container, where the keeper listens on `port` and
+/// relays to a target. Links with the same first name share one address.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Link {
     /// The host names. There is at least one.

@@ -1,9 +1,4 @@
 //! Invariants of snapshots and restores.
-//!
-//! A snapshot is a copy of an environment's data, not a Raft snapshot. It has one part for each
-//! resource (database) or volume, and each part is stored as a blob. It is orphaned once its
-//! environment is removed. A trial restore verifies it; if it was taken to clone an environment,
-//! the restore into the clone does.
 
 use std::collections::BTreeSet;
 

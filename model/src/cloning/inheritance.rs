@@ -1,5 +1,4 @@
-//! What a clone (a new environment that is created from another one) copies from its source, apart
-//! from data.
+//! What a clone copies from its source, apart from data.
 
 use std::sync::Arc;
 

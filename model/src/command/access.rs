@@ -1,5 +1,4 @@
-//! Changes whitelists (named sets of the client networks that may send requests), their assignment
-//! to environments, and request limits.
+//! Changes whitelists, their assignment to environments, and request limits.
 
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
-//! Moves a rollout (a change of an environment's active release) to its next phase, as the planner
-//! on the leader has decided.
+//! Moves a rollout to its next phase, as the planner has decided.
 
 use super::{
     Advance, Detail, Rejection, promotion,

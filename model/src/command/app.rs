@@ -1,8 +1,5 @@
 //! Creates, locks and deletes apps, sets their default environment, and removes destroyed
 //! environments.
-//!
-//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
-//! Commands must then have exactly the same results as in that version.
 
 use std::sync::Arc;
 

@@ -90,8 +90,8 @@ pub(super) fn record(
     result: BackupResult,
 ) -> Result<Detail, Rejection> {
     // The cluster's clock may have been set back while the backup was written, so `at` can be in
-    // the future. Format level 1 (the data format of fleet 0.1.0) leaves it unchanged, so that
-    // nodes of that version compute the same state.
+    // the future. Format level 1 leaves it unchanged, so that nodes of that version compute the
+    // same state.
     let at = match state.format_level() {
         FormatLevel::V1 => at,
         _ => at.min(state.now),

@@ -1,4 +1,4 @@
-//! Assigns the ports of the ingress to balancers, which forward TCP or UDP ports to a service.
+//! Assigns the ports of the ingress to balancers.
 //!
 //! All environments share the ingresses, so a port that a manifest requests may be taken. The
 //! balancer then gets another one, because an app must be deployable to several environments with

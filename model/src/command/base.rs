@@ -2,12 +2,11 @@
 //! were not promoted yet (docs/reference/deploying.md).
 //!
 //! This base is stored as `Environment::variables` and the build of `Environment::newest_release`.
-//! While the cluster still uses the data format of fleet 0.1.0 (`has_format_level_2` is false), the
-//! base is always the release that was created last, so nothing here has an effect.
+//! At format level 1, the base is always the release that was created last, so nothing here has an
+//! effect.
 //!
-//! A release is known good once it has been active and stayed healthy. Its `outcome` is set only if
-//! it failed or was reverted. Release and build ids have an `index` that increases with their
-//! creation time.
+//! A release's `outcome` is set only if it failed or was reverted. Release and build ids have an
+//! `index` that increases with their creation time.
 
 use crate::{
     State,

@@ -1,9 +1,4 @@
-//! Creates and destroys builds, and records their replicas: the nodes that store their blobs, such
-//! as the uploaded archive (the artefact) and the image layers. A release combines a build with
-//! variables, but messages call a build a release too.
-//!
-//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
-//! Commands must then have exactly the same results as in that version.
+//! Creates and destroys builds, and records their replicas. Messages call a build a release too.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,8 +1,4 @@
-//! Assigns build steps to workers and records their results. The step of a build is the work that a
-//! worker does for it: running build commands, and building or pulling images.
-//!
-//! `expected_revision` is the revision (log index of the last change) on which the sender based a
-//! command. If it has changed, the command is rejected as stale.
+//! Assigns build steps to workers and records their results.
 
 use fleet_wire::Wire;
 

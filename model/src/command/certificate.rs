@@ -1,8 +1,7 @@
 //! Adds, replaces and removes certificates, and assigns them to environments.
 //!
-//! The route version is the version of the route table that ingresses receive. A certificate stores
-//! the route version of its last change, so a command with another `expected_route_version` is
-//! stale.
+//! A certificate stores the route version of its last change, so a command with another
+//! `expected_route_version` is stale.
 
 pub(super) mod acme;
 
@@ -58,8 +57,7 @@ pub enum Change {
         #[wire(3)]
         expected_route_version: u64,
     },
-    /// From the leader: the next TLS session ticket key, encrypted ("sealed") with the secret key
-    /// that all control nodes share (the cluster key).
+    /// From the leader: the next TLS session ticket key, encrypted ("sealed") with the cluster key.
     #[wire(4)]
     Ticket {
         #[wire(1)]
@@ -68,8 +66,7 @@ pub enum Change {
         #[wire(2)]
         expected_newest_key_id: u64,
     },
-    /// From the planner, the leader's loop that proposes commands: a certificate expires within
-    /// `days` days.
+    /// From the planner: a certificate expires within `days` days.
     #[wire(5)]
     Warn {
         #[wire(1)]

@@ -1,7 +1,4 @@
 //! Preconditions and rejections that several commands share.
-//!
-//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
-//! Commands must then have exactly the same results as in that version.
 
 use super::{Code, Rejection};
 use crate::{
@@ -52,8 +49,7 @@ pub(super) fn refuse_if_destroying(environment: &Environment) -> Result<(), Reje
     ))
 }
 
-/// Until a clone (an environment created as a copy of another one or of a snapshot) has its data,
-/// it can neither run a release nor be the source of another clone.
+/// Until a clone has its data, it can neither run a release nor be the source of another clone.
 pub(super) fn refuse_if_cloning(environment: &Environment) -> Result<(), Rejection> {
     if environment.cloning.is_none() {
         return Ok(());
@@ -69,8 +65,7 @@ pub(super) fn refuse_if_cloning(environment: &Environment) -> Result<(), Rejecti
     )))
 }
 
-/// An environment has one rollout (promotion, activation or deactivation of a release) at a time.
-/// The rejection names the current one and its phase.
+/// An environment has one rollout at a time. The rejection names the current one and its phase.
 pub(super) fn refuse_if_rolling(state: &State, key: &EnvironmentKey) -> Result<(), Rejection> {
     let Some(rollout) = state
         .rollouts
@@ -130,8 +125,7 @@ pub(super) fn invalid(error: crate::ids::InvalidName) -> Rejection {
         .hint("lowercase letters, digits and dashes, beginning with a letter")
 }
 
-/// Refuses to delete something that one of `jobs` (processes that run once, such as that of `fleet
-/// run`) needs. `what` is its kind, such as "node".
+/// Refuses to delete something that one of `jobs` needs. `what` is its kind, such as "node".
 pub(super) fn refuse_if_used_by_jobs<'a>(
     mut jobs: impl Iterator<Item = &'a Job>,
     what: &str,

@@ -1,8 +1,6 @@
 //! Creates clones of environments, and moves them through their phases.
 //!
-//! A clone is a new environment that starts with the settings, variables and data of another one
-//! (the source) or of a snapshot. It waits until its snapshots are complete, restores them, and
-//! runs SQL scripts on the data. A snapshot has one part for each database (resource) and volume.
+//! A clone waits until its snapshots are complete, restores them, and runs SQL scripts on the data.
 
 mod scripts;
 

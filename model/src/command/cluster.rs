@@ -1,7 +1,6 @@
 //! Initialises the cluster and changes its global settings.
 //!
-//! The format level is the version of the stored format. It is raised once all control nodes
-//! support the new one.
+//! The format level is raised once all control nodes support the new one.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! Sets the content of configs: the configuration files that services mount.
+//! Sets the content of configs.
 
 use std::sync::Arc;
 

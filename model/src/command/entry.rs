@@ -1,7 +1,4 @@
 //! Log entries and the commands that they carry.
-//!
-//! The planner is the part of the leader that compares the state with what should run and proposes
-//! commands.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -99,8 +96,7 @@ pub enum Command {
         #[wire(flatten)]
         change: NodeChange,
     },
-    /// From the planner: a worker missed its heartbeats or reconnected, so its liveness status
-    /// (`Lease`) changes.
+    /// From the planner: a worker missed its heartbeats or reconnected, so its `Lease` changes.
     #[wire(14)]
     MarkNode {
         #[wire(1)]
@@ -387,10 +383,8 @@ pub enum Command {
         environment: EnvironmentKey,
     },
 
-    /// A job is a one-off process, such as that of `fleet run`.
     #[wire(1080)]
     Job(Box<JobCommand>),
-    /// A resource is a server, such as a database, that fleet runs for an app.
     #[wire(2000)]
     Resource(#[wire(1)] ResourceKey, #[wire(flatten)] ResourceCommand),
 
@@ -450,7 +444,7 @@ pub enum Command {
         #[wire(1)]
         per_minute: u32,
     },
-    /// Sets the count of an agent service (one frontend per node) to the number of eligible nodes.
+    /// Sets the count of an agent service to the number of eligible nodes.
     #[wire(55)]
     Recount {
         #[wire(1)]

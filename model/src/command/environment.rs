@@ -1,7 +1,4 @@
 //! Creates and destroys environments.
-//!
-//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
-//! Commands must then have exactly the same results as in that version.
 
 use std::sync::Arc;
 
@@ -43,8 +40,7 @@ pub(super) fn create(
     apply_options(state, &key, options, actor)
 }
 
-/// Adds an empty environment. It replaces one of the same name only if that is a failed clone (a
-/// copy of another environment).
+/// Adds an empty environment. It replaces one of the same name only if that is a failed clone.
 pub(super) fn add(
     state: &mut State,
     app: &AppName,

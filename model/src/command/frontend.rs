@@ -1,9 +1,4 @@
 //! Places, withdraws, stops and removes frontends.
-//!
-//! A slot is one numbered position of a service, like the ordinal of a StatefulSet pod. Its
-//! incarnation counts the frontends that were placed in it. A revision is the log index of an
-//! object's last change. A singleton is a service whose old frontend must have stopped before its
-//! replacement starts.
 
 use fleet_wire::Wire;
 
@@ -70,8 +65,7 @@ pub enum Action {
     Forget,
 }
 
-/// A worker's report about one of its frontends, jobs (one-off commands) or resources (databases
-/// and caches).
+/// A worker's report about one of its frontends, jobs or resources.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Report {
     #[wire(1)]

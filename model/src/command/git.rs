@@ -1,8 +1,4 @@
-//! Changes an app's Git branches, its remote, and its trackers (each makes an environment follow a
-//! branch).
-//!
-//! The planner is the part of the leader that proposes commands to move the cluster towards its
-//! desired state.
+//! Changes an app's Git branches, its remote, and its trackers.
 
 mod start;
 

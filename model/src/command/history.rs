@@ -1,8 +1,6 @@
-//! The bookkeeping of commands: cached responses, events and route versions. The route version is a
-//! counter of the changes to the route table of the ingresses.
+//! The bookkeeping of commands: cached responses, events and route versions.
 //!
-//! The format level is the version of the stored format. At level 1, the state must be exactly what
-//! fleet 0.1.0 would store.
+//! At format level 1, the state must be exactly what fleet 0.1.0 would store.
 
 use std::sync::Arc;
 

@@ -1,8 +1,4 @@
 //! Creates, places, stops and ends jobs.
-//!
-//! A job is a process that runs one command to completion: that of `fleet run`, of a timer (a cron
-//! schedule), or the release command of a manifest. The planner is the leader's loop that proposes
-//! commands. A resource is a database or cache that a release declares.
 
 mod spec;
 

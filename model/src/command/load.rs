@@ -1,14 +1,7 @@
-//! Loads and unloads releases. A loaded release runs frontends in an environment, whether or not it
-//! receives traffic.
+//! Loads and unloads releases.
 //!
-//! `expected_revision` is the revision (log index of the last change) on which the sender based a
-//! command. If it has changed, the command is rejected as stale.
-//!
-//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
-//! Commands must then have exactly the same results as in that version.
-//!
-//! The planner is the leader's scheduling logic. The module `base` tracks the build and the
-//! variables from which the environment's next release is created.
+//! The module `base` tracks the build and the variables from which the environment's next release
+//! is created.
 
 use std::sync::Arc;
 
@@ -111,8 +104,7 @@ fn reload(state: &State, loaded: &Loaded, key: &EnvironmentKey) -> Result<Loaded
     }
 }
 
-/// From the planner: sets the count of an agent service (one frontend per node) to the number of
-/// eligible nodes.
+/// From the planner: sets the count of an agent service to the number of eligible nodes.
 pub(super) fn recount(
     state: &mut State,
     key: &LoadedKey,

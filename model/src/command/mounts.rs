@@ -1,5 +1,5 @@
 //! Checks that the cluster can provide the mounts of a release, and creates each volume when the
-//! first frontend or job (a one-off process, e.g. `fleet run`) that mounts it is placed on a node.
+//! first frontend or job that mounts it is placed on a node.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Registers nodes and updates their leases. A lease is a worker's liveness status, which follows
-//! from its heartbeats. [`change`](self::change()) applies the other node commands.
+//! Registers nodes and updates their leases. [`change`](self::change()) applies the other node
+//! commands.
 
 mod change;
 mod forget;
@@ -134,10 +134,9 @@ fn validate(requested: &Registration) -> Result<(), Rejection> {
 
 /// Changes a worker's lease. The frontends of a lost worker are marked as lost.
 ///
-/// The command is rejected unless the lease is still `from` and the node's revision (the log index
-/// of its last change) is still `expected_revision`. Otherwise a delayed command could mark a
-/// worker as lost that has become ready since and was allowed to keep running its singletons
-/// (frontends that must never overlap with their replacement).
+/// The command is rejected unless the lease is still `from` and the node's revision is still
+/// `expected_revision`. Otherwise a delayed command could mark a worker as lost that has become
+/// ready since and was allowed to keep running its singletons.
 pub(super) fn mark(
     state: &mut State,
     id: NodeId,

@@ -1,8 +1,6 @@
-//! Applies the reports of workers about their frontends, jobs (one-off commands) and resources
-//! (databases and caches).
+//! Applies the reports of workers about their frontends, jobs and resources.
 //!
-//! A slot is one numbered position of a service, like the ordinal of a StatefulSet pod. Failures
-//! are counted per slot, across the frontends that occupy it.
+//! Failures are counted per slot, across the frontends that occupy it.
 
 use std::collections::BTreeSet;
 
@@ -132,8 +130,8 @@ fn record_phase_change(state: &mut State, before: &Frontend, after: &Frontend) {
         }
         (Phase::Failed, Desired::Stop) => format!("{name} ended while being stopped"),
         (Phase::Failed, _) => format!("{name} failed: {reason}"),
-        // For example, a worker stops a singleton (a frontend that must never run twice) when the
-        // leader no longer confirms its heartbeats.
+        // For example, a worker stops a singleton when the leader no longer confirms its
+        // heartbeats.
         (Phase::Stopped, Desired::Run) if !reason.is_empty() => {
             format!("{name} was stopped by its worker: {reason}")
         }
@@ -144,8 +142,7 @@ fn record_phase_change(state: &mut State, before: &Frontend, after: &Frontend) {
     if after.desired != Desired::Run {
         return;
     }
-    // During a promotion (a rolling update), a new frontend that becomes unhealthy counts as a
-    // failure.
+    // During a promotion, a new frontend that becomes unhealthy counts as a failure.
     let became_unhealthy =
         after.observed.phase == Phase::Unhealthy && is_being_promoted(state, after);
     if after.observed.phase == Phase::Failed || became_unhealthy {

@@ -1,9 +1,4 @@
 //! Prepares a release to run: its manifest, name and initial counts.
-//!
-//! A slot is one numbered position of a service, like the ordinal of a StatefulSet pod. Its
-//! incarnation counts the frontends that were placed in it. The format level is the version of the
-//! stored format and of the rules for applying commands. Level 1 (`!has_format_level_2()`) must
-//! behave exactly like fleet 0.1.0.
 
 use std::sync::Arc;
 

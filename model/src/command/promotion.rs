@@ -1,14 +1,4 @@
 //! Promotions: rolling updates from the active release to another, with automatic rollback.
-//!
-//! The guard period is the time after a rolling update in which a failure still causes a rollback.
-//! Standby frontends are those of the old release that keep running without traffic, for a fast
-//! rollback.
-//!
-//! A release is loaded while the state has a [`Loaded`] record for its frontends. A slot is one
-//! numbered position among the frontends of a service, with the history of its failures.
-//!
-//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
-//! Commands must then have exactly the same results as in that version.
 
 mod reverse;
 mod steps;

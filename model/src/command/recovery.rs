@@ -1,5 +1,5 @@
-//! Starts a new Raft log, with a higher log epoch (the number of restores and recoveries so far):
-//! restores a backup, or recovers from the last control node.
+//! Starts a new Raft log, with a higher log epoch: restores a backup, or recovers from the last
+//! control node.
 //!
 //! Either command is the first of its log. A restore removes all former nodes, and a recovery the
 //! other control nodes: they may have continued the old log, which must not mix with the new one.
@@ -36,7 +36,7 @@ pub struct ClusterRestore {
     /// The only node of the new cluster.
     #[wire(4)]
     pub first_node: Registration,
-    /// The artefacts (stored files of builds) included in the backup.
+    /// The artefacts included in the backup.
     #[wire(5, with = binary_digests)]
     pub artefacts: BTreeSet<Digest>,
 }
@@ -78,8 +78,7 @@ pub struct ClusterRecovery {
 }
 
 /// A recovery advances these counters by this amount: log indexes (the source of node, build and
-/// release ids), frontend ids, incarnations (the count of frontends placed in one position of a
-/// service), route versions and event numbers.
+/// release ids), frontend ids, incarnations, route versions and event numbers.
 ///
 /// The lost nodes may have assigned numbers that the survivor never received, and a worker must not
 /// see them reused. The gap covers almost three hours at 100 commands per second.

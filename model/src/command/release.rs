@@ -1,7 +1,4 @@
 //! Creates, copies and deletes releases.
-//!
-//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
-//! Commands must then have exactly the same results as in that version.
 
 use std::sync::Arc;
 
@@ -149,7 +146,7 @@ pub(super) fn mark_known_good(state: &mut State, release: Option<&ReleaseId>) {
 
 /// Deletes the oldest releases of an environment beyond [`KEPT_RELEASES`], except those that are
 /// loaded, active, newest, active before the current one, in a rollout, or used by an unfinished
-/// job (a one-off process, such as that of `fleet run`).
+/// job.
 pub(super) fn delete_old(state: &mut State, key: &EnvironmentKey) {
     let (mut known_good, mut others) = (Vec::new(), Vec::new());
     for release in state.releases.values().filter(|r| r.environment == *key) {

@@ -1,5 +1,5 @@
-//! Runs the `release` command of a manifest as a job (a one-off process), before the first frontend
-//! of a release starts.
+//! Runs the `release` command of a manifest as a job, before the first frontend of a release
+//! starts.
 
 use std::sync::Arc;
 

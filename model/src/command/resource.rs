@@ -1,5 +1,4 @@
-//! Creates, places, restarts and removes resources (the databases and caches of an environment),
-//! and applies the reports of their processes.
+//! Creates, places, restarts and removes resources, and applies the reports of their processes.
 
 mod declare;
 mod process;
@@ -30,8 +29,8 @@ pub enum ResourceCommand {
     /// From the leader: the password of a new resource.
     #[wire(2)]
     SetPassword(Password),
-    /// From the planner (the leader's scheduling loop): starts the resource's process on `node`,
-    /// unless the resource has changed since `expected_revision`.
+    /// From the planner: starts the resource's process on `node`, unless the resource has changed
+    /// since `expected_revision`.
     #[wire(3)]
     Place {
         #[wire(1)]

@@ -1,9 +1,4 @@
-//! Begins, advances and ends restores. A restore loads items, each of which is the data of one
-//! resource (a database or cache) or volume in a snapshot. The stage of an item is its progress.
-//! Items are loaded into temporary volumes, and the user's SQL scripts run on that data.
-//!
-//! A clone is a new environment that gets its first data from a snapshot. To verify a snapshot is
-//! to load it and discard the result.
+//! Begins, advances and ends restores.
 
 mod node;
 mod stage;

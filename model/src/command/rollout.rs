@@ -1,11 +1,4 @@
 //! Activation and deactivation: one Raft log entry changes the active release.
-//!
-//! A rollout replaces the outgoing release with the incoming one. An activation switches all
-//! traffic at once, a deactivation has no incoming release, and a promotion is a rolling update.
-//! Counts are the desired numbers of frontends of each service.
-//!
-//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
-//! Commands must then have exactly the same results as in that version.
 
 use std::sync::Arc;
 

@@ -1,6 +1,4 @@
-//! Changes autoscaling settings and applies scaling decisions. A rollout is a change of the active
-//! release: either a promotion, which replaces frontends in a rolling update, or an activation,
-//! which switches all traffic at once.
+//! Changes autoscaling settings and applies scaling decisions.
 
 use std::sync::Arc;
 

@@ -11,7 +11,7 @@ const MAX_ACTION_CHARS: usize = 200;
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct NewSession {
-    /// A frontend or a job (a process of `fleet run` or a timer). Both have this type of id.
+    /// A frontend or a job. Both have this type of id.
     #[wire(1)]
     pub process: FrontendId,
     /// What the session does, such as `exec bash`.

@@ -32,7 +32,7 @@ pub enum Setting {
     Recycling(#[wire(1)] EnvironmentKey, #[wire(2)] bool),
     #[wire(36)]
     Maintenance(#[wire(1)] EnvironmentKey, #[wire(2)] bool),
-    /// The time after a promotion (a rolling update) in which a failure causes a rollback.
+    /// The time after a promotion in which a failure causes a rollback.
     #[wire(38)]
     Guard(#[wire(1)] EnvironmentKey, #[wire(2)] Millis),
     /// How long requests in flight may delay the stop of a frontend.
@@ -44,7 +44,7 @@ pub enum Setting {
 }
 
 impl Setting {
-    /// Returns the lowest format level (version of the replicated data) that has this setting.
+    /// Returns the lowest format level that has this setting.
     pub(crate) fn format_level(&self) -> FormatLevel {
         match self {
             Self::Protected(..) | Self::Recycling(..) | Self::Maintenance(..) | Self::Guard(..) => {

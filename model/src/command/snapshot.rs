@@ -1,9 +1,4 @@
 //! The commands of snapshots and restores.
-//!
-//! A snapshot copies the data of an environment, with one part for each resource (such as a
-//! database) or volume. A final snapshot is taken before an environment is destroyed. A transfer is
-//! the copying of one part. A verification is a trial restore. The planner is the leader's code
-//! that proposes commands when they are due.
 
 pub(super) mod lifecycle;
 mod transfer;
@@ -278,8 +273,7 @@ fn publish(state: &mut State, id: SnapshotId) -> Result<(), Rejection> {
     snapshot.status = Status::Available(Verification::Pending);
     let (snapshot, actor) = (snapshot.clone(), system_actor());
     lifecycle::record(state, &snapshot, "is available", &actor);
-    // A clone (a new environment that copies another) restores the snapshot anyway, which replaces
-    // the verification.
+    // A clone restores the snapshot anyway, which replaces the verification.
     if state.is_taken_for_clone(id) {
         return Ok(());
     }

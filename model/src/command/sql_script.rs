@@ -1,5 +1,4 @@
-//! Saves and removes the SQL scripts of an app. They run in the database of a new clone: an
-//! environment that starts with a copy of another's data.
+//! Saves and removes the SQL scripts of an app. They run in the database of a new clone.
 
 use std::sync::Arc;
 

@@ -1,6 +1,4 @@
-//! Updates the status and revision of loaded releases, rollouts and environments. A loaded release
-//! is one that runs frontends in an environment, a rollout is a change of the active release, and a
-//! revision is the Raft log index of an object's last change.
+//! Updates the status and revision of loaded releases, rollouts and environments.
 
 use super::Rejection;
 use crate::{

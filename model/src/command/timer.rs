@@ -1,8 +1,4 @@
-//! Starts the runs of timers and moves their cursors. A cursor is the time up to which a schedule
-//! has been processed.
-//!
-//! A timer is a cron schedule with a command. Each run has one or more jobs, which are processes
-//! that run the command to completion. The planner is the leader's loop that proposes due commands.
+//! Starts the runs of timers and moves their cursors.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -53,8 +53,8 @@ pub(super) fn set(
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let diff = VariableDiff::new(state, key, change)?;
-    // Fleet 0.1.0 does not limit the total size. While the cluster uses the log format of that
-    // version (level 1), an entry must have the same result on old and new nodes.
+    // Fleet 0.1.0 does not limit the total size. At format level 1, an entry must have the same
+    // result on old and new nodes.
     if state.has_format_level_2() {
         diff.check_size(key)?;
     }

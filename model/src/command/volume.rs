@@ -1,8 +1,4 @@
 //! Destroys and replaces the volumes of services.
-//!
-//! An agent service runs one frontend on each node, and has a volume on each. A job is a process
-//! that runs one command to completion. A discarded volume is no longer in use, and waits for its
-//! node to delete the data.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -1,5 +1,4 @@
-//! The stored state of a clone: a new environment with the settings and data of another one. The
-//! data is restored from snapshots of databases and volumes. [`crate::cloning`] has the rules.
+//! The stored state of a clone. [`crate::cloning`] has the rules.
 
 use fleet_wire::Wire;
 

@@ -66,8 +66,7 @@ pub struct Loaded {
 /// The state of a release command that has not succeeded.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum ReleaseStep {
-    /// The id of the job (a process that runs once) that runs the command. Jobs and frontends share
-    /// one id type.
+    /// The id of the job that runs the command. Jobs and frontends share one id type.
     #[wire(1)]
     Running(FrontendId),
     #[wire(2)]
@@ -136,7 +135,7 @@ pub struct Slot {
     pub last_failure: Option<Failure>,
 }
 
-/// The last failure of a frontend in a slot, or of the process of a resource (a database or cache).
+/// The last failure of a frontend in a slot, or of the process of a resource.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Failure {
     #[wire(1)]

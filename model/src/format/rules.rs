@@ -1,5 +1,4 @@
-//! The format level that each command needs, and when the level of a cluster may be raised. The
-//! level is the version of the stored format; level 1 is that of fleet 0.1.0.
+//! The format level that each command needs, and when the level of a cluster may be raised.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The wording of events and rejections at format level 1, the stored format of fleet 0.1.0.
+//! The wording of events and rejections at format level 1.
 //!
 //! These messages are part of the state, so a cluster that can contain nodes of fleet 0.1.0 must
 //! store them exactly as that version does. The rest of the model has only the current wording.

@@ -19,9 +19,8 @@ impl Push {
     }
 }
 
-/// Whether a build is waiting to be loaded or deployed in the environment, and no rollout (change
-/// of the active release) is in progress there. `tracker` is the environment's record of the branch
-/// that it follows.
+/// Whether a build is waiting to be loaded or deployed in the environment, and no rollout is in
+/// progress there. `tracker` is the environment's record of the branch that it follows.
 pub(crate) fn can_start(state: &State, key: &EnvironmentKey, tracker: &Tracker) -> bool {
     tracker.queued.is_some() && !state.is_rolling(key)
 }

@@ -1,5 +1,4 @@
-//! The progress of snapshots, restores and clones. A clone is a new environment that gets its data
-//! from a snapshot of another one.
+//! The progress of snapshots, restores and clones.
 
 use super::Progress;
 use crate::{
@@ -84,9 +83,9 @@ fn restore_progress(phase: &'static str, restore: &Restore) -> Progress {
     Progress::pending(phase, done as u32, restore.items.len() as u32)
 }
 
-/// Returns the failure of a final snapshot (the one taken before destruction) that prevents the
-/// removal of an environment. The environments of an app that is being deleted are removed
-/// together, so a failure in any of them counts.
+/// Returns the failure of a final snapshot that prevents the removal of an environment. The
+/// environments of an app that is being deleted are removed together, so a failure in any of them
+/// counts.
 pub(super) fn final_failure(state: &State, key: &EnvironmentKey) -> Option<Progress> {
     let (failed, history) = state.snapshot_histories.iter().find(|(other, history)| {
         history.final_snapshot == Some(FinalSnapshot::Failed)

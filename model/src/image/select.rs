@@ -88,8 +88,8 @@ pub fn select(state: &State, input: &BuildInput<'_>) -> Selection {
 }
 
 /// Removes the options that plain processes do not use, so that the build can be stored at format
-/// level 1 (that of fleet 0.1.0). Plain processes use only `streams_requests`, `tls`, mounts and
-/// the directory, which is omitted if it is the root of the source.
+/// level 1. Plain processes use only `streams_requests`, `tls`, mounts and the directory, which is
+/// omitted if it is the root of the source.
 fn omit_unused_options(manifest: &mut Manifest) {
     for service in manifest.services.values_mut() {
         let directory = service.runtime.directory.take();

@@ -1,7 +1,4 @@
-//! The properties of a job (a one-off process) that depend on the rest of the state.
-//!
-//! A node's `lease` is its liveness status, such as ready or lost. A resource is a database or
-//! cache.
+//! The properties of a job that depend on the rest of the state.
 
 use std::sync::Arc;
 

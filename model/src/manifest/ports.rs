@@ -1,13 +1,12 @@
-//! The ports of a service, and the variables of its `links`, the other services that it connects to
-//! by name.
+//! The ports of a service, and the variables of its `links`.
 
 use std::collections::BTreeSet;
 
 use super::{Port, Scheme, Service, resource::variable_name};
 use crate::{ids::ServiceName, port::TransportPort};
 
-/// The limit for `ports` of one service. A plain process (a frontend without a container) needs a
-/// BPF program for each of its ports, and a cgroup can have 64 such programs.
+/// The limit for `ports` of one service. A plain process needs a BPF program for each of its ports,
+/// and a cgroup can have 64 such programs.
 pub const MAX_PORTS: usize = 32;
 
 impl Service {

@@ -1,5 +1,4 @@
-//! The number of frontends of a service (its count), their CPU, memory and GPUs, and the
-//! autoscaling targets.
+//! The number of frontends of a service, their CPU, memory and GPUs, and the autoscaling targets.
 
 use fleet_wire::Wire;
 
@@ -46,7 +45,7 @@ impl Scale {
     }
 }
 
-/// The resources of one frontend. `None` means unspecified.
+/// The CPU, memory and GPUs of one frontend. `None` means unspecified.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Resources {
     /// Thousandths of a core.

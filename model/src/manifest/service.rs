@@ -65,10 +65,10 @@ pub struct Service {
     /// The bounds of a rolling update.
     #[wire(16, with = with::omit_default)]
     pub deployment: Deployment,
-    /// The old frontend stops before the new one starts.
+    /// A singleton never runs twice at once: the old frontend stops before the new one starts.
     #[wire(17)]
     pub singleton: bool,
-    /// One frontend on each node.
+    /// An agent service runs one frontend on each eligible node, like a DaemonSet.
     #[wire(18)]
     pub agent: bool,
     /// Session affinity: the requests of a client go to the same frontend.
@@ -139,8 +139,8 @@ mod inline_command {
     }
 }
 
-/// Settings that the stored format of fleet 0.1.0 (format level 1) lacks, so they need level 2.
-/// Most apply only to containers, or only to plain processes (frontends without a container).
+/// Settings that format level 1 lacks, so they need level 2. Most apply only to containers, or only
+/// to plain processes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct RuntimeOptions {
     /// Where in the artefact a plain process starts; `None` is the root. Set when the build is
@@ -192,8 +192,8 @@ pub struct Build {
     /// The stage of the Dockerfile to build.
     #[wire(6)]
     pub target: Option<String>,
-    /// The build step: a command that turns the source into the artefact, the files that frontends
-    /// run from. `None` uses the source as it is.
+    /// The build step: a command that turns the source into the artefact. `None` uses the source as
+    /// it is.
     #[wire(4)]
     pub command: Option<Run>,
 }

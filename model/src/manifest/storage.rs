@@ -1,5 +1,4 @@
-//! Finds the volumes, configs and host paths among the mounts of a service. A config is a file
-//! whose content comes from the manifest or from `fleet config set`.
+//! Finds the volumes, configs and host paths among the mounts of a service.
 
 use super::{Manifest, Service, ServiceMount, Storage};
 use crate::volume::{Kind, SHARED_DIRECTORY};

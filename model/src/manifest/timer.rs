@@ -1,7 +1,4 @@
 //! The definition of a timer in a manifest or a crontab.
-//!
-//! A timer runs a command on a cron schedule. Each run has one or more jobs, which are processes
-//! that run the command to completion.
 
 use std::collections::BTreeMap;
 
@@ -13,6 +10,7 @@ use crate::{ids::ServiceName, timer::Schedule};
 /// The maximum number of timers of one build, including those from crontabs.
 pub const MAX_TIMERS: usize = 100;
 
+/// A command that runs on a cron schedule. Each run has one or more jobs.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Timer {
     #[wire(1)]

@@ -25,8 +25,8 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
     if balance.interval().is_none() || state.nodes.len() < 2 {
         return;
     }
-    // Do not rebalance during a rollout (a change of an active release): the search scans all
-    // frontends, which would slow down the planning of the rollout.
+    // Do not rebalance during a rollout: the search scans all frontends, which would slow down the
+    // planning of the rollout.
     if state
         .rollouts
         .values()

@@ -1,5 +1,4 @@
-//! Assigns builds to workers, and fails those that time out or lose too many workers. A build's
-//! "step" is the part that runs on a worker.
+//! Assigns builds to workers, and fails those that time out or lose too many workers.
 
 use std::{
     borrow::Cow,

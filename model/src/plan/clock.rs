@@ -4,7 +4,7 @@
 //! advances with the monotonic clock, and jumps only when [`adjustment`] requires it. A step is a
 //! jump that is committed to the log, and also shifts pending deadlines.
 //!
-//! Format level 1 is the stored format of fleet 0.1.0, which has no command to step the time.
+//! Format level 1 has no command to step the time.
 
 use super::Observations;
 use crate::{

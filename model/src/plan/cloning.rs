@@ -1,5 +1,4 @@
-//! Moves each clone (a new environment that gets the settings and data of another one) to its next
-//! phase when it is ready.
+//! Moves each clone to its next phase when it is ready.
 
 use super::Draft;
 use crate::{Command, State, cloning::transition};

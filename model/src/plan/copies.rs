@@ -1,6 +1,4 @@
-//! Blob replication: which control nodes should store a copy. A blob is a file that is identified
-//! by its digest: the code, an image layer or the log of a build, or the data in a snapshot of a
-//! database or volume. Its replicas are the nodes that store it.
+//! Blob replication: which control nodes should store a copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 

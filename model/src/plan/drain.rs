@@ -1,5 +1,5 @@
-//! Lists the frontends, jobs (one-off commands) and resources (databases and caches) that remain on
-//! a draining node, with the reason for each.
+//! Lists the frontends, jobs and resources that remain on a draining node, with the reason for
+//! each.
 //!
 //! The list depends only on the committed state, so `node drain --wait`, `node describe` and `node
 //! leave` show the same text. [`super::slots`] moves the frontends.
@@ -40,8 +40,7 @@ pub enum WaitReason {
     /// It has no replacement on another node yet, for example because of a backoff after failures
     /// or a rollout's limit on the number of frontends.
     Waiting,
-    /// It belongs to an agent service (one frontend per node), and stops after all other frontends
-    /// and jobs on its node.
+    /// It belongs to an agent service, and stops after all other frontends and jobs on its node.
     Agent,
     /// A job cannot move.
     Job,

@@ -1,7 +1,7 @@
 //! Advances Git pushes. When the builds of a pending push have succeeded or one has failed,
 //! `UpdateBranch` removes the push from its branch. After a success, it also queues a build in each
-//! tracker, the record of an environment that follows the branch. Once the environment is not
-//! changing its active release, `Start` loads or deploys the queued build.
+//! tracker. Once the environment is not changing its active release, `Start` loads or deploys the
+//! queued build.
 
 use super::Draft;
 use crate::{Command, State, command::GitChange, git::can_start, ids::EnvironmentKey};

@@ -1,5 +1,5 @@
-//! Compares a promoted (newly deployed) release with the one that it replaces, during the rolling
-//! update and for a set time afterwards (the guard period).
+//! Compares a promoted release with the one that it replaces, during the rolling update and the
+//! guard period.
 //!
 //! The new release is rolled back if more of its frontends fail than the old release had failures
 //! in one guard period before the deploy, or if its share of failed responses is clearly higher.
@@ -38,7 +38,7 @@ pub struct ResponseCounts {
     pub failed: u64,
 }
 
-/// The responses of the frontends of one loaded release (a release whose frontends were started).
+/// The responses of the frontends of one loaded release.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Responses {
     total: ResponseCounts,
@@ -48,8 +48,8 @@ pub struct Responses {
 }
 
 impl Observations {
-    /// Adds what an ingress counted for a release. Returns whether the planner (the leader's
-    /// scheduler) must run now to check for a rollback.
+    /// Adds what an ingress counted for a release. Returns whether the planner must run now to
+    /// check for a rollback.
     pub fn count_responses(
         &mut self,
         state: &State,
@@ -161,8 +161,7 @@ fn describe(new: ResponseCounts, old: ResponseCounts) -> String {
     )
 }
 
-/// Returns the slots (numbered positions of a service) in which a frontend has failed since the
-/// current phase of the rollout began.
+/// Returns the slots in which a frontend has failed since the current phase of the rollout began.
 fn slots_failed_in_phase<'a>(
     loaded: &'a Loaded,
     rollout: &Rollout,

@@ -1,5 +1,4 @@
-//! Assigns pending jobs to nodes, oldest first, and ends any job whose deadline has passed. A job
-//! is a process that runs one command of a release to completion.
+//! Assigns pending jobs to nodes, oldest first, and ends any job whose deadline has passed.
 
 use std::collections::BTreeSet;
 

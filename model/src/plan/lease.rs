@@ -1,5 +1,4 @@
-//! Updates the lease (liveness status) of each worker from its heartbeats: `Ready`, then `Suspect`,
-//! then `Lost`.
+//! Updates the lease of each worker from its heartbeats: `Ready`, then `Suspect`, then `Lost`.
 
 use super::{Draft, Observations};
 use crate::{
@@ -67,8 +66,7 @@ fn next_state(lease: Lease, has_heartbeat: bool, silence: Millis) -> Option<Leas
         // Only a fresh heartbeat changes a lost lease.
         (Lease::Lost, Lease::Suspect) => false,
         // Never skip Suspect, however late the plan runs. While a worker is Ready in the log, it
-        // may be allowed to keep its singletons (frontends that must never run twice) running, so
-        // it must not become Lost directly.
+        // may be allowed to keep its singletons running, so it must not become Lost directly.
         (Lease::Ready, Lease::Lost) => return Some(Lease::Suspect),
         (from, to) => from != to,
     };

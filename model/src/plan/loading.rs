@@ -1,8 +1,7 @@
 //! Detects releases that have finished loading, failed to load, or finished unloading. Also removes
 //! destroyed environments once nothing runs in them and their data needs no further snapshot.
 //!
-//! To load a release is to start its frontends without sending them traffic. A slot is one numbered
-//! position of a service. Failures are counted per slot, across the frontends that occupy it.
+//! Failures are counted per slot, across the frontends that occupy it.
 
 use super::{Draft, prerequisites, resources::Readiness, warm_up};
 use crate::{

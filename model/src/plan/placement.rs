@@ -1,10 +1,5 @@
 //! Chooses the node for a frontend: filters exclude nodes and count their rejections, then a score
 //! ranks the rest.
-//!
-//! An agent service runs one frontend on each eligible node, like a DaemonSet. A job is a command
-//! that runs once. A resource is a database that fleet runs, whereas `Resources` are amounts of
-//! CPU, memory and GPUs. The artefact is the archive of a release's files. A node's `lease` is its
-//! liveness status.
 
 pub mod capacity;
 pub(crate) mod jobs;
@@ -244,8 +239,8 @@ pub fn admits(state: &State, loaded: &LoadedKey, service: &ServiceName, node: No
         && volume_needs(state, loaded, service).refusal(node).is_none()
 }
 
-/// Whether a slot (numbered position) of a singleton service has a live frontend, which must end
-/// before the next one is placed. Always false for other services.
+/// Whether a slot of a singleton service has a live frontend, which must end before the next one is
+/// placed. Always false for other services.
 #[must_use]
 pub fn singleton_is_live(
     state: &State,

@@ -1,6 +1,5 @@
-//! What a release waits for before it starts or stops a frontend: its resources (databases and
-//! caches), and then its release command (a job, such as a database migration, that runs once
-//! before the release starts).
+//! What a release waits for before it starts or stops a frontend: its resources, and then its
+//! release command.
 
 use super::{
     Draft,

@@ -1,10 +1,4 @@
 //! Plans the steps of promotions, including the rollback of a release that fails.
-//!
-//! A promotion is a rolling update. The guard period is the time after a rolling update in which a
-//! failure still causes a rollback. Standby frontends are those of the old release that keep
-//! running without traffic, for a fast rollback. A withdrawn frontend has been removed from the
-//! route table. A live ingress is one that still reports to the leader; it confirms a route version
-//! by reporting that it uses that version of the table.
 
 use super::{
     Draft, Observations, guard,
@@ -135,9 +129,8 @@ fn revert(reason: String) -> Option<Advance> {
     Some(Advance::Revert { reason })
 }
 
-/// Returns the slot (a numbered position for one frontend of a service) with the latest failure,
-/// once the release has [`START_ATTEMPTS`] failures in all slots together. A single failure is not
-/// enough, because the machine may have caused it.
+/// Returns the slot with the latest failure, once the release has [`START_ATTEMPTS`] failures in
+/// all slots together. A single failure is not enough, because the machine may have caused it.
 fn failed_slot(loaded: &Loaded) -> Option<(&ServiceName, &Slot)> {
     if loaded.failures < START_ATTEMPTS {
         return None;

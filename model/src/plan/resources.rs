@@ -1,5 +1,4 @@
-//! Keeps one process running for each resource (a database or cache of an environment), and reports
-//! those that are not ready.
+//! Keeps one process running for each resource, and reports those that are not ready.
 
 use std::collections::BTreeSet;
 

@@ -13,9 +13,6 @@
 //!
 //! Frontends that autoscaling adds ([`crate::rollout::AutoscaledCounts`]) raise the maximum but not
 //! the minimum, and the update does not wait for them. A rollback swaps "old" and "new".
-//!
-//! A promotion is a rollout that uses a rolling update. A frontend is lost if its node has stopped
-//! sending heartbeats.
 
 mod bounds;
 
@@ -243,7 +240,7 @@ struct Side<'a> {
     /// standby frontends or, in a rollback, its counts before the promotion.
     target_counts: OrdMap<ServiceName, u32>,
     /// The counts that the update waits for and keeps healthy: without what autoscaling added, and
-    /// without the frontends of agent services (one per node) on unavailable nodes.
+    /// without the frontends of agent services on unavailable nodes.
     required_counts: OrdMap<ServiceName, u32>,
 }
 

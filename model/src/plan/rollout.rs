@@ -1,9 +1,7 @@
 //! Plans the steps of activations: wait until all new frontends are healthy (warm up), switch, wait
 //! until the ingresses confirm the new version of the route table, and drain.
 //!
-//! An activation switches all traffic at once to a release whose frontends already run. The module
-//! `promotion` plans rolling updates. A rollout is either of the two. `draft` is the plan that is
-//! being built: commands, reasons for waiting, and the time at which to plan again.
+//! The module `promotion` plans rolling updates.
 
 use super::{
     Draft, Observations,

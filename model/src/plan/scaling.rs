@@ -1,5 +1,5 @@
 //! Decides on the leader how many frontends each autoscaled service needs, and adds the commands to
-//! `draft`, the plan that is being built.
+//! `draft`.
 //!
 //! A service is evaluated when it has new usage samples, and also periodically
 //! ([`crate::scaling::Signals::snapshot`]). A decision without a change is committed only if its

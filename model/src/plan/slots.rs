@@ -1,6 +1,5 @@
-//! Reconciles frontends with the desired counts. A slot is one numbered position of a service, like
-//! the ordinal of a StatefulSet pod. The goal is that each slot from 1 to the count has a healthy
-//! or starting frontend, and that higher slots are empty.
+//! Reconciles frontends with the desired counts. The goal is that each slot from 1 to the count has
+//! a healthy or starting frontend, and that higher slots are empty.
 
 mod draining;
 mod restart;
@@ -66,7 +65,7 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
                 reconciler.reconcile(service, draft)
             };
             // New frontends wait until the manifest's release command has succeeded, and for the
-            // resources (databases and caches) of their service.
+            // resources of their service.
             let is_delayed = || {
                 loaded.release_step.is_some()
                     || resources::delays_frontends(state, key, loaded, service)

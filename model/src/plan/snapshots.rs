@@ -1,6 +1,6 @@
-//! Begins the snapshots (copies of an environment's databases and volumes) that are due, and
-//! expires those of destroyed environments. A snapshot is due on the environment's daily schedule,
-//! and a final one when the environment is being destroyed.
+//! Begins the snapshots that are due, and expires those of destroyed environments. A snapshot is
+//! due on the environment's daily schedule, and a final one when the environment is being
+//! destroyed.
 
 use std::collections::BTreeMap;
 

@@ -17,8 +17,8 @@ use crate::{
 
 /// Returns [`RollingUpdate::standby`] for a new promotion: the services whose old frontends stay on
 /// standby, each with its count of new frontends in `targets`. Services without a public port or a
-/// balancer (a forwarded TCP or UDP port) are left out: a queue worker cannot be cut off from its
-/// work, and would keep running the old code.
+/// balancer are left out: a queue worker cannot be cut off from its work, and would keep running
+/// the old code.
 pub(crate) fn services(
     outgoing: &Loaded,
     targets: &OrdMap<ServiceName, u32>,

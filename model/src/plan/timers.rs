@@ -1,4 +1,4 @@
-//! Fires the timers that are due. A timer runs a command on a schedule, and each run is a job.
+//! Fires the timers that are due.
 
 use super::{Draft, Observations};
 use crate::{

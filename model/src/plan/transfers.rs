@@ -1,8 +1,5 @@
 //! Decides when the leader can copy the next part of a snapshot or restore, and when the copy
 //! fails.
-//!
-//! A part is the data of one resource (a database or cache) or volume. A transfer is the progress
-//! of copying the parts of one snapshot or restore.
 
 use super::{Draft, copies};
 use crate::{
@@ -43,7 +40,7 @@ pub enum Endpoint {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// From the endpoint into a new blob, a file on the control nodes that is named by its digest.
+    /// From the endpoint into a new blob.
     Save,
     /// From a blob into the endpoint. The SQL scripts run afterwards.
     Load { blob: Digest, scripts: Vec<Script> },

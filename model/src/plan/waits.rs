@@ -1,4 +1,4 @@
-//! Reports what a rollout (a change of the active release) is waiting for.
+//! Reports what a rollout is waiting for.
 
 use super::{Draft, ingress::Ingresses};
 use crate::{
@@ -8,8 +8,8 @@ use crate::{
 };
 
 /// Whether every ingress that still sends reports has applied version `route_version` of the route
-/// table. If not, records in `draft` (the plan that is being built) which ingresses are awaited,
-/// and schedules the next planning for when an ingress times out.
+/// table. If not, records in `draft` which ingresses are awaited, and schedules the next planning
+/// for when an ingress times out.
 pub(super) fn confirmed(
     rollout: &Rollout,
     route_version: u64,

@@ -1,4 +1,4 @@
-//! The warm-up before an activation, which switches traffic to a release that is already running.
+//! The warm-up before an activation.
 //!
 //! The incoming release takes over all traffic at once. Each service is therefore scaled to at
 //! least the frontend count of the outgoing release ([`counts`]), and the switch waits until these

@@ -1,9 +1,8 @@
-//! Stops withdrawn frontends (those removed from the route table), and removes those that have
-//! ended.
+//! Stops withdrawn frontends, and removes those that have ended.
 //!
 //! A frontend is stopped only after the ingresses have confirmed a route table without it, and its
-//! requests have ended or exceeded the drain time. The wait for a silent ingress, one that has not
-//! reported to the leader recently, has a time limit, and some frontends skip it.
+//! requests have ended or exceeded the drain time. The wait for a silent ingress has a time limit,
+//! and some frontends skip it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -110,10 +109,9 @@ fn stop_or_wait(
     None
 }
 
-/// Returns the silent ingresses that may still route to a withdrawn frontend and so delay its
-/// stop. Singletons (services that must never run twice) and agent services (one frontend per
-/// node) do not wait: their replacement cannot start before they stop, so one dead ingress would
-/// take the service down.
+/// Returns the silent ingresses that may still route to a withdrawn frontend and so delay its stop.
+/// Singletons and agent services do not wait: their replacement cannot start before they stop, so
+/// one dead ingress would take the service down.
 pub(super) fn blocking_silent_ingresses(
     state: &State,
     ingresses: &Ingresses<'_>,

@@ -1,4 +1,4 @@
-//! The connection details that a service receives for a resource (a database or cache).
+//! The connection details that a service receives for a resource.
 
 use super::{Resource, engine::Engine};
 use crate::manifest::Credential;

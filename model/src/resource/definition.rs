@@ -1,5 +1,5 @@
-//! Resolves a resource (a server such as a database) in a manifest to a [`Definition`], and decides
-//! whether a changed definition can use the existing data.
+//! Resolves a resource in a manifest to a [`Definition`], and decides whether a changed definition
+//! can use the existing data.
 //!
 //! A resource runs either from an image or from "packages": the Linux distribution's packages that
 //! are installed on a node.

@@ -1,5 +1,4 @@
-//! What each type of resource (a database or cache that a manifest declares) runs: its image, its
-//! port, and the commands of its server and tools.
+//! What each type of resource runs: its image, its port, and the commands of its server and tools.
 //!
 //! Each engine has a shell script in `engine/`, which works in the official image and, without a
 //! container, with the distribution packages installed on a node. The script is passed in an
@@ -206,8 +205,8 @@ impl Engine {
         available.then(|| self.call(action))
     }
 
-    /// Returns the name of the capability (a detected feature) that a node reports if it has the
-    /// engine's packages. The capability's `detail` lists their versions, separated by `", "`.
+    /// Returns the name of the capability that a node reports if it has the engine's packages. The
+    /// capability's `detail` lists their versions, separated by `", "`.
     #[must_use]
     pub fn packages_capability(self) -> &'static str {
         match self {

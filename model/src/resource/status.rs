@@ -1,5 +1,4 @@
-//! The properties of a resource (a database or cache that fleet runs for an app) that depend on the
-//! rest of the state.
+//! The properties of a resource that depend on the rest of the state.
 
 use super::Resource;
 use crate::{
@@ -41,7 +40,7 @@ impl Resource {
         }
     }
 
-    /// Whether the services and jobs (one-off commands) that use it may start.
+    /// Whether the services and jobs that use it may start.
     #[must_use]
     pub fn is_ready(&self, state: &State) -> bool {
         self.status(state) == Status::Running

@@ -1,6 +1,4 @@
-//! The resources (databases and caches) of a release, and the variables and links that its services
-//! receive for them. A link is a host name in a container whose connections are relayed to the
-//! resource.
+//! The resources of a release, and the variables and links that its services receive for them.
 //!
 //! An instance is the server that fleet runs for a resource. A resource is external, and needs no
 //! instance, if the user has set its URL in a variable.

@@ -1,5 +1,4 @@
-//! Chooses the parts of snapshots that a restore loads. A part holds the data of one source: a
-//! resource (such as a database) or a volume. An [`Item`] tracks the restore of one part.
+//! Chooses the parts of snapshots that a restore loads.
 
 use fleet_wire::Wire;
 

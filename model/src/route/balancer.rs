@@ -1,4 +1,4 @@
-//! The routes of balancers: TCP or UDP ports of the ingress that are forwarded to a service.
+//! The routes of balancers.
 
 use std::collections::BTreeMap;
 
@@ -28,10 +28,9 @@ pub struct BalancerRoute {
 
 /// Returns the routes by the port on which the ingress listens.
 ///
-/// A port is forwarded to the active release, and during a promotion (a rolling update) to the old
-/// and the new release. The whitelists of both then apply. The ports of other loaded (started)
-/// releases are open but have no backends, so that a port that cannot be opened is reported before
-/// the release gets traffic.
+/// A port is forwarded to the active release, and during a promotion to the old and the new
+/// release. The whitelists of both then apply. The ports of other loaded releases are open but have
+/// no backends, so that a port that cannot be opened is reported before the release gets traffic.
 pub(super) fn routes(
     state: &State,
     environment: &Environment,

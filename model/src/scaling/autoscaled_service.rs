@@ -1,7 +1,4 @@
 //! Builds the [`DecisionInput`] of a service from the state and the leader's observations.
-//!
-//! A rollout changes the active release. It is either a promotion, which replaces frontends step by
-//! step, or an activation, which switches all traffic at once. A count is a number of frontends.
 
 use std::{borrow::Cow, fmt};
 

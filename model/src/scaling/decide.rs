@@ -1,7 +1,4 @@
-//! The autoscaling decision for the count of a service (its number of frontends), a pure function
-//! of its input.
-//!
-//! A [`Hold`] is a reason to leave the count unchanged.
+//! The autoscaling decision for the count of a service, a pure function of its input.
 
 mod step;
 mod target;

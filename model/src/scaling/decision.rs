@@ -260,10 +260,9 @@ impl ScalingHistory {
         self.decisions.push_back(decision);
     }
 
-    /// Whether a decision is committed to the history. Changes always are. A hold (a decision
-    /// without a change) is recorded only if its reason is new, and at most once a minute.
-    /// [`Hold::Steady`] is recorded only after another kind of hold. [`Hold::Filling`] and
-    /// [`Hold::NothingReady`] never are.
+    /// Whether a decision is committed to the history. Changes always are. A hold is recorded only
+    /// if its reason is new, and at most once a minute. [`Hold::Steady`] is recorded only after
+    /// another kind of hold. [`Hold::Filling`] and [`Hold::NothingReady`] never are.
     #[must_use]
     pub fn should_record(&self, decision: &Decision) -> bool {
         let Cause::Held(hold) = decision.cause else {

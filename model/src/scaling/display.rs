@@ -3,8 +3,6 @@
 //!
 //! The Raft state machine stores [`Decision::line`] in events, so that text must be the same on all
 //! replicas, which compare hashes of their states.
-//!
-//! A [`Hold`] is a reason to leave the count (the number of frontends) unchanged.
 
 use std::fmt;
 

@@ -36,8 +36,8 @@ pub struct Explanation {
     pub last_external: Option<Time>,
     /// The current decision. `None` if the service is not autoscaled; `next` then has the reason.
     pub decision: Option<Decision>,
-    /// The signals (load measurements such as CPU use), including those that the policy does not
-    /// use. Omits the external metric, and memory if `size` has none.
+    /// The signals, including those that the policy does not use. Omits the external metric, and
+    /// memory if `size` has none.
     pub measures: Vec<Measure>,
     /// The 95th percentile of latency of the last one to two minutes.
     pub p95_usec: Option<u64>,

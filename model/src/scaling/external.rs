@@ -1,8 +1,4 @@
-//! Selects the external metrics that the leader reads, and turns their values into signals, the
-//! load measurements that the autoscaler uses.
-//!
-//! An external metric is a number that the app provides for autoscaling, such as the length of a
-//! queue.
+//! Selects the external metrics that the leader reads, and turns their values into signals.
 
 use super::{ServiceSignals, Totals};
 use crate::{

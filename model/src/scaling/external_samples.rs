@@ -1,5 +1,4 @@
-//! Records when the leader read the external metric of a service, to detect gaps. The external
-//! metric is a number that the app provides for autoscaling, such as the length of a queue.
+//! Records when the leader read the external metric of a service, to detect gaps.
 
 use std::sync::Arc;
 

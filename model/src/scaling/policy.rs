@@ -1,6 +1,5 @@
-//! Autoscaling policies and their parameters. A signal is a measurement of load, such as CPU use,
-//! and a window is the time over which it is averaged. A CPU or memory request is the amount that
-//! the manifest reserves for a frontend.
+//! Autoscaling policies and their parameters. A window is the time over which a signal is averaged.
+//! A CPU or memory request is the amount that the manifest reserves for a frontend.
 
 use std::fmt;
 

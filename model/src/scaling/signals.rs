@@ -1,6 +1,5 @@
 //! The leader's store of the metrics that node agents and ingresses report. It is not replicated,
-//! so a new leader starts without any. The planner, which derives the automatic commands of the
-//! leader, uses it for autoscaling. A plan is one run of the planner.
+//! so a new leader starts without any. The planner uses it for autoscaling.
 //!
 //! Its size is bounded: it keeps the last counters of each frontend, time windows of a fixed size
 //! for each service ([`ServiceSignals`]), and the time of the last report of each ingress process.
@@ -238,8 +237,7 @@ impl Signals {
         }
     }
 
-    /// Records the value of an external metric (a number that the app provides, such as the length
-    /// of a queue) in thousandths, or why it has none.
+    /// Records the value of an external metric in thousandths, or why it has none.
     pub fn record_external(
         &mut self,
         state: &State,

@@ -24,8 +24,7 @@ pub struct Totals {
     pub errors: u64,
     /// Requests in flight times time, in ms.
     pub in_flight_ms: u64,
-    /// The external metric (a value that fleet does not measure itself) times time, in thousandths
-    /// x ms.
+    /// The external metric times time, in thousandths x ms.
     pub external_ms: u64,
 }
 

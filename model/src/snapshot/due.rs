@@ -1,6 +1,4 @@
-//! When automated and final snapshots begin, and when snapshots expire. A snapshot copies the data
-//! of an environment's databases and volumes. An automated one is taken daily. A final one is taken
-//! before an environment is destroyed.
+//! When automated and final snapshots begin, and when snapshots expire.
 
 use super::{Snapshot, Trigger};
 use crate::{State, Time, environment::Environment};

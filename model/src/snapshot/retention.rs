@@ -1,5 +1,4 @@
-//! Which snapshots of an environment are deleted. A snapshot copies the data of sources: resources
-//! (databases and caches) and volumes. It is verified by a trial restore.
+//! Which snapshots of an environment are deleted.
 
 use std::collections::BTreeSet;
 

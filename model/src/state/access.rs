@@ -1,4 +1,4 @@
-//! Queries about whitelists: named lists of the client networks that may reach an environment.
+//! Queries about whitelists.
 
 use crate::{
     State, builtin::ALLOW_ALL, environment::Environment, ids::EnvironmentKey, network::Network,

@@ -178,8 +178,8 @@ impl State {
     }
 
     /// Returns the certificates whose renewal window must be queried from the CA (ACME Renewal
-    /// Information). There are none while the state has format level 1, the stored format of fleet
-    /// 0.1.0, because storing a window would raise the level and prevent a downgrade.
+    /// Information). There are none while the state has format level 1, because storing a window
+    /// would raise the level and prevent a downgrade.
     pub fn needs_renewal_info(
         &self,
         now: Time,

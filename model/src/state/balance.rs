@@ -1,4 +1,4 @@
-//! Rebalancing, which moves frontends to nodes that have joined or returned.
+//! Queries about rebalancing.
 
 use crate::{
     State,

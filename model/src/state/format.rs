@@ -1,10 +1,9 @@
-//! Queries about the format level: the version of the stored format and of the rules for applying
-//! commands.
+//! Queries about the format level.
 
 use crate::{State, format::FormatLevel};
 
 impl State {
-    /// The level of the cluster. Every control node supports it, and it never decreases.
+    /// The format level of the cluster. Every control node supports it, and it never decreases.
     #[must_use]
     pub fn format_level(&self) -> FormatLevel {
         self.format

@@ -2,8 +2,6 @@
 //!
 //! It is updated with every change of a frontend, so that the planner examines only the slots that
 //! need attention.
-//!
-//! A slot is one numbered position of a service, like the ordinal of a StatefulSet pod.
 
 use imbl::{OrdMap, OrdSet};
 
@@ -78,8 +76,7 @@ impl Group {
         }
     }
 
-    /// Returns the number of live frontends: those that have not ended and are not lost (on a node
-    /// that has stopped sending heartbeats).
+    /// Returns the number of live frontends: those that have not ended and are not lost.
     #[must_use]
     pub fn live(&self) -> u32 {
         self.live

@@ -1,5 +1,4 @@
-//! Finds resources (the databases and caches of an environment), their processes, and the releases
-//! and jobs (processes that run once) that use them.
+//! Finds resources, their processes, and the releases and jobs that use them.
 //!
 //! A temporary resource exists only while a snapshot is restored or verified. Users do not see it.
 

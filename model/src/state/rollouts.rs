@@ -1,5 +1,4 @@
-//! Queries about rollouts. A rollout changes the active release of an environment. A promotion is a
-//! rollout that replaces the frontends gradually, in a rolling update.
+//! Queries about rollouts.
 
 use crate::{State, ids::EnvironmentKey, rollout::Rollout, time::Millis};
 

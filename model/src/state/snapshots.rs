@@ -1,8 +1,4 @@
 //! Finds snapshots, restores and the data that they copy. These are not Raft snapshots.
-//!
-//! A snapshot has one part for each source: a resource (database or cache) or a volume. A restore
-//! has one item for each part that it loads. A snapshot is verified by a trial restore. It is
-//! orphaned once its environment has been removed.
 
 use std::collections::BTreeSet;
 
@@ -69,8 +65,7 @@ impl State {
     }
 
     /// Returns the resources and volumes of an environment that have data, sorted by name. The
-    /// volumes of agent services (one frontend per node) are left out, because each belongs to its
-    /// node.
+    /// volumes of agent services are left out, because each belongs to its node.
     #[must_use]
     pub fn snapshot_sources(&self, key: &EnvironmentKey) -> Vec<Source> {
         let source = |kind, name: &str, volume: &Volume, content| {
@@ -130,8 +125,7 @@ impl State {
         found.filter(|_| source.kind == SourceKind::Resource)
     }
 
-    /// Whether the data of an environment must be kept until a final snapshot (the one taken before
-    /// destruction) has been verified.
+    /// Whether the data of an environment must be kept until a final snapshot has been verified.
     #[must_use]
     pub fn awaits_final_snapshot(&self, key: &EnvironmentKey) -> bool {
         self.final_snapshot(key) != Some(FinalSnapshot::Done)
@@ -155,8 +149,8 @@ impl State {
         all.find(|restore| restore.purpose == Purpose::Verify && restore.reads(id))
     }
 
-    /// Whether a snapshot was taken for a clone (a new copy of an environment). The restore into
-    /// the clone takes the place of the verification.
+    /// Whether a snapshot was taken for a clone. The restore into the clone takes the place of the
+    /// verification.
     pub(crate) fn is_taken_for_clone(&self, id: SnapshotId) -> bool {
         let mut clones = self
             .environments

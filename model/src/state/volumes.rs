@@ -1,7 +1,4 @@
 //! Creates, binds, finds and discards volumes.
-//!
-//! A volume is a persistent directory of a service or of a resource (a database or other server in
-//! the manifest). It is bound when the node that stores its data has been chosen.
 
 use super::State;
 use crate::{

@@ -1,8 +1,7 @@
 //! Derives the problems of the cluster from what one control node knows.
 //!
-//! The agent (main daemon) and the control process (Raft and the API) of each node stream reports
-//! to every control node. A condition that they reveal is listed as a problem once it has lasted
-//! for the grace period of its kind.
+//! The agent and the control process of each node stream reports to every control node. A condition
+//! that they reveal is listed as a problem once it has lasted for the grace period of its kind.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,4 @@
-//! Decides the next step of a rolling upgrade of the cluster's nodes. The agent is the main fleetd
-//! process of a node, and the supervisor starts all its other processes. The control process runs
-//! Raft, and the worker runs frontends.
+//! Decides the next step of a rolling upgrade of the cluster's nodes.
 
 use super::{Problem, ProblemKind, Report, Source};
 use crate::{

@@ -1,7 +1,4 @@
 //! The timers of the active release of an environment, and their jobs.
-//!
-//! A timer is a command that the manifest schedules, like a cron entry. A job is one process of a
-//! run of that command.
 
 use super::TimerState;
 use crate::{

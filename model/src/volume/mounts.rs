@@ -8,8 +8,7 @@ use crate::{
     manifest::{Manifest, ServiceMount, Storage},
 };
 
-/// Returns the mounts of a frontend or job (a one-off or scheduled command) on `node`, parents
-/// before the mounts inside them.
+/// Returns the mounts of a frontend or job on `node`, parents before the mounts inside them.
 ///
 /// A volume is left out if it was destroyed, or if its replacement is on another node. The
 /// frontends and jobs that mount it are already stopping.

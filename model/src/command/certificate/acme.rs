@@ -1,9 +1,6 @@
-//! Changes ACME certificates. Operators request them. The planner, the leader's decision logic,
-//! begins ACME orders, and marks them ready for validation once all ingresses have the challenge
-//! responses. The leader talks to the ACME server and reports the results.
-//!
-//! `bump_route_version` makes the ingresses receive a change of certificates or challenge
-//! responses.
+//! Changes ACME certificates. Operators request them. The planner begins ACME orders, and marks
+//! them ready for validation once all ingresses have the challenge responses. The leader talks to
+//! the ACME server and reports the results.
 
 mod account;
 mod change;

@@ -1,5 +1,4 @@
-//! Chooses the SQL scripts of a clone, and the database of each. A clone is a new environment with
-//! a copy of another one's data. The app's saved scripts run on that copy.
+//! Chooses the SQL scripts of a clone, and the database of each.
 
 use crate::{
     Rejection, State,
@@ -13,10 +12,10 @@ use crate::{
     sql_script::{SqlScript, Values},
 };
 
-/// Returns the scripts in the order of their names. `items` are the snapshots of the resources
-/// (databases and caches) and volumes that the clone gets. If they include neither an SQL database
-/// nor a resource of a custom type (one that fleet copies as files, not as a dump), no script runs.
-/// Otherwise, a selected script without a matching database is an error.
+/// Returns the scripts in the order of their names. `items` are the snapshots of the resources and
+/// volumes that the clone gets. If they include neither an SQL database nor a resource of a custom
+/// type (one that fleet copies as files, not as a dump), no script runs. Otherwise, a selected
+/// script without a matching database is an error.
 pub(super) fn select(
     state: &State,
     new: &NewClone,

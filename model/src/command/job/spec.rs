@@ -1,5 +1,4 @@
-//! Validates the specification of a job (a process that runs one command to completion, such as
-//! `fleet run`) and fills in its defaults.
+//! Validates the specification of a job and fills in its defaults.
 
 use crate::{
     command::{

@@ -1,7 +1,4 @@
 //! Drains, labels and removes nodes, and records their voting preference, address and reachability.
-//!
-//! A node's lease is its liveness status: suspect after it has missed heartbeats for a short time,
-//! lost after a longer time. A job is a process that runs once, such as that of `fleet run`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -28,8 +28,7 @@ pub(in crate::command) fn forget(state: &mut State, nodes: &BTreeSet<NodeId>) {
     for environment in &affected_environments {
         state.reroute(environment);
     }
-    // The `replicas` of a blob (a file of a build or of a data snapshot) are the nodes that store a
-    // copy of it.
+    // The `replicas` of a blob are the nodes that store a copy of it.
     let index = state.index;
     let affected: Vec<_> = state
         .builds

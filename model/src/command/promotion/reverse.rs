@@ -1,9 +1,4 @@
-//! The commands `rollback` and `cancel`. A rollout changes the active release of an environment
-//! from the outgoing to the incoming one. A promotion is a rollout that replaces the frontends
-//! gradually.
-//!
-//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
-//! Commands must then have exactly the same results as in that version.
+//! The commands `rollback` and `cancel`.
 
 use std::sync::Arc;
 

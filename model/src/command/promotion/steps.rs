@@ -1,13 +1,5 @@
-//! Applies the steps of a promotion (a rolling update from the outgoing to the incoming release)
-//! that the leader's planner proposes: replacing frontends (`roll`), making the new release active
-//! (`settle`), completing the promotion, and rolling it back (`revert`).
-//!
-//! The guard period is the time after a rolling update in which a failure still causes a rollback.
-//! Standby frontends are those of the old release that keep running without traffic, for a fast
-//! rollback.
-//!
-//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
-//! Commands must then have exactly the same results as in that version.
+//! Applies the steps of a promotion that the planner proposes: replacing frontends (`roll`), making
+//! the new release active (`settle`), completing the promotion, and rolling it back (`revert`).
 
 use imbl::OrdMap;
 

@@ -1,6 +1,4 @@
-//! Creates and updates the resources that a release declares. A resource is a database or cache
-//! that fleet runs for an app, from an image or from the distribution packages that are installed
-//! on a node.
+//! Creates and updates the resources that a release declares.
 //!
 //! A resource follows the newest build that has declared it. An older build, as in a rollback,
 //! leaves it unchanged.
@@ -16,7 +14,7 @@ use crate::{
     resource::{Definition, MAX_PER_ENVIRONMENT, Resource, ResourceKey},
 };
 
-/// Called when the release `loaded`, or a job (a one-off command) of it, is about to start.
+/// Called when the release `loaded`, or a job of it, is about to start.
 pub(in crate::command) fn declare(
     state: &mut State,
     environment: &EnvironmentKey,

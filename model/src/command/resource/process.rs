@@ -1,5 +1,4 @@
-//! Starts and stops the process of a resource (a database or cache), and applies its worker's
-//! reports.
+//! Starts and stops the process of a resource, and applies its worker's reports.
 
 use super::{put, record};
 use crate::{
@@ -163,8 +162,8 @@ fn became_ready(state: &mut State, resource: &mut Resource, process: &Process) {
     resource.port = port.and_then(|(_, port)| port.parse().ok());
     let before = resource.address.replace(address.clone());
     if before.is_some_and(|before| before != *address) {
-        // Containers reach the resource through a link (a host name that is relayed to its
-        // address). The leader sends links again when the routes of their environment change.
+        // Containers reach the resource through a link. The leader sends links again when the
+        // routes of their environment change.
         state.reroute(&resource.key.environment);
         restart_frontends_with_old_address(state, &resource.key);
     }

@@ -1,7 +1,6 @@
 //! Creates the temporary resources and volumes of restores, and later discards them or makes them
-//! the environment's data. A resource is a server, such as a database, that fleet runs for an app.
-//! An item is the data of one resource or volume in a snapshot, and its stage is its progress. The
-//! data is either a dump, which is loaded into a temporary resource, or an archive of files.
+//! the environment's data. The data is either a dump, which is loaded into a temporary resource, or
+//! an archive of files.
 
 use super::node;
 use crate::{
@@ -144,8 +143,7 @@ pub(super) fn adopt(state: &mut State, key: &EnvironmentKey, item: &Item, purpos
     let name = &snapshot.name;
     let message = format!("{} is restored from snapshot {name}", item.source);
     state.record_system(event::Kind::Snapshot, key, name.as_str(), message);
-    // The record below tells the user which writes the restore has lost. A clone is a new
-    // environment, which has had no writes.
+    // The record below tells the user which writes the restore has lost. A clone has had no writes.
     if purpose == Purpose::Clone {
         return;
     }

@@ -1,6 +1,4 @@
-//! Begins, ends and removes snapshots of an environment's resources (databases and caches) and
-//! volumes. A snapshot stores each of them as a part, in a blob (a file that is named by its
-//! digest). A final snapshot is the one that is taken before an environment is destroyed.
+//! Begins, ends and removes snapshots of an environment's resources and volumes.
 
 use std::sync::Arc;
 

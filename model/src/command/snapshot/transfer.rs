@@ -1,5 +1,4 @@
-//! Records the progress of copying the parts of snapshots and restores. A part is the data of one
-//! resource (such as a database) or volume, and `TransferId` identifies the snapshot or restore.
+//! Records the progress of copying the parts of snapshots and restores.
 
 use fleet_wire::Wire;
 use imbl::OrdSet;

@@ -1,6 +1,5 @@
-//! Decides for each resource (a database or other server in the manifest) of a new build whether it
-//! runs from an image, or as a plain process from the Debian or Ubuntu packages installed on a
-//! node.
+//! Decides for each resource of a new build whether it runs from an image, or as a plain process
+//! from the Debian or Ubuntu packages installed on a node.
 
 use super::Selector;
 use crate::{

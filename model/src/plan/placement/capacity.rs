@@ -39,8 +39,8 @@ impl Fit {
 
 impl Requested {
     /// Returns the sum for a node's frontends that have not ended and are not lost, its active jobs
-    /// (one-off commands) and its resources (such as databases). A resource reserves its limits,
-    /// also while its process is being restarted.
+    /// and its resources. A resource reserves its limits, also while its process is being
+    /// restarted.
     #[must_use]
     pub fn on(state: &State, node: NodeId) -> Self {
         let mut sum = Self::default();

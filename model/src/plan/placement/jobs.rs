@@ -1,6 +1,6 @@
-//! Chooses the node for a job (a process that runs once, for `fleet run` or a timer). The node must
-//! pass the same filters as for a frontend of the job's service. In addition, the node must support
-//! jobs, and must be the node that the job names, if it names one.
+//! Chooses the node for a job. The node must pass the same filters as for a frontend of the job's
+//! service. In addition, the node must support jobs, and must be the node that the job names, if it
+//! names one.
 
 use std::{borrow::Cow, collections::BTreeMap};
 

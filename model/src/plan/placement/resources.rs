@@ -1,5 +1,5 @@
-//! Chooses the node for a resource (a database or cache): the one that has its data, or else one
-//! that passes the filters for frontends and can run its software.
+//! Chooses the node for a resource: the one that has its data, or else one that passes the filters
+//! for frontends and can run its software.
 
 use std::{borrow::Cow, collections::BTreeMap};
 

@@ -1,6 +1,4 @@
 //! Tests placement with labels, resource requests and agents.
-//!
-//! An agent service runs one frontend on each eligible node, like a DaemonSet.
 
 use std::sync::Arc;
 

@@ -1,6 +1,5 @@
-//! Restricts the placement of a service to the nodes that can mount its volumes. A user of a volume
-//! is a frontend or job that mounts it. The general filters are the placement rules that apply to
-//! every service (`super::FILTERS`).
+//! Restricts the placement of a service to the nodes that can mount its volumes. The general
+//! filters are the placement rules that apply to every service (`super::FILTERS`).
 
 use std::{borrow::Cow, collections::BTreeSet};
 

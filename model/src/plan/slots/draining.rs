@@ -1,5 +1,4 @@
-//! The special cases of draining a node: the deadline of the drain, singletons (frontends that must
-//! stop before their replacement starts) and agents (services with one frontend on each node).
+//! The special cases of draining a node: the deadline of the drain, singletons and agents.
 //!
 //! Other frontends leave the route table once their replacement on another node is healthy
 //! (`reconcile_slot`).
@@ -34,8 +33,8 @@ pub(super) fn enforce_deadlines(state: &State, draft: &mut Draft) {
 }
 
 /// Stops the agent `service` on each draining node that runs nothing but agents. Until then, other
-/// frontends and jobs (one-off commands) may need it. Returns the number of the service's healthy
-/// frontends on draining nodes.
+/// frontends and jobs may need it. Returns the number of the service's healthy frontends on
+/// draining nodes.
 pub(super) fn stop_agents(
     reconciler: &Reconciler<'_>,
     service: &ServiceName,
@@ -66,8 +65,8 @@ pub(super) fn stop_agents(
 }
 
 /// Stops a singleton on a draining node if another node can take its replacement. Returns whether
-/// the slot (numbered position of the service) still has a live frontend, which blocks placement.
-/// `occupants` are the frontends in the slot.
+/// the slot still has a live frontend, which blocks placement. `occupants` are the frontends in the
+/// slot.
 pub(super) fn stop_singleton(
     reconciler: &Reconciler<'_>,
     service: &ServiceName,

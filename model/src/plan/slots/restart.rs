@@ -1,5 +1,4 @@
-//! Restarts a service one slot at a time. A slot is a numbered position for one frontend, like the
-//! ordinal of a StatefulSet pod. A frontend is placed when it is assigned to a node.
+//! Restarts a service one slot at a time.
 
 use super::{Draft, Reconciler, shut_down};
 use crate::{

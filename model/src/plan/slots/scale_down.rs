@@ -1,8 +1,8 @@
 //! Scales a release down during a rolling update.
 //!
 //! Unhealthy frontends stop first, so a healthy one is never stopped while a broken one remains. A
-//! remaining frontend may therefore have a slot number (its position in the service) above the
-//! desired count, unlike in normal scaling.
+//! remaining frontend may therefore have a slot number above the desired count, unlike in normal
+//! scaling.
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
@@ -91,8 +91,8 @@ fn surplus<'a>(
     leaving
 }
 
-/// Returns the vacant slots whose restart backoff has ended. For a singleton (a service that must
-/// never run twice), the slot's previous frontend must also have ended.
+/// Returns the vacant slots whose restart backoff has ended. For a singleton, the slot's previous
+/// frontend must also have ended.
 fn slots_to_fill(
     reconciler: &Reconciler<'_>,
     service: &ServiceName,

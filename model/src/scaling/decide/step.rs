@@ -1,7 +1,5 @@
 //! The `step` policy: adds or removes frontends in steps when CPU use crosses a threshold,
 //! with a minimum time between changes (the grace period).
-//!
-//! A [`Hold`] is a reason to leave the count unchanged.
 
 use super::{Decision, DecisionInput, Hold};
 use crate::{

@@ -1,7 +1,7 @@
 //! The `target` policy: runs enough frontends to keep the load of each at a target value.
 //!
-//! For each signal (a measure of load, such as CPU use), `desired = ceil(load / target)`, where the
-//! load is the total of all frontends and the target is per frontend. The highest result wins.
+//! For each signal, `desired = ceil(load / target)`, where the load is the total of all frontends
+//! and the target is per frontend. The highest result wins.
 //!
 //! To scale up, the load is the mean of the slow window (the last 20 s), or of the fast window (6
 //! s) during a burst. A burst begins when the fast window needs twice the ready frontends or they
@@ -13,8 +13,8 @@
 //! increase is kept for the cooldown. A load that fluctuates faster therefore keeps the count that
 //! its peaks need.
 //!
-//! A [`Hold`] is a reason to leave the count unchanged. The count also stays while the load is
-//! within the tolerance ([`TOLERANCE_PERCENT`]) of the target.
+//! The count also stays while the load is within the tolerance ([`TOLERANCE_PERCENT`]) of the
+//! target.
 
 use super::{Cause, Coverage, Decision, DecisionInput, Hold};
 use crate::{

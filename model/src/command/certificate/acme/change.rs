@@ -2,10 +2,9 @@
 //!
 //! `name` is the name of a certificate. `order` is the id of its order: the log index at which the
 //! order began. `directory` is the directory URL of an ACME server, which identifies the account.
-//! The cluster key is a symmetric key that the control nodes share.
 //!
-//! Commands from the planner, the leader's scheduling logic, follow from the cluster's state. Those
-//! from the leader report the result of a request to the ACME server.
+//! Commands from the planner follow from the cluster's state. Those from the leader report the
+//! result of a request to the ACME server.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -70,8 +69,7 @@ pub enum Change {
     /// From the leader or the planner: an order failed.
     #[wire(7)]
     Fail(FailedOrder),
-    /// From the leader: the ACME server suggests another renewal window. Needs level 2 of the
-    /// replicated data format, because fleet 0.1.0 cannot decode it.
+    /// From the leader: the ACME server suggests another renewal window. Needs format level 2.
     #[wire(8)]
     SetRenewalWindow {
         #[wire(1)]

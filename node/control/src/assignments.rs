@@ -1,9 +1,4 @@
-//! Derives the assignments of a worker from the state. An assignment contains everything that the
-//! worker needs to run one frontend, job (a one-off process, e.g. `fleet run`) or resource (a
-//! server such as a database).
-//!
-//! An artefact is a stored archive that the worker downloads. A link lets a container reach another
-//! service or a resource by host name.
+//! Derives the assignments of a worker from the state.
 
 mod job;
 mod links;

@@ -1,5 +1,5 @@
 //! The cluster's certificate authority. Its key is in the replicated state, encrypted with the
-//! cluster key that every control node has.
+//! cluster key.
 
 use std::{
     collections::BTreeSet,

@@ -1,5 +1,5 @@
-//! Backup files: the state at one log index and, optionally, the artefacts (the stored files of
-//! builds and data snapshots). See docs/reference/operating.md.
+//! Backup files: the state at one log index and, optionally, the artefacts. See
+//! docs/reference/operating.md.
 //!
 //! A backup is read twice before it is used: first to verify its checksums, then to decode the
 //! state and compare its hash with the header. Secrets that are encrypted in the state stay

@@ -1,10 +1,8 @@
-//! Keeps this node's cluster time (the clock that timestamps Raft entries) in line with the log
-//! and, on the leader, with the wall clock. A step is a jump of cluster time to the wall clock that
-//! is committed to the log. An advance moves only the leader's clock forward, without a log entry.
+//! Keeps this node's cluster time in line with the log and, on the leader, with the wall clock. An
+//! advance moves only the leader's clock forward, without a log entry.
 //!
-//! The planner is the function that decides what the cluster does automatically. On the leader,
-//! only the loop that runs the planner changes the time, and only between two runs. So the planner
-//! never compares a time from before a step with one from after it.
+//! On the leader, only the loop that runs the planner changes the time, and only between two runs.
+//! So the planner never compares a time from before a step with one from after it.
 
 use std::time::Duration;
 
@@ -20,8 +18,8 @@ use crate::{context::Context, errors::CommandError, format::raise};
 /// The interval of comparisons with the wall clock, and of retries.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often the leader checks whether it must raise the format level (the version of the
-/// replicated data format). Level 1 cannot set cluster time back.
+/// How often the leader checks whether it must raise the format level. Level 1 cannot set cluster
+/// time back.
 const FORMAT_CHECK_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Sets the clock from the leader's entries, so that time is continuous if this node is elected.

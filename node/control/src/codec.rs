@@ -49,7 +49,7 @@ struct Versioned {
 
 #[derive(Wire)]
 struct CommandEnvelope {
-    /// The lowest format level (version of the replicated data format) that has this command.
+    /// The lowest format level that has this command.
     #[wire(1)]
     version: FormatLevel,
     /// `None` for a command that the cluster issues itself.

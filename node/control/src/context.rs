@@ -1,4 +1,4 @@
-//! The state that all parts of the control process (Raft, the API and the planner) share.
+//! The state that all parts of the control process share.
 
 use std::{
     collections::BTreeSet,
@@ -169,9 +169,9 @@ impl Context {
         read.unwrap_or_else(|_| self.local_state())
     }
 
-    /// Proposes without checking that the cluster's format level (its data format version) supports
-    /// the command. Use [`Self::propose`] unless the command raises that level. `actor` names the
-    /// user or node that issued the command.
+    /// Proposes without checking that the cluster's format level supports the command. Use
+    /// [`Self::propose`] unless the command raises that level. `actor` names the user or node that
+    /// issued the command.
     pub(super) async fn propose_unchecked(
         &self,
         request: Option<&RequestId>,

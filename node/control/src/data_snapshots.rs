@@ -1,10 +1,6 @@
-//! The leader's task that copies data for snapshots and restores of resources (databases and
-//! caches) and volumes. `fleet_model` decides what is copied. (Raft's snapshots are in
-//! `fleet_raft`.)
-//!
-//! `work`, a `TransferId`, identifies a snapshot or restore in progress. It copies one part per
-//! resource or volume, and its `Transfer` is the progress of the current part. A revision is the
-//! log index of the transfer's last change; the state machine rejects a step with an older one.
+//! The leader's task that copies data for snapshots and restores of resources and volumes.
+//! `fleet_model` decides what is copied. (Raft's snapshots are in `fleet_raft`.) The state machine
+//! rejects a step whose revision is older than the transfer's.
 
 mod copy;
 mod tool;

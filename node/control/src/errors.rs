@@ -87,8 +87,8 @@ fn not_proposed(error: &ProposeError) -> Status {
             )
         }
         ProposeError::TooLarge { .. } => {
-            // The artefact is the archive of files that is uploaded for a build. It is stored
-            // outside the Raft log, so the size limit of commands does not apply to it.
+            // The artefact is stored outside the Raft log, so the size limit of commands does not
+            // apply to it.
             let hint = "put large data into the artefact";
             with_reason(tonic::Code::InvalidArgument, "TOO_LARGE", message, hint)
         }

@@ -1,5 +1,5 @@
-//! Opens sessions (commands, shells, file copies and port forwards) in frontends and jobs
-//! (processes of `fleet run` or a timer), for the API and for SSH.
+//! Opens sessions (commands, shells, file copies and port forwards) in frontends and jobs, for the
+//! API and for SSH.
 
 use std::{sync::Arc, time::Duration};
 

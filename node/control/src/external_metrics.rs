@@ -1,6 +1,4 @@
-//! The leader reads the external metrics of autoscaled services. An external metric
-//! (`scale.targets.external` in the manifest) is a number that a URL returns or that a command
-//! prints in a frontend.
+//! The leader reads the external metrics of autoscaled services.
 
 use std::{
     collections::BTreeMap,

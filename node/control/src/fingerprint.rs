@@ -52,7 +52,7 @@ pub(super) struct Key(ring::hmac::Key);
 
 impl Key {
     /// Derives the key, which is the same on all control nodes. Returns `None` if this node cannot
-    /// read the cluster key, the secret that the control nodes share.
+    /// read the cluster key.
     pub(super) fn read(node: &config::Node) -> Option<Self> {
         let secret = read_cluster_key(&node.paths())
             .ok()?

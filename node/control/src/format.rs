@@ -1,5 +1,5 @@
-//! Raises the cluster's format level (the version of the replicated data format), and then prevents
-//! nodes that run older versions of fleet from replicating the log.
+//! Raises the cluster's format level, and then prevents nodes that run older versions of fleet from
+//! replicating the log.
 
 use std::{sync::Arc, time::Duration};
 

@@ -34,7 +34,7 @@ pub(super) fn relayed(status: Status) -> Status {
     }
 }
 
-/// Connects to the control process (the fleetd process that runs Raft and the API) at `address`.
+/// Connects to the control process at `address`.
 pub(super) async fn connect(
     context: &Context,
     address: &str,

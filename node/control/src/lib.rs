@@ -1,5 +1,5 @@
-//! The control process: Raft, the replicated state, the API and the sessions (long-lived streams)
-//! of workers and ingresses.
+//! The control process: Raft, the replicated state, the API and the sessions of workers and
+//! ingresses.
 //!
 //! This crate does the I/O. It feeds reports and API calls into `fleet_model`, which makes all
 //! decisions: its `apply` is the Raft state machine, and its `plan` (the planner) proposes the
@@ -143,10 +143,10 @@ async fn run_control(node: &config::Node) -> anyhow::Result<()> {
     outcome
 }
 
-/// Makes the directories of the Raft log, its snapshots and the artefacts (the files of builds)
-/// private. An earlier version, or the agent during a restore, may have created them with wider
-/// permissions. Each restore or recovery begins a new log with its own directories; `log_epoch` is
-/// the number of the current one.
+/// Makes the directories of the Raft log, its snapshots and the artefacts private. An earlier
+/// version, or the agent during a restore, may have created them with wider permissions. Each
+/// restore or recovery begins a new log with its own directories; `log_epoch` is the number of the
+/// current one.
 fn restrict_permissions(paths: &config::Paths, log_epoch: u64) -> io::Result<()> {
     let logs = (0..=log_epoch).flat_map(|epoch| recovery::epoch_directories(paths, epoch));
     for directory in logs.chain([paths.blobs()]) {

@@ -1,8 +1,7 @@
 //! The leader sends the log settings of all environments to every worker.
 //!
-//! The settings are the retention limits and the collectors, which are the external servers that
-//! logs are forwarded to. They are sent through the tunnel that each worker keeps open to this
-//! node.
+//! The settings are the retention limits and the collectors. They are sent through the tunnel that
+//! each worker keeps open to this node.
 
 use std::{error::Error as _, sync::Arc, time::Duration};
 

@@ -1,9 +1,7 @@
 //! The reports of workers and ingresses, in the leader's memory. They are never committed, and a
 //! new leader starts without them.
 //!
-//! The planner is the leader's function that derives commands from the state and these
-//! observations. An ingress process is identified by its node and a random number (`process`). A
-//! session is the gRPC stream from an ingress process, or from a worker's agent, to the leader.
+//! An ingress process is identified by its node and a random number (`process`).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -81,9 +79,8 @@ impl ObservationStore {
         };
     }
 
-    /// Called after cluster time (the leader's clock for log entries) has jumped; see
-    /// [`Observations::restart`]. Restarts the heartbeat timeouts and drops the measurements.
-    /// Sessions stay open.
+    /// Called after cluster time has jumped; see [`Observations::restart`]. Restarts the heartbeat
+    /// timeouts and drops the measurements. Sessions stay open.
     pub(crate) fn restart(&self, now: Time) {
         self.lock().data.restart(now);
     }
@@ -255,8 +252,8 @@ impl ObservationStore {
         }
     }
 
-    /// Adds an ingress's response counts for the releases that are loaded (started in an
-    /// environment), and drops the counts of other releases.
+    /// Adds an ingress's response counts for the releases that are loaded, and drops the counts of
+    /// other releases.
     pub(crate) fn record_responses(
         &self,
         state: &State,
@@ -273,8 +270,7 @@ impl ObservationStore {
         }
     }
 
-    /// Records whether an ingress supports balancers (public TCP and UDP ports), and which of their
-    /// ports it could not open.
+    /// Records whether an ingress supports balancers, and which of their ports it could not open.
     pub(crate) fn record_ingress_support(&self, node: NodeId, support: IngressSupport) {
         self.lock().route_failures.record(node, support);
     }

@@ -1,5 +1,4 @@
-//! Proposes commands to Raft. If a command needs a higher format level (version of the replicated
-//! data format), the level is raised first.
+//! Proposes commands to Raft. If a command needs a higher format level, the level is raised first.
 
 use std::time::Duration;
 

@@ -3,10 +3,6 @@
 //!
 //! Load measurements arrive constantly and rarely change a frontend count. They trigger only the
 //! autoscaler, at most once per second, and only if a service is autoscaled.
-//!
-//! The planner (`plan`) is a pure function that returns the commands that move the cluster towards
-//! the desired state. Observations are the reports of workers and ingresses in the leader's memory.
-//! Cluster time is the clock that timestamps Raft entries; it follows the wall clock.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,10 +1,10 @@
 //! Starts a new Raft log, either from a backup on a new machine or from this node's own log after
 //! the cluster has lost its quorum. Each new log increments the log epoch.
 //!
-//! The agent (the main `fleetd` process) calls this module while the control process, which runs
-//! Raft, is stopped. Both procedures write a new Raft store, read it back and compare the state
-//! hash. They take effect only when the agent then writes the node's identity file with the new
-//! epoch. [`super::start`] later commits the first entries.
+//! The agent calls this module while the control process is stopped. Both procedures write a new
+//! Raft store, read it back and compare the state hash. They take effect only when the agent then
+//! writes the node's identity file with the new epoch. [`super::start`] later commits the first
+//! entries.
 
 use std::{collections::BTreeMap, io, path::PathBuf};
 
@@ -56,7 +56,7 @@ pub struct SurvivingLog {
 }
 
 /// Creates the store for the new log epoch of `identity` from a backup, and imports the artefacts
-/// (stored files of builds and data snapshots) of the backup. Blocks.
+/// of the backup. Blocks.
 ///
 /// # Errors
 /// If the backup is damaged or a write fails. No manual cleanup is needed.

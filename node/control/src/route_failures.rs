@@ -1,6 +1,4 @@
 //! The routes that an ingress cannot serve, and their descriptions for users.
-//!
-//! A balancer is a set of TCP or UDP ports that the ingresses forward to a service.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -1,7 +1,6 @@
 //! Derives the route table of the ingress from the state.
 //!
-//! The wire format calls the version of the table its `generation`. A balancer is a set of TCP or
-//! UDP ports that the ingress forwards to a service.
+//! The wire format calls the version of the table its `generation`.
 
 use bytes::Bytes;
 use fleet_model::{
@@ -63,7 +62,7 @@ pub(super) fn delta(state: &State, base: u64, decryptor: &KeyDecryptor) -> Optio
 }
 
 /// Returns the release that a host routes to, or an empty string if it routes to both the old and
-/// the new release during a promotion (a rolling update).
+/// the new release during a promotion.
 fn release_of(target: &route::Target) -> String {
     target
         .release

@@ -1,6 +1,5 @@
-//! The gRPC server of the control process. One port serves the public API, the sessions (long-lived
-//! streams) of workers and ingresses, Raft and artefacts (stored builds and snapshots), all behind
-//! access control.
+//! The gRPC server of the control process. One port serves the public API, the sessions of workers
+//! and ingresses, Raft and artefacts, all behind access control.
 
 use std::{sync::Arc, time::Duration};
 

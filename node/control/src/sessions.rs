@@ -1,5 +1,5 @@
-//! The sessions of workers (the nodes that run frontends) and ingresses with the leader. The leader
-//! sends workers their assignments (what to run) and ingresses their routes, and both send reports.
+//! The sessions of workers and ingresses with the leader. The leader sends workers their
+//! assignments and ingresses their routes, and both send reports.
 //!
 //! A session is a bidirectional gRPC stream, and lasts at most for one Raft term. A node that loses
 //! leadership ends its sessions with an error that names the new leader, if it is known.

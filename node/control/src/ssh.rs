@@ -17,8 +17,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::context::Context;
 
-/// Returns the SSH host key. It is derived from the cluster key, which all control nodes share and
-/// which a CA rotation does not change.
+/// Returns the SSH host key. It is derived from the cluster key, which a CA rotation does not
+/// change.
 pub(super) fn host_key(context: &Context) -> Result<KeyPair, Status> {
     let key = context
         .cluster_key()

@@ -1,8 +1,8 @@
 //! Opens the Raft log. On a first start, it also creates, joins, restores or recovers the cluster.
 //!
 //! The node's agent requests a first start with a marker file, which is removed when the start is
-//! complete. A restore (from a backup) or a recovery (after losing the quorum) begins a new Raft
-//! log. The log epoch numbers these logs, and is stored with the node's ids in its identity file.
+//! complete. A restore or a recovery begins a new Raft log, whose epoch is stored with the node's
+//! ids in its identity file.
 
 use std::sync::Arc;
 
@@ -32,8 +32,8 @@ use crate::{
 /// The number of entries between two Raft snapshots.
 const RAFT_SNAPSHOT_EVERY: u64 = 10_000;
 
-/// The maximum number of artefacts (stored files of builds and data snapshots) in one command. At
-/// 34 bytes per digest, the command stays below the 512 KiB limit of a proposal.
+/// The maximum number of artefacts in one command. At 34 bytes per digest, the command stays below
+/// the 512 KiB limit of a proposal.
 const MAX_ARTEFACTS_PER_COMMAND: usize = 10_000;
 
 /// Opens the log of this node, or creates it on the first start.

@@ -1,6 +1,5 @@
 //! ACME accounts, one for each directory URL. The first order creates the account. Its key is
-//! stored in the replicated state, encrypted with the cluster key, a secret that the control nodes
-//! share.
+//! stored in the replicated state, encrypted with the cluster key.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

@@ -63,8 +63,7 @@ impl Apps for Api {
             Ok(name) => name,
             Err(_) => resolve::app(&state, &request.app)?,
         };
-        // At format level 1 (the stored format of fleet 0.1.0), a deletion takes no final snapshot
-        // of the app's data anyway.
+        // At format level 1, a deletion takes no final snapshot of the app's data anyway.
         let command = match request.no_snapshot && state.has_format_level_2() {
             true => SnapshotCommand::DeleteApp(name.clone()).into(),
             false => Command::DeleteApp { app: name.clone() },

@@ -1,6 +1,5 @@
 //! Converts the autoscaling settings of an environment to and from API messages, and describes the
-//! autoscaler's decisions. The `step` policy adds or removes frontends when CPU use crosses a
-//! threshold. The `target` policy keeps the load per frontend near a target.
+//! autoscaler's decisions.
 
 mod scaled;
 

@@ -1,5 +1,4 @@
-//! `fleet.v1.Balancers`. A balancer is a set of TCP or UDP ports that the ingresses forward to a
-//! service.
+//! `fleet.v1.Balancers`.
 
 use fleet_model::{
     Command, State, command::MoveBalancerPort, environment::Environment, manifest::Manifest,

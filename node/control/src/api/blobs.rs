@@ -1,5 +1,4 @@
-//! `fleet.v1.Blobs`: uploads of blobs, which are files that are named by their SHA-256. An artefact
-//! is the blob with the source or the result of a build.
+//! `fleet.v1.Blobs`: uploads of blobs.
 
 use std::time::Duration;
 

@@ -1,7 +1,4 @@
 //! `fleet.v1.Builds`: creates, lists and destroys the builds of an app.
-//!
-//! An artefact is the archive with the source or the result of a build. Artefacts and image layers
-//! are stored as blobs: files that are named by their digest.
 
 mod check;
 mod images;

@@ -1,5 +1,4 @@
-//! `fleet.v1.Clones`. A clone is a new environment that starts with the settings of another
-//! environment, the data of a snapshot, or both.
+//! `fleet.v1.Clones`.
 
 use fleet_model::{
     Command, State,
@@ -103,8 +102,8 @@ fn origin(
     })
 }
 
-/// Adds what the user must know about the copied variables and configs (files that are mounted into
-/// frontends) before the clone runs anything.
+/// Adds what the user must know about the copied variables and configs before the clone runs
+/// anything.
 fn add_notices(receipt: &mut v1::Receipt, key: &EnvironmentKey, inheritance: &Inheritance<'_>) {
     let (EnvironmentKey { app, name }, source) = (key, &inheritance.source.key.name);
     for variable in inheritance.database_variables() {

@@ -1,5 +1,4 @@
-//! The gRPC service `fleet.v1.Cluster`. The format level is the version of the format of the
-//! replicated state.
+//! The gRPC service `fleet.v1.Cluster`.
 
 mod backup;
 

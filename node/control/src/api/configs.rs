@@ -1,5 +1,4 @@
-//! `fleet.v1.Configs`. A config is a file whose content is stored in the cluster and that is
-//! mounted into frontends.
+//! `fleet.v1.Configs`.
 
 use std::collections::BTreeSet;
 

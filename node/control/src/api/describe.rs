@@ -1,7 +1,4 @@
 //! Converts environments to API messages.
-//!
-//! A loaded release has been started in an environment. The active release is the loaded one that
-//! gets the environment's traffic.
 
 use std::sync::Arc;
 
@@ -149,9 +146,8 @@ fn loaded(
         .map(|(name, n)| service(state, key, loaded, name, *n))
         .collect();
     // Version 0.1.0 leaves services with their own `scale` key in the manifest (`pinned`) out of
-    // the totals. Until the cluster's data format is upgraded (`has_format_level_2`), a node may
-    // still run that version. All nodes then leave these services out, so that their responses
-    // agree.
+    // the totals. At format level 1, a node may still run that version. All nodes then leave these
+    // services out, so that their responses agree.
     let counted_services = || {
         services
             .iter()

@@ -1,7 +1,4 @@
 //! `fleet.v1.Environments`.
-//!
-//! To load a release is to start it in an environment without traffic. To activate a loaded release
-//! is to switch the traffic to it.
 
 mod change;
 

@@ -1,5 +1,5 @@
 //! `fleet.v1.Exec`: relays sessions (commands, shells, file copies and port forwards) between
-//! clients and workers, the nodes that run frontends.
+//! clients and workers.
 
 use fleet_exec::{client::Responses, tools::Tool};
 use fleet_model::session::environment_for;

@@ -1,5 +1,5 @@
 //! `fleet.v1.Git`: an app's Git repository, its credentials, and the branches that environments
-//! track (whose new commits they build, load or deploy).
+//! track.
 
 use fleet_model::{
     Command, State,

@@ -75,8 +75,8 @@ impl Membership for Service {
         let Detail::Node(node) = outcome.detail else {
             return Err(Status::internal("unexpected result of registering a node"));
         };
-        // Check again: the cluster's format level (the version of the replicated data format) may
-        // have been raised between the first check and the registration.
+        // Check again: the cluster's format level may have been raised between the first check and
+        // the registration.
         check_level(&context.read_after_commit().await).map_err(|rejection| {
             rejected(rejection.hint(format!("first: fleet node remove {}", request.name)))
         })?;

@@ -1,5 +1,5 @@
 //! The gRPC service `fleet.v1.Nodes`. A request with `stale` accepts this node's state without a
-//! quorum. A worker is a node that runs frontends.
+//! quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,8 +30,7 @@ struct Health {
     clock_offsets: BTreeMap<NodeId, i64>,
 }
 
-/// The capabilities (features of a machine that its worker detects) whose absence is not reported
-/// as a problem.
+/// The capabilities whose absence is not reported as a problem.
 const OPTIONAL_CAPABILITIES: [&str; 3] = [
     NFS_CLIENT_CAPABILITY,
     NFS_SERVER_CAPABILITY,
@@ -179,8 +178,8 @@ impl Api {
         // `build` is the version of fleetd in the node's last status report.
         let build = |source| Some(self.0.monitor.report(node.id, source)?.build);
         let build = build(Source::Control).or_else(|| build(Source::Agent));
-        // Only workers have a `lease`, a liveness state based on heartbeats. A node without the
-        // worker role is ready if it sends status reports.
+        // Only workers have a `lease`. A node without the worker role is ready if it sends status
+        // reports.
         let lease = match build.is_some() && !node.has(Role::Worker) {
             true => Lease::Ready,
             false => node.lease,

@@ -1,5 +1,4 @@
-//! `fleet.v1.Processes`: frontends, jobs (processes that run once, such as that of `fleet run`) and
-//! the processes of resources (databases and caches).
+//! `fleet.v1.Processes`: frontends, jobs and the processes of resources.
 
 pub(super) mod job;
 
@@ -160,8 +159,7 @@ fn find<'a>(
     })
 }
 
-/// Sorts by environment, release, service and slot (the number of a frontend within its service).
-/// The id makes the key unique.
+/// Sorts by environment, release, service and slot. The id makes the key unique.
 fn sort_key(frontend: &Frontend) -> String {
     format!(
         "{}\u{1}{}\u{1}{}\u{1}{:05}\u{1}{}",

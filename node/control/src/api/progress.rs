@@ -1,8 +1,5 @@
-//! `fleet.v1.Progress`: streams progress lines until the goal of a command (the condition that the
-//! client waits for) is reached or has failed.
-//!
-//! A promotion is a rollout that replaces the active release. The planner is the part of the leader
-//! that decides the next steps of the cluster.
+//! `fleet.v1.Progress`: streams progress lines until the goal of a command is reached or has
+//! failed.
 
 mod rollout;
 mod routed;

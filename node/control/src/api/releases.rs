@@ -1,6 +1,4 @@
-//! `fleet.v1.Releases`: lists, promotes and rolls back the releases of an environment. To promote a
-//! release is to make it the active one with a rolling update. The receipt in a response describes
-//! the result of a command, and what the client can wait for.
+//! `fleet.v1.Releases`: lists, promotes and rolls back the releases of an environment.
 
 use fleet_model::{
     Command, Detail, State,

@@ -1,5 +1,4 @@
-//! `fleet.v1.Resources`. A resource is a backing service of an environment, such as a database. Its
-//! instance is the server that fleet runs for it.
+//! `fleet.v1.Resources`.
 
 use fleet_model::{
     Command, State,

@@ -1,8 +1,5 @@
 //! `fleet.v1.Snapshots`: snapshots of the databases and volumes of an environment (not Raft's
-//! snapshots). A snapshot has one part for each database or volume.
-//!
-//! A receipt is the result of a committed command. It carries warnings and what the client can wait
-//! for.
+//! snapshots).
 
 pub(super) mod view;
 

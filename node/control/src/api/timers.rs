@@ -1,5 +1,4 @@
-//! `fleet.v1.Timers`. A timer runs a command on a cron schedule. A `TimerRun` is a skipped run, or
-//! one job (a process that runs to completion) of a run.
+//! `fleet.v1.Timers`. A `TimerRun` is a skipped run, or one job of a run.
 
 use fleet_model::{
     Command, Detail, State,

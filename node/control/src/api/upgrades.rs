@@ -1,6 +1,5 @@
 //! `fleet.v1.Upgrades`, which `fleet cluster upgrade` calls to move one node after the other to the
-//! `fleetd` binary that is installed on it. It does so by restarting the node's agent, the main
-//! `fleetd` process.
+//! `fleetd` binary that is installed on it. It does so by restarting the node's agent.
 
 use std::{collections::BTreeMap, time::Duration};
 

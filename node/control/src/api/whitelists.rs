@@ -1,5 +1,4 @@
-//! `fleet.v1.Whitelists`. A whitelist is a named list of the client networks that may reach an
-//! environment.
+//! `fleet.v1.Whitelists`.
 
 use fleet_model::{
     Command, Rejection, State,

@@ -1,6 +1,5 @@
-//! The assignment of a job (a one-off command from `fleet run` or a timer): the message with
-//! everything that a worker needs to run it. It is the assignment of the job's service without the
-//! ports, the health checks, the init command and the hooks.
+//! The assignment of a job. It is the assignment of the job's service without the ports, the health
+//! checks, the init command and the hooks.
 
 use fleet_images::ImageConfig;
 use fleet_model::{

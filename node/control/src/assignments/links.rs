@@ -1,10 +1,5 @@
-//! Tracks the links that were sent to a worker, so that an assignment (the message that tells a
-//! worker to run a frontend or job) is sent again when its links change.
-//!
-//! A link lets a container reach another service or a resource (a database or cache) by host name.
-//! Its targets are the addresses that connections are relayed to. `LinkGroup` identifies the
-//! frontends, or the jobs (processes that run once), of one service of a release on one node, which
-//! all have the same links.
+//! Tracks the links that were sent to a worker, so that an assignment is sent again when its links
+//! change.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,4 @@
-//! The assignment of a resource's process: the message with everything that a worker needs to run
-//! it.
-//!
-//! A resource is a database or cache of an environment. Its type is either built in (an engine,
-//! such as Postgres) or custom (any image).
+//! The assignment of a resource's process.
 
 use fleet_images::ImageConfig;
 use fleet_model::{

@@ -1,5 +1,4 @@
-//! Tests how the settings of a manifest appear in an assignment, the message that tells a worker to
-//! run a frontend.
+//! Tests how the settings of a manifest appear in an assignment.
 #![allow(clippy::unwrap_used)]
 
 use std::{sync::Arc, time::Duration};

@@ -6,8 +6,7 @@ use tempfile::TempDir;
 
 use super::*;
 
-/// Returns the state of a small cluster, a blob store, and the one artefact (the archive of a
-/// build) in that store.
+/// Returns the state of a small cluster, a blob store, and the one artefact in that store.
 fn cluster(dir: &TempDir) -> (State, Store, Object) {
     let store = Store::open(&dir.path().join("blobs"), 1 << 20).unwrap();
     let stored = store.put(&b"the artefact"[..]).unwrap();

@@ -1,5 +1,5 @@
-//! Commits the result of a build step (the part of a build that runs on a worker) after its
-//! artefact (the archive that it produced), log and image layers have been uploaded to this node.
+//! Commits the result of a build step after its artefact, log and image layers have been uploaded
+//! to this node.
 
 use std::time::Duration;
 

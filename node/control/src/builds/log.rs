@@ -1,6 +1,5 @@
-//! Reads the output of a build step (the part of a build that runs on a worker): from the leader's
-//! memory while it runs, and afterwards from a file in the blob store. Both use the same byte
-//! offsets.
+//! Reads the output of a build step: from the leader's memory while it runs, and afterwards from a
+//! file in the blob store. Both use the same byte offsets.
 
 use std::{
     fs::File,

@@ -1,5 +1,4 @@
-//! Buffers the latest output of running build steps (the part of a build that runs on a worker) in
-//! the leader's memory.
+//! Buffers the latest output of running build steps in the leader's memory.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Streams the data of one resource (database or cache) or volume into a blob (a file that is named
-//! by its digest) for a snapshot, or out of a blob for a restore.
+//! Streams the data of one resource or volume into a blob for a snapshot, or out of a blob for a
+//! restore.
 
 use std::{io, pin::pin, sync::Arc, time::Duration};
 

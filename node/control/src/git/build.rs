@@ -32,8 +32,7 @@ pub(super) struct Target {
     /// Each environment gets its own build, because build arguments and secrets come from its
     /// variables.
     pub(super) environments: Vec<EnvironmentKey>,
-    /// Whether any environment tracks the branch (is set up to receive its pushes). If not, the
-    /// default environment is used.
+    /// Whether any environment tracks the branch. If not, the default environment is used.
     tracked: bool,
 }
 

@@ -1,6 +1,5 @@
-//! The git deploy key and the webhook secret of an app. They are derived from the cluster key, a
-//! secret that the control nodes share. They are therefore equal on all of them, and no Raft log
-//! entry or backup contains them.
+//! The git deploy key and the webhook secret of an app. They are derived from the cluster key. They
+//! are therefore equal on all control nodes, and no Raft log entry or backup contains them.
 
 use fleet_model::{State, ids::AppName, reference::unknown_app};
 use fleet_ssh::KeyPair;

@@ -1,5 +1,4 @@
-//! Stores the latest status report of each agent (a node's main daemon) and each control process
-//! (which runs Raft and the API).
+//! Stores the latest status report of each agent and each control process.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

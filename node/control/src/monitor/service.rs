@@ -1,5 +1,5 @@
-//! `fleet.internal.NodeReports`, over which the agent (main daemon) and the control process of each
-//! node stream their status reports to this control node.
+//! `fleet.internal.NodeReports`, over which the agent and the control process of each node stream
+//! their status reports to this control node.
 
 use std::sync::Arc;
 

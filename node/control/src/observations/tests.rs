@@ -38,8 +38,7 @@ fn a_disconnected_ingress_is_dropped_when_its_successor_connects() {
     assert_eq!(processes, [8]);
 }
 
-/// A duplicate is a second machine with the same node identity. An incarnation is one run of the
-/// agent: the boot id of its machine and a random number.
+/// A duplicate is a second machine with the same node identity.
 #[test]
 fn a_duplicate_node_is_distinguished_from_a_restarted_agent() {
     let observations = ObservationStore::default();

@@ -1,6 +1,5 @@
-//! The part of a worker's session (its gRPC stream to the leader) that manages volumes. The leader
-//! sends orders, which list the volumes to delete and to export over NFS, and commits the deletions
-//! that the worker confirms.
+//! The part of a worker's session that manages volumes. The leader sends orders, which list the
+//! volumes to delete and to export over NFS, and commits the deletions that the worker confirms.
 
 use std::time::Duration;
 

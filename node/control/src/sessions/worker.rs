@@ -1,10 +1,7 @@
-//! The session of a worker (a node that runs frontends): its gRPC stream to the leader. The leader
-//! commits the worker's reports and sends it orders: messages that list the frontends, jobs
-//! (one-off processes) and builds that it must run.
+//! The session of a worker. The leader commits the worker's reports and sends it orders: messages
+//! that list the frontends, jobs and builds that it must run.
 //!
 //! An order's `fence` (Raft term and log index) lets the worker reject orders from a former leader.
-//! A worker's `Facts` are its version, hardware and capabilities, and an `Incarnation` identifies
-//! one run of its process.
 
 use std::sync::Arc;
 

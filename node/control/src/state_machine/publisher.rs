@@ -6,8 +6,8 @@ use fleet_model::State;
 use tokio::sync::{mpsc, watch};
 
 /// The shortest time between two wake-ups of the tasks that watch the state. After each wake-up,
-/// the planner (which decides the leader's next commands) runs, and so does the task for each
-/// connected worker and ingress. That costs more than a commit.
+/// the planner runs, and so does the task for each connected worker and ingress. That costs more
+/// than a commit.
 const WAKE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Readers see a published state at once. Only the wake-up of waiting tasks can be delayed.

@@ -1,5 +1,4 @@
-//! `fleet.internal.Tunnels`: accepts the tunnels of workers. A worker has no listening port, so it
-//! opens a stream through which this node makes gRPC calls to the worker.
+//! `fleet.internal.Tunnels`: accepts the tunnels of workers.
 
 use std::{io, sync::Arc};
 

@@ -1,5 +1,4 @@
-//! Describes the autoscaling of one service: its signals, their targets and the last decisions. A
-//! signal is a measurement of load, such as CPU use or the request rate.
+//! Describes the autoscaling of one service: its signals, their targets and the last decisions.
 
 use fleet_model::{
     Time,

@@ -1,8 +1,7 @@
 //! Streams a backup to a client, and converts the backup schedule and the list of backups for the
 //! API.
 //!
-//! A backup contains the replicated state and, optionally, the artefacts: the stored files (blobs)
-//! of builds and of data snapshots.
+//! A backup contains the replicated state and, optionally, the artefacts.
 
 use std::{
     io::{self, Write},

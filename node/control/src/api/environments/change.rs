@@ -1,7 +1,6 @@
 //! The steps that all mutations of an existing environment share.
 //!
-//! A mutation responds with a receipt, which has the log index of its command and the condition
-//! (`WaitGoal`) that the client can wait for.
+//! A mutation responds with a receipt.
 
 use fleet_model::{Command, ids::EnvironmentKey};
 use fleet_proto::v1::{self, WaitGoal};

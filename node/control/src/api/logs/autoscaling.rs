@@ -88,8 +88,8 @@ fn line(event: &Event) -> v1::LogLine {
 
 type TimeRange = Option<(fleet_model::Time, fleet_model::Time)>;
 
-/// Returns every release that is loaded (started in an environment) or still has scaling events,
-/// with the times of the first and last of these events.
+/// Returns every release that is loaded or still has scaling events, with the times of the first
+/// and last of these events.
 pub(super) fn groups(state: &State) -> BTreeMap<(EnvironmentKey, String), TimeRange> {
     let loaded = state.loaded.iter();
     let loaded = loaded.map(|(key, loaded)| (key.environment.clone(), loaded.name.clone()));

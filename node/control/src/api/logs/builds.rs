@@ -27,8 +27,7 @@ pub(super) fn releases_with_builds<'a>(
     releases.filter_map(|release| Some((release, state.builds.get(release.build.as_ref()?)?)))
 }
 
-/// Returns one log group (a named category of a release's logs) for each release whose build has a
-/// log.
+/// Returns one log group for each release whose build has a log.
 pub(super) fn groups(state: &State, key: &EnvironmentKey) -> Vec<StoredLogGroup> {
     let logged = releases_with_builds(state, key).filter(|(_, build)| build.log.is_some());
     let groups = logged.map(|(release, build)| {

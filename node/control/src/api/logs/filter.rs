@@ -1,6 +1,5 @@
 //! Resolves the names in a request for logs. Logs outlive frontends and releases, so a name that
-//! the state does not know is looked up in the log groups that the workers store. A log group is a
-//! named log of a release, such as that of one service.
+//! the state does not know is looked up in the log groups that the workers store.
 
 use std::collections::BTreeSet;
 
@@ -41,8 +40,8 @@ pub(super) async fn for_request(
 }
 
 /// Returns the environment to read. `request.target` names a service, a log group, a frontend or a
-/// job (a one-off process, such as that of `fleet run`). If it is a frontend or job and the request
-/// names no environment, the environment of that process is used.
+/// job. If it is a frontend or job and the request names no environment, the environment of that
+/// process is used.
 fn select_environment<'a>(
     state: &'a State,
     request: &v1::ReadLogsRequest,

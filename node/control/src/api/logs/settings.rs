@@ -1,6 +1,4 @@
 //! Shows and changes the log settings of an environment.
-//!
-//! A collector is an external syslog or OTLP server to which the workers forward logs.
 
 use fleet_logs::forward::Destination;
 use fleet_model::{Command, command::LogChange, logs::Collector, time::Millis};

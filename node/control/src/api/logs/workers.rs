@@ -1,4 +1,4 @@
-//! Calls from the log API to one or all workers, the nodes that run frontends.
+//! Calls from the log API to one or all workers.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Removes a node that asks to leave, in four steps: move its frontends, remove it from Raft, copy
-//! the artefacts (stored builds and snapshots) that only it has, and delete its record.
+//! the artefacts that only it has, and delete its record.
 //!
 //! The progress is replicated, so a retry continues at the same step, also on a new leader. The
 //! leader runs the procedure, because the leaving node stops receiving the log after the second

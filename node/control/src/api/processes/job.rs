@@ -1,5 +1,4 @@
-//! Converts between jobs and the messages of the API. A job runs a command once, for `fleet run` or
-//! on a schedule. The API calls it a process.
+//! Converts between jobs and the messages of the API. The API calls a job a process.
 
 use fleet_model::{
     State,

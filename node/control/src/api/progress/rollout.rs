@@ -1,6 +1,5 @@
 //! Summarizes the progress of a promotion for each service, for clients that do not print every
-//! event. A promotion is a rollout (a change of the active release) that replaces frontends step by
-//! step.
+//! event.
 
 use fleet_local::config::Settings;
 use fleet_model::{

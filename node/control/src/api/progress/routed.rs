@@ -10,7 +10,7 @@ use tonic::Status;
 use crate::{api::instant, context::Context, errors::leader_changed};
 
 /// Ingresses confirm a route table within milliseconds. This module polls, because a confirmation
-/// notifies only the planner (the loop in the leader that places frontends and advances deploys).
+/// notifies only the planner.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Reports which ingresses have not confirmed yet, until all have or this node loses leadership. An

@@ -1,9 +1,9 @@
-//! The steps of a promotion (a rolling update) as progress lines, such as `system/web-12 Started`.
+//! The steps of a promotion as progress lines, such as `system/web-12 Started`.
 //!
-//! Most steps are recorded in the cluster state as events. Fetching an artefact (the files of a
-//! build) and starting a process are not, because they matter only to a client that is watching, so
-//! they are derived from successive states. A client that reconnects gets the steps since its last
-//! log index, and may get one twice.
+//! Most steps are recorded in the cluster state as events. Fetching an artefact and starting a
+//! process are not, because they matter only to a client that is watching, so they are derived from
+//! successive states. A client that reconnects gets the steps since its last log index, and may get
+//! one twice.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,4 @@
-//! Converts the wait target of a request to a `Goal`: the condition that the client waits for, such
-//! as a completed rollout.
-//!
-//! A promotion is a rollout that replaces the frontends of the active release in a rolling update.
-//! The planner is the part of the leader that decides the next changes.
+//! Converts the wait target of a request to a `Goal`.
 
 use fleet_model::{
     State,

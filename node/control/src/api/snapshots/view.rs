@@ -1,5 +1,4 @@
-//! Converts snapshots of databases and volumes to API messages. A snapshot has one part for each
-//! database or volume.
+//! Converts snapshots of databases and volumes to API messages.
 
 use fleet_model::{
     State,
@@ -74,8 +73,8 @@ pub(super) fn items(state: &State, items: &[Item]) -> Vec<v1::SnapshotPart> {
     items.iter().filter_map(convert).collect()
 }
 
-/// Returns the last usable snapshot and the last restore of a volume, or of the resource (database
-/// or cache) that owns the volume.
+/// Returns the last usable snapshot and the last restore of a volume, or of the resource that owns
+/// the volume.
 pub(in crate::api) fn summary(state: &State, volume: &Volume) -> Option<v1::SnapshotSummary> {
     let kind = match volume.kind {
         Kind::Resource => SourceKind::Resource,

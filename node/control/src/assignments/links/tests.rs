@@ -1,6 +1,4 @@
-//! Tests which links a container gets, and when its assignment (the instruction to run it) is sent
-//! to the worker again. A link relays connections for a host name to target addresses of another
-//! service.
+//! Tests which links a container gets, and when its assignment is sent to the worker again.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;

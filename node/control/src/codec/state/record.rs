@@ -1,5 +1,4 @@
 //! The records into which the replicated state is split for Raft snapshots and backups.
-//! `#[wire(N)]` sets a protobuf field number.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A small simulated cluster whose workers (the nodes that run frontends) and ingresses never fail.
+//! A small simulated cluster whose workers and ingresses never fail.
 
 use std::sync::Arc;
 
@@ -15,8 +15,8 @@ use fleet_model::{
 
 use super::arbitrary::{app, digest, environment, service};
 
-/// Returns the commands that create two nodes and an app, request a job (a one-off command), and
-/// begin to activate a release.
+/// Returns the commands that create two nodes and an app, request a job, and begin to activate a
+/// release.
 pub(super) fn setup_commands() -> Vec<Command> {
     let environment = environment("shop", "prod");
     let mut commands = vec![Command::InitCluster {

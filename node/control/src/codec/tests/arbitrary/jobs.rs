@@ -1,5 +1,4 @@
-//! Generates commands for jobs: processes that run once, for `fleet run` or a timer. Jobs have the
-//! same type of id as frontends.
+//! Generates commands for jobs. Jobs have the same type of id as frontends.
 
 use fleet_model::{
     Command, Time,

@@ -1,5 +1,4 @@
-//! Generates the commands that the leader issues itself to reach the desired state (in its
-//! planner), as opposed to those of users.
+//! Generates the commands of the planner, as opposed to those of users.
 
 use super::*;
 

@@ -1,6 +1,6 @@
-//! Repeats one planning pass (which frontends to start and stop) in the middle of a rolling update,
-//! for an instruction counter: `plan_cost FRONTENDS ROUNDS`. With 0 rounds it runs only the setup,
-//! so the difference between two runs is the cost of planning. `./dev bench` runs it.
+//! Repeats one planning pass in the middle of a rolling update, for an instruction counter:
+//! `plan_cost FRONTENDS ROUNDS`. With 0 rounds it runs only the setup, so the difference between
+//! two runs is the cost of planning. `./dev bench` runs it.
 
 use std::sync::Arc;
 

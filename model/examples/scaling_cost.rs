@@ -1,7 +1,7 @@
-//! Repeats one run of the leader's planner, which decides how to scale the services, so that
-//! valgrind can count its instructions: `scaling_cost SERVICES CHANGED ROUNDS`. Each service has
-//! ten frontends, and CHANGED services have new load samples. ROUNDS = 0 measures only the setup,
-//! which is subtracted to get the cost of planning. `./dev bench planning` runs this program.
+//! Repeats one run of the planner, so that valgrind can count its instructions: `scaling_cost
+//! SERVICES CHANGED ROUNDS`. Each service has ten frontends, and CHANGED services have new load
+//! samples. ROUNDS = 0 measures only the setup, which is subtracted to get the cost of planning.
+//! `./dev bench planning` runs this program.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,8 +1,8 @@
 //! ACME certificates: when they are ordered and validated, and the backoff after failures.
 //!
-//! `settle` runs the planner, which derives the automatic commands of the leader, and applies them
-//! until none is left. `place` records that the ACME server has accepted an order. `complete(name,
-//! days)` finishes an order with a certificate that is valid for `days`.
+//! `settle` runs the planner and applies its commands until none is left. `place` records that the
+//! ACME server has accepted an order. `complete(name, days)` finishes an order with a certificate
+//! that is valid for `days`.
 
 mod accounts;
 mod fixture;

@@ -1,8 +1,4 @@
 //! Commands that overlap with an activation, and the hints in their rejections.
-//!
-//! An activation switches traffic to a loaded release, which is one whose frontends were started
-//! without traffic. A rollout is the record of such a switch, from the outgoing to the incoming
-//! release.
 
 use fleet_model::{
     Command,

@@ -1,6 +1,4 @@
 //! The ports and routes of balancers.
-//!
-//! A balancer is a set of TCP or UDP ports on which the ingresses pass connections to a service.
 
 use std::sync::Arc;
 

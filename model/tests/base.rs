@@ -1,8 +1,6 @@
-//! The base of a new release (the build and variables that it starts from), the status of releases,
-//! and how they are named.
+//! The base of a new release, the status of releases, and how they are named.
 //!
-//! A change of variables creates a release that is pending until it is promoted (deployed). A
-//! cluster at format level 1 stores its state, and behaves, like fleet 0.1.0.
+//! A change of variables creates a release that is pending until it is promoted.
 
 use fleet_model::{
     Command, Detail, Rejection,

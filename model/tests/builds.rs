@@ -1,5 +1,4 @@
-//! Build steps (the commands that workers run for a build): their assignment, lost workers, and
-//! results.
+//! Build steps: their assignment, lost workers, and results.
 
 mod images;
 

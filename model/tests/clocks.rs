@@ -1,7 +1,5 @@
-//! Steps (jumps) of cluster time: which deadlines keep their remaining time, what expires, and what
-//! keeps its order. Format level 1, the stored format of fleet 0.1.0, cannot record a step.
-//!
-//! Cluster time is the time in log entries. The leader adjusts it to match its wall clock.
+//! Steps of cluster time: which deadlines keep their remaining time, what expires, and what keeps
+//! its order. Format level 1 cannot record a step.
 
 use fleet_model::{
     Command, Time,

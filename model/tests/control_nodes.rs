@@ -1,6 +1,5 @@
 //! Control nodes that fail, leave or are removed: the effect on the copies of blobs (the stored
-//! files of builds) and on the Raft voters. A node's `Lease` is its liveness according to its
-//! heartbeats.
+//! files of builds) and on the Raft voters.
 
 use std::collections::BTreeSet;
 

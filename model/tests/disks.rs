@@ -1,7 +1,6 @@
 //! Build retention, and planning around full disks.
 //!
-//! A step is the part of a build that runs on a worker node, such as building an image. The files
-//! of a build are copied to other nodes.
+//! The files of a build are copied to other nodes.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +19,7 @@ use crate::{
     common::{Fleet, count, digest, manifest, prod, web},
 };
 
-/// Returns a cluster in the stored format of fleet 0.1.0, in which the build `aaaa111` is active.
+/// Returns a cluster at format level 1, in which the build `aaaa111` is active.
 fn cluster(nodes: u64) -> Fleet {
     Fleet::at_format_level_1(nodes, &[("web", count(1, |_| ()))])
 }

@@ -1,5 +1,4 @@
-//! Which app an event belongs to. Format level 1, the stored format of fleet 0.1.0, does not record
-//! it.
+//! Which app an event belongs to. Format level 1 does not record it.
 
 use fleet_model::{Command, Time, format::FormatLevel, ids::AppName};
 

@@ -1,5 +1,4 @@
-//! When the format level (the version of the stored format) is raised, and which nodes can join
-//! afterwards.
+//! When the format level is raised, and which nodes can join afterwards.
 
 use fleet_model::{
     Command, Rejection, Time,

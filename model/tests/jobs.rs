@@ -1,5 +1,4 @@
-//! Jobs, which run a command once, as `fleet run` does: placement, deadlines, failing nodes, and
-//! what is kept for them.
+//! Jobs: placement, deadlines, failing nodes, and what is kept for them.
 //!
 //! `fleet.silence(n)` stops the heartbeats of node `n`, and `fleet.advance` takes seconds. Workers
 //! report every exit that they did not cause as `Phase::Failed`, even with status 0.

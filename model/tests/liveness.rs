@@ -1,13 +1,8 @@
 //! Restarts, drains and promotions must make progress despite lost nodes, unhealthy or slow
 //! frontends, and leader changes.
 //!
-//! An agent is a service that runs one frontend per node. A singleton is a service whose frontend
-//! must stop before its replacement starts. A silent node sends no heartbeats, and after a while
-//! counts as lost. A promotion is a rolling update; in its last phase, `Guarding`, the new release
-//! is active but can still be rolled back.
-//!
-//! `Fleet::at_format_level_1(n, ..)` simulates `n` nodes with the data format of fleet 0.1.0,
-//! running release `aaaa111`. `advance` takes seconds.
+//! `Fleet::at_format_level_1(n, ..)` simulates `n` nodes running release `aaaa111`. `advance` takes
+//! seconds.
 
 use fleet_model::{
     Command,

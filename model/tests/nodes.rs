@@ -1,13 +1,8 @@
 //! Nodes that are drained, lost and return, with services of every kind.
 //!
-//! An agent is a service that runs one frontend per node. A singleton is a service that must never
-//! run two frontends at once. A node's lease is its liveness status, such as ready, suspect or
-//! lost.
-//!
-//! `Fleet::at_format_level_1(n, ..)` simulates `n` nodes with the stored format and the messages of
-//! fleet 0.1.0. `plan` runs only the leader's scheduling. `settle` also lets the workers report,
-//! until nothing changes, and `advance` does so for a number of seconds. `silence` stops the
-//! heartbeats and reports of a node.
+//! `Fleet::at_format_level_1(n, ..)` simulates `n` nodes at format level 1. `plan` runs only the
+//! leader's scheduling. `settle` also lets the workers report, until nothing changes, and `advance`
+//! does so for a number of seconds. `silence` stops the heartbeats and reports of a node.
 
 use fleet_model::{
     Command,

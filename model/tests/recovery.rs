@@ -1,8 +1,4 @@
 //! Restores and recoveries: their effect on nodes, frontends and builds. Also the backup schedule.
-//!
-//! A restore creates a new cluster from a backup. A recovery continues the cluster from one
-//! surviving control node after the majority is lost. Both start a new Raft log, which `log_epoch`
-//! counts. An artefact is the archive of a build, and a replica is a copy of it on a node.
 
 use fleet_model::{
     Command, Time,

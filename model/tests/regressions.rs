@@ -1,7 +1,6 @@
 //! Minimal regression tests for bugs that other tests found.
 //!
-//! `settle` runs the planner, which derives the automatic commands of the leader, and applies them
-//! until none is left. A `Lease` is the liveness status of a worker node.
+//! `settle` runs the planner and applies its commands until none is left.
 
 use fleet_model::{
     Command, Time,

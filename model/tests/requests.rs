@@ -1,7 +1,6 @@
 //! A request id that arrives again: a retry, or a different request.
 //!
-//! A fingerprint is a hash of the request. Format level 1, the stored format of fleet 0.1.0, does
-//! not include it.
+//! Format level 1 does not store the fingerprint of a request.
 
 use fleet_model::{
     Command, Entry, Outcome, Rejection, State, Time, command::Code, format::FormatLevel,

@@ -1,8 +1,5 @@
 //! Resources: their lifecycle across releases, failures and lost nodes, and what their users
 //! receive.
-//!
-//! A resource is a database or cache, and its instance is the server that fleet runs for it. Its
-//! users are the services and jobs (one-off commands) that receive its address.
 
 mod definitions;
 mod nodes;
@@ -248,7 +245,7 @@ impl Shop {
         }
     }
 
-    /// Returns the reasons why the planner, which decides the leader's next commands, is waiting.
+    /// Returns the reasons why the planner is waiting.
     fn waiting(&self) -> Vec<String> {
         let fleet = &self.fleet;
         let plan = plan(&fleet.checked.state, &fleet.observations, fleet.now);

@@ -17,7 +17,7 @@ fn fleet() -> Fleet {
         ("admin", without_port),
         ("web", count(2, |_| ())),
     ];
-    // Two nodes that use the stored format of fleet 0.1.0, with these services in `shop/prod`.
+    // Two nodes at format level 1, with these services in `shop/prod`.
     Fleet::at_format_level_1(2, &services)
 }
 

@@ -29,7 +29,7 @@ fn simulate(seeds: impl Iterator<Item = u64>, faults: Faults) {
         // Print the seed first, so that it precedes a panic.
         eprintln!("seed {seed} of {faults:?}");
         let mut world = World::new(seed, faults);
-        // A quarter of the runs keep format level 1, the replicated data format of fleet 0.1.0.
+        // A quarter of the runs keep format level 1.
         if !seed.is_multiple_of(4) {
             world.checked.raise_format_level(world.clocks.cluster);
         }
@@ -85,7 +85,7 @@ fn the_invariants_hold_with_clocks_that_are_ahead_behind_stepped_and_suspended()
         world.converge();
         let (cluster, wall) = (world.clocks.cluster, world.clocks.wall);
         assert!(wall.since(cluster) <= TOLERANCE);
-        // At format level 1, cluster time (the clock of log entries) cannot be set back.
+        // At format level 1, cluster time cannot be set back.
         assert!(cluster.since(wall) <= TOLERANCE || level == FormatLevel::V1);
         total += world.stats;
     }

@@ -1,9 +1,7 @@
-//! Singletons, services of which two instances must never run at once: when a replacement may be
-//! placed, and that a worker kills its singletons before it is marked as lost.
+//! Singletons: when a replacement may be placed, and that a worker kills its singletons before it
+//! is marked as lost.
 //!
-//! A worker is a node that runs frontends. Its lease is its liveness status: without heartbeats, it
-//! goes from ready to suspect to lost. `settle` runs the planner, which decides on such changes and
-//! places frontends, until it has nothing more to do.
+//! `settle` runs the planner until it has nothing more to do.
 
 use fleet_model::{
     Command, Time,

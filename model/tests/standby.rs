@@ -1,8 +1,4 @@
 //! Automatic rollback, and how soon a failure is detected.
-//!
-//! The guard period is the time after a rolling update in which a failure still causes a rollback.
-//! Standby frontends are those of the old release that keep running without traffic, for a fast
-//! rollback.
 
 use fleet_model::{
     Command,

@@ -1,5 +1,4 @@
-//! Timers, which start a job (one run of a command) on a cron schedule: their schedules, and their
-//! behaviour around deploys, outages and clock steps (jumps of the time).
+//! Timers: their schedules, and their behaviour around deploys, outages and clock steps.
 
 use std::sync::Arc;
 

@@ -1,6 +1,5 @@
-//! The size limit of the variables of a release. At format level 1, the stored format of fleet
-//! 0.1.0, the state machine does not enforce the limit; it is checked only before a command is
-//! proposed to Raft.
+//! The size limit of the variables of a release. At format level 1, the state machine does not
+//! enforce the limit; it is checked only before a command is proposed to Raft.
 
 use fleet_model::{
     Command, Time,

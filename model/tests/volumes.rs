@@ -29,8 +29,7 @@ fn cluster() -> Fleet {
     fleet
 }
 
-/// Gives the node with this number (from 1) these capabilities, plus those for volumes and jobs
-/// (one-off commands).
+/// Gives the node with this number (from 1) these capabilities, plus those for volumes and jobs.
 fn set_capabilities(fleet: &mut Fleet, number: usize, capabilities: &[&str]) {
     let capability = |name: &&str| Capability {
         name: (*name).to_owned(),
@@ -385,7 +384,6 @@ fn the_shared_directory_needs_an_nfs_server_and_a_new_release() {
     assert_eq!(volume(&fleet, SHARED_DIRECTORY).node_name, "n2");
 }
 
-/// A config is a named file that services can mount.
 #[test]
 fn a_config_that_is_set_overrides_the_manifest() {
     let mut fleet = cluster();

@@ -1,5 +1,4 @@
-//! Renewal windows that the ACME server suggests. They need level 2 of the format of the replicated
-//! state, because fleet 0.1.0 (level 1) cannot store them.
+//! Renewal windows that the ACME server suggests. They need format level 2.
 
 use std::ops::Range;
 

@@ -1,8 +1,6 @@
 //! Images: which services get one, which workers make and run it, and how layers are shared.
 //!
-//! Images need format level 2. Level 1 is the stored format of fleet 0.1.0, which has none. An
-//! "old" build or worker is one of that version. A service with `agent` runs one frontend on each
-//! node.
+//! Images need format level 2. An "old" build or worker is one of fleet 0.1.0.
 
 use fleet_model::{
     command::{RegistryChange, VariableChange},

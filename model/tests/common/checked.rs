@@ -1,10 +1,4 @@
 //! A state that checks all invariants after every command.
-//!
-//! A slot is one numbered position of a service, like the ordinal of a StatefulSet pod. Its
-//! incarnation counts the frontends that were placed in it. A node's lease is its liveness status,
-//! such as ready or lost. A withdrawn frontend has been removed from the route table. A plan is the
-//! list of commands that the leader's planner derives from the state. A singleton is a service that
-//! must never run twice at once.
 
 mod rolling;
 
@@ -51,7 +45,7 @@ impl CheckedState {
         self.request(time, None, command)
     }
 
-    /// Raises the format level (the version of the stored format) to the latest.
+    /// Raises the format level to the latest.
     pub fn raise_format_level(&mut self, time: Time) {
         let confirmed = self.state.nodes.keys().copied().collect();
         let level = FormatLevel::LATEST;
@@ -59,8 +53,8 @@ impl CheckedState {
         self.commit(time, raise).unwrap();
     }
 
-    /// Returns a command that changes the lease of a node. It expects the node's current revision
-    /// (change counter), so it is stale if the node changes before it is applied.
+    /// Returns a command that changes the lease of a node. It expects the node's current revision,
+    /// so it is stale if the node changes before it is applied.
     pub fn lease_change(&self, node: NodeId, from: Lease, to: Lease) -> Command {
         let expected_revision = self.state.nodes.get(&node).map(|node| node.revision);
         Command::MarkNode {
@@ -376,8 +370,8 @@ fn counts_are_kept(before: &State, after: &State, context: &str) {
             continue;
         }
         for (service, wanted) in &loaded.desired {
-            // Singletons and agent services (one frontend per node) stop before their replacement
-            // starts, and the deadline of a drain overrides the count.
+            // Singletons and agent services stop before their replacement starts, and the deadline
+            // of a drain overrides the count.
             let spec = loaded.manifest.services.get(service);
             if spec.is_some_and(|s| s.singleton || s.agent) || any_drain_is_forced(after) {
                 continue;
@@ -427,8 +421,7 @@ fn only_replaced_were_withdrawn(
 
     let loaded = &before.loaded[key];
     let rolling = before.rollouts.get(&key.environment);
-    // `rolling::bounds_hold` checks the counts during a promotion (a rolling update to another
-    // release).
+    // `rolling::bounds_hold` checks the counts during a promotion.
     let can_place = !rolling.is_some_and(|rollout| rollout.is_promoting(&key.release))
         && placement::refusals(before, key, service).is_empty();
     let viable = |slot: &u32| {

@@ -31,8 +31,7 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Creates a cluster that uses the stored format of fleet 0.1.0 (format level 1), and so
-    /// behaves like that version.
+    /// Creates a cluster at format level 1.
     pub fn at_format_level_1(nodes: u64, services: &[(&str, Service)]) -> Self {
         let mut fleet = Self {
             checked: CheckedState::new(),

@@ -113,7 +113,6 @@ fn a_placement_on_a_node_that_was_lost_since_the_plan_is_rejected() {
         reference: "037205f".to_owned(),
     };
     checked.commit(Time(2), command).unwrap();
-    // The lease is the node's liveness status.
     let ready = checked.lease_change(NodeId(1), Lease::New, Lease::Ready);
     checked.commit(Time(3), ready).unwrap();
     let observations = fleet_model::plan::Observations {

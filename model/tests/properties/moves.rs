@@ -1,5 +1,5 @@
 //! Moves: random actions that choose from the existing objects, so that sequences reach deep
-//! states. The planner is the leader's function `plan`, which derives commands from the state.
+//! states.
 
 mod strategies;
 

@@ -1,5 +1,5 @@
 //! Generates commands that schedule or record backups, restore a cluster from one, or recover it
-//! from one surviving control node. A restore or recovery starts a new epoch of the Raft log.
+//! from one surviving control node.
 
 use fleet_model::{
     Command, Time,

@@ -1,5 +1,5 @@
-//! Which releases change a resource (a server, such as a database, that fleet runs for an app), and
-//! which changes are refused. The resource in these tests is named `main`.
+//! Which releases change a resource, and which changes are refused. The resource in these tests is
+//! named `main`.
 
 use fleet_model::{resource::engine::Engine, retention::Retention};
 

@@ -1,5 +1,5 @@
-//! Resources (databases and caches) on nodes that fail, are drained or are removed. `Shop` is a
-//! simulated app with one resource, `main`; `process()` returns the id and the node of its process.
+//! Resources on nodes that fail, are drained or are removed. `Shop` is a simulated app with one
+//! resource, `main`; `process()` returns the id and the node of its process.
 
 use fleet_model::{
     command::NodeChange,

@@ -1,8 +1,8 @@
 //! Snapshots of a database and a volume: taking, replicating, scheduling and expiring them.
 //!
 //! The leader copies a snapshot one part (resource or volume) at a time. It then verifies the
-//! snapshot by restoring it into temporary instances. A transfer is all the copying for one
-//! snapshot or restore, and a task is the copying of one part. Daily snapshots are due at 13:00.
+//! snapshot by restoring it into temporary instances. A task is the copying of one part. Daily
+//! snapshots are due at 13:00.
 
 mod clones;
 mod destruction;

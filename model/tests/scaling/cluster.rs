@@ -1,5 +1,5 @@
 //! A simulated cluster under load. Each second, agents report CPU use, ingresses report requests,
-//! and the planner, which decides on counts and places frontends, runs.
+//! and the planner runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,4 @@
 //! Autoscaling by an external metric.
-//!
-//! An external metric is a number that the app provides, such as the length of a queue.
 
 use fleet_model::{
     manifest::{ExternalMetric, MetricSource, Service, Targets},

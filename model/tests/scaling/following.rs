@@ -1,9 +1,8 @@
 //! Frontend counts follow the load: they increase quickly, decrease slowly, and each decision is
 //! explained.
 //!
-//! A `Hold` is a reason to leave the count unchanged. `demand` is the total CPU load in millicores,
-//! and a frontend can use one core. `target(n)` selects the `target` policy at n % CPU. An agent is
-//! a node's daemon, which reports the usage of its frontends.
+//! `demand` is the total CPU load in millicores, and a frontend can use one core. `target(n)`
+//! selects the `target` policy at n % CPU.
 
 use fleet_model::{
     command::{AutoscalingChange, TargetsChange},

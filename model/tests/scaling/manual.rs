@@ -1,5 +1,4 @@
-//! Manual counts, limits and the settings of the autoscaling policies. The policy `step` adds or
-//! removes frontends when the load crosses a threshold; `target` keeps the load near a target.
+//! Manual counts, limits and the settings of the autoscaling policies.
 //!
 //! `cluster.target(50)` sets a target of 50 % CPU. `cluster.demand` is the total load in
 //! millicores, of which each frontend can use 1000. `advance` and `run_until` take seconds.

@@ -1,6 +1,4 @@
 //! Autoscaling keeps a bounded amount of samples and decisions.
-//!
-//! A hold is a decision to leave the number of frontends unchanged.
 
 use fleet_model::{
     State, Time,

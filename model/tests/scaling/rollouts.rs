@@ -1,5 +1,4 @@
-//! Autoscaling during rollouts. A promotion replaces the frontends gradually, and an activation
-//! switches all traffic at once. `cluster.target(N)` sets a CPU target of N percent, `demand` is in
+//! Autoscaling during rollouts. `cluster.target(N)` sets a CPU target of N percent, `demand` is in
 //! millicores (a frontend can use 1,000), and `count()` is the desired number of frontends of the
 //! active release. Times are in seconds.
 

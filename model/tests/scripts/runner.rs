@@ -145,8 +145,7 @@ impl Runner {
         })
     }
 
-    /// Records heartbeats and runs the planner, which places frontends and advances deploys.
-    /// Returns what it still waits for.
+    /// Records heartbeats and runs the planner. Returns what it still waits for.
     fn plan(&mut self) -> Vec<Waiting> {
         for node in self.checked.state.nodes.keys() {
             self.observations.workers.insert(*node, self.now);

@@ -1,6 +1,5 @@
 //! The leader's clocks and their faults. [`World::now`] is true time, which only the simulation and
-//! its assertions see. Cluster time is the time of log entries and of the leader's scheduling
-//! decisions (plans); the leader keeps it close to its wall clock.
+//! its assertions see. The leader keeps cluster time close to its wall clock.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,7 @@
 //! The simulated leader: its observations, its planning loop, and checks of its decisions.
 //!
 //! True time is the simulation's clock (`World::now`). Cluster time is the leader's, which can be
-//! wrong. A plan is the list of commands that the leader derives from the state and its
-//! observations. A session is one connection of a worker or an ingress to the leader, and
-//! assignments are the frontends that a worker must run or stop.
+//! wrong.
 
 use std::collections::BTreeMap;
 
@@ -153,8 +151,7 @@ impl World {
     }
 
     /// Checks that a worker is marked as lost only after the whole heartbeat timeout has passed in
-    /// true time. Otherwise a singleton (a frontend that must never run twice) could be replaced
-    /// while it still runs.
+    /// true time. Otherwise a singleton could be replaced while it still runs.
     fn check_lease_expiry(&self, command: &Command) {
         if let Command::MarkNode { node, to, .. } = command
             && *to == Lease::Lost

@@ -1,6 +1,5 @@
-//! Timers (cron schedules) that fire every minute for 30 days, with failing leaders and nodes. Each
-//! run of a timer is a job. The checks use the processes that the simulated nodes (workers) start,
-//! not the history in the state.
+//! Timers that fire every minute for 30 days, with failing leaders and nodes. The checks use the
+//! processes that the simulated nodes (workers) start, not the history in the state.
 //!
 //! The three timers are named after what they do if the previous job still runs: `allow` starts
 //! another, `forbid` skips the new one, and `replace` stops the old one first.

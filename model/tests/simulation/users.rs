@@ -202,7 +202,6 @@ impl World {
         if let Some(waiting) = self.waiting.first() {
             return Some(format!("{} (since {:?})", waiting.reason, waiting.since));
         }
-        // The lease is a worker's liveness status according to its heartbeats.
         if let Some(node) = state.nodes.values().find(|node| node.lease != Lease::Ready) {
             return Some(format!("{node:?}"));
         }

@@ -1,5 +1,4 @@
-//! A simulated worker, the part of a node that runs frontends. Its record of processes survives
-//! reboots, like the state file of a real one.
+//! A simulated worker. Its record of processes survives reboots, like the state file of a real one.
 
 use std::collections::BTreeMap;
 

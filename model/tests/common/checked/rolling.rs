@@ -12,9 +12,8 @@ use fleet_model::{
     rollout::Rollout,
 };
 
-/// Asserts that a command of the planner (the leader's scheduler) did not reduce the healthy
-/// frontends below the minimum, or increase the live ones above the maximum. `context` describes
-/// the command in failure messages.
+/// Asserts that a command of the planner did not reduce the healthy frontends below the minimum, or
+/// increase the live ones above the maximum. `context` describes the command in failure messages.
 pub(super) fn bounds_hold(before: &State, after: &State, context: &str) {
     // Draining a node needs an extra frontend, so the bounds do not apply.
     let no_drain = |state: &State| state.nodes.values().all(|node| !node.draining);

@@ -1,5 +1,4 @@
-//! Clones (new environments with the settings and data of another one): what they copy, the SQL
-//! scripts that run on the copied databases, and their failures.
+//! Clones: what they copy, the SQL scripts that run on the copied databases, and their failures.
 //!
 //! The data is copied through a snapshot. A transfer saves or restores a snapshot, with one task
 //! for each database or volume.

@@ -1,8 +1,8 @@
 //! A restore fills new volumes, and changes the environment only when all are complete.
 //!
-//! A resource is a database or cache. `Shop` is the test cluster; `shop()` gives it the resource
-//! `main` and the volume `uploads`. A snapshot has one part for each, and a task saves or loads one
-//! part. Data is lost if its only copy is on a lost node.
+//! `Shop` is the test cluster; `shop()` gives it the resource `main` and the volume `uploads`. A
+//! snapshot has one part for each, and a task saves or loads one part. Data is lost if its only
+//! copy is on a lost node.
 
 use fleet_model::{
     Command, Detail,

@@ -19,7 +19,7 @@ use crate::name::{CONTROL_HOST, node_host};
 /// The identity that the server must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ExpectedPeer {
-    /// Any node with the role `control`: a member of the Raft group.
+    /// Any node with the role `control`.
     Control,
     /// The node with this id.
     Node(u64),

@@ -2,7 +2,8 @@
 //! the ingress.
 //!
 //! It shares only the cryptography provider with the TLS between nodes. Here clients are anonymous,
-//! TLS 1.2 is allowed, and the requested host name selects the certificate. See docs/reference/ingress.md.
+//! TLS 1.2 is allowed, and the requested host name selects the certificate. See
+//! docs/reference/ingress.md.
 
 mod accept;
 mod acme;

@@ -1,5 +1,4 @@
-//! Validation of uploaded certificates, and the block (the certificate, chain or key input) that
-//! each error names.
+//! Validation of uploaded certificates, and the block that each error names.
 #![allow(clippy::unwrap_used)]
 
 use fleet_trust::{

@@ -1,5 +1,4 @@
-//! The errors in an uploaded certificate. An upload has three inputs, called blocks: the
-//! certificate, the chain and the key. Each error names its block, so that the user knows which
+//! The errors in an uploaded certificate. Each error names its block, so that the user knows which
 //! input to fix.
 
 /// The maximum size of one block in bytes: forty times a long chain.

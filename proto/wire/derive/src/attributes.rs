@@ -1,4 +1,4 @@
-//! Parses `#[wire(...)]`, the attributes of `#[derive(Wire)]`, which generates a protobuf encoding.
+//! Parses `#[wire(...)]`, the attributes of `#[derive(Wire)]`.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Locates the executable of the agent (this process, the main `fleetd` process of a node), and
-//! compares it with those of other processes.
+//! Locates the executable of the agent (this process), and compares it with those of other
+//! processes.
 
 use anyhow::Context as _;
 use std::{

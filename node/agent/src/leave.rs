@@ -12,8 +12,8 @@ use tonic::{
 
 use super::{Agent, membership::MembershipError, progress::Progress};
 
-/// Long enough for the cluster to move the frontends (up to 300 s) and to copy the artefacts
-/// (stored builds and snapshots) that only this node has (up to 200 s).
+/// Long enough for the cluster to move the frontends (up to 300 s) and to copy the artefacts that
+/// only this node has (up to 200 s).
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(530);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

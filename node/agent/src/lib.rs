@@ -1,10 +1,9 @@
 //! The agent, which is the process that `fleetd` runs without a subcommand.
 //!
-//! It manages the node's identity, keeps the supervisor (the parent of all other processes), the
-//! control process (the Raft member) and the ingress running, and contains the worker, which runs
-//! the frontends. Until the node is a cluster member, the agent waits for `init` or `join` on a
-//! local socket. The other processes keep running when the agent exits, crashes or is upgraded;
-//! [`stop`] stops the whole node.
+//! It manages the node's identity, keeps the supervisor, the control process and the ingress
+//! running, and contains the worker, which runs the frontends. Until the node is a cluster member,
+//! the agent waits for `init` or `join` on a local socket. The other processes keep running when
+//! the agent exits, crashes or is upgraded; [`stop`] stops the whole node.
 
 mod disk_usage;
 mod emergency_space;

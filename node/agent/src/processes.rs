@@ -1,7 +1,5 @@
 //! Keeps the managed processes (the control process and the ingress) running with the current
-//! settings and binary. The control process is the node's Raft member and API server. The
-//! supervisor, `fleetd hold`, is their parent process. This code runs in the agent, the main
-//! process of `fleetd`.
+//! settings and binary.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Health checks of control processes, the Raft members that also serve the API.
+//! Health checks of control processes.
 
 use std::time::Duration;
 

@@ -1,9 +1,8 @@
 //! Recovers a cluster from this node after the other voters are permanently lost.
 //!
-//! The old Raft store is only read. Its state is copied into a new store with the next log epoch (a
-//! counter of recoveries and restores), in which this node is the only voter. The node's identity
-//! file, which has its ids and the epoch, is written last. After that, this node and the nodes of
-//! the old epoch reject each other.
+//! The old Raft store is only read. Its state is copied into a new store with the next log epoch,
+//! in which this node is the only voter. The node's identity file, which has its ids and the epoch,
+//! is written last. After that, this node and the nodes of the old epoch reject each other.
 
 use std::sync::Arc;
 
@@ -36,9 +35,8 @@ pub(super) struct RecoverySummary {
 
 /// Makes this node the only voter of its cluster.
 ///
-/// # Errors
-/// [`MembershipError::Quorum`] if a quorum still responds. After any error, the control process
-/// (this node's Raft member) runs with the old store.
+/// # Errors [`MembershipError::Quorum`] if a quorum still responds. After any error, the control
+/// process runs with the old store.
 pub(super) async fn recover(agent: &Agent) -> Result<RecoverySummary, MembershipError> {
     let _lock = agent.membership_lock.lock().await;
     let node = require_member(agent)?;

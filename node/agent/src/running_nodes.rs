@@ -11,9 +11,9 @@ use fleet_local::config::Paths;
 
 use crate::executable;
 
-/// Returns the data directory paths of each node whose agent (main process) or supervisor (parent
-/// of the apps' processes) was started from this executable's path. Each of the two keeps a lock
-/// file in that directory open. A process that cannot be inspected is skipped.
+/// Returns the data directory paths of each node whose agent or supervisor was started from this
+/// executable's path. Each of the two keeps a lock file in that directory open. A process that
+/// cannot be inspected is skipped.
 ///
 /// # Errors
 /// If `/proc` cannot be read.

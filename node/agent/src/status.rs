@@ -1,5 +1,5 @@
-//! The status reports that the agent, a node's main `fleetd` process, sends to the control plane.
-//! They include the error of a crashed control process or ingress, which cannot report it itself.
+//! The status reports that the agent sends to the control plane. They include the error of a
+//! crashed control process or ingress, which cannot report it itself.
 
 use std::time::Duration;
 
@@ -28,8 +28,8 @@ pub(super) async fn publish(node: &Node, alarms: &Alarms, upgrades: &Upgrades) {
     status::publish(&node.trust, Source::Agent, next, restart).await;
 }
 
-/// Raises an alarm (a problem in the status reports) when the supervisor, the parent of the node's
-/// processes, restarts one. The supervisor restarts only the control process and the ingress.
+/// Raises an alarm when the supervisor restarts one. The supervisor restarts only the control
+/// process and the ingress.
 pub(super) fn record(alarms: &Alarms, event: &ProcessEvent) {
     let (EventKind::Restarting, Some(exit)) = (event.kind, &event.process.exit) else {
         return;

@@ -1,5 +1,5 @@
-//! `fleetd stop`: stops every process of a node. Stopping only the agent (the main `fleetd`
-//! process) leaves the others running, because their parent is a separate process, the supervisor.
+//! `fleetd stop`: stops every process of a node. Stopping only the agent leaves the others running,
+//! because their parent is the supervisor.
 
 use std::{path::Path, time::Duration};
 

@@ -1,6 +1,5 @@
-//! Upgrades of a node. The agent (the node's main daemon) replaces itself with the installed
-//! `fleetd` binary (exec). The new agent then replaces the supervisor (the parent of all other
-//! processes), the control process (the Raft member) and the ingress.
+//! Upgrades of a node. The agent replaces itself with the installed `fleetd` binary (exec). The new
+//! agent then replaces the supervisor, the control process and the ingress.
 
 mod command;
 mod installed;

@@ -1,5 +1,4 @@
-//! Reads and packs artefacts, which contain the files of a build. They are tar archives, plain or
-//! compressed with gzip or zstd.
+//! Reads and packs artefacts. They are tar archives, plain or compressed with gzip or zstd.
 //!
 //! An archive is untrusted input. One parser ([`walk`]) reads it and accepts only directories,
 //! regular files and links that stay inside the archive. It is strict wherever two parsers could

@@ -1,5 +1,4 @@
-//! Fetches an artefact (an object that is named by its digest) from its replicas (the nodes that
-//! store it) into the local store.
+//! Fetches an artefact from its replicas (the nodes that store it) into the local store.
 //!
 //! The replicas are tried in the caller's order, nearest first. If a transfer breaks, the next
 //! replica continues at the same offset. The result is verified as a whole. If it is damaged, the

@@ -1,5 +1,5 @@
-//! Compresses a stream with zstd into an object (a file of the blob store, named by its digest),
-//! and reads it back. One chunk at a time is in memory.
+//! Compresses a stream with zstd into an object, and reads it back. One chunk at a time is in
+//! memory.
 
 use std::{
     fs::File,

@@ -1,4 +1,4 @@
-//! One lock per digest (content hash), so that concurrent requests for the same file fetch it once.
+//! One lock per digest, so that concurrent requests for the same file fetch it once.
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,4 @@
-//! Uploads an object (an immutable file) to a control node through the public API.
+//! Uploads an object to a control node through the public API.
 //!
 //! The upload is idempotent, because an object is named by its digest. If the node has a part of
 //! the object, only the rest is sent.

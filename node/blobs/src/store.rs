@@ -1,5 +1,4 @@
-//! A directory of artefacts, also called objects: files that are named by the digest of their
-//! content.
+//! A directory of artefacts.
 //!
 //! ```text
 //! lock                 prevents a second process from removing this one's uploads

@@ -1,5 +1,5 @@
-//! The output directory of a job, which builds or pulls one image. It contains the result file, and
-//! a blob (compressed file) for each layer that the cluster lacks.
+//! The output directory of a job. It contains the result file, and a blob for each layer that the
+//! cluster lacks.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

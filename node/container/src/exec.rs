@@ -1,5 +1,4 @@
-//! Runs a command in a running container, through the unix socket of its keeper (the `fleetd keep`
-//! process that runs the container).
+//! Runs a command in a running container, through the unix socket of its keeper.
 //!
 //! The client sends one byte, the protocol version, together with the file descriptor for the
 //! command's output, and then the arguments as a line of JSON. The keeper replies with the wait

@@ -131,8 +131,7 @@ impl<'a> Container<'a> {
         })
     }
 
-    /// Sets up outbound and inbound traffic, and the links: the ports that the container reaches by
-    /// host name, which belong to resources (databases and caches) or to other services.
+    /// Sets up outbound and inbound traffic, and the links.
     fn connect(&self) -> Result<Vec<Proxy>, Error> {
         let Some(container_network) = &self.spec.network else {
             return Ok(Vec::new());

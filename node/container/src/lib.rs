@@ -1,8 +1,7 @@
 //! Runs one container: root file system, OCI runtime and network.
 //!
-//! The worker describes a container in a [`Spec`], and the supervisor (the parent of the node's
-//! long-running processes) starts `fleetd keep` with it. That process, the keeper, lives as long as
-//! the container. See `docs/reference/containers.md`.
+//! The worker describes a container in a [`Spec`], and the supervisor starts `fleetd keep` with it.
+//! That process, the keeper, lives as long as the container. See `docs/reference/containers.md`.
 
 mod error;
 pub mod exec;

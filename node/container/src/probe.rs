@@ -28,8 +28,7 @@ pub fn probe(fleetd: &Path, scratch: &Path) -> Result<String, String> {
     }
     let version = OciRuntime::find().and_then(|runtime| runtime.version());
     let version = version.map_err(|error| error.to_string())?;
-    // If the agent (the main process of `fleetd`) was killed during a probe, this directory still
-    // exists and is reused.
+    // If the agent was killed during a probe, this directory still exists and is reused.
     let directory = scratch.join(".probe");
     let created = create_container(fleetd, &directory);
     let _ = fs::remove_dir_all(&directory);

@@ -1,6 +1,5 @@
 //! The proxies of a container. The port proxy connects ports of the node to the program in the
-//! container, and the link proxy connects the program to its links: ports of resources (such as
-//! databases) and other services that it reaches by host name.
+//! container, and the link proxy connects the program to its links.
 //!
 //! Each proxy has one thread. A proxy listens in one network namespace (the node's or the
 //! container's) and its thread runs in the other, so its outgoing connections start in that other

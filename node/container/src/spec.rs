@@ -1,6 +1,5 @@
-//! The input of the keeper, the `fleetd keep` process that runs one container. It is passed in the
-//! environment, which only root can read and which the supervisor (the process that starts the
-//! keeper) does not write to disk.
+//! The input of the keeper. It is passed in the environment, which only root can read and which the
+//! supervisor does not write to disk.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,8 +16,7 @@ use crate::{Error, error::Context as _, network};
 pub const IDS_PER_CONTAINER: u32 = 65_536;
 
 /// The variable that carries the spec. An incompatible change of [`Spec`] needs a new version in
-/// this name, because during an upgrade an old agent (the main fleetd process) can write the spec
-/// for a new keeper.
+/// this name, because during an upgrade an old agent can write the spec for a new keeper.
 const SPEC_VARIABLE: &str = "FLEET_KEEPER_SPEC_V1";
 
 /// The prefix for the app's variables, so that those such as `LD_PRELOAD` do not affect the keeper.
@@ -114,8 +112,7 @@ pub struct Hook {
 pub struct Network {
     pub settings: network::Settings,
     pub ports: Option<Ports>,
-    /// The path of a [`LinkFile`](crate::proxy::LinkFile), which lists the resources (such as
-    /// databases) and services that the container reaches by host name.
+    /// The path of a [`LinkFile`](crate::proxy::LinkFile).
     pub links: Option<PathBuf>,
 }
 

@@ -1,5 +1,5 @@
-//! Messages on the socket of a session process, which runs a command such as that of `fleet exec`.
-//! Each is a big-endian 32-bit length, then the protobuf encoding.
+//! Messages on the socket of a session process. Each is a big-endian 32-bit length, then the
+//! protobuf encoding.
 
 use std::io;
 

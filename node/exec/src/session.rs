@@ -1,6 +1,5 @@
 //! The event loop of a session process, which runs one `fleet exec` command or job and serves at
-//! most one client at a time. A job is a command of a release that runs once to completion, as with
-//! `fleet run`.
+//! most one client at a time.
 //!
 //! `fleet/v1/session.proto` describes the protocol. A client may send at most `WINDOW` bytes of
 //! unacknowledged input, so the socket can always be read, and a signal never waits behind input.

@@ -1,6 +1,4 @@
-//! Tests the worker's runtime, which starts and stops frontends, with a real supervisor. The
-//! supervisor is the parent of the frontends, and outlives the agent (the process that runs the
-//! worker). A step is an extra command of a frontend; the init step runs before the main process.
+//! Tests the worker's runtime with a real supervisor.
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
@@ -82,7 +80,7 @@ impl Node {
         }
     }
 
-    /// Writes an unpacked artefact (the code of a build) with these files.
+    /// Writes an unpacked artefact with these files.
     fn write_artefact(&self, files: &[(&str, &str)]) -> Artefact {
         let artefact = harness::artefact();
         let artefacts = self.dir.path().join("node/worker/artefacts");

@@ -1,5 +1,5 @@
-//! Tests the supervisor, the parent process of a node's frontends, with the real binary, real
-//! processes and real signals. A test that the machine cannot run prints "skipped: …" to stderr.
+//! Tests the supervisor with the real binary, real processes and real signals. A test that the
+//! machine cannot run prints "skipped: …" to stderr.
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 

@@ -1,11 +1,6 @@
 //! Tests a worker with a real supervisor, real processes and agents that are killed. The test acts
-//! as the control node, over gRPC. Assignments are the frontends that the worker must run. Each
-//! list of them has a fence, a Raft term and log index by which the worker recognises outdated
-//! lists. A hello is the worker's first message.
-//!
-//! The agent is the node's main `fleetd` process. The supervisor is the parent of the frontends, so
-//! they outlive the agent, and the next agent adopts them (manages them without a restart). An init
-//! step is a command that runs before a frontend starts.
+//! as the control node, over gRPC. Each list of assignments has a fence, by which the worker
+//! recognises outdated lists. A hello is the worker's first message.
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 

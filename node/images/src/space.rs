@@ -1,5 +1,5 @@
-//! Checks for free disk space. Artefacts (the archives of builds) and images share a file system
-//! with the Raft log, so they must leave a reserve free: 10 % of the file system, at most 2 GiB.
+//! Checks for free disk space. Artefacts and images share a file system with the Raft log, so they
+//! must leave a reserve free: 10 % of the file system, at most 2 GiB.
 
 use std::{io, path::Path};
 

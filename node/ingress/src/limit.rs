@@ -1,9 +1,6 @@
 //! Limits on the resources that clients and upstreams can use.
 //!
 //! The constants are fixed. Other limits are settings of the node or of an environment.
-//!
-//! A balancer is a public TCP or UDP port that the ingress forwards to a service. A flow is the UDP
-//! traffic of one client address and port.
 
 pub(crate) mod allowlist;
 pub(crate) mod connection_limits;

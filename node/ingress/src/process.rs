@@ -67,7 +67,7 @@ pub struct Options {
     pub trust: Trust,
     /// The API addresses (host:port) of control nodes. Those in the stored table are added.
     pub control: Vec<String>,
-    /// Provides further addresses of control nodes when the session (gRPC stream) to them fails.
+    /// Provides further addresses of control nodes when the session to them fails.
     pub node: Option<Node>,
     /// The path of the stored route table.
     pub table_path: PathBuf,

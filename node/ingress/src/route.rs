@@ -1,9 +1,8 @@
 //! Selects the upstream for a request.
 //!
-//! The route table is built directly from the messages of ingress.proto, and keeps them: the
-//! types here add only parsed values and runtime state. The route version, a number that increases
-//! with each change of the routes, is called `generation` in those messages. A pool is the set of
-//! upstreams of one service of one release.
+//! The route table is built directly from the messages of ingress.proto, and keeps them: the types
+//! here add only parsed values and runtime state. The route version, a number that increases with
+//! each change of the routes, is called `generation` in those messages.
 
 mod affinity;
 mod certificates;

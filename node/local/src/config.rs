@@ -1,9 +1,8 @@
 //! A node's settings (flags, environment, file) and its local state (identity, peers).
 //!
-//! The agent, the main process of `fleetd`, resolves [`Settings`] once and passes them to the
-//! node's other processes as one file, so that all see the same values regardless of their
-//! environment. [`Node`] combines the settings and the identity. This module does not use the
-//! network.
+//! The agent resolves [`Settings`] once and passes them to the node's other processes as one file,
+//! so that all see the same values regardless of their environment. [`Node`] combines the settings
+//! and the identity. This module does not use the network.
 
 mod access_log;
 mod containers;
@@ -44,8 +43,7 @@ use fleet_model::node::Role;
 
 use crate::trust::{Trust, TrustError};
 
-/// A node that belongs to a cluster. The control process (Raft member and API server) and the
-/// ingress need this value to start.
+/// A node that belongs to a cluster. The control process and the ingress need this value to start.
 #[derive(Clone, Debug)]
 pub struct Node {
     pub settings: Settings,

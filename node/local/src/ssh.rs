@@ -1,8 +1,7 @@
-//! The SSH port of a node. On a control node (one that runs Raft and the API), the control process
-//! serves it.
+//! The SSH port of a node. On a control node, the control process serves it.
 //!
 //! The host names of an environment resolve to ingress nodes. If such a node is not a control node,
-//! its agent (management process) relays each connection, still encrypted, to a control node.
+//! its agent relays each connection, still encrypted, to a control node.
 
 use std::{
     io,

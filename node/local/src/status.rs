@@ -1,5 +1,5 @@
-//! Reports the status of this process to the control nodes. Used by the agent (a node's main
-//! `fleetd` process) and the control process.
+//! Reports the status of this process to the control nodes. Used by the agent and the control
+//! process.
 
 mod alarms;
 mod publish;

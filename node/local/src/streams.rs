@@ -1,4 +1,4 @@
-//! Keeps a long-running gRPC call open to every control node (a member of the Raft cluster).
+//! Keeps a long-running gRPC call open to every control node.
 
 use std::{collections::BTreeMap, time::Duration};
 

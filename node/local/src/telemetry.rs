@@ -1,5 +1,5 @@
-//! Logging and termination signals. Logs go to standard error, which the supervisor (the daemon
-//! that runs a node's processes) writes to files of bounded size.
+//! Logging and termination signals. Logs go to standard error, which the supervisor writes to files
+//! of bounded size.
 
 use tracing_subscriber::EnvFilter;
 

@@ -8,7 +8,7 @@ use crate::{Record, Stream};
 /// the total stays right, but not their source and reason.
 const MAX_COUNTERS: usize = 1024;
 
-/// The number of dropped lines by source (the process that wrote them) and reason.
+/// The number of dropped lines by source and reason.
 #[derive(Default)]
 pub(crate) struct Drops(BTreeMap<(String, &'static str), u64>);
 

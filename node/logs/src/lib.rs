@@ -1,8 +1,8 @@
 //! Stores, searches and forwards the output of apps on one node.
 //!
-//! The supervisor, the process that starts the apps, splits their output into lines ([`Splitter`])
-//! and buffers them ([`Queue`]). The log writer, a separate process, appends them to the [`Store`]
-//! ([`Writer`]). The agent reads the files ([`Reader`]) without locks. See docs/architecture.md.
+//! The supervisor splits that output into lines ([`Splitter`]) and buffers them ([`Queue`]). The
+//! log writer, a separate process, appends them to the [`Store`] ([`Writer`]). The agent reads the
+//! files ([`Reader`]) without locks. See docs/architecture.md.
 
 mod bucket;
 mod drops;

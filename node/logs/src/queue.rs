@@ -1,6 +1,6 @@
-//! Log records that wait to be sent to the log writer, the process that stores them. A record holds
-//! one or more lines. Each environment has its own buffer and rate limit, and the buffers are sent
-//! round-robin, so one environment cannot displace the lines of another.
+//! Log records that wait to be sent to the log writer. A record holds one or more lines. Each
+//! environment has its own buffer and rate limit, and the buffers are sent round-robin, so one
+//! environment cannot displace the lines of another.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};

@@ -1,7 +1,5 @@
 //! Reads the log of one environment page by page. A log is a series of files, called segments. All
-//! but the newest are sealed: closed, compressed and given a summary of their sources (the
-//! processes that wrote the lines) and times. A record is the lines that one process wrote at one
-//! time.
+//! but the newest are sealed: closed, compressed and given a summary of their sources and times.
 
 mod filter;
 

@@ -1,6 +1,5 @@
-//! The unit of storage: lines that one process wrote at one time. The supervisor, which reads the
-//! output of a node's processes, sends records to the log store in the form in which they are
-//! stored. Numbers are little-endian.
+//! Records, the unit of storage. The supervisor sends records to the log store in the form in which
+//! they are stored. Numbers are little-endian.
 //!
 //! ```text
 //! length of the body: u32 | CRC-32C of the body: u32 | time: u64 | stream: u8 | source \n | lines
@@ -23,6 +22,7 @@ pub enum Stream {
     System = 2,
 }
 
+/// The lines that one process wrote at one time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
     pub time_us: u64,

@@ -1,5 +1,4 @@
-//! Deletes segments (the files of a log) by age and size, and deletes the logs of deleted
-//! environments. A sealed segment is one that is closed and compressed.
+//! Deletes segments by age and size, and deletes the logs of deleted environments.
 
 use std::collections::BTreeMap;
 use std::{fs, io};

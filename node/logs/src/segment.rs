@@ -56,7 +56,7 @@ impl Span {
     }
 }
 
-/// Each source (a process that wrote lines) of a segment, with the time range of its lines.
+/// Each source of a segment, with the time range of its lines.
 pub(crate) type Summary = Vec<(String, Span)>;
 
 impl Segment {

@@ -1,6 +1,5 @@
-//! Appends records to the store. A record holds the lines that one process wrote at one time, and
-//! the store is a node's directory with one log per environment. Nothing is buffered, so a killed
-//! writer loses at most the record that it was writing. A store has one writer at a time.
+//! Appends records to the store, which has one log per environment. Nothing is buffered, so a
+//! killed writer loses at most the record that it was writing. A store has one writer at a time.
 
 use std::collections::BTreeMap;
 use std::fs::File;

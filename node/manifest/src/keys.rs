@@ -1,7 +1,7 @@
 //! The table of all manifest keys.
 //!
-//! Validation, suggestions for misspelt keys, the reference in `docs/reference/manifest.md` and the JSON
-//! schema all use this table, so the documentation always matches the validation.
+//! Validation, suggestions for misspelt keys, the reference in `docs/reference/manifest.md` and the
+//! JSON schema all use this table, so the documentation always matches the validation.
 //!
 //! Convox is a platform whose manifest, `convox.yml`, fleet also accepts.
 

@@ -1,4 +1,5 @@
-//! Generates the tables of docs/reference/metrics.md from the metrics pages that the processes serve.
+//! Generates the tables of docs/reference/metrics.md from the metrics pages that the processes
+//! serve.
 
 use std::collections::BTreeMap;
 

@@ -91,8 +91,8 @@ impl ListSelected for DirectoryTree {
     }
 }
 
-/// A recursive walk over a directory. In its methods, `path` is the name in the artefact (the tar
-/// that is uploaded) and `real_path` is the canonical path on disk.
+/// A recursive walk over a directory. In its methods, `path` is the name in the artefact and
+/// `real_path` is the canonical path on disk.
 struct Walk<'a> {
     root: &'a Path,
     selection: &'a Selection,

@@ -22,7 +22,7 @@ const MAX_CHILDREN: usize = 200;
 pub(super) struct Manifest {
     /// Relative to the source.
     path: String,
-    /// The name of the manifest in the artefact (the tar that is uploaded).
+    /// The name of the manifest in the artefact.
     packed_as: &'static str,
     text: String,
 }

@@ -10,8 +10,7 @@ use super::tree::{Entries, Entry, Tree, ensure_file, normalize};
 use super::{Error, Report};
 
 const IGNORE_FILE: &str = ".dockerignore";
-/// These files define timers (scheduled commands), so they are uploaded even if an ignore rule
-/// excludes them.
+/// These files define timers, so they are uploaded even if an ignore rule excludes them.
 const CRONTABS: [&str; 2] = [".crontab-admin", ".crontab-fe"];
 
 /// A tree that can list the entries of a [`Selection`].

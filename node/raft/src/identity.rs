@@ -1,4 +1,4 @@
-//! Binds a store (the Raft log and its metadata on disk) to one node id, permanently.
+//! Binds a store to one node id, permanently.
 //!
 //! The cluster id and the node id are written durably to a new store before anything else. From
 //! then on the node starts only on that store, and exits with code 3 on an empty directory or

@@ -1,5 +1,4 @@
-//! The limits and isolation features that the supervisor (the parent of the node's processes) can
-//! enforce on this machine.
+//! The limits and isolation features that the supervisor can enforce on this machine.
 //!
 //! The supervisor probes them at startup, because they depend on its own privileges. It queries the
 //! kernel instead of relying on the kernel version.
@@ -54,8 +53,8 @@ pub struct Capabilities {
     /// started (Linux 6.15).
     #[wire(11)]
     pub exit_status_after_adoption: bool,
-    /// A [`PortRedirect`](super::PortRedirect) takes effect: a plain process (one without a
-    /// container) that binds its manifest port gets `$PORT` instead.
+    /// A [`PortRedirect`](super::PortRedirect) takes effect: a plain process that binds its
+    /// manifest port gets `$PORT` instead.
     #[wire(13)]
     pub port_redirect: bool,
     /// The supervisor knows [`Claim`](super::Claim) (a process's use of a volume or GPU) and

@@ -5,8 +5,7 @@
 //! (`cgroup.kill` works there too). Without a writable v2 hierarchy, cgroups are not used.
 //!
 //! All cgroups are below `fleet-<hash of the data directory>`, so that several nodes can share a
-//! machine, and the supervisor (the daemon that runs a node's processes) finds them after a
-//! restart.
+//! machine, and the supervisor finds them after a restart.
 
 mod hierarchy;
 mod usage;

@@ -1,6 +1,4 @@
-//! The client of the supervisor's socket. The supervisor (`fleetd hold`) is the parent of the
-//! frontends and of fleet's other processes on a node. The tree of a process is that process with
-//! all its descendants.
+//! The client of the supervisor's socket.
 //!
 //! A client survives a restart of the supervisor: it reconnects when a call finds the connection
 //! closed, and a client from [`Client::connect_or_start`] also starts a new supervisor. A call
@@ -112,9 +110,8 @@ impl Client {
         }
     }
 
-    /// Extends the lease: the time until which [singletons](ProcessSpec::singleton), processes that
-    /// must never run twice in the cluster, may run. A time before the current end of the lease has
-    /// no effect.
+    /// Extends the lease of the [singletons](ProcessSpec::singleton). A time before the current end
+    /// of the lease has no effect.
     pub async fn renew_lease(&self, until: BootTime) -> Result<(), Error> {
         let until_boot_ms = until.0;
         expect_done(self.call(Request::Renew { until_boot_ms }, TIMEOUT).await?)

@@ -6,8 +6,8 @@ use fleet_local::clock::BootTime;
 use fleet_model::Time;
 
 /// The current time on three clocks: monotonic for deadlines, wall clock for reports, and boot time
-/// for the lease that limits how long singletons (processes that must never overlap) may run.
-/// Unlike the monotonic clock, boot time advances while the machine is suspended.
+/// for the lease that limits how long singletons may run. Unlike the monotonic clock, boot time
+/// advances while the machine is suspended.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Now {
     pub(super) mono: Instant,

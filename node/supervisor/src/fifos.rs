@@ -1,5 +1,5 @@
 //! The three FIFOs of a process: stdout, stderr and `notify`, on which the process reports that it
-//! is ready. The supervisor, the parent of the process, reads them.
+//! is ready. The supervisor reads them.
 //!
 //! The process's end is open for reading *and* writing, so a FIFO always has a reader. If the
 //! supervisor is killed, the process gets no SIGPIPE and fills the FIFO (1 MiB) until the next

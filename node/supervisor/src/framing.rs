@@ -1,8 +1,8 @@
 //! Framing on the socket: a varint length followed by the message, split into packets.
 //!
-//! SEQPACKET limits a packet to the send buffer (about 200 KiB by default), but a spec (the
-//! description of a process to start) can contain two megabytes of environment variables. The
-//! kernel keeps packets whole and in order, so the receiver only has to concatenate them.
+//! SEQPACKET limits a packet to the send buffer (about 200 KiB by default), but a spec can contain
+//! two megabytes of environment variables. The kernel keeps packets whole and in order, so the
+//! receiver only has to concatenate them.
 
 use std::{collections::VecDeque, io, os::fd::OwnedFd, path::Path};
 

@@ -1,5 +1,4 @@
-//! The singleton lease: the time until which singletons may run on this node. A singleton is a
-//! process that must never run twice in the cluster.
+//! The singleton lease: the time until which singletons may run on this node.
 //!
 //! Before the cluster replaces a singleton, it must know that the old process is dead, even if its
 //! node is unreachable. The agent therefore renews the lease while the control plane confirms this

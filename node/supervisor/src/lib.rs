@@ -1,9 +1,9 @@
 //! The supervisor: the parent of the processes that fleet manages on a node.
 //!
-//! `fleetd hold` runs the supervisor. It starts and reaps the control process (Raft and the API),
-//! the ingress and the frontends. It owns their output, their exit status and the public listening
-//! sockets, so that the agent (the node's main daemon), the control process and the ingress can
-//! each crash or be replaced without affecting the others.
+//! `fleetd hold` runs the supervisor. It starts and reaps the control process, the ingress and the
+//! frontends. It owns their output, their exit status and the public listening sockets, so that the
+//! agent, the control process and the ingress can each crash or be replaced without affecting the
+//! others.
 //!
 //! Invariants:
 //! - A data directory has one supervisor (a file lock), and the supervisor has one thread. The code
@@ -17,8 +17,7 @@
 //!
 //! The supervisor has no policy. The agent decides which processes run and with which privileges.
 //! On its own, the supervisor only restarts the control process and the ingress, and stops
-//! singletons (frontends that must never overlap with their replacement) when the agent no longer
-//! renews their lease, the time until which they may run.
+//! singletons when the agent no longer renews their lease.
 //!
 //! All `unsafe` code of fleet is in two modules of this crate: `sys` (system calls without a safe
 //! wrapper) and `spawn` (the clone, and the code between clone and exec).

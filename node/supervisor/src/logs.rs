@@ -1,9 +1,8 @@
 //! Splits the output of a process into lines.
 //!
-//! Frontends and jobs (one-off processes) have [`labels`] (their app, environment and release), and
-//! their lines go to the log store (`fleet_logs`) through the [`writer`] process. Lines of the
-//! control process, the ingress and build steps go to text [`files`]. Both keep the bytes
-//! unchanged, so lines must be escaped for display.
+//! Frontends and jobs have [`labels`], and their lines go to the log store (`fleet_logs`) through
+//! the [`writer`] process. Lines of the control process, the ingress and build steps go to text
+//! [`files`]. Both keep the bytes unchanged, so lines must be escaped for display.
 
 mod files;
 mod labels;

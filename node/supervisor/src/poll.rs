@@ -25,8 +25,7 @@ pub(super) enum Source {
     /// The exit of a process that an earlier supervisor started, and that is therefore not a child
     /// of this one.
     Exit(ProcessId),
-    /// The expiry of the leader's permission for this node to run singletons (processes that must
-    /// never run twice in the cluster).
+    /// The expiry of the leader's permission for this node to run singletons.
     Lease,
     /// The socket to the log writer has space again.
     LogWriter,

@@ -50,8 +50,7 @@ pub(super) struct Process {
     pub(super) stop_requested: bool,
     /// The process is stopping because it was replaced.
     pub(super) retired: bool,
-    /// The process is stopping because the node's lease expired: its time-limited permission to run
-    /// singletons (processes that must never overlap with their replacement).
+    /// The process is stopping because the node's lease expired.
     pub(super) lease_expired: bool,
     pub(super) main: Option<MainProcess>,
     pub(super) cgroup: Option<Cgroup>,

@@ -1,5 +1,5 @@
-//! The messages between the agent and the supervisor (the node's process manager), on the SEQPACKET
-//! socket `run/holder.sock`. "Holder" is the supervisor's former name.
+//! The messages between the agent and the supervisor, on the SEQPACKET socket `run/holder.sock`.
+//! "Holder" is the supervisor's former name.
 //!
 //! Calls may overlap, so a reply carries the number of its call. After `Watch`, events arrive between
 //! replies. The supervisor outlives upgrades of the agent, so both sides must understand the
@@ -95,8 +95,7 @@ pub(crate) enum Request {
         #[wire(1)]
         grace: Duration,
     },
-    /// Extends the time until which singletons (processes of which the cluster must never run two
-    /// at once) may run, in milliseconds of `CLOCK_BOOTTIME`.
+    /// Extends the time until which singletons may run, in milliseconds of `CLOCK_BOOTTIME`.
     #[wire(80)]
     Renew {
         #[wire(1)]

@@ -1,5 +1,4 @@
-//! The files in `run/` from which a restarted supervisor (the process that starts and watches the
-//! other processes of a node) takes over the running processes.
+//! The files in `run/` from which a restarted supervisor takes over the running processes.
 //!
 //! Files are replaced by rename but not synced. A power failure ends all processes, so a torn
 //! record loses nothing.
@@ -88,8 +87,8 @@ pub(crate) struct ListenerRecord {
     pub(crate) bound: String,
 }
 
-/// The file `run/tenure`, which stores the time until which singletons (processes that must never
-/// run twice in the cluster) may run. It is invalid after a reboot.
+/// The file `run/tenure`, which stores the time until which singletons may run. It is invalid after
+/// a reboot.
 #[derive(Debug, PartialEq, Wire)]
 pub(crate) struct LeaseRecord {
     #[wire(1)]

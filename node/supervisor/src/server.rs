@@ -1,8 +1,7 @@
-//! The event loop of the supervisor, which starts and reaps the processes of a node. Its single
-//! thread waits only for signals, requests of clients, output of processes and deadlines.
+//! The event loop of the supervisor. Its single thread waits only for signals, requests of clients,
+//! output of processes and deadlines.
 //!
-//! At startup the supervisor adopts (takes over) the processes that a previous supervisor has left
-//! running.
+//! At startup the supervisor adopts the processes that a previous supervisor has left running.
 
 mod connections;
 mod dispatch;
@@ -133,8 +132,7 @@ impl EventLoop {
             fifos: run_dir.join("fifos"),
             processes: run_dir.join("processes"),
             listeners: run_dir.join("listeners"),
-            // The time until which singletons (processes that must never run twice) may run. The
-            // file keeps its name from version 0.1.0.
+            // The time until which singletons may run. The file keeps its name from version 0.1.0.
             lease: run_dir.join("tenure"),
         };
         let mut poll = Poll::new()?;

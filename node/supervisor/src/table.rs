@@ -1,5 +1,4 @@
-//! The table of the processes that the supervisor (the parent of a node's processes) manages, and
-//! their state transitions.
+//! The table of the processes that the supervisor manages, and their state transitions.
 //!
 //! The phases are Starting, Running, Stopping (optional), Clearing (the main process has exited and
 //! its descendants are being killed), and then either Exited or BackingOff followed by Starting.
@@ -77,8 +76,7 @@ pub(super) struct Table {
     /// are found without cgroups.
     node: String,
     boot_id: String,
-    /// The time until which singletons (processes that must never run twice in the cluster) may run
-    /// on this node.
+    /// The time until which singletons may run on this node.
     lease: Lease,
     /// Set while processes are paused so that their files can be copied.
     freeze: Option<freeze::Freeze>,

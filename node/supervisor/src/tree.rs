@@ -8,8 +8,7 @@ use rustix::process::Signal;
 
 use super::{cgroup::UsageSample, identity, spec::ProcessId, sys};
 
-/// The variable that marks the processes that the supervisor (the parent of a node's processes)
-/// starts.
+/// The variable that marks the processes that the supervisor starts.
 pub(super) const MARKER_VARIABLE: &str = "FLEET_HELD";
 
 /// Returns the value of the variable, which is unique per node and `ProcessId` (the supervisor's

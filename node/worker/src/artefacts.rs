@@ -1,5 +1,4 @@
-//! A cache of unpacked artefacts (the archives that builds produce) or image layers, with one
-//! read-only directory per digest.
+//! A cache of unpacked artefacts or image layers, with one read-only directory per digest.
 //!
 //! A directory that is named after a digest is complete: it is renamed into place after unpacking,
 //! and renamed away before removal. A [`Source`] provides the content.

@@ -79,8 +79,7 @@ pub(crate) fn validate(mut assignment: Assignment) -> Result<Assignment, Validat
     Ok(assignment)
 }
 
-/// Whether the host names of a link (a resource or service that a container reaches by name) can be
-/// written to `/etc/hosts`.
+/// Whether the host names of a link can be written to `/etc/hosts`.
 fn has_valid_hosts(link: &Link) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
     let is_valid = |host: &String| !host.is_empty() && host.bytes().all(is_allowed);

@@ -1,5 +1,5 @@
-//! The interface for running build steps, the individual commands of a build. A step is isolated
-//! like a frontend, but may write to its source tree.
+//! The interface for running build steps. A step is isolated like a frontend, but may write to its
+//! source tree.
 
 use std::{collections::BTreeMap, collections::BTreeSet, fmt, path::Path, path::PathBuf};
 

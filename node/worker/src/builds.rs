@@ -1,10 +1,9 @@
 //! Runs the commands of builds (their steps) and packs the result.
 //!
 //! The control plane always sends the complete list of builds. A build that is no longer listed is
-//! stopped and removed. This module keeps no state of its own: after a restart, the agent (the
-//! process that runs this code) continues from the files on disk and the process list of the
-//! supervisor (the parent of the steps, which keeps running). The source is unpacked again if no
-//! step has started, a started step is never started twice, and packing is repeatable and
+//! stopped and removed. This module keeps no state of its own: after a restart, the agent continues
+//! from the files on disk and the process list of the supervisor. The source is unpacked again if
+//! no step has started, a started step is never started twice, and packing is repeatable and
 //! deterministic.
 //!
 //! The worker's connection to the leader uploads the results ([`report`]). The control plane

@@ -1,5 +1,4 @@
-//! The errors of the runtime, which runs this node's frontends and stores its volumes. Also has
-//! helpers for formatting errors and for blocking work.
+//! The errors of the runtime. Also has helpers for formatting errors and for blocking work.
 
 use std::path::PathBuf;
 
@@ -84,7 +83,7 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
     match tokio::task::spawn_blocking(work).await {
         Ok(done) => done,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        // The task was cancelled because the agent (this process) is exiting.
+        // The task was cancelled because the agent is exiting.
         Err(_) => std::future::pending().await,
     }
 }

@@ -1,9 +1,8 @@
 //! Sessions on this node. A session is a command that a client runs in a frontend (`fleet exec`),
-//! or a job: a command of a release that runs once to completion, as with `fleet run`.
+//! or a job.
 //!
-//! Each session is a [`process`] that listens on a unix socket. It is a child of the supervisor,
-//! the node's process manager, so the agent keeps no state about it, and only [relays](service)
-//! messages.
+//! Each session is a [`process`] that listens on a unix socket. It is a child of the supervisor, so
+//! the agent keeps no state about it, and only [relays](service) messages.
 
 mod config;
 pub mod process;
@@ -74,7 +73,7 @@ pub(super) struct Target {
     /// The frontend's id and limits. Without a container, also its variables, directory, user and
     /// sandbox.
     pub(super) process: ProcessSpec,
-    /// The directory of the keeper: the `fleetd keep` process that runs the frontend's container.
+    /// The directory of the frontend's keeper.
     pub(super) container: Option<PathBuf>,
 }
 

@@ -1,8 +1,4 @@
-//! The side effects of the reconciler, the loop that makes this node run the frontends assigned to
-//! it. Tests replace them with a fake.
-//!
-//! The supervisor is the node's process manager. A step is a command that runs in addition to a
-//! frontend's main process: its `initContainer` command or a lifecycle hook.
+//! The side effects of the reconciler. Tests replace them with a fake.
 
 pub(crate) mod node;
 
@@ -28,8 +24,7 @@ pub(crate) trait Executor: Send + Sync + 'static {
     /// exits. Another inventory follows whenever exits may have been missed.
     fn events(&self) -> mpsc::Receiver<RuntimeEvent>;
 
-    /// Ensures that the artefact (the archive of the app's files) or the image layers of a frontend
-    /// are unpacked in the cache.
+    /// Ensures that the artefact or the image layers of a frontend are unpacked in the cache.
     fn fetch(&self, assignment: &Assignment)
     -> impl Future<Output = Result<(), FetchError>> + Send;
 
@@ -57,9 +52,9 @@ pub(crate) trait Executor: Send + Sync + 'static {
         pre_stop: Option<Launch>,
     ) -> impl Future<Output = Result<ProcessExit, String>> + Send;
 
-    /// Extends the lease under which singletons (frontends that must never run twice) may run. When
-    /// it expires, the supervisor stops them, and kills them [a little
-    /// later](fleet_model::node::SINGLETONS_KILLED_AFTER), even if the agent is dead.
+    /// Extends the lease under which singletons may run. When it expires, the supervisor stops
+    /// them, and kills them [a little later](fleet_model::node::SINGLETONS_KILLED_AFTER), even if
+    /// the agent is dead.
     fn renew(&self, until: BootTime) -> impl Future<Output = Result<(), String>> + Send;
 
     /// Allows a frontend that has no processes to be started again.
@@ -74,9 +69,8 @@ pub(crate) trait Executor: Send + Sync + 'static {
 
     fn port_state(&self, port: TransportPort) -> PortState;
 
-    /// Passes the links of a frontend (the resources and services that it reaches by host name) to
-    /// its containers, including those that start later. It is synchronous, so that older targets
-    /// cannot overwrite newer ones.
+    /// Passes the links of a frontend to its containers, including those that start later. It is
+    /// synchronous, so that older targets cannot overwrite newer ones.
     fn set_links(&self, id: FrontendId, links: &[Link]) -> Result<(), String>;
 }
 

@@ -1,6 +1,5 @@
-//! An assignment (the leader's description of a frontend or one-off job that a node must run)
-//! together with what the node adds to it: the ports and the system variables, which are the
-//! environment variables that fleet sets.
+//! An assignment together with what the node adds to it: the ports and the system variables, which
+//! are the environment variables that fleet sets.
 
 use std::{collections::BTreeMap, fmt};
 

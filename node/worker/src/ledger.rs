@@ -1,7 +1,6 @@
-//! The ledger is the worker's state file. It has the assignments (orders to run a frontend) that
-//! this worker has accepted, their progress, and the fence (Raft term and index) of the latest
-//! message from the leader that it has applied. With this file, a restarted agent (the process that
-//! contains the worker) neither loses a frontend nor starts one twice.
+//! The ledger is the worker's state file. It has the assignments that this worker has accepted,
+//! their progress, and the fence of the latest message from the leader that it has applied. With
+//! this file, a restarted agent neither loses a frontend nor starts one twice.
 //!
 //! The file is replaced atomically. It consists of an eight-byte magic, the length and the CRC-32C
 //! of the body, and the body. A damaged file is reported differently from a missing one.
@@ -63,8 +62,7 @@ pub(crate) struct LedgerFrontend {
     /// When the process started, by the node's clock. 0 if it never ran.
     #[wire(6)]
     pub(crate) started_unix_ms: u64,
-    /// The start of the init step, which runs before the main process, was requested, or was about
-    /// to be.
+    /// The start of the init step was requested, or was about to be.
     #[wire(7)]
     pub(crate) init_requested: bool,
 }

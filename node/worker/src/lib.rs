@@ -1,13 +1,12 @@
-//! Runs the frontends, jobs (one-off or scheduled commands) and builds that the control plane
-//! assigns to this node, and reports their status.
+//! Runs the frontends, jobs and builds that the control plane assigns to this node, and reports
+//! their status.
 //!
-//! Orders (changes to the assignments) arrive over the `session`, the connection to the leader, and
-//! are written to the `ledger`, the worker's state file. The `reconcile` loop then executes them
-//! through an `executor`, which uses the [`Runtime`]. Build orders arrive in the same session and
-//! are handled by `builds`.
+//! Orders arrive over the `session` and are written to the `ledger`. The `reconcile` loop then
+//! executes them through an `executor`, which uses the [`Runtime`]. Build orders arrive in the same
+//! session and are handled by `builds`.
 //!
-//! The worker runs inside the agent, the node's main daemon, and may be killed at any time.
-//! Frontends survive this, because they are children of a separate process, the supervisor.
+//! The worker runs inside the agent and may be killed at any time. Frontends survive this, because
+//! they are children of the supervisor.
 //!
 //! The worker does not place, replace or restart frontends; the control plane decides that. The
 //! exception is a frontend that ended because the whole node went down. It is restarted in place,
@@ -166,8 +165,7 @@ pub async fn run_processes(
     }
 }
 
-/// Opens the directory of builds and the caches of artefacts (the archives of builds) and image
-/// layers.
+/// Opens the directory of builds and the caches of artefacts and image layers.
 fn open_directories(
     node: &config::Node,
     runtime: &Arc<Runtime>,

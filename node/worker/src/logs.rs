@@ -1,6 +1,4 @@
 //! Serves the log store of this node to the control nodes, and applies retention.
-//!
-//! A group is one named log of a release, such as the output of one service.
 
 mod labels;
 

@@ -1,5 +1,4 @@
-//! Decodes orders: the messages in which the leader sends this worker its assignments. An
-//! assignment describes one frontend and whether it should run.
+//! Decodes orders.
 
 use bytes::Bytes;
 use fleet_model::{assignment::Assignment, ids::FrontendId};
@@ -18,6 +17,7 @@ pub(crate) struct Fence {
     pub(crate) index: u64,
 }
 
+/// A message in which the leader sends this worker its assignments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Order {
     pub(crate) fence: Fence,

@@ -1,19 +1,15 @@
 //! Moves each frontend from its current state to its desired state, one action at a time.
 //!
-//! [`WorkerState`] makes all decisions, as a pure function of the leader's orders (messages with
-//! this node's assignments), the outcomes of actions and the time. This file has the loop around
-//! it. The loop writes the state to the ledger (the worker's state file) before it executes
-//! actions, acknowledges orders and publishes statuses. If the agent (this process) is killed at
-//! any point, it therefore finds in the ledger everything that it may have done.
+//! [`WorkerState`] makes all decisions, as a pure function of the leader's orders, the outcomes of
+//! actions and the time. This file has the loop around it. The loop writes the state to the ledger
+//! before it executes actions, acknowledges orders and publishes statuses. If the agent is killed
+//! at any point, it therefore finds in the ledger everything that it may have done.
 //!
 //! While the ledger cannot be written, nothing is started. Stop actions still run, because a
-//! frontend might be filling the disk. Orders are still accepted, because they renew the lease: the
-//! time until which singletons (frontends that must never run twice) may run. If the disk is full,
-//! health checks and reports continue too, and new frontends fail.
+//! frontend might be filling the disk. Orders are still accepted, because they renew the lease. If
+//! the disk is full, health checks and reports continue too, and new frontends fail.
 //!
-//! The executor performs actions through the runtime, which is a client of the supervisor. The
-//! supervisor is the parent of the frontends, and outlives the agent. A session is one connection
-//! to the leader.
+//! The executor performs actions through the runtime, which is a client of the supervisor.
 //!
 //! Invariants:
 //! - Each frontend has at most one executor call in flight (a health check may overlap a stop).
@@ -344,8 +340,7 @@ impl<E: Executor> EventLoop<E> {
     async fn step(&mut self) -> Option<Instant> {
         let now = clock::now();
         for (id, action) in self.state.plan(now) {
-            // The init command, which runs before the main process, also needs the ports and the
-            // links (the databases and services that the frontend reaches by host name).
+            // The init command also needs the ports and the links.
             if matches!(action, Action::Init | Action::Start)
                 && let Err(reason) = self.prepare_network(id)
             {

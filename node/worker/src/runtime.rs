@@ -1,10 +1,7 @@
-//! Runs frontends as processes of the supervisor, the daemon that keeps them running while the
-//! agent restarts. A frontend is either a plain process (without a container) or a keeper: a
-//! `fleetd keep` process that runs one container. A step is a command that runs before a frontend's
-//! main process (the init step) or beside it (a hook).
+//! Runs frontends as processes of the supervisor, which keeps them running while the agent
+//! restarts. A frontend is either a plain process (without a container) or a keeper.
 //!
-//! A job is a frontend that runs a one-off command, such as `fleet run`. It runs under a session
-//! process, which serves the command's input and output.
+//! A job runs under a session process, which serves the command's input and output.
 //!
 //! The supervisor keeps an exited process until [`Runtime::remove`] or [`Runtime::reset`]. Until
 //! then, a repeated start has no effect. All methods are idempotent.
@@ -103,7 +100,7 @@ pub struct Runtime {
     launcher: Launcher,
     capabilities: Capabilities,
     directories: Directories,
-    /// The cache of unpacked artefacts (the archives with the code of builds).
+    /// The cache of unpacked artefacts.
     code: PathBuf,
     uids: Mutex<Uids>,
     containers: Arc<Containers>,
@@ -166,8 +163,7 @@ impl Runtime {
         &self.capabilities
     }
 
-    /// Passes the links of a frontend (the services and resources, such as databases, that it
-    /// reaches by host name) to its containers, including those that start later.
+    /// Passes the links of a frontend to its containers, including those that start later.
     pub fn set_links(&self, id: FrontendId, links: &[Link]) -> Result<(), RuntimeError> {
         self.containers.set_links(id, links)
     }

@@ -1,5 +1,4 @@
-//! The worker's session with the leader: it receives orders (messages with this node's assignments,
-//! which describe the processes to run) and reports the status of frontends.
+//! The worker's session with the leader: it receives orders and reports the status of frontends.
 //!
 //! The worker finds the leader among the known control nodes, sends its complete state, and
 //! receives all its assignments followed by changes to them. A broken session is replaced by a new

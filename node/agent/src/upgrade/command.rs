@@ -13,14 +13,13 @@ use tonic::{Code, Status};
 
 use crate::lock::Lock;
 
-/// The time limit for one node. It must cover the 10 s that the control process (Raft and the API)
-/// gets to stop, and the 30 s that a new ingress gets to become ready.
+/// The time limit for one node. It must cover the 10 s that the control process gets to stop, and
+/// the 30 s that a new ingress gets to become ready.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Makes all processes of a node run the installed program. Returns `false` if the node's agent
-/// (its main process) is not running; the agent then replaces the other processes at its next
-/// start.
+/// Makes all processes of a node run the installed program. Returns `false` if the node's agent is
+/// not running; the agent then replaces the other processes at its next start.
 ///
 /// # Errors
 /// If the program cannot run with the node's settings, or a process was not replaced in time.

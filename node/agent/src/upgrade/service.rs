@@ -1,5 +1,5 @@
-//! `fleet.internal.AgentUpgrade`, on the Unix socket of the agent (the node's main daemon). `fleetd
-//! upgrade` calls `advance` until all processes of the node run the installed `fleetd`.
+//! `fleet.internal.AgentUpgrade`, on the Unix socket of the agent. `fleetd upgrade` calls `advance`
+//! until all processes of the node run the installed `fleetd`.
 
 use std::sync::Arc;
 
@@ -34,8 +34,7 @@ impl AgentUpgrade for Service {
         match &state {
             // Another version is installed, so the agent restarts to run it.
             Upgrade::Installed(_) => upgrades.restart.notify_one(),
-            // The supervisor (the parent of the node's processes) could not be replaced. A
-            // restarted agent tries again.
+            // The supervisor could not be replaced. A restarted agent tries again.
             Upgrade::Incomplete(_) if is_first => upgrades.restart.notify_one(),
             Upgrade::Failed(reason) | Upgrade::Incomplete(reason) => {
                 return Err(Status::failed_precondition(reason));

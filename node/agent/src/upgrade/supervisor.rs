@@ -1,5 +1,4 @@
-//! Replaces the supervisor (`fleetd hold`, the parent of the node's other processes) if it runs a
-//! different build of `fleetd` than this process, the agent.
+//! Replaces the supervisor (`fleetd hold`) if it runs a different build of `fleetd` than the agent.
 
 use std::{os::fd::OwnedFd, path::Path};
 

@@ -12,7 +12,7 @@ use super::{
 /// The file names of a manifest, in order of precedence.
 pub const MANIFESTS: [&str; 2] = ["fleet.yml", "convox.yml"];
 
-/// Files at the root that define timers (scheduled commands) in crontab syntax.
+/// Files at the root that define timers in crontab syntax.
 const CRONTABS: [&str; 2] = [".crontab-admin", ".crontab-fe"];
 
 /// A summary of a valid archive.

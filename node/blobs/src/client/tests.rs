@@ -1,5 +1,4 @@
-//! Tests of fetching an object (a file that is identified by its digest) from replicas: other nodes
-//! that store it.
+//! Tests of fetching an object from its replicas.
 #![allow(clippy::unwrap_used)]
 
 use std::{

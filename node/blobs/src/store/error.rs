@@ -1,5 +1,4 @@
-//! The errors of the store for artefacts (objects such as the archives of builds, named by their
-//! digests).
+//! The errors of the blob store.
 
 use std::{
     io,

@@ -1,4 +1,4 @@
-//! Writes one object (a file that is named after its digest) into the store.
+//! Writes one object into the store.
 
 use std::{
     fs::{self, File},

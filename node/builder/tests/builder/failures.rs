@@ -1,6 +1,6 @@
 //! Killed builds, full disks and pruning of the cache.
 //!
-//! A job is the process that builds one image. Each test node has its own disk of 100 MiB.
+//! Each test node has its own disk of 100 MiB.
 
 use std::fs;
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! A node with its own disk and a network that has only loopback.
 //!
-//! A job is one run of the builder, in its own process. It pulls an image or builds a Dockerfile.
+//! Each job runs in its own process.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

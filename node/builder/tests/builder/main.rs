@@ -1,5 +1,4 @@
-//! Runs jobs, each of which builds or pulls one image, as real processes. Uses buildah,
-//! docker-registry and a registry that injects faults.
+//! Runs jobs as real processes. Uses buildah, docker-registry and a registry that injects faults.
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
 mod builds;

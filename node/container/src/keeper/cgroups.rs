@@ -1,5 +1,5 @@
 //! Prepares cgroups for use by a container. The container shares the cgroups that the supervisor
-//! created for its keeper, the `fleetd keep` process that runs it.
+//! created for its keeper.
 
 use std::{
     fs::{self, File},

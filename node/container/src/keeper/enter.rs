@@ -1,8 +1,7 @@
 //! Enters a running container for `fleet exec`.
 //!
-//! The keeper is the `fleetd keep` process that runs the container. This module reads the keeper's
-//! OCI bundle instead of sending it a request. It therefore works with keepers of earlier versions,
-//! and never delays a health check.
+//! This module reads the keeper's OCI bundle instead of sending it a request. It therefore works
+//! with keepers of earlier versions, and never delays a health check.
 
 use std::{
     collections::BTreeMap,

@@ -1,5 +1,4 @@
-//! The event loop of the keeper, the process that runs a container. It forwards signals, serves
-//! [`exec`] requests and reaps children.
+//! The event loop of the keeper. It forwards signals, serves [`exec`] requests and reaps children.
 
 use std::{
     collections::HashMap,

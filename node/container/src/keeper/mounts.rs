@@ -1,4 +1,4 @@
-//! The mount namespace of the keeper (the process that runs a container), and the OCI bundle in it.
+//! The mount namespace of the keeper, and the OCI bundle in it.
 
 use std::{
     collections::BTreeSet,

@@ -17,8 +17,7 @@ use super::{
 };
 use crate::{Error, error::Context as _, spec::node_path};
 
-/// The container id. It need not be unique, because each keeper (the `fleetd keep` process that
-/// runs one container) has its own state directory.
+/// The container id. It need not be unique, because each keeper has its own state directory.
 pub(super) const ID: &str = "fleet-container";
 const LOG: &str = "runtime.log";
 const PID_FILE: &str = "pid";

@@ -31,9 +31,8 @@ pub fn resolv_conf(host_network: bool) -> String {
     usable.unwrap_or_else(|| reachable(RESOLV_CONF))
 }
 
-/// Returns `/etc/hosts`. It lists localhost, the container and its links (the databases, caches and
-/// services that it reaches by name), followed by the machine's entries that are reachable and name
-/// neither the container nor a link.
+/// Returns `/etc/hosts`. It lists localhost, the container and its links, followed by the machine's
+/// entries that are reachable and name neither the container nor a link.
 pub fn hosts(hostname: &str, address: Option<Ipv4Addr>, links: &[Link]) -> String {
     let address = address.unwrap_or(Ipv4Addr::LOCALHOST);
     let link_entries = super::links::hosts(links);

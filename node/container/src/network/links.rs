@@ -1,6 +1,4 @@
-//! The addresses of links in a container's network namespace. A link is a port of a resource (a
-//! database or cache) or of another service that the container reaches by host name. The keeper
-//! (the `fleetd keep` process that runs the container) relays its traffic.
+//! The addresses of links in a container's network namespace. The keeper relays their traffic.
 //!
 //! The names of a link resolve to a loopback address. The keeper cannot listen on the link's port
 //! there, because the program could then not bind that port on the wildcard address, and services

@@ -1,6 +1,6 @@
 //! Relays the TCP connections of one link from the container to the link's targets. A link is a
-//! port of a resource (such as a database) or of another service that the container reaches by host
-//! name. Its targets are the `host:port` addresses that serve that port.
+//! port of a resource or of another service that the container reaches by host name. Its targets
+//! are the `host:port` addresses that serve that port.
 
 use std::io;
 use std::time::Duration;

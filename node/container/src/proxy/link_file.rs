@@ -1,7 +1,5 @@
-//! The file in which the worker passes the links of a frontend to its keepers, the `fleetd keep`
-//! processes that run its containers. A link is a port of a resource (a database or cache) or of
-//! another service that a container reaches by host name. The keeper relays the container's
-//! connections to the link's targets, which are `host:port` addresses on nodes.
+//! The file in which the worker passes the links of a frontend to its keepers. The keeper relays
+//! the container's connections to the link's targets.
 //!
 //! The worker replaces the file when a target changes. A keeper checks for a new file at each new
 //! connection, so the two processes need no connection and can restart independently.

@@ -1,6 +1,4 @@
-//! The link proxy, and UDP from a node port into a container. A link is a port of a resource (a
-//! database or cache) or of another service that the container reaches by host name. Its targets
-//! are the addresses that serve that port.
+//! The link proxy, and UDP from a node port into a container.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};

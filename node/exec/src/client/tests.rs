@@ -13,8 +13,8 @@ impl Transport for VecDeque<Vec<Response>> {
     }
 }
 
-/// Attaches to a job (a one-off command) at byte 10 of its output. The connection then ends, and on
-/// the next one the server continues at byte `offset`.
+/// Attaches to a job at byte 10 of its output. The connection then ends, and on the next one the
+/// server continues at byte `offset`.
 async fn reconnect_at(offset: u64, terminal: bool) -> Result<SessionExit, Error> {
     let opened = |output_offset| {
         Response::Opened(SessionOpened {

@@ -1,6 +1,5 @@
-//! A non-blocking connection of the process that runs a remote command, such as that of
-//! `fleet exec`. The peer is the agent (the main `fleetd` process), which relays a client's
-//! messages.
+//! A non-blocking connection of the process that runs a remote command, such as that of `fleet
+//! exec`. The peer is the agent, which relays a client's messages.
 
 use std::{
     io::{self, Read as _, Write as _},

@@ -1,6 +1,5 @@
 //! Runs the event loop of a session in a thread, with real commands. A session relays the input and
-//! output of one command to a client that can reconnect. A job, as in `fleet run`, is a command
-//! that also continues without a client.
+//! output of one command to a client that can reconnect.
 
 use std::{
     io::{PipeWriter, Read as _},

@@ -1,5 +1,4 @@
-//! A node for containers: a real supervisor (the daemon that runs a node's processes) in its own
-//! network namespace, and a busybox image.
+//! A node for containers: a real supervisor in its own network namespace, and a busybox image.
 
 use std::{
     fs::{self, File},
@@ -67,8 +66,7 @@ pub(crate) fn new_launch(id: FrontendId, artefact: Artefact) -> Launch {
     }
 }
 
-/// Turns the command of `launch` into a step: a command that runs for a frontend in addition to its
-/// main process, such as a lifecycle hook.
+/// Turns the command of `launch` into a step.
 pub(crate) fn as_step(step: Step, mut launch: Launch) -> Launch {
     let command = launch.assignment.command.take();
     match step {
@@ -200,7 +198,7 @@ impl Node {
             }),
             command: container.command,
             init: container.init,
-            // An agent service (one frontend per node) uses the node's network.
+            // An agent service uses the node's network.
             agent: container.host_network,
             security: container.security,
             ..launch.assignment

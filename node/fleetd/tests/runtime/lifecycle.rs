@@ -1,7 +1,5 @@
-//! Steps, health checks, signals and crashes of containers. A step is a command that runs in
-//! addition to the main process, such as a lifecycle hook. A keeper is the `fleetd keep` process
-//! that runs a container. "The init" is the small PID 1 of a container (catatonit), and is
-//! unrelated to the init step, which runs before the main process.
+//! Steps, health checks, signals and crashes of containers. "The init" is the small PID 1 of a
+//! container (catatonit), and is unrelated to the init step.
 
 use std::{fs, os::unix::fs::symlink, time::Duration};
 

@@ -25,7 +25,7 @@ pub(crate) fn file(content: &str, path: &str) -> Mount {
     Mount::new(MountSource::File(content.as_bytes().into()), path)
 }
 
-/// Whether the supervisor, the parent of the frontends, sees a mount under the test's directory.
+/// Whether the supervisor sees a mount under the test's directory.
 fn is_mounted(node: &Node) -> bool {
     let mounts = fs::read_to_string(format!("/proc/{}/mountinfo", node.supervisor_pid));
     let temporary = node.data_dir.parent().unwrap();
@@ -51,7 +51,6 @@ async fn the_init_step_shares_empty_directories_that_end_with_the_frontend() {
         empty("disk", false, "/init"),
         empty("memory", true, "/dev/shm"),
     ];
-    // The init step is a command that runs in its own container before the main one starts.
     let mut init = main.clone();
     let prepare = "cp /etc/new/script /init/run; chmod +x /init/run; echo shared > /dev/shm/a";
     init.assignment.command = Some(Run::Argv(shell(prepare)));

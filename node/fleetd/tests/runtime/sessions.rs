@@ -1,10 +1,8 @@
 //! Tests `fleet exec` commands, built-in tools and jobs with real `fleetd session` processes, with
 //! and without containers.
 //!
-//! A job is a process that runs once, as for `fleet run`. A session connects a client to the input
-//! and output of one command or job. The built-in tools, such as `pack`, implement `fleet cp` and
-//! `fleet proxy`. A plain process is a frontend without a container. The supervisor is the parent
-//! of all these processes, and outlives the agent (the main `fleetd` process).
+//! A session connects a client to the input and output of one command or job. The built-in tools,
+//! such as `pack`, implement `fleet cp` and `fleet proxy`.
 
 #[path = "sessions/tools.rs"]
 mod tools;

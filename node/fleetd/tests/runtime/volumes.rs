@@ -1,5 +1,4 @@
-//! Tests volumes in containers and in plain processes (frontends without a container), and their
-//! export, import and deletion.
+//! Tests volumes in containers and in plain processes, and their export, import and deletion.
 //!
 //! `FLEET_MOUNT_<PATH>` holds the actual location of a mount, such as `FLEET_MOUNT_DATA` for
 //! `/data`.

@@ -1,5 +1,5 @@
-//! Processes survive a crash of the supervisor, which started them, and the next supervisor adopts
-//! them: it finds them through its record files and manages them again.
+//! Processes survive a crash of the supervisor, and the next supervisor adopts them through its
+//! record files.
 
 use std::{fs, time::Duration};
 

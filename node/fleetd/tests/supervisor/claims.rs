@@ -1,7 +1,6 @@
 //! Exclusive claims, and freezing the processes that have a claim.
 //!
-//! A claim names something that a process uses, such as a volume. The supervisor (the parent of a
-//! node's processes) refuses to start a second process with an exclusive claim of the same name.
+//! The supervisor refuses to start a second process with an exclusive claim of the same name.
 //! Freezing pauses processes until they are thawed.
 
 use std::{fs, os::unix::fs::PermissionsExt as _, time::Duration};

@@ -1,5 +1,5 @@
-//! Tests how the supervisor, the parent process of frontends, reports exits and limits resources,
-//! and that no process of a tree (a started process and its descendants) survives its main process.
+//! Tests how the supervisor reports exits and limits resources, and that no process of a tree
+//! survives its main process.
 
 use std::{
     path::Path,
@@ -336,8 +336,7 @@ async fn worker(supervisor: &Supervisor) -> Runtime {
     .unwrap()
 }
 
-/// Returns a frontend that has `line` as its command and as its init step, which runs to completion
-/// before the command.
+/// Returns a frontend that has `line` as its command and as its init step.
 fn frontend(supervisor: &Supervisor, line: &str) -> Launch {
     let artefact = Artefact {
         digest: Digest::parse(&"0".repeat(64)).unwrap(),

@@ -1,5 +1,4 @@
-//! Starts a supervisor (`fleetd hold`, which starts and watches the processes of a node) for each
-//! test and checks that it leaves nothing behind.
+//! Starts a supervisor (`fleetd hold`) for each test and checks that it leaves nothing behind.
 
 use std::{
     fs,

@@ -1,8 +1,5 @@
-//! Singletons (processes that must never run twice in a cluster) stop when their lease is not
-//! renewed. If the supervisor crashes, they run until the next one enforces the same deadline.
-//!
-//! The supervisor starts and stops a node's processes. The lease is a deadline that the node
-//! extends while it has contact with the leader.
+//! Singletons stop when their lease is not renewed. If the supervisor crashes, they run until the
+//! next one enforces the same deadline.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The output of a process that is labelled with an app and environment reaches the log store (the
-//! node's files of app logs) through the log writer, a process that the supervisor starts.
+//! The output of a process that is labelled with an app and environment reaches the log store
+//! through the log writer.
 
 use std::fs;
 use std::time::Duration;

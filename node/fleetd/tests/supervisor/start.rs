@@ -1,4 +1,4 @@
-//! How the supervisor, the parent of a node's long-running processes, starts and restarts them.
+//! How the supervisor starts and restarts processes.
 
 use std::{fs, os::unix::fs::PermissionsExt as _, time::Duration};
 

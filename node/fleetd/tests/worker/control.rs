@@ -1,5 +1,5 @@
-//! A fake control node. It serves one artefact (a build's archive), and sends the worker the
-//! assignments (frontends to run) that a test specifies.
+//! A fake control node. It serves one artefact, and sends the worker the assignments that a test
+//! specifies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! A node on which tests start and kill agents (the main `fleetd` process). It has its own
-//! supervisor, the parent process of the frontends, which outlives the agents.
+//! A node on which tests start and kill agents. It has its own supervisor, which outlives the
+//! agents.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};

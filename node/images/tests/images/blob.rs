@@ -1,5 +1,4 @@
-//! Layer blobs: the stored form of an image layer, which is a marker and the tar compressed with
-//! zstd.
+//! Tests of layer blobs.
 
 use std::{
     fs::File,

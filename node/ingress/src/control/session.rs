@@ -63,8 +63,8 @@ pub(crate) struct Session {
     pub(crate) balancers: Arc<BalancerListeners>,
     pub(crate) control_status: watch::Sender<ControlStatus>,
     pub(crate) started: Instant,
-    /// The highest fencing token (Raft term and log index) of any accepted order. An order with a
-    /// lower one is rejected. The token is stored and reported as `obeyed`.
+    /// The highest fencing token of any accepted order. An order with a lower one is rejected. The
+    /// token is stored and reported as `obeyed`.
     pub(crate) fence: wire::Fence,
     pub(crate) report_state: ReportState,
 }

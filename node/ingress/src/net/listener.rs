@@ -15,7 +15,7 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 pub(crate) fn prepare(listener: TcpListener) -> io::Result<tokio::net::TcpListener> {
     listener.set_nonblocking(true)?;
     // Use the largest backlog that the kernel allows (`somaxconn`), also for sockets that did not
-    // come from the supervisor, the parent process that normally opens them.
+    // come from the supervisor.
     rustix::net::listen(&listener, i32::MAX)?;
     // Accepted connections inherit these options.
     sockopt::set_tcp_nodelay(&listener, true)?;

@@ -1,4 +1,5 @@
-//! The Prometheus metrics page. A test checks that docs/reference/metrics.md lists the same metrics.
+//! The Prometheus metrics page. A test checks that docs/reference/metrics.md lists the same
+//! metrics.
 //!
 //! `fleet_ingress_*` covers the whole process, and its counters never decrease. `fleet_release_*`
 //! covers the releases that are in use and have had requests. Label values come from the route

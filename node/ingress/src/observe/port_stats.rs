@@ -1,5 +1,4 @@
-//! The counters and metrics of balancers: the public TCP and UDP ports that the ingress forwards to
-//! services. A UDP flow (the traffic of one client address and port) counts as a connection.
+//! The counters and metrics of balancers. A UDP flow counts as a connection.
 
 use std::sync::Arc;
 

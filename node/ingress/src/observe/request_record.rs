@@ -143,8 +143,7 @@ impl RequestRecord {
         self.update(|inner| inner.summary.sent += bytes);
     }
 
-    /// Adds bytes that the client sent through a tunnel: an upgraded connection, such as a
-    /// WebSocket.
+    /// Adds bytes that the client sent through a tunnel.
     pub(crate) fn add_received(&mut self, bytes: u64) {
         self.update(|inner| inner.summary.received += bytes);
     }

@@ -1,8 +1,8 @@
 //! Sends a request to an upstream, and retries it on another one when that is safe.
 //!
 //! If no upstream is available, the request waits for a new route table, for at most the
-//! environment's hold timeout. A revision is one version of an environment's routes. A
-//! `RequestGuard` counts the request as in flight at the selected upstream.
+//! environment's hold timeout. A `RequestGuard` counts the request as in flight at the selected
+//! upstream.
 
 pub(crate) mod policy;
 mod response_timeout;

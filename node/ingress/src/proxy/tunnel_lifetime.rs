@@ -2,13 +2,12 @@
 //! connection to a balancer (a public TCP or UDP port).
 //!
 //! A WebSocket has no natural end, so it could keep a client on a replaced release indefinitely. It
-//! is closed when its host has not been routed to its upstream for the service's drain time. The
-//! upstream is the frontend at the tunnel's other end. If the routes change back within that time,
-//! it stays open.
+//! is closed when its host has not been routed to its upstream for the service's drain time. If the
+//! routes change back within that time, it stays open.
 //!
 //! A tunnel looks its host up again when the routes of the host's environment change, which
-//! replaces their revision (version). If its host matched a wildcard, it also checks periodically,
-//! because another environment can take over the host.
+//! replaces their revision. If its host matched a wildcard, it also checks periodically, because
+//! another environment can take over the host.
 
 use std::sync::Arc;
 use std::time::Duration;

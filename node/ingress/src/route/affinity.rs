@@ -1,9 +1,8 @@
 //! Session affinity with a cookie that only the cluster can generate.
 //!
 //! The cookie is an HMAC of the upstream's id. All ingresses have the same key, and precompute the
-//! cookies of each pool (the upstreams of one service). Any other value is ignored, whether it is
-//! forged, belongs to another service, or refers to a removed upstream. The cookie does not reveal
-//! the number of upstreams.
+//! cookies of each pool. Any other value is ignored, whether it is forged, belongs to another
+//! service, or refers to a removed upstream. The cookie does not reveal the number of upstreams.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;

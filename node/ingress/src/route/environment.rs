@@ -1,9 +1,7 @@
 //! One revision of an environment's routes, built and validated from its protobuf message. Each
 //! change of the environment's routes creates a new revision.
 //!
-//! A pool is the set of upstreams of one service of one release. The messages call an upstream a
-//! `Backend` and an allowlist `Admitted`. A balancer is a public TCP or UDP port that the ingress
-//! forwards to a service. A promotion replaces the active release gradually.
+//! The messages call an upstream a `Backend` and an allowlist `Admitted`.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -163,8 +161,7 @@ impl<C> Environment<C> {
         millis(nonzero_or(settings.hold_ms, DEFAULT_HOLD_MS))
     }
 
-    /// Returns how long a tunnel (a relayed connection, such as a WebSocket) to `pool` stays open
-    /// after its host or port is routed elsewhere.
+    /// Returns how long a tunnel to `pool` stays open after its host or port is routed elsewhere.
     pub(super) fn drain_timeout(&self, pool: usize) -> Duration {
         let pool = all_pools(&self.routes).nth(pool);
         pool.and_then(|pool| pool.drain_ms)

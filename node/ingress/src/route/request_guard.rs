@@ -1,7 +1,4 @@
 //! Selects an upstream for a request, and counts the request as in flight there.
-//!
-//! A pool is the set of upstreams of one service. A balancer is a public TCP or UDP port that the
-//! ingress forwards to a service.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -186,8 +183,7 @@ impl<C: Connections> RequestGuard<C> {
         self.environment.response_timeout(self.pool)
     }
 
-    /// Returns how long a tunnel (such as a WebSocket) stays open after its host or port is routed
-    /// elsewhere.
+    /// Returns how long a tunnel stays open after its host or port is routed elsewhere.
     pub(crate) fn drain_timeout(&self) -> Duration {
         self.environment.drain_timeout(self.pool)
     }

@@ -2,11 +2,11 @@
 //!
 //! # Why a report never misses a request
 //!
-//! The control plane stops an upstream (a frontend) that has left the table (a withdrawn upstream)
-//! when a status report shows that the new table is applied and the upstream has no requests. Every
-//! request that was routed by an older table must therefore be visible in the counters that this
-//! report reads. Routing and replacement run concurrently without a lock, so each writes before it
-//! reads what the other writes. The epoch is the number of tables that this process has installed.
+//! The control plane stops an upstream that has left the table (a withdrawn upstream) when a status
+//! report shows that the new table is applied and the upstream has no requests. Every request that
+//! was routed by an older table must therefore be visible in the counters that this report reads.
+//! Routing and replacement run concurrently without a lock, so each writes before it reads what the
+//! other writes. The epoch is the number of tables that this process has installed.
 //!
 //! ```text
 //! request                                   replacement
@@ -23,7 +23,7 @@
 //! can show an upstream as busy in one report, which only delays stopping it.
 //!
 //! The same argument applies to the requests that still use replaced routes (`outdated` in a
-//! report). They are counted per revision, which is one version of an environment's routes.
+//! report). They are counted per revision.
 
 mod metrics;
 

@@ -1,10 +1,7 @@
-//! The immutable route table. It maps a host to an environment and a pool, which is the set of
-//! upstreams of one service.
+//! The immutable route table. It maps a host to an environment and a pool.
 //!
 //! A new table is built while the current one is in use. Unchanged environments and upstreams are
 //! shared between the two.
-//!
-//! A balancer is a public TCP or UDP port that the ingress forwards to a service.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

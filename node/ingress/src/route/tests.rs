@@ -1,7 +1,7 @@
 //! Validation of route tables, and their stored form.
 //!
 //! In the protobuf messages, `generation` is the version of the route table, a `Backend` is an
-//! upstream, a pool holds the upstreams of one service, and `Admitted` is an allowlist.
+//! upstream, and `Admitted` is an allowlist.
 
 use fleet_proto::internal as wire;
 

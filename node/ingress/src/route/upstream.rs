@@ -1,6 +1,5 @@
-//! The state of one upstream (a frontend, as the ingress sees it): its address, requests in flight,
-//! failures and connections. After repeated failures it is ejected: load balancing avoids it for a
-//! while.
+//! The state of one upstream: its address, requests in flight, failures and connections. After
+//! repeated failures it is ejected: load balancing avoids it for a while.
 //!
 //! All route tables that contain an upstream share this state, so replacing the table does not
 //! affect it.
@@ -41,6 +40,7 @@ pub(super) fn upstream_key(id: UpstreamId, protocol: Protocol, address: &Address
     (id, is_tcp_or_udp.then(|| (protocol, address.clone())))
 }
 
+/// A frontend, as the ingress sees it.
 #[derive(Debug)]
 pub(crate) struct Upstream<C> {
     pub(crate) id: UpstreamId,

@@ -1,4 +1,4 @@
-//! The socket of a public UDP port. A flow is the UDP traffic of one client address and port.
+//! The socket of a public UDP port.
 //!
 //! A socket that is bound to all addresses would reply from the address that the kernel's routing
 //! prefers. A client discards that reply if it sent its datagram to another address of the machine.

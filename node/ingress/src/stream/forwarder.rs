@@ -1,6 +1,4 @@
-//! Admission, routing and lifetime of the TCP connections and UDP flows of a balancer. A balancer
-//! has public ports that the ingress forwards to a service. A flow is the UDP traffic of one client
-//! address and port.
+//! Admission, routing and lifetime of the TCP connections and UDP flows of a balancer.
 
 use std::net::IpAddr;
 use std::sync::Arc;

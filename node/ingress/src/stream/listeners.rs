@@ -1,8 +1,6 @@
 //! Keeps one socket open for each port of a balancer in the route table.
 //!
-//! A balancer is a public TCP or UDP port that the ingress forwards to a service. A flow is the UDP
-//! traffic of one client address and port. When an ingress process is replaced, it passes these
-//! sockets to its successor (see `takeover`).
+//! When an ingress process is replaced, it passes these sockets to its successor (see `takeover`).
 
 use std::collections::HashMap;
 use std::io;

@@ -1,5 +1,4 @@
-//! Passes the listening sockets of balancers (public TCP and UDP ports) from an ingress process to
-//! its successor.
+//! Passes the listening sockets of balancers from an ingress process to its successor.
 //!
 //! Both processes then use the same sockets, so no client is refused. With `SO_REUSEPORT`, each
 //! would have its own backlog, and closing the old socket would reset the connections in it.

@@ -1,4 +1,4 @@
-//! Accepts the TCP connections of a balancer (a public TCP port), and connects each to an upstream.
+//! Accepts the TCP connections of a balancer, and connects each to an upstream.
 
 use std::net::IpAddr;
 use std::sync::Arc;

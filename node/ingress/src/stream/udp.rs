@@ -1,7 +1,6 @@
-//! Forwards the datagrams of a balancer (a public UDP port), and their replies.
+//! Forwards the datagrams of a balancer, and their replies.
 //!
-//! A flow is the traffic of one client address and port. It has its own socket to one upstream, by
-//! which replies are matched to the client.
+//! Each flow has its own socket to one upstream, by which replies are matched to the client.
 //!
 //! A client cannot notice that its upstream has gone, because UDP has no connection that could be
 //! closed. So when an upstream is removed from the route table, the client's next datagram starts a
@@ -117,6 +116,7 @@ fn evict_flows(flows: &mut HashMap<FlowAddresses, FlowHandle>, max: usize) {
     }
 }
 
+/// The UDP traffic of one client address and port.
 struct Flow {
     forwarder: Arc<Forwarder>,
     listener: Arc<DatagramSocket>,

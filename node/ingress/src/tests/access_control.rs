@@ -1,6 +1,6 @@
-//! Allowlists, request limits, and client addresses behind proxies. In the route table,
-//! `admitted` is an allowlist, `generation` is the table's version, and a pool is the upstreams of
-//! one service. An `in_flight` limit of 0 means unlimited.
+//! Allowlists, request limits, and client addresses behind proxies. In the route table, `admitted`
+//! is an allowlist and `generation` is the table's version. An `in_flight` limit of 0 means
+//! unlimited.
 
 use std::num::NonZeroU32;
 

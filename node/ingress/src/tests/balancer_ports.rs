@@ -1,4 +1,4 @@
-//! Balancers: public TCP and UDP ports that the ingress forwards to a service.
+//! Tests of balancers.
 
 pub(super) mod fixture;
 mod tcp;

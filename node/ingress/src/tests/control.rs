@@ -1,9 +1,8 @@
 //! A mock control plane, and the tests of the ingress's session with it. The control plane sends
 //! orders, which carry route tables, and records the status reports of the ingress.
 //!
-//! An order has a fence: the Raft term and log index of its sender. The ingress rejects a lower
-//! fence than the highest that it has accepted, which it reports as `obeyed`. A `generation` is the
-//! version of a route table.
+//! The ingress rejects a lower fence than the highest that it has accepted, which it reports as
+//! `obeyed`.
 //!
 //! A mock upstream responds with its id.
 

@@ -1,7 +1,7 @@
 //! Starts an ingress for a test, and builds route tables for it.
 //!
-//! In the protobuf messages (`wire`), `generation` is the table's version, a `Backend` is an
-//! upstream, and a pool is the set of upstreams of one service of one release.
+//! In the protobuf messages (`wire`), `generation` is the table's version and a `Backend` is an
+//! upstream.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU16;

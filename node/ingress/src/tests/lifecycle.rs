@@ -1,8 +1,7 @@
 //! Startup without the control plane, and graceful shutdown.
 //!
-//! A table is a route table, and its `generation` is its version. A mock upstream responds with its
-//! id; for `/blocked`, only after `unblock`. The status reports of the ingress list an upstream as
-//! `busy` while it has requests in flight.
+//! A mock upstream responds with its id; for `/blocked`, only after `unblock`. The status reports
+//! of the ingress list an upstream as `busy` while it has requests in flight.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

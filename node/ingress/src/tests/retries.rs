@@ -1,4 +1,4 @@
-//! Retries and ejection (a temporary exclusion from load balancing) when upstreams fail.
+//! Retries and ejection when upstreams fail.
 //!
 //! A mock upstream responds with its id. At `/count` it responds with the number of body bytes and
 //! the number of trailers. At `/blocked` it waits for `unblock`, and at `/break` it closes the

@@ -1,7 +1,7 @@
 //! Routing by host, and the headers that upstreams get.
 //!
-//! A mock upstream responds with its id. A pool is the upstreams of one release, such as `R1`. The
-//! number that `table` and `wait_until_applied` take is the version of the route table.
+//! A mock upstream responds with its id. The number that `table` and `wait_until_applied` take is
+//! the version of the route table.
 
 use bytes::Bytes;
 use http::{Request, Version};

@@ -1,5 +1,4 @@
-//! Tunnels (upgraded connections, such as WebSockets) are closed when their host is routed
-//! elsewhere or the ingress stops.
+//! Tunnels are closed when their host is routed elsewhere or the ingress stops.
 //!
 //! The status reports of the ingress list an upstream as `busy` while it has requests in flight.
 

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// The values as written; docs/reference/settings.md describes each. Timeouts and delays are in seconds
-/// unless their name ends in `_ms`. `Settings::resolve` validates them.
+/// The values as written; docs/reference/settings.md describes each. Timeouts and delays are in
+/// seconds unless their name ends in `_ms`. `Settings::resolve` validates them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct File {

@@ -1,9 +1,8 @@
 //! The marker that allows the control process to start with an empty disk.
 //!
-//! `fleet node init` and `join` write the marker before the identity, the file that makes the node
-//! a member of a cluster. The control process (the node's Raft member) removes the marker once its
-//! storage exists. A member with empty storage and no marker has therefore lost its data. Such a
-//! node must join again with a new id, because it may have voted.
+//! `fleet node init` and `join` write the marker before the identity. The control process removes
+//! the marker once its storage exists. A member with empty storage and no marker has therefore lost
+//! its data. Such a node must join again with a new id, because it may have voted.
 
 use std::io;
 

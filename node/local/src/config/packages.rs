@@ -1,5 +1,5 @@
-//! The setting `resource_packages`: the types of resources (databases and caches) that this node
-//! runs from its installed Debian packages instead of container images.
+//! The setting `resource_packages`: the types of resources that this node runs from its installed
+//! Debian packages instead of container images.
 
 use fleet_model::resource::engine::Engine;
 

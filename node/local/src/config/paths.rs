@@ -1,7 +1,4 @@
 //! The layout of the data directory.
-//!
-//! The agent is the main `fleetd` process of a node, and the supervisor is the parent of the node's
-//! other processes. Control nodes are the members of the Raft cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -138,7 +135,7 @@ impl Paths {
         self.root.join("git")
     }
 
-    /// The files of the worker, the part of the agent that runs frontends.
+    /// The files of the worker.
     pub fn worker(&self) -> PathBuf {
         self.root.join("worker")
     }

@@ -1,4 +1,5 @@
-//! Generates docs/reference/settings.md from the help texts, and checks that the page is up to date.
+//! Generates docs/reference/settings.md from the help texts, and checks that the page is up to
+//! date.
 
 #![allow(clippy::unwrap_used)]
 

@@ -40,8 +40,8 @@ pub struct Settings {
     pub https_port: Option<NonZeroU16>,
     /// `None` disables SSH.
     pub ssh_listen: Option<SocketAddr>,
-    /// The ingress serves its metrics here, and the control process (which runs Raft and the API)
-    /// on the next port. `None` disables both.
+    /// The ingress serves its metrics here, and the control process on the next port. `None`
+    /// disables both.
     pub metrics_listen: Option<SocketAddr>,
     pub access_log: AccessLogMode,
     pub access_log_file: PathBuf,

@@ -1,6 +1,4 @@
-//! Filters, cursors and tails. A log consists of segments (files), and all but the newest are
-//! sealed (closed and compressed). A group names the origin of lines: a service, or `run` for a job
-//! (a one-off command).
+//! Filters, cursors and tails.
 
 use super::*;
 

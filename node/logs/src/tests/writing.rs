@@ -1,5 +1,4 @@
-//! Crashes, retention, full disks and the import of old files. A log consists of segments (files),
-//! and sealing closes and compresses one.
+//! Crashes, retention, full disks and the import of old files.
 
 use std::fs;
 use std::time::SystemTime;

@@ -1,5 +1,4 @@
-//! The manifest keys of a resource (a database or cache of an app). A custom type is one that is
-//! not built in, and needs `image`.
+//! The manifest keys of a resource. A custom type is one that is not built in, and needs `image`.
 //!
 //! The arguments of `key` are the name, the type, an example value and the description. An
 //! `ignored` key is accepted but has no effect.

@@ -243,8 +243,7 @@ const AUTOSCALE: &[Key] = &[
 
 const THRESHOLD: &[Key] = &[key("threshold", PERCENT, "70", "percent")];
 
-// The bounds of a rolling update. An agent is a service with one frontend on each node. A singleton
-// is a service whose old frontend must stop before its replacement starts.
+// The bounds of a rolling update.
 pub(super) const DEPLOYMENT: &[Key] = &[
     key(
         "maximum",

@@ -3,9 +3,7 @@
 //! The arguments of `key` are the name, the type, an example value and the description. `ignored`
 //! marks a key that is accepted, so that a `convox.yml` works, but has no effect.
 //!
-//! In the descriptions, a provider is a cloud platform on which Convox runs, and an agent is a
-//! service with `agent: true`. A balancer forwards ports of the ingress to a service. A resource is
-//! a database that fleet runs for the app. The artefact is the files that frontends run from.
+//! In the descriptions, a provider is a cloud platform on which Convox runs.
 
 use super::{
     HOUR, Key, Kind,

@@ -1,5 +1,4 @@
-//! The manifest keys of timers (commands on a cron schedule) and balancers (public TCP or UDP ports
-//! that are forwarded to a service).
+//! The manifest keys of timers and balancers.
 //!
 //! The arguments of `key` are the name, the type, an example value and the description. An
 //! `ignored` key is accepted but has no effect, such as annotations for a cloud provider.

@@ -2,7 +2,7 @@
 //!
 //! The arguments of `key` are the name, the type, an example value and the description. An
 //! `ignored` key is accepted for compatibility with `convox.yml`, and has no effect. In the
-//! descriptions, a provider is a cloud platform, and a job is a one-off process.
+//! descriptions, a provider is a cloud platform.
 
 use super::{
     Key, Kind, key,

@@ -77,8 +77,8 @@ fn add(mounts: &mut Vec<ServiceMount>, mut mount: ServiceMount) -> Result<(), St
 }
 
 /// Returns a warning if another path has the same `FLEET_MOUNT_` variable as `mount`. That variable
-/// tells a plain process (one without a container) where the mount is. A clash is not an error,
-/// because a container has the mount at its path and does not need the variable.
+/// tells a plain process where the mount is. A clash is not an error, because a container has the
+/// mount at its path and does not need the variable.
 fn variable_clash(mounts: &[ServiceMount], mount: &ServiceMount) -> Option<String> {
     let variable = Mount::variable(&mount.path);
     let mut paths = mounts.iter().map(|other| &other.path);

@@ -1,5 +1,4 @@
-//! The section `resources` (the databases and caches of an app), and the references of services to
-//! it.
+//! The section `resources`, and the references of services to it.
 //!
 //! Convox is a platform whose manifest, `convox.yml`, fleet also accepts.
 

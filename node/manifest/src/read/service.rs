@@ -156,7 +156,7 @@ fn texts(fields: &Fields<'_>, name: &str) -> Result<Vec<String>, ManifestError> 
     Ok(fields.read(name, values::texts)?.unwrap_or_default())
 }
 
-/// Whether this is an agent service, which runs one frontend on each node.
+/// Whether this is an agent service.
 fn agent(fields: &Fields<'_>) -> bool {
     match fields.get("agent").map(|node| &node.value) {
         None => false,

@@ -1,4 +1,4 @@
-//! Reads the manifest's section `timers`: commands that run on a cron schedule.
+//! Reads the manifest's section `timers`.
 
 use std::collections::BTreeMap;
 

@@ -172,8 +172,6 @@ fn variables_are_kept_in_order() {
     assert!(service(&manifest, "web").environment.everything);
 }
 
-/// An agent is a service with one frontend on each node. A singleton is a service that must never
-/// run twice at once.
 #[test]
 fn agents_and_singletons_deploy_one_at_a_time_and_startup_has_defaults() {
     let manifest = read("everything.yml");

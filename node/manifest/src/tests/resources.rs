@@ -1,4 +1,4 @@
-//! `resources` (databases and caches), and the references of services to them.
+//! `resources`, and the references of services to them.
 
 use crate::{parse, report};
 

@@ -1,4 +1,4 @@
-//! Timers (commands that run on a schedule) from manifests and crontabs.
+//! Timers from manifests and crontabs.
 
 use std::process::Command;
 

@@ -1,5 +1,5 @@
 //! Recovery after a restore or the permanent loss of the quorum: reading the state from an old
-//! store (a node's Raft log and snapshots), and continuing with it in a new one.
+//! store, and continuing with it in a new one.
 
 use std::collections::BTreeMap;
 use std::path::Path;

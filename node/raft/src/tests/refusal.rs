@@ -1,6 +1,5 @@
-//! Restarts, and the disks (a node's stored Raft data) and calls that must be refused. A foreign
-//! disk belongs to another node or cluster. `Journal` is a state machine that records every
-//! proposal.
+//! Restarts, and the disks and calls that must be refused. A foreign disk belongs to another node
+//! or cluster. `Journal` is a state machine that records every proposal.
 
 use bytes::Bytes;
 use fleet_proto::internal::{RaftVote, RaftVoteRequest};

@@ -1,5 +1,4 @@
-//! A connection to the supervisor (the parent of the node's processes), with a reader task and a
-//! writer task.
+//! A connection to the supervisor, with a reader task and a writer task.
 
 use std::{
     collections::{HashMap, VecDeque},

@@ -1,5 +1,4 @@
-//! Freezes all processes that have the same claim. A claim names something that a process uses,
-//! such as a volume.
+//! Freezes all processes that have the same claim.
 
 use std::time::Duration;
 

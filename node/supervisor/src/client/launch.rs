@@ -1,5 +1,4 @@
-//! Starts a supervisor (`fleetd hold`, the parent of a node's frontends and other processes) that
-//! outlives the caller, normally the agent (the main `fleetd` process).
+//! Starts a supervisor (`fleetd hold`) that outlives the caller, normally the agent.
 
 use std::{
     ffi::OsString,

@@ -1,6 +1,6 @@
 //! The file `logs/<id>/labels` names the app, environment and release of a process. If it exists,
-//! the output of the process, its init step (a command that runs before it) and its lifecycle hooks
-//! goes to the node's searchable store of app logs instead of a text file.
+//! the output of the process, its init step and its lifecycle hooks goes to the node's searchable
+//! store of app logs instead of a text file.
 //!
 //! The labels are a file and not part of the process specification, so that they can be added to a
 //! process that an earlier version of fleet started, and do not change the hash of the

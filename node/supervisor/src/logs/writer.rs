@@ -1,5 +1,5 @@
-//! `fleetd log-writer`: stores the output of apps, so that the supervisor (their parent process,
-//! which reads the output) does not wait for the disk.
+//! `fleetd log-writer`: stores the output of apps, so that the supervisor does not wait for the
+//! disk.
 //!
 //! It receives records on standard input, and exits when the supervisor has closed that socket and
 //! all records are stored. It inherits a blocked SIGTERM, so it still stores the last lines when

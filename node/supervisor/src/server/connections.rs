@@ -1,4 +1,4 @@
-//! The client connections of the supervisor, the daemon that runs a node's processes.
+//! The client connections of the supervisor.
 
 use std::{
     collections::{BTreeMap, VecDeque},

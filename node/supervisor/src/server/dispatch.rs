@@ -1,5 +1,5 @@
-//! Decodes a message to the supervisor (the parent of a node's processes) and executes its request.
-//! A call is one request with its reply; its number pairs the two.
+//! Decodes a message to the supervisor and executes its request. A call is one request with its
+//! reply; its number pairs the two.
 
 use fleet_local::clock::BootTime;
 use fleet_wire::Wire as _;
@@ -34,8 +34,8 @@ pub(super) fn dispatch(
         }
     };
     let caller = Caller { connection, call };
-    // An unknown request, as from a newer version of the agent (the supervisor's client), gets a
-    // refusal, and the connection stays usable.
+    // An unknown request, as from a newer version of the agent, gets a refusal, and the connection
+    // stays usable.
     let request = Request::decode(message)
         .map_err(|error| invalid(format!("invalid or unknown request: {error}")));
     // `Watch` subscribes the connection to process events.

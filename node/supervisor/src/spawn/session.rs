@@ -1,6 +1,5 @@
-//! Lets a session process (`fleetd session`, which runs the command of `fleet exec` or a one-off
-//! command such as that of `fleet run`) start its command in the same way as the supervisor, the
-//! parent of a node's processes, starts a frontend. The caller must have only one thread.
+//! Lets a session process (`fleetd session`) start its command in the same way as the supervisor
+//! starts a frontend. The caller must have only one thread.
 #![allow(unsafe_code)]
 
 use std::{

@@ -1,5 +1,4 @@
-//! System calls for `fleetd keep`, the process that runs a container. They are here so that all
-//! unsafe code is in one crate.
+//! System calls for the keeper. They are here so that all unsafe code is in one crate.
 
 use std::{
     fs::{self, File},

@@ -1,5 +1,5 @@
-//! Adopts (takes over) the processes of the previous supervisor of this data directory. A
-//! supervisor is the parent of a node's processes, and keeps a record of each on disk.
+//! Adopts the processes of the previous supervisor of this data directory. A supervisor keeps a
+//! record of each process on disk.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -32,8 +32,7 @@ impl Table {
         }
         self.thaw_adopted();
         self.listeners.rebind_unrecovered();
-        // The lease is the time until which processes that must never run twice in the cluster may
-        // run. It may have expired while no supervisor was running.
+        // The lease may have expired while no supervisor was running.
         self.check_lease(now);
         if found.unreadable.is_empty() {
             self.kill_unrecorded();
@@ -141,8 +140,8 @@ impl Table {
     }
 
     /// Handles a process from before a reboot. Those with `Restart::Always` (the control process
-    /// and the ingress) are forgotten, and the agent (the node's main daemon) starts them again.
-    /// Other processes are reported as exited, so that they are started again or replaced.
+    /// and the ingress) are forgotten, and the agent starts them again. Other processes are
+    /// reported as exited, so that they are started again or replaced.
     fn handle_exit_by_reboot(&mut self, mut process: Process, now: Now) {
         let id = process.spec.id.clone();
         let restart = process.spec.restart;

@@ -2,8 +2,7 @@
 //! something that a process uses, such as a volume or a GPU.
 //!
 //! Claims are stored on disk with the process, and end only when it and all its descendants are
-//! gone. The guarantee therefore survives the death of this supervisor and of its client, the
-//! node's main `fleetd` process.
+//! gone. The guarantee therefore survives the death of this supervisor and of the agent.
 
 use super::{
     super::{

@@ -1,5 +1,4 @@
-//! Handles exits: reaps the main process, kills the rest of its tree (its descendants), reports and
-//! restarts.
+//! Handles exits: reaps the main process, kills the rest of its tree, reports and restarts.
 //!
 //! As in a container, all descendants are killed when the main process exits. The exit is reported
 //! only after the tree is gone, so that its port is free and none of its processes can still act.

@@ -1,5 +1,4 @@
-//! Pauses all processes that have the same claim, so that their files can be copied consistently. A
-//! claim names something that a process uses, such as a volume.
+//! Pauses all processes that have the same claim, so that their files can be copied consistently.
 //!
 //! A freeze ends when its client calls `thaw` or closes the connection, after
 //! [`MAX_FREEZE`], when one of its processes must stop, and when a new supervisor starts.

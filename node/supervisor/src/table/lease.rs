@@ -1,5 +1,5 @@
-//! Stops singletons (processes that must never have two running copies) when the node's lease
-//! expires. The node's agent renews the lease as long as the leader confirms its heartbeats.
+//! Stops singletons when the node's lease expires. The node's agent renews the lease as long as the
+//! leader confirms its heartbeats.
 
 use std::time::Duration;
 

@@ -67,8 +67,7 @@ impl Table {
 
     fn insert(&mut self, process: Process, now: Now) -> Result<(), Refused> {
         let id = process.spec.id.clone();
-        // A singleton, a process that must never run twice in the cluster, may run only during a
-        // lease that the agent renews. Claims are the volumes and GPUs that a process uses.
+        // A singleton may run only during a lease that the agent renews.
         self.require_valid_lease(&id, process.spec.singleton, now)?;
         self.check_claims(&process.spec)?;
         self.check_descriptors(&process.spec)?;

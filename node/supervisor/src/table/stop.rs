@@ -1,7 +1,7 @@
-//! Stops processes: SIGTERM to the main process, then SIGKILL to the tree (it and all its
-//! descendants) after the grace period. If the spec of a replaced process sets `retire_grace`, that
-//! process gets SIGUSR1 instead of SIGTERM, and has that long to finish its work. It still gets
-//! SIGTERM if a stop is requested meanwhile.
+//! Stops processes: SIGTERM to the main process, then SIGKILL to the tree after the grace period.
+//! If the spec of a replaced process sets `retire_grace`, that process gets SIGUSR1 instead of
+//! SIGTERM, and has that long to finish its work. It still gets SIGTERM if a stop is requested
+//! meanwhile.
 //!
 //! Only the main process gets SIGTERM. Servers such as nginx, gunicorn and puma drain their workers
 //! themselves, and signalling all workers at once would drop the requests that the grace period

@@ -1,5 +1,4 @@
-//! Downloads artefacts (the archives that builds produce) from their replicas (the nodes that store
-//! them), verifies their digests and unpacks them.
+//! Downloads artefacts from their replicas, verifies their digests and unpacks them.
 
 use std::fs::File;
 use std::io;

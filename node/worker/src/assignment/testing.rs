@@ -1,5 +1,4 @@
-//! Sample assignments for tests. An assignment describes a process that the leader tells a worker
-//! to run. Its artefact is the archive with the files of its build.
+//! Sample assignments for tests.
 #![allow(clippy::unwrap_used)]
 
 use fleet_model::{

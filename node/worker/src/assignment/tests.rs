@@ -1,6 +1,5 @@
-//! Tests the validation of assignments (the leader's descriptions of the frontends that a worker
-//! must run), and that their encoding does not change. The expected bytes were produced by prost
-//! from the `.proto` files that defined these messages before `Wire` did.
+//! Tests the validation of assignments, and that their encoding does not change. The expected bytes
+//! were produced by prost from the `.proto` files that defined these messages before `Wire` did.
 #![allow(clippy::unwrap_used)]
 
 use std::fmt::Debug;

@@ -1,6 +1,5 @@
 //! The log of a build: one bounded file with the output of all steps. While a step runs, the agent
-//! (this process) copies its output from the log files of the supervisor, the step's parent
-//! process.
+//! copies its output from the log files of the supervisor.
 //!
 //! The file need not survive a crash, because a restarted agent copies the output again. Output
 //! beyond the size limit is dropped. The report of a failed build carries its last lines

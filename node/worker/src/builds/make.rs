@@ -1,6 +1,6 @@
-//! Runs one build: unpacks its source, builds its images, runs its commands and packs the
-//! resulting tree into an archive, the artefact. A build with only images has no artefact. A step
-//! builds one image or runs one command. A build order is the leader's request to run a build.
+//! Runs one build: unpacks its source, builds its images, runs its commands and packs the resulting
+//! tree into an archive, the artefact. A build with only images has no artefact. A step builds one
+//! image or runs one command.
 
 mod images;
 

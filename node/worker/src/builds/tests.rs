@@ -2,7 +2,7 @@
 //!
 //! An order is the leader's request for one attempt at a build. Its commands (the steps) are pairs
 //! of a directory and a line. The line `hang` never ends, and `vanish` has no exit status on its
-//! first run, and `one` or `two` creates that file. The artefact is the archive of the files.
+//! first run, and `one` or `two` creates that file.
 #![allow(clippy::unwrap_used)]
 
 use std::{fs, sync::Arc, sync::atomic::Ordering, time::Duration};

@@ -1,7 +1,5 @@
-//! The input of a session process (`fleetd session`), which runs one `fleet exec` command or one
-//! job (a process that runs once, as for `fleet run`). Settings and variables are passed in its
-//! environment, because the supervisor, which starts the process, writes the rest of a process spec
-//! to disk.
+//! The input of a session process (`fleetd session`). Settings and variables are passed in its
+//! environment, because the supervisor writes the rest of a process spec to disk.
 
 use std::{
     env,

@@ -1,9 +1,7 @@
 //! `fleetd session`: starts one command, relays its input and output to the `fleet` clients that
 //! attach, and ends with its status.
 //!
-//! A session is a `fleet exec` command or a job (a one-off command from `fleet run` or a timer). A
-//! keeper is the `fleetd keep` process that runs a container, and a tool is a built-in command such
-//! as `sftp`.
+//! A tool is a built-in command such as `sftp`.
 
 use std::{
     fmt::Display,
@@ -57,8 +55,7 @@ fn run() -> anyhow::Result<ExitStatus> {
     let config = Config::of_this_process()?;
     let path = super::directory(&config.data_dir, &config.id);
     // Refuse to start if the session's directory exists. After a power cut it may be the only sign
-    // of an earlier run, because the supervisor, which starts this process, does not sync its
-    // records.
+    // of an earlier run, because the supervisor does not sync its records.
     anyhow::ensure!(
         !path.exists(),
         "the command may have run before the node restarted, and is not started again"

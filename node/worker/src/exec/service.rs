@@ -1,5 +1,4 @@
-//! Relays messages between a control node and the socket of a session process, which runs one
-//! `fleet exec` command or one job (a one-off command such as `fleet run`).
+//! Relays messages between a control node and the socket of a session process.
 
 use std::{io, sync::Arc};
 

@@ -1,5 +1,5 @@
 //! The [`Executor`] of a real node. It runs processes through the [`Runtime`], and fetches
-//! artefacts (the archives of builds) and image layers into their caches.
+//! artefacts and image layers into their caches.
 
 use std::{
     collections::BTreeSet,

@@ -1,8 +1,5 @@
 //! Writes the labels that tell the supervisor in which environment's log to store the output of a
 //! frontend or job.
-//!
-//! The supervisor starts and watches the processes of a node. The agent is the process that runs
-//! this code. A job is a one-off command, from `fleet run` or a timer.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -13,8 +13,7 @@ pub(crate) enum Action {
     Fetch,
     /// Clears the record of the frontend's previous process, so that it can start again.
     Reset,
-    /// Runs the init step (a command that precedes the main process), or waits for the one that was
-    /// already started.
+    /// Runs the init step, or waits for the one that was already started.
     Init,
     Start,
     /// Runs the manifest's postStart hook, a command that follows the start of the main process.

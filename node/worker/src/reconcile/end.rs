@@ -27,9 +27,9 @@ impl End {
         }
     }
 
-    /// Describes an exit that the control plane did not request. A singleton (a frontend that must
-    /// never run twice) that the supervisor stopped because the node lost contact with the leader
-    /// counts as stopped, not as a failure of the release.
+    /// Describes an exit that the control plane did not request. A singleton that the supervisor
+    /// stopped because the node lost contact with the leader counts as stopped, not as a failure of
+    /// the release.
     pub(crate) fn unrequested(exit: ProcessExit) -> Self {
         Self {
             requested: exit.lease_expired,

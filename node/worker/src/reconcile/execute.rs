@@ -1,10 +1,6 @@
 //! Executes the reconciler's actions on frontends. Each action except `End` is one call to the
 //! executor, which manages processes and files, and produces one outcome. The runtime is the layer
-//! below the executor. Its processes, and their exit statuses, survive a restart of the agent (this
-//! process).
-//!
-//! A link is a port of a resource (such as a database) or of another service that a frontend
-//! reaches by host name. Its targets are the addresses that serve that port.
+//! below the executor. Its processes, and their exit statuses, survive a restart of the agent.
 
 use std::{sync::Arc, time::Duration};
 
@@ -28,13 +24,13 @@ use crate::{
     launch::{Launch, Step},
 };
 
-/// The interval of the garbage collection of artefacts, the downloaded archives of app code.
+/// The interval of the garbage collection of artefacts.
 const GC_INTERVAL: Duration = Duration::from_secs(60);
 
 impl<E: Executor> EventLoop<E> {
     /// Assigns ports that are not used by another frontend or process, and passes the links to the
-    /// executor. The ports are chosen before the ledger (the worker's state file) is written, so
-    /// that a restarted agent knows the ports of a running frontend.
+    /// executor. The ports are chosen before the ledger is written, so that a restarted agent knows
+    /// the ports of a running frontend.
     pub(super) fn prepare_network(&mut self, id: FrontendId) -> Result<(), String> {
         let Some(frontend) = self.state.frontend(id) else {
             return Ok(());
@@ -171,8 +167,7 @@ impl<E: Executor> EventLoop<E> {
     /// running ones and reports both, so that the control plane can replace the failed ones.
     ///
     /// After a restart, the outdated ledger may start a frontend that was reported as ended. The
-    /// next message from the leader stops it, and a singleton (a frontend that must never run
-    /// twice) does not start before that message.
+    /// next message from the leader stops it, and a singleton does not start before that message.
     pub(super) fn continue_on_full_disk(&mut self, reason: &str) {
         for (id, action) in std::mem::take(&mut self.pending) {
             match action {

@@ -40,9 +40,9 @@ pub(crate) struct Frontend {
 impl Frontend {
     /// Creates the state for a new assignment. `index` is the Raft log index of its message.
     pub(crate) fn accept(assignment: Assignment, index: u64, now: Now) -> Self {
-        // A job (a one-off command) must start at most once. The leader sets `may_start` only after
-        // this worker has reported the job. So if a new assignment has it set, the worker has lost
-        // its record, and the job may already have run.
+        // A job must start at most once. The leader sets `may_start` only after this worker has
+        // reported the job. So if a new assignment has it set, the worker has lost its record, and
+        // the job may already have run.
         let stage = if assignment.job.is_some_and(|job| job.may_start) {
             let reason = "may have run, but its worker has lost the record of it";
             Stage::Ended(End::failed(reason.to_owned(), None))
@@ -60,9 +60,9 @@ impl Frontend {
         }
     }
 
-    /// Restores the stage that an earlier agent (the process that runs this worker) had reached.
-    /// `previous` is the last recorded phase, `since` the time at which it began, and `started` the
-    /// start time of the process. Both times are in Unix milliseconds.
+    /// Restores the stage that an earlier agent had reached. `previous` is the last recorded phase,
+    /// `since` the time at which it began, and `started` the start time of the process. Both times
+    /// are in Unix milliseconds.
     pub(crate) fn resumed(
         self,
         stage: Stage,
@@ -130,8 +130,7 @@ impl Frontend {
         self.started_unix_ms
     }
 
-    /// Returns what to do next. `lease` is the time until which this node may run singletons
-    /// (frontends that must never overlap with their replacement).
+    /// Returns what to do next. `lease` is the end of this node's lease.
     pub(crate) fn next(&self, lease: Option<Instant>, now: Now) -> Next {
         let Self {
             desired,

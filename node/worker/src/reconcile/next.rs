@@ -1,5 +1,4 @@
-//! Decides the next action for one frontend, from its desired state, its stage (its position in the
-//! worker's state machine) and the time.
+//! Decides the next action for one frontend, from its desired state, its stage and the time.
 
 use fleet_model::assignment::Assignment;
 use tokio::time::Instant;
@@ -19,8 +18,7 @@ pub(crate) enum DesiredState {
     Gone,
 }
 
-/// Returns whether a singleton (a frontend that must never run twice) has to wait for the node's
-/// lease, the leader's time-limited permission to run singletons. Without a valid lease, a
+/// Returns whether a singleton has to wait for the node's lease. Without a valid lease, a
 /// replacement may be running on another node.
 pub(crate) fn waits_for_lease(
     desired: DesiredState,
@@ -56,10 +54,8 @@ pub(crate) fn next(
         Stage::Interrupted { restart_at } => do_when_due(*restart_at, now, Action::Reset),
         Stage::Accepted => Next::Do(Action::Fetch),
         Stage::FetchFailed { retry_at, .. } => do_when_due(*retry_at, now, Action::Fetch),
-        // A job (a one-off command) waits until the leader has committed that it starts on this
-        // node.
+        // A job waits until the leader has committed that it starts on this node.
         Stage::Fetched if assignment.job.is_some_and(|job| !job.may_start) => Next::Idle,
-        // The init step is a command that precedes the main process.
         Stage::Fetched if assignment.init_step.is_some() => Next::Do(Action::Init),
         Stage::Fetched | Stage::Initialised => Next::Do(Action::Start),
         Stage::Running(_) | Stage::Initialising { .. } if !should_run => {

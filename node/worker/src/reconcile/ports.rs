@@ -1,5 +1,5 @@
 //! Chooses the node ports of a frontend: the ports of this machine at which it is reached. A fixed
-//! port is a node port that a resource (a database or cache) keeps when its frontend is replaced.
+//! port is a node port that a resource keeps when its frontend is replaced.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -65,8 +65,8 @@ impl ChosenPorts {
         let undeclared = || candidates(assignment, range).filter(|number| !is_declared(number));
         let mut chosen = Self::default();
         for &port in &assignment.ports {
-            // An agent service (one frontend on each node) gets exactly the ports of its manifest,
-            // because its clients connect to those numbers.
+            // An agent service gets exactly the ports of its manifest, because its clients connect
+            // to those numbers.
             let number = if assignment.agent {
                 take(&mut once(port.number), port.protocol).ok_or(PortError::InUse(port))
             } else {

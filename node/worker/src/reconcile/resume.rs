@@ -1,9 +1,8 @@
-//! Restores frontends after a restart of the agent, from the ledger (the worker's state file) and
-//! the runtime's list of processes.
+//! Restores frontends after a restart of the agent, from the ledger and the runtime's list of
+//! processes.
 //!
 //! Nothing is started or stopped here. A running frontend keeps its process. One that ended because
-//! the node went down is marked to be started again, unless it is a job (a one-off command) or a
-//! singleton (a frontend that must never run twice).
+//! the node went down is marked to be started again, unless it is a job or a singleton.
 
 use fleet_local::clock::Now;
 use fleet_model::{
@@ -68,7 +67,7 @@ pub(crate) fn resume(
 /// The starts that the previous agent requested, or was about to request.
 #[derive(Clone, Copy)]
 struct RequestedStarts {
-    /// The start of the init step, a command that precedes the main process.
+    /// The start of the init step.
     init: bool,
     /// The start of the main process.
     start: bool,

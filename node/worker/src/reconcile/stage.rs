@@ -6,9 +6,7 @@
 //! `Interrupted`: the node went down, no process is left, and the frontend starts from the
 //! beginning. Outcomes that arrive late are ignored.
 //!
-//! The agent is the `fleetd` process that runs this code. Frontends outlive it, and the next agent
-//! adopts (takes over) their processes. The runtime starts and stops the processes. An artefact is
-//! the stored files of a build.
+//! Frontends outlive the agent, and the next agent adopts their processes.
 
 use std::time::Duration;
 
@@ -47,8 +45,7 @@ pub(crate) enum Stage {
     },
     /// The artefact is unpacked in the cache.
     Fetched,
-    /// Its init step, a command that precedes the main process, is running. `in_flight` is false if
-    /// the previous agent started the step.
+    /// Its init step is running. `in_flight` is false if the previous agent started the step.
     Initialising {
         in_flight: bool,
     },

@@ -1,9 +1,8 @@
-//! The state of the worker. It is pure: it takes the leader's orders (messages with this node's
-//! assignments), the outcomes of actions and the time, and returns actions. The event loop executes
-//! these after it has written the state to the ledger, the worker's state file.
+//! The state of the worker. It is pure: it takes the leader's orders, the outcomes of actions and
+//! the time, and returns actions. The event loop executes these after it has written the state to
+//! the ledger.
 //!
-//! Assignments are the frontends that this node must run. The runtime starts their processes, and
-//! its inventory lists the processes that exist.
+//! The runtime's inventory lists the processes that exist.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -50,12 +49,10 @@ pub(crate) struct WorkerState {
     unrecorded: BTreeMap<FrontendId, InventoryState>,
     /// Unrecorded frontends that the leader's first complete list of assignments did not include.
     orphans: Vec<FrontendId>,
-    /// Frontends whose links (the resources and services that they reach by host name) may have new
-    /// addresses that their containers have not received yet.
+    /// Frontends whose links may have new addresses that their containers have not received yet.
     changed_links: BTreeSet<FrontendId>,
     statuses: BTreeMap<FrontendId, Arc<FrontendStatus>>,
-    /// The time until which singletons (frontends that must never run twice) may run. `None` until
-    /// the leader acknowledges a heartbeat.
+    /// The time until which singletons may run. `None` until the leader acknowledges a heartbeat.
     lease: Option<Instant>,
     dirty: bool,
 }
@@ -199,8 +196,7 @@ impl WorkerState {
                 (Stage::Starting { .. } | Stage::Initialising { .. }, _) => {}
                 (_, Some(InventoryState::Running { .. })) => {}
                 (_, Some(InventoryState::Exited(exit))) => ended.push((*id, exit.clone())),
-                // A step of the frontend (its init command or a lifecycle hook) still has to be
-                // stopped.
+                // A step of the frontend still has to be stopped.
                 (Stage::Stopping { .. }, Some(InventoryState::OnlyStep { .. })) => {}
                 (stage, Some(InventoryState::OnlyStep { .. }) | None) => {
                     let since = stage.started_or_adopted_at();
@@ -259,8 +255,7 @@ impl WorkerState {
         });
     }
 
-    /// Returns the artefacts (stored files of builds) and image layers of frontends that are
-    /// running or may still start.
+    /// Returns the artefacts and image layers of frontends that are running or may still start.
     pub(crate) fn artefacts_in_use(&self) -> BTreeSet<Digest> {
         let active = self.frontends.values().filter(|frontend| {
             frontend.desired_state() == DesiredState::Run || frontend.stage().may_have_process()

@@ -1,8 +1,8 @@
-//! Runs build steps (the individual commands of a build) as processes without a container. They are
-//! sandboxed, except the steps that build or pull an image.
+//! Runs build steps as processes without a container. They are sandboxed, except the steps that
+//! build or pull an image.
 //!
-//! The supervisor, their parent process, knows them by ids such as `b-babcdefghij-1.1`: the build,
-//! the attempt (from 1) and the step (from 0).
+//! The supervisor knows them by ids such as `b-babcdefghij-1.1`: the build, the attempt (from 1)
+//! and the step (from 0).
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -39,8 +39,8 @@ impl Runtime {
         if ended.is_err() {
             self.supervisor.kill(&name).await.map_err(not_run)?;
         }
-        // The supervisor, which starts the processes of this node, starts each name only once.
-        // It must forget this name, because the next check uses it again.
+        // The supervisor starts each name only once. It must forget this name, because the next
+        // check uses it again.
         self.supervisor.forget(&name).await.map_err(not_run)?;
         let seconds = check.timeout.as_secs_f32();
         let process = ended.map_err(|_| format!("command timed out after {seconds} s"))?;

@@ -1,5 +1,4 @@
-//! Runs frontends from images. For each container, the supervisor runs a keeper: a `fleetd keep`
-//! process that creates the container and waits for it.
+//! Runs frontends from images. For each container, the supervisor runs a keeper.
 //!
 //! `worker/containers/<frontend id>` has a directory for each keeper of the frontend (the main one,
 //! and one for its init step), and only root can enter it. Its group id is the first id of the
@@ -86,8 +85,8 @@ impl Containers {
         })
     }
 
-    /// Returns the keeper of the frontend or of its init step (a command that runs to completion
-    /// first), or the process that runs a post-start or pre-stop hook in the frontend's container.
+    /// Returns the keeper of the frontend or of its init step, or the process that runs a
+    /// post-start or pre-stop hook in the frontend's container.
     pub(super) fn process(
         &self,
         name: ProcessId,
@@ -123,8 +122,7 @@ impl Containers {
         Ok(process)
     }
 
-    /// Writes the links of a frontend: the resources (such as databases) and services that it
-    /// reaches by host name.
+    /// Writes the links of a frontend.
     pub(super) fn set_links(&self, id: FrontendId, links: &[Link]) -> Result<(), RuntimeError> {
         make_dir(&self.directory(id))?;
         let path = self.link_file(id);
@@ -177,7 +175,7 @@ impl Containers {
             init: assignment.init,
             hostname: hostname(assignment),
             security: assignment.security.clone(),
-            // An agent service (one frontend on each node) uses the node's network.
+            // An agent service uses the node's network.
             network: (!assignment.agent).then(|| Network {
                 settings: self.network.clone(),
                 ports: ports::for_container(launch, &self.port_sockets),

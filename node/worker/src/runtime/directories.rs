@@ -85,8 +85,7 @@ impl Directories {
         Ok(private)
     }
 
-    /// Returns the directory in which the supervisor (the parent of the node's processes) writes
-    /// the log of a process.
+    /// Returns the directory in which the supervisor writes the log of a process.
     pub(super) fn log(&self, process: &ProcessId) -> PathBuf {
         self.data_dir.join("logs").join(process.as_str())
     }

@@ -1,6 +1,6 @@
-//! Chooses the GPUs of a container. The supervisor, which starts and watches the node's processes,
-//! records each GPU in use as an exclusive claim: a named lock that the container's process holds.
-//! A GPU therefore becomes free when the container ends, and no other record is needed.
+//! Chooses the GPUs of a container. The supervisor records each GPU in use as an exclusive claim of
+//! the container's process. A GPU therefore becomes free when the container ends, and no other
+//! record is needed.
 
 use fleet_container::gpu::{self, Gpu};
 use fleet_supervisor::{Claim, Phase, ProcessInfo};

@@ -1,4 +1,4 @@
-//! Lists the processes of the supervisor, the daemon that starts and watches this node's processes.
+//! Lists the processes of the supervisor.
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
-//! The sandbox and the uid of a plain process: a frontend or build step that runs without a
-//! container.
+//! The sandbox and the uid of a plain process (a frontend or a build step).
 
 use std::{collections::BTreeMap, ops::Range, path::Path};
 
@@ -35,9 +34,8 @@ const WRITE: &[&str] = &[
     SHARED_MEMORY,
 ];
 
-/// Returns a sandbox with every restriction that the supervisor (the node's process manager)
-/// offers. `code` is the directory of the app's files, and `bind_tcp` has the only TCP ports that
-/// the process may bind.
+/// Returns a sandbox with every restriction that the supervisor offers. `code` is the directory of
+/// the app's files, and `bind_tcp` has the only TCP ports that the process may bind.
 pub(super) fn sandbox(code: &Path, private_dirs: &PrivateDirs, bind_tcp: Vec<u16>) -> Sandbox {
     let paths = |paths: &[&str]| paths.iter().map(Into::into).collect::<Vec<_>>();
     let mut landlock = Landlock {

@@ -1,5 +1,5 @@
-//! Asks the supervisor (the node's process manager) to start frontends and steps. A step runs
-//! to completion, as a hook or a build does. Only starts of frontends are throttled.
+//! Asks the supervisor to start frontends and steps. A step runs to completion, as a hook or a
+//! build does. Only starts of frontends are throttled.
 
 use std::sync::Arc;
 
@@ -9,8 +9,7 @@ use super::EXIT_CHANNEL_CAPACITY;
 use fleet_supervisor::{Client, Error, EventKind, ProcessInfo, ProcessSpec, Refusal};
 
 /// The supervisor has one thread and handles calls in order. A long queue of starts would delay
-/// stops, and the periodic calls without which the supervisor kills singletons (frontends that must
-/// never overlap with their replacement).
+/// stops, and the periodic calls without which the supervisor kills singletons.
 const CONCURRENT_STARTS: usize = 16;
 
 pub(super) struct Launcher {

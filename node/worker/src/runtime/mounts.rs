@@ -1,10 +1,9 @@
 //! Prepares the mounts of a frontend on the node, and describes them to its processes.
 //!
 //! `worker/mounts/<frontend id>` contains the frontend's scratch directories (`MountSource::Empty`)
-//! and the files whose content is in its assignment, the leader's description of the frontend. A
-//! container gets these and its volumes as bind mounts. A plain process (a frontend without a
-//! container) has no mount namespace: it gets the paths in environment variables, and its uid and
-//! sandbox allow access to them.
+//! and the files whose content is in its assignment. A container gets these and its volumes as bind
+//! mounts. A plain process has no mount namespace: it gets the paths in environment variables, and
+//! its uid and sandbox allow access to them.
 
 use std::{
     fs::{self, Permissions},
@@ -162,8 +161,8 @@ impl Mounts {
     }
 
     /// Adds the tmpfs directories of a process to its spec, and a claim for each volume. With
-    /// claims, the supervisor (the daemon that runs the node's processes) tracks which processes
-    /// use a volume. A process does not start while another has an exclusive claim on its volume.
+    /// claims, the supervisor tracks which processes use a volume. A process does not start while
+    /// another has an exclusive claim on its volume.
     pub(super) fn add_claims_and_tmpfs(&self, launch: &Launch, process: &mut ProcessSpec) {
         // The init step runs before the main process, but hooks run at the same time as it, so
         // their claims cannot be exclusive.

@@ -1,6 +1,5 @@
 //! The ids under which the supervisor runs processes: the main process of a frontend (`f-17`), its
-//! steps (`f-17.init`), and the steps of a build (`b-BUILD-ATTEMPT.STEP`). The steps of a frontend
-//! are its other commands: the init command, the hooks and the health check.
+//! steps (`f-17.init`), and the steps of a build (`b-BUILD-ATTEMPT.STEP`).
 
 use fleet_model::ids::FrontendId;
 use fleet_supervisor::ProcessId;

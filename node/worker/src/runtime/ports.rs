@@ -1,6 +1,6 @@
 //! Connects the ports that a frontend is assigned on its node to the ports on which its program
-//! listens. A container gets a proxy for this. For a plain process (a frontend without a
-//! container), the supervisor redirects its `bind` calls.
+//! listens. A container gets a proxy for this. For a plain process, the supervisor redirects its
+//! `bind` calls.
 
 use std::path::Path;
 
@@ -26,7 +26,7 @@ pub(super) fn for_container(launch: &Launch, socket_dir: &Path) -> Option<Ports>
         main: false,
     });
     let all: Vec<_> = main.into_iter().chain(extra).collect();
-    // A step (the init command or a hook) does not get the frontend's ports.
+    // A step does not get the frontend's ports.
     (launch.step.is_none() && !all.is_empty()).then(|| Ports {
         node_host: launch.host.clone(),
         socket_dir: socket_dir.to_owned(),

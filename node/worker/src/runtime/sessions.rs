@@ -1,5 +1,5 @@
-//! Finds or starts a session process. It runs one `fleet exec` command or one job (a one-off
-//! command such as `fleet run`), and serves the command's streams on a Unix socket.
+//! Finds or starts a session process. It runs one `fleet exec` command or one job, and serves the
+//! command's streams on a Unix socket.
 
 use fleet_model::ids::FrontendId;
 use fleet_proto::v1::{SessionOpen, session_open::Mode};

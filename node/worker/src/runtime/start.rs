@@ -1,8 +1,6 @@
 //! Turns a [`Launch`] into a process of the supervisor.
 //!
-//! The supervisor is the parent of the node's long-running processes. A launch is either the main
-//! process of a frontend or job (a command that runs once), or a step: its init command or a hook.
-//! A plain process has no container. A claim records that a process uses a volume or a GPU.
+//! A launch is either the main process of a frontend or job, or a step.
 
 use fleet_container::gpu::Gpu;
 use fleet_model::assignment::{Mount, MountSource};

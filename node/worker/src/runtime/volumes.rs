@@ -1,6 +1,5 @@
-//! Exports, imports and deletes volumes. The supervisor, the daemon that runs this node's
-//! processes, records a claim (a label that names the volume) on each process that uses a volume.
-//! It can freeze (pause) all processes with a given claim.
+//! Exports, imports and deletes volumes. The supervisor records a claim on each process that uses a
+//! volume. It can freeze (pause) all processes with a given claim.
 
 use std::{io::Read, sync::Arc};
 

@@ -1,7 +1,6 @@
 //! One session of the worker with the leader, from the first message to its end. The leader sends
-//! orders (messages with the frontends and builds that this node must run), and the worker sends
-//! reports. The reconciler starts and stops frontends to match the orders, and publishes their
-//! statuses as a `View`.
+//! orders, and the worker sends reports. The reconciler starts and stops frontends to match the
+//! orders, and publishes their statuses as a `View`.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -135,9 +134,8 @@ async fn receive_orders(
             }
         }
         // `confirmed` is the number of a heartbeat that the leader has acknowledged. It extends the
-        // lease, the time until which this node may run singletons (frontends that must never run
-        // twice). Extend it only after applying the order. Otherwise a singleton that is waiting
-        // for the lease could start although this order stops it.
+        // lease. Extend it only after applying the order. Otherwise a singleton that is waiting for
+        // the lease could start although this order stops it.
         let lease = confirmed.and_then(|sequence| locked(heartbeats).confirm(sequence));
         if let Some(until) = lease {
             session.reconciler.extend_lease(until);

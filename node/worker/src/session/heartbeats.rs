@@ -1,5 +1,4 @@
-//! Computes the singleton lease from the heartbeats that the leader has confirmed. The lease is the
-//! time until which this worker may run services that must not run twice.
+//! Computes the singleton lease from the heartbeats that the leader has confirmed.
 //!
 //! The leader measures the silence of a worker from the time it received a heartbeat. The worker
 //! measures from the earlier time at which it sent it. So the lease always expires before the

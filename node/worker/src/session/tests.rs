@@ -1,6 +1,5 @@
-//! Tests the session, a worker's gRPC stream to the leader, against fake control nodes. The leader
-//! sends orders with assignments (the frontends to run), and the worker sends reports. An order's
-//! fence is the leader's Raft term and log index; the worker refuses an order with an older fence.
+//! Tests the worker's session against fake control nodes. The leader sends orders with assignments,
+//! and the worker sends reports. The worker refuses an order with an older fence.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::{Arc, Mutex};
@@ -384,8 +383,8 @@ async fn a_confirmed_heartbeat_lets_singletons_run_for_ten_seconds() {
         confirmed,
         ..wire::WorkerOrder::default()
     };
-    // Confirming a heartbeat that was never sent does not extend the time for which singletons
-    // (frontends that must never run twice) may run.
+    // Confirming a heartbeat that was never sent does not extend the time for which singletons may
+    // run.
     connection.orders.send(Ok(order(Some(77)))).await.unwrap();
     connection.wait_for_phase(1, Phase::Starting).await;
     assert_eq!(*lease.borrow_and_update(), BootTime::default());

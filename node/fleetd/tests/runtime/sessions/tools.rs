@@ -63,7 +63,6 @@ async fn a_tool_loads_no_library_of_the_image() {
     let main = "nc -l -p 8000 -e cat &
         until netstat -ltn | grep -q 8000; do sleep 0.05; done; echo ready; exec sleep 600";
     let spec = node.spec(main, |c| c.layers.push(layer));
-    // The keeper is the `fleetd keep` process that runs the container.
     let keeper = node.launch(spec.clone()).await.pid.unwrap();
     node.wait_for_output(spec.assignment.id, "ready").await;
     // Upper case forces a lookup by the resolver, which the tool skips for `localhost`.

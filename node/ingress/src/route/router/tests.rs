@@ -1,7 +1,7 @@
 //! Tests of table replacement and status reports. Each table has a version, called `generation` on
-//! the wire. A revision is the routes of one environment, and lasts until a table changes them. A
-//! report lists upstreams with requests in flight as `busy`, and replaced revisions with requests
-//! in flight as `outdated`. An upstream is withdrawn when it is removed from the table.
+//! the wire. A report lists upstreams with requests in flight as `busy`, and replaced revisions
+//! with requests in flight as `outdated`. An upstream is withdrawn when it is removed from the
+//! table.
 
 use std::sync::LazyLock;
 use std::sync::atomic::AtomicBool;

@@ -1,4 +1,4 @@
-//! An ingress with one balancer (a public TCP or UDP port), and echo servers as its upstreams.
+//! An ingress with one balancer, and echo servers as its upstreams.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

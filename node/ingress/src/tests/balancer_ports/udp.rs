@@ -1,6 +1,5 @@
-//! Balancers for UDP: public ports whose datagrams the ingress forwards to a service. A flow is the
-//! UDP traffic of one client address and port. The status reports of the ingress list an upstream
-//! as `busy` while it has flows.
+//! Balancers for UDP. The status reports of the ingress list an upstream as `busy` while it has
+//! flows.
 
 use std::net::SocketAddr;
 use std::time::Duration;

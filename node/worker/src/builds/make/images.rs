@@ -118,7 +118,7 @@ fn limits() -> Limits {
 }
 
 /// The job has secrets, so its directory is private. The file is replaced atomically, because a
-/// builder process from before a restart of the agent (this process) may be reading it.
+/// builder process from before a restart of the agent may be reading it.
 fn write_job(job: &Job, file: &Path) -> io::Result<()> {
     create_private_dir(&job.output)?;
     let new = file.with_extension("new");

@@ -52,15 +52,14 @@ pub(crate) struct Machine {
     /// For each start, whether `ledger`, the worker's state file, had already recorded it.
     pub(crate) start_was_in_ledger: Mutex<Vec<bool>>,
     pub(crate) ledger: Mutex<Option<Ledger>>,
-    /// The time until which singletons (frontends that must never run twice) may run.
+    /// The time until which singletons may run.
     pub(crate) lease: watch::Sender<BootTime>,
     /// While this is `Some`, starts never complete and are counted here.
     pub(crate) hanging_starts: watch::Sender<Option<usize>>,
     /// The number of calls to `remove_unused_artefacts`.
     pub(crate) gc_count: watch::Sender<usize>,
     pub(crate) steps: Mutex<Vec<(Step, Launch)>>,
-    /// The exits of steps (init commands and hooks). An unlisted step succeeds, and `None` keeps a
-    /// step running.
+    /// The exits of steps. An unlisted step succeeds, and `None` keeps a step running.
     step_ends: watch::Sender<Vec<(Step, Option<ProcessExit>)>>,
     started_steps: watch::Sender<usize>,
     subscribers: Mutex<Vec<mpsc::Sender<RuntimeEvent>>>,
@@ -307,8 +306,7 @@ pub(crate) fn order(term: u64, index: u64, change: Change) -> Order {
     }
 }
 
-/// Returns an assignment (the leader's order to run frontend `id`) with a short health check
-/// interval.
+/// Returns an assignment for frontend `id` with a short health check interval.
 pub(crate) fn run(id: u64) -> Assignment {
     let check = HealthCheck {
         interval: Duration::from_millis(10),

@@ -1,5 +1,5 @@
-//! A job (a one-off command) starts at most once. The leader gives permission (`may_start`) only
-//! after the worker has reported the job.
+//! A job starts at most once. The leader gives permission (`may_start`) only after the worker has
+//! reported the job.
 
 use fleet_model::{
     assignment::{AssignedJob, Assignment},

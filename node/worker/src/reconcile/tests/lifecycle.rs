@@ -1,6 +1,4 @@
-//! Tests the event loop from the first order to the removal of a frontend. An order is a message
-//! from the leader, its fence is the leader's Raft term and index, and the ledger is the worker's
-//! state file.
+//! Tests the event loop from the first order to the removal of a frontend.
 //!
 //! `run(id)` is the assignment to run a frontend, and `full(index, …)` is an order of term 3 that
 //! lists all assignments. The fake node has the ports 20000 to 20003, and a pid is 1000 plus the
@@ -269,7 +267,6 @@ async fn with_an_unwritable_ledger_stops_are_executed_and_starts_wait() {
     wait_for_phase(&reconciler, 3, Phase::Healthy).await;
 }
 
-/// Artefacts are the cached code of releases.
 #[tokio::test]
 async fn artefact_garbage_collection_runs_after_the_first_order() {
     let node = Node::new();

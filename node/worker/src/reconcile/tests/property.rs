@@ -3,8 +3,7 @@
 //! state or fails.
 //!
 //! A call is an action that fetches the frontend's code, starts or stops its process, or removes
-//! its files. A step is a command that runs before the process starts (init) or right afterwards
-//! (the post-start hook).
+//! its files.
 
 use std::time::Duration;
 

@@ -1,9 +1,6 @@
-//! A restarted agent adopts (resumes managing) running frontends and starts nothing twice.
+//! A restarted agent adopts running frontends and starts nothing twice.
 //!
-//! The ledger is the worker's state file, and an order is a message from "control", the leader. A
-//! singleton is a frontend that must never run twice. It runs only while the node has a lease: a
-//! deadline that the leader extends by confirming heartbeats. A step is a command that runs for a
-//! frontend besides its main process. An exit is unobserved if its cause is unknown.
+//! "Control" is the leader. An exit is unobserved if its cause is unknown.
 
 use fleet_local::clock::BootTime;
 use fleet_model::{

@@ -1,7 +1,7 @@
-//! Init steps (commands that run before the main process), hooks, and startup and liveness checks.
+//! Init steps, hooks, and startup and liveness checks.
 //!
-//! `run(id)` is an assignment: the instruction to run frontend `id`. `full(index, assignments)` is
-//! the leader's message with all assignments of the node at a log index.
+//! `run(id)` is an assignment for frontend `id`. `full(index, assignments)` is the leader's message
+//! with all assignments of the node at a log index.
 
 use std::time::Duration;
 

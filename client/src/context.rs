@@ -1,4 +1,4 @@
-//! Selects the cluster for a command. A context is a cluster's saved addresses and credentials.
+//! Selects the cluster for a command.
 //!
 //! The first of these applies: `-r NAME`, FLEET_ADDRESSES, FLEET_CONTEXT, the context that is saved
 //! as the current one, the local daemon. The daemon returns the addresses and the API token to any

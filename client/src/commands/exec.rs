@@ -46,7 +46,7 @@ pub(super) async fn run(session: &mut Session, options: ExecArgs) -> Result {
     stdio::run(&mut session.console, client, limit).await
 }
 
-/// Connects the standard streams to a running job, a one-off command such as that of `fleet run`.
+/// Connects the standard streams to a running job.
 pub(super) async fn attach(
     session: &mut Session,
     app: &str,

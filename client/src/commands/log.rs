@@ -1,5 +1,4 @@
-//! `log list` and `log view`: log groups by environment and release. A log group is one named log
-//! of a release, such as the output of a service or its autoscaling decisions.
+//! `log list` and `log view`: log groups by environment and release.
 
 mod read;
 mod settings;

@@ -1,5 +1,4 @@
-//! `fleet ps`: lists, shows and stops frontends and jobs (processes that run once, for `fleet run`
-//! or a timer).
+//! `fleet ps`: lists, shows and stops frontends and jobs.
 
 use std::time::Duration;
 

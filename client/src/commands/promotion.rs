@@ -1,5 +1,5 @@
-//! Starts a promotion (the gradual rollout of a release) and prints its progress, for `releases
-//! promote`, `releases rollback`, `deploy` and `env set --promote`.
+//! Starts a promotion and prints its progress, for `releases promote`, `releases rollback`,
+//! `deploy` and `env set --promote`.
 
 use fleet_proto::v1::releases_client::ReleasesClient;
 use fleet_proto::v1::{Environment, PromoteRequest, Receipt};

@@ -1,5 +1,4 @@
-//! `releases`: the releases of one environment. A release is a build with environment variables. To
-//! promote a release is to deploy it, so that it replaces the active one.
+//! `releases`: the releases of one environment.
 
 use fleet_proto::v1::releases_client::ReleasesClient;
 use fleet_proto::v1::{

@@ -1,4 +1,4 @@
-//! `resources`: the databases and caches of an environment.
+//! `resources`: the resources of an environment.
 
 mod data;
 pub(super) mod database;

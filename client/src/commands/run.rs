@@ -1,5 +1,4 @@
-//! `fleet run` starts a job, a process that runs one command of a release to completion. `fleet
-//! attach` connects to a running one.
+//! `fleet run` starts a job, and `fleet attach` connects to a running one.
 //!
 //! An exec session is the connection to the streams of a job; [`Session`] is the state of this
 //! `fleet` command.

@@ -1,4 +1,4 @@
-//! `timers`: scheduled commands and their runs. A job is the process that executes a run.
+//! `timers`: the timers of an environment and their runs.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Uploads artefacts (source archives and image layers), and shows the progress.
+//! Uploads artefacts, and shows the progress.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Resumable uploads of artefacts, the files of a build, such as its source archive.
+//! Resumable uploads of artefacts.
 //!
 //! An artefact is named by its digest, so an upload is idempotent. A node that has the first part
 //! receives only the rest, both after a broken connection and after a restart of `fleet`.

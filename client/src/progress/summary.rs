@@ -1,6 +1,5 @@
-//! Summarises a promotion (the rolling update to a release) in a few lines: the releases, the
-//! services, the guard period and the URL. During the guard period, a failure of the new release
-//! causes an automatic rollback.
+//! Summarises a promotion in a few lines: the releases, the services, the guard period and the URL.
+//! During the guard period, a failure of the new release causes an automatic rollback.
 
 use fleet_proto::v1::{
     ProgressLine, ProgressOutcome, RolloutProgress, ServiceProgress, WaitTarget,

@@ -2,7 +2,7 @@
 //! after the loss of the quorum).
 //!
 //! `index` is the Raft log index of the cluster's state, and `state_hash` is the hash of that
-//! state. Artefacts are the stored files of builds.
+//! state.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The ports of balancers. A balancer forwards public TCP or UDP ports to a service.
+//! The ports of balancers.
 
 use fleet_proto::v1::BalancerPort;
 use serde::Serialize;

@@ -13,7 +13,7 @@ pub(crate) struct DiskUsageView {
     data_dir: String,
     total_bytes: u64,
     free_bytes: u64,
-    /// The free space that artefacts (archives of app code) and images may not use.
+    /// The free space that artefacts and images may not use.
     reserve_bytes: u64,
     bytes_by_kind: BTreeMap<String, u64>,
 }

@@ -156,8 +156,7 @@ fn describe_adds_rows_for_unusual_states() {
     description.releases[1].status = LoadedStatus::Failed.into();
     description.releases[1].reason =
         "frontend 12 exited with status 1:\npanic\x1b[31m: no database".to_owned();
-    // Sample text. A route generation is a version of the route table. When the lease (heartbeat
-    // timeout) of a node ends, the node counts as lost.
+    // Sample text. When the lease of a node ends, the node counts as lost.
     description.waiting = vec![Waiting {
         text: "node 3 has not acknowledged route generation 12".to_owned(),
         since: at("2015-06-09 02:49:21Z"),

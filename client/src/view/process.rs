@@ -30,7 +30,7 @@ pub(crate) struct ProcessView {
     /// The requested CPU and, below, memory; 0 if there is no request.
     cpu_millicores: u32,
     memory_bytes: u64,
-    /// Set for a job (a one-off or scheduled command); `None` for a frontend.
+    /// Set for a job; `None` for a frontend.
     #[serde(skip_serializing_if = "Option::is_none")]
     job: Option<JobView>,
 }

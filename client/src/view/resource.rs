@@ -1,4 +1,4 @@
-//! Resources: the databases and caches of an environment. No view contains a password.
+//! The output for the resources of an environment. No view contains a password.
 
 use fleet_proto::v1::{Resource, ResourceStatus};
 use indicatif::HumanBytes;

@@ -1,4 +1,4 @@
-//! Snapshots of resources (servers, such as databases, that fleet runs for an app) and volumes.
+//! Snapshots of resources and volumes.
 
 use fleet_proto::v1::{Snapshot, SnapshotPart, SnapshotSchedule, SnapshotType};
 use indicatif::HumanBytes;

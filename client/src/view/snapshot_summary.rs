@@ -1,5 +1,5 @@
-//! The last snapshot of a resource (such as a database) or volume, and the data that is missing
-//! after a node loss or a restore, for `env describe`.
+//! The last snapshot of a resource or volume, and the data that is missing after a node loss or a
+//! restore, for `env describe`.
 
 use fleet_proto::v1::SnapshotSummary;
 use serde::Serialize;

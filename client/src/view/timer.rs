@@ -1,5 +1,4 @@
-//! Timers (the cron jobs of a manifest) and their runs. A run starts one or more jobs, each of
-//! which executes the command once.
+//! Timers and their runs.
 
 use fleet_proto::v1::{Timer, TimerRun};
 use serde::Serialize;

@@ -1,5 +1,4 @@
-//! Whitelists (the client networks that may reach an environment), and the request limits of
-//! environments.
+//! Whitelists, and the request limits of environments.
 
 use fleet_proto::v1::{RequestLimit, Whitelist};
 use serde::Serialize;

@@ -1,5 +1,4 @@
-//! Whitelists (named lists of the client networks that may reach an environment) and request
-//! limits.
+//! Whitelists and request limits.
 
 use fleet_client::Exit;
 use fleet_proto::v1::{RequestLimit, RequestRate};

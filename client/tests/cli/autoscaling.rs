@@ -1,6 +1,4 @@
 //! Autoscaling settings and the log of autoscaling decisions.
-//!
-//! A log group is a named log of a release; `autoscaling-logs` is the one with these decisions.
 
 use fleet_client::Exit;
 use fleet_proto::v1::set_autoscaling_request::Change;

@@ -1,7 +1,6 @@
 //! Selecting the cluster by flags, variables, the contexts file or the local daemon.
 //!
-//! A context is the saved address and credentials of a cluster. `-r` is short for `--rack`, which
-//! selects a context, and `racks` is an alias of `context list`.
+//! `-r` is short for `--rack`, which selects a context, and `racks` is an alias of `context list`.
 
 use std::os::unix::fs::PermissionsExt as _;
 

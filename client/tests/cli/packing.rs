@@ -1,5 +1,4 @@
-//! The content of artefacts (the tar archives of source files that the client uploads), and the
-//! problems that are reported before the upload.
+//! The content of artefacts, and the problems that are reported before the upload.
 //!
 //! A context is the build context of a service. `Project::script` returns the responses and the
 //! recorded requests of the fake cluster.

@@ -1,6 +1,5 @@
-//! `fleet resources` and `fleet database`. A resource is a server, such as a database, that fleet
-//! runs for an app. The commands that need such a server to be running are tested in
-//! `cluster-tests`.
+//! `fleet resources` and `fleet database`. The commands that need a resource to be running are
+//! tested in `cluster-tests`.
 
 use std::fmt::Write as _;
 

@@ -20,7 +20,7 @@ use crate::session::Session;
 /// stop, 30 s for a new ingress to become ready, and the time to read a large Raft state.
 const NODE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Raises the format level: the version of the stored and replicated data that the cluster writes.
+/// Raises the format level.
 pub(super) async fn finish(session: &mut Session) -> Result {
     let response = session.write(ClusterClient::upgrade, UpgradeClusterRequest {});
     let level = response.await?.format_level;

@@ -1,5 +1,4 @@
-//! Connects the standard streams and signals of this process to a session: a command that runs in
-//! the cluster.
+//! Connects the standard streams and signals of this process to an exec session.
 
 use std::io::{self, Read, Write as _};
 use std::time::Duration;

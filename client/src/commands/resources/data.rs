@@ -1,6 +1,6 @@
-//! `resources console`, `export` and `import`. A resource is a database or cache that fleet runs.
-//! Each subcommand runs the database's client program where its server runs, as `fleet exec` does.
-//! The user therefore needs no local client program, and its version always matches the server's.
+//! `resources console`, `export` and `import`. Each subcommand runs the database's client program
+//! where its server runs, as `fleet exec` does. The user therefore needs no local client program,
+//! and its version always matches the server's.
 
 use std::fs::File;
 use std::io::{self, Read, Write};

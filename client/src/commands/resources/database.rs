@@ -1,6 +1,6 @@
-//! `database`: commands for an environment's SQL resource, a database server that the manifest
-//! declares and fleet runs. They come from Anchor Fleet, another platform whose commands fleet
-//! accepts. There an environment has one SQL server, so the commands need not name it.
+//! `database`: commands for an environment's SQL resource. They come from Anchor Fleet, another
+//! platform whose commands fleet accepts. There an environment has one SQL server, so the commands
+//! need not name it.
 
 use fleet_proto::v1::Resource;
 

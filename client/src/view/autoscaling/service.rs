@@ -1,5 +1,4 @@
-//! The autoscaling state of one service: counts, signals (load measurements such as CPU usage),
-//! history and the next expected action.
+//! The autoscaling state of one service: counts, signals, history and the next expected action.
 
 use fleet_proto::v1::{
     AutoscalingDecision, AutoscalingPoint, AutoscalingSignal, ScaledService, SignalAim,

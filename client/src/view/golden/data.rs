@@ -1,7 +1,5 @@
-//! Compares the output for resources (databases and caches), volumes and their snapshots with
-//! stored text (`assert_snapshot!`).
-//!
-//! A clone is an environment that starts with a copy of another one's data.
+//! Compares the output for resources, volumes and their snapshots with stored text
+//! (`assert_snapshot!`).
 
 use fleet_proto::v1::*;
 use insta::assert_snapshot;

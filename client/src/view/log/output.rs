@@ -1,4 +1,4 @@
-//! One log line of a frontend, a build, or a job (a process of `fleet run` or a timer).
+//! One log line of a frontend, a build, or a job.
 
 use std::sync::LazyLock;
 

@@ -1,7 +1,6 @@
 //! Blobs and builds of the fake node.
 //!
-//! A blob is an uploaded file, identified by its SHA-256. `script` holds the responses and errors
-//! that a test has prepared, and records the requests.
+//! `script` holds the responses and errors that a test has prepared, and records the requests.
 
 use fleet_proto::v1::*;
 use tonic::{Request, Response, Status, Streaming};

@@ -1,5 +1,4 @@
-//! The resources (databases and other backing services of an app) that the fake node reports. The
-//! environment `qa` has a second SQL resource.
+//! The resources that the fake node reports. The environment `qa` has a second SQL resource.
 
 use fleet_proto::v1::*;
 use tonic::{Request, Response, Status};

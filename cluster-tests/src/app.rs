@@ -1,7 +1,6 @@
 //! The app that scenarios and the demo deploy: `examples/shop`, in a Git repository of its own.
 //!
-//! The app has the services `www` and `admin`. A release is *loaded* when its frontends run, and
-//! *active* when it also receives the traffic.
+//! The app has the services `www` and `admin`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

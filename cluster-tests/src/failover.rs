@@ -59,8 +59,8 @@ impl std::fmt::Display for FailoverTimes {
     }
 }
 
-/// Kills the leader's control process, which runs Raft. Waits until the cluster has recovered, and
-/// returns the time to the first acknowledged write.
+/// Kills the leader's control process. Waits until the cluster has recovered, and returns the time
+/// to the first acknowledged write.
 pub async fn fleet(cluster: &Cluster, trial: usize) -> Result<Duration> {
     let leader = cluster.wait_until_ready().await?;
     let apis = cluster.apis()?;

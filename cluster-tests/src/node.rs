@@ -1,8 +1,4 @@
 //! One node: a data directory, ports and a daemon.
-//!
-//! The harness starts only the *agent*, the main process of `fleetd`. The agent starts the
-//! *supervisor*, which is the parent of the control process (Raft member and API server), the
-//! ingress and the frontends.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;

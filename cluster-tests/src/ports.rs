@@ -55,7 +55,7 @@ impl PortBlock {
         bail!("all {blocks} port blocks between {FIRST_PORT} and {PORT_LIMIT} are in use")
     }
 
-    /// Returns the API address of the control process, the node's Raft member.
+    /// Returns the API address of the control process.
     pub fn api(&self) -> SocketAddr {
         local(self.base)
     }

@@ -1,6 +1,5 @@
-//! Formats the results of a campaign (all simulation runs) as Markdown. A trace is a pattern of
-//! load over time, a contender is an autoscaler, and the oracle is an autoscaler that knows the
-//! future load.
+//! Formats the results of a campaign as Markdown. A trace is a pattern of load over time, and the
+//! oracle is an autoscaler that knows the future load.
 
 pub mod goals;
 pub mod plot;

@@ -1,6 +1,6 @@
-//! Checks the results in docs/reference/autoscaling.md and the goals for fleet's `target` autoscaling policy.
-//! It is compared with the Kubernetes HPA and the Knative KPA by instance-hours (cost) and by the
-//! minutes in which the latency goal was missed.
+//! Checks the results in docs/reference/autoscaling.md and the goals for fleet's `target`
+//! autoscaling policy. It is compared with the Kubernetes HPA and the Knative KPA by instance-hours
+//! (cost) and by the minutes in which the latency goal was missed.
 //!
 //! The parameters of `target` were tuned on the seeds 1, 2 and 3; these tests use other seeds.
 //! `UPDATE_DOCS=1` rewrites the table in the document.

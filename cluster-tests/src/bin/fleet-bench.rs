@@ -1,6 +1,5 @@
 //! `./dev bench` measures the CPU time per request of the ingress and of the installed proxies, the
-//! latency of commands, and the cost of planning (one pass in which the leader decides which
-//! frontends to start and stop). Subcommands:
+//! latency of commands, and the cost of planning. Subcommands:
 //!
 //! - `planning`: only the cost of planning.
 //! - `failover [TRIALS]`: the time to recover from the loss of the leader, compared with etcd.

@@ -2,8 +2,7 @@
 //! load. Meanwhile it kills processes and doubles the load to show autoscaling. Then it deploys an
 //! app with a Dockerfile. It prints the result of each step, and fails if any request failed.
 //!
-//! *The load* is the demo's requests, but to *load* a release is to start its frontends without
-//! traffic. To *activate* it is to switch the traffic to it.
+//! *The load* is the demo's requests, and is unrelated to loading a release.
 
 #![allow(clippy::print_stdout, reason = "the output is the result")]
 
@@ -34,8 +33,7 @@ const RATE: u32 = 200;
 /// The minimum number of requests that the demo sends.
 const REQUESTS: usize = 10_000;
 
-/// The processes that must keep running when the agent of their node (the main `fleetd` process) is
-/// killed.
+/// The processes that must keep running when the agent of their node is killed.
 const SURVIVORS: [Role; 4] = [
     Role::Supervisor,
     Role::Control,

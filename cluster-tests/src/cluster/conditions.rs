@@ -50,9 +50,8 @@ impl Cluster {
                         node.raft_role()
                     );
                 }
-                // Also queries each control process, which runs Raft and the API: `Ready` describes
-                // only the agent (the main fleetd process), and the control process may still be
-                // restarting.
+                // Also queries each control process: `Ready` describes only the agent, and the
+                // control process may still be restarting.
                 for (index, node) in self.nodes.iter().enumerate() {
                     let response = self.api(index)?.status().await;
                     response.with_context(|| format!("getting the status of {}", node.name))?;
@@ -117,7 +116,7 @@ impl Cluster {
         .await
     }
 
-    /// Waits until `release` is active and no rollout (switch between releases) is in progress.
+    /// Waits until `release` is active and no rollout is in progress.
     pub async fn wait_until_active(
         &self,
         app: &str,

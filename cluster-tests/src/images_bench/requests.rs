@@ -88,8 +88,8 @@ fn extract_nginx(app: &Project) -> Result<()> {
 
 /// Returns the CPU microseconds per request.
 async fn cost(app: &Project, service: &str, ingress: &Node, worker: &Node) -> Result<f64> {
-    // `f-` selects the cgroups of all frontends, including the keeper (`fleetd keep`, the process
-    // that runs a container). The frontend of the other service is idle and adds nothing.
+    // `f-` selects the cgroups of all frontends, including the keeper. The frontend of the other
+    // service is idle and adds nothing.
     let cpu_used = || anyhow::Ok(cpu_time(ingress, "ingress")? + cpu_time(worker, "f-")?);
     let (host, before) = (app.host(service), cpu_used()?);
     let history = workload::burst(ingress.http(), &host, "/", CONNECTIONS, REQUESTS).await;

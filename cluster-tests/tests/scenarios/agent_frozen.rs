@@ -1,7 +1,6 @@
 //! A node's agent is frozen with SIGSTOP, which stops the node's heartbeats. The node runs `clock`,
-//! a singleton: a service that must never run twice. The supervisor (the parent process of the
-//! frontends) stops `clock` before a replacement starts elsewhere, and the agent does not start it
-//! again when it resumes.
+//! a singleton. The supervisor stops `clock` before a replacement starts elsewhere, and the agent
+//! does not start it again when it resumes.
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::Shop;

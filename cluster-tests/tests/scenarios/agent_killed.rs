@@ -1,6 +1,5 @@
-//! A node's agent (the main process of `fleetd`) is killed under load. The control process, the
-//! ingress, the frontends and their parent, the supervisor, keep running with the same pids. The
-//! next agent adopts them (manages them without a restart), and no request fails.
+//! A node's agent is killed under load. The control process, the ingress, the frontends and the
+//! supervisor keep running with the same pids. The next agent adopts them, and no request fails.
 
 use anyhow::Result;
 use fleet_cluster_tests::app::{self, Shop};

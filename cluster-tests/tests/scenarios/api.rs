@@ -1,4 +1,5 @@
-//! The examples of docs/reference/api.md, and errors as the gRPC libraries of Python and Go read them.
+//! The examples of docs/reference/api.md, and errors as the gRPC libraries of Python and Go read
+//! them.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

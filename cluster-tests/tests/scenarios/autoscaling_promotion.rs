@@ -1,6 +1,5 @@
-//! A release is promoted (deployed with a rolling update) while the load grows. The rollout and the
-//! autoscaler do not interfere, the number of frontends stays within its bounds, and no request
-//! fails.
+//! A release is promoted while the load grows. The rollout and the autoscaler do not interfere, the
+//! number of frontends stays within its bounds, and no request fails.
 
 use std::time::Instant;
 

@@ -1,7 +1,6 @@
 //! A running cluster with 1,000 releases is backed up and restored in a new data directory. The
-//! state has the same hash, the frontends start from the artefacts (build outputs) in the backup,
-//! and a damaged or truncated file is refused. After a restore without artefacts, no build is shown
-//! as available.
+//! state has the same hash, the frontends start from the artefacts in the backup, and a damaged or
+//! truncated file is refused. After a restore without artefacts, no build is shown as available.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
@@ -65,7 +64,7 @@ async fn check_restore_with_artefacts(
     let restored_releases = self::releases(&api).await?;
     ensure!(restored_releases == releases, "the releases differ");
     let status = api.status().await?;
-    // `generation` is the log epoch: the number of restores and recoveries that began a new log.
+    // `generation` is the log epoch.
     ensure!(status.generation == 1, "{status:?}");
     ensure!(status.snapshot_index >= backup.index, "{status:?}");
     // The restored node gets an id that no node of the old cluster can have had.

@@ -1,6 +1,6 @@
-//! Promotions (rolling updates) to releases that are broken in eight ways. Each is refused or
-//! rolled back with a specific error, and the environment returns to its previous state. No request
-//! fails, unless the fault appears only after the release has taken over.
+//! Promotions to releases that are broken in eight ways. Each is refused or rolled back with a
+//! specific error, and the environment returns to its previous state. No request fails, unless the
+//! fault appears only after the release has taken over.
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};

@@ -86,7 +86,7 @@ async fn the_output_of_a_build_command_is_served() -> Result<()> {
     cluster.end()
 }
 
-/// Kills each node's agent (main `fleetd` process). The build command must run exactly once.
+/// Kills each node's agent. The build command must run exactly once.
 async fn kill_agents_during_build(cluster: &mut Cluster, sources: &std::path::Path) -> Result<()> {
     // The build waits until the test creates this file. /dev/shm is the only directory that both
     // the test and a build command can see.

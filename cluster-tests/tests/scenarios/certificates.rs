@@ -340,8 +340,7 @@ async fn an_ingress_starts_with_its_certificates(
     let client = Client::trusting_pem(&[&server_certificate.pem])?;
     let node = &cluster.nodes[1];
     let killed = faults::kill(node, Role::Ingress).await?;
-    // The connection waits in the backlog of the listening socket, which the ingress's parent
-    // process (the supervisor) keeps open.
+    // The connection waits in the backlog of the listening socket, which the supervisor keeps open.
     let (status, _) = client
         .get(node.https(), &app::host("www"), app::VERSION_PAGE)
         .await?;

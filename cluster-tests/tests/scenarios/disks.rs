@@ -73,8 +73,7 @@ async fn fill_and_free(cluster: &Cluster, shop: &mut Shop) -> Result<()> {
     let node = &cluster.nodes[leader];
     let survivors = [node.process(Role::Supervisor)?, node.process(Role::Agent)?];
     let mut fillers = vec![fill_until_ballast_is_released(node).await?, fill(node)?];
-    // Also fills the log file of the supervisor (the parent of the node's frontends, control
-    // process and ingress), whose last page still has free space.
+    // Also fills the log file of the supervisor, whose last page still has free space.
     append_until_full(
         &File::options()
             .append(true)

@@ -42,7 +42,8 @@ const MIN_BASELINE: Duration = Duration::from_millis(10);
 /// Replaces [`MIN_BASELINE`] in the short run, which has two rounds instead of nine. On a shared
 /// machine, a p99 of 70 ms has been measured without any attack.
 const SHORT_MIN_BASELINE: Duration = Duration::from_millis(500);
-/// The maximum memory growth of the ingress per attack, and per idle connection (docs/reference/ingress.md).
+/// The maximum memory growth of the ingress per attack, and per idle connection
+/// (docs/reference/ingress.md).
 const GROWTH_MIB: f64 = 96.0;
 const IDLE_KIB: f64 = 24.0;
 /// The maximum memory growth between the first and the last round of the long run.

@@ -1,7 +1,6 @@
 //! `activate --wait` returns only after every live ingress has confirmed the new routes. While one
-//! ingress is frozen (its process is suspended), the command waits and names its node. After it has
-//! returned, the old release serves no request. `deploy` stops waiting for an ingress that stays
-//! frozen, and warns about it.
+//! ingress is frozen, the command waits and names its node. After it has returned, the old release
+//! serves no request. `deploy` stops waiting for an ingress that stays frozen, and warns about it.
 
 use std::time::Instant;
 

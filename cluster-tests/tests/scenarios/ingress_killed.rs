@@ -1,6 +1,5 @@
 //! Ingresses are killed under load. New connections wait in the backlog of the listening socket,
-//! which the ingress's parent (the supervisor) keeps open, so only requests inside the killed
-//! process may fail.
+//! which the supervisor keeps open, so only requests inside the killed process may fail.
 //!
 //! Each of the three ingresses is killed once. With `FLEET_LONG=1` each is killed four times, and
 //! the median recovery time must be below one second.

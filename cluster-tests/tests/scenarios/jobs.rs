@@ -1,7 +1,6 @@
 //! `fleet run`, `fleet attach` and `fleet ps`.
 //!
-//! A *job* is a one-off process that `fleet run` starts with the code and the variables of a
-//! service. Jobs and frontends share one sequence of numbers, as in `web-1` and `task-2`.
+//! Jobs and frontends share one sequence of numbers, as in `web-1` and `task-2`.
 
 use std::process::Stdio;
 

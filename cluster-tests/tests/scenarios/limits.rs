@@ -1,7 +1,5 @@
 //! One node at its limits: variables, user ids, large reports, and with `FLEET_LONG=1` 1,000
 //! frontends.
-//!
-//! The agent is a node's main `fleetd` process. The supervisor is the parent of the frontends.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

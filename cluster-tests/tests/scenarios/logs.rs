@@ -185,7 +185,6 @@ async fn logs_have_groups_are_forwarded_and_outlive_their_release() -> Result<()
     until_printed(&cli, "log view prod active build", "Z compiled", 1).await?;
     until_printed(&cli, "log view prod active www", "compiled", 0).await?;
     until_printed(&cli, "logs --until 1h", "\n", 0).await?;
-    // A group is the log of one service, of the build, or of autoscaling.
     let list = until_printed(&cli, "log list prod active -o json", "www", 1).await?;
     let list: Vec<Value> = serde_json::from_str(&list.stdout)?;
     let groups: Vec<_> = list.iter().map(|row| &row["group"]).collect();

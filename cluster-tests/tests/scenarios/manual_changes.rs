@@ -1,5 +1,5 @@
-//! Manual changes to a running release: a restart, scaling, more memory, and a cancelled promotion
-//! (the deploy of a new release). No request fails.
+//! Manual changes to a running release: a restart, scaling, more memory, and a cancelled promotion.
+//! No request fails.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! The agent (a node's main daemon) restarts with other public ports. The ingress moves to them,
-//! connections to the old ports are refused, and the frontends keep running.
+//! The agent restarts with other public ports. The ingress moves to them, connections to the old
+//! ports are refused, and the frontends keep running.
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;

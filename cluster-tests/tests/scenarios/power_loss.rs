@@ -1,6 +1,6 @@
-//! All nodes lose power at once, and afterwards no control process (a node's Raft member and API
-//! server) can start. The frontends start anyway, at the addresses in the ingresses' stored route
-//! tables. When the control processes start, they leave these frontends running.
+//! All nodes lose power at once, and afterwards no control process can start. The frontends start
+//! anyway, at the addresses in the ingresses' stored route tables. When the control processes
+//! start, they leave these frontends running.
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;

@@ -1,7 +1,6 @@
-//! The leader's control process (its Raft member), an agent (the main process of `fleetd`) or the
-//! `fleet` command is killed at five points of a promotion (a rolling update). The promotion
-//! completes, enough frontends stay healthy, not too many exist at once, and no request fails.
-//! A killed `fleet` command is run again, and must end with `OK`.
+//! The leader's control process, an agent or the `fleet` command is killed at five points of a
+//! promotion. The promotion completes, enough frontends stay healthy, not too many exist at once,
+//! and no request fails. A killed `fleet` command is run again, and must end with `OK`.
 //!
 //! The tests shorten the *guard period* to 3 s. It is the last step of a promotion, in which fleet
 //! watches the new release and rolls back if it fails.

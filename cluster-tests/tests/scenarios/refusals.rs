@@ -1,6 +1,4 @@
 //! Refused commands: their exit codes and the advice in their errors.
-//!
-//! A release is *loaded* when its frontends run, and *active* when it also receives the traffic.
 
 use anyhow::Result;
 use fleet_cluster_tests::app::{self, Shop};

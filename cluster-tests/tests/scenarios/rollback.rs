@@ -1,5 +1,5 @@
-//! A rollback to a release that is still loaded (its frontends run) only changes the routes: it
-//! makes one new route table, and no process starts.
+//! A rollback to a release that is still loaded only changes the routes: it makes one new route
+//! table, and no process starts.
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};

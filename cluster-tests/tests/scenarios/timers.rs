@@ -1,5 +1,5 @@
 //! Timers from a manifest and from crontabs, on real nodes whose clocks jump past the scheduled
-//! time. A timer runs a command on a cron schedule, and each run starts one or more jobs.
+//! time.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -1,6 +1,6 @@
-//! Two of three control processes (the Raft members) are frozen with SIGSTOP. Every ingress keeps
-//! serving. Once the loss of the quorum is detected, commands are refused as unavailable within two
-//! seconds. They work again when one process resumes.
+//! Two of three control processes are frozen with SIGSTOP. Every ingress keeps serving. Once the
+//! loss of the quorum is detected, commands are refused as unavailable within two seconds. They
+//! work again when one process resumes.
 
 use std::time::{Duration, Instant};
 

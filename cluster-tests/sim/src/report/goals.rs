@@ -1,7 +1,6 @@
 //! The goals for fleet's `target` autoscaling policy, relative to the Kubernetes HPA and the
 //! Knative KPA, and whether a simulation reaches them. A minute is "missed" if it violates the
-//! latency goal. A trace is one simulated load pattern. An autoscaler's set point is the
-//! utilisation that it tries to keep.
+//! latency goal. An autoscaler's set point is the utilisation that it tries to keep.
 
 use std::fmt::Write as _;
 

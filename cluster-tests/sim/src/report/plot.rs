@@ -1,5 +1,5 @@
-//! Plots a trace (a simulated request rate over time): the load, the numbers of frontends, and the
-//! minutes in which each autoscaler missed the latency goal or requests were refused.
+//! Plots a trace: the load, the numbers of frontends, and the minutes in which each autoscaler
+//! missed the latency goal or requests were refused.
 //!
 //! A campaign holds the results of all autoscalers for all traces and random seeds. The SVG is
 //! generated without a library, so that the same campaign produces the same bytes.

@@ -1,14 +1,13 @@
 //! Fleet's autoscaler: the store of load measurements (signals) and the decision function that the
 //! cluster's leader uses.
 //!
-//! Only the callers are simulated. Samples have the form that a node's daemon (its agent) sends,
-//! and the result is what the leader commits. The state contains only what the signals need: the
-//! frontends and the autoscaled release. Time is in milliseconds and starts at a fixed date,
-//! because a real leader never starts at time zero.
+//! Only the callers are simulated. Samples have the form that an agent sends, and the result is
+//! what the leader commits. The state contains only what the signals need: the frontends and the
+//! autoscaled release. Time is in milliseconds and starts at a fixed date, because a real leader
+//! never starts at time zero.
 //!
-//! A *loaded* release is one whose frontends run in an environment. A *slot* is the number of a
-//! frontend within its service. [`Coverage`] describes how complete the reports are, and [`Blockers`]
-//! are conditions that block scaling regardless of the load.
+//! [`Coverage`] describes how complete the reports are, and [`Blockers`] are conditions that block
+//! scaling regardless of the load.
 
 use std::sync::Arc;
 

@@ -1,6 +1,5 @@
-//! Samples the frontends once per second, and injects the faults (missing, stale or invalid
-//! samples) that the trace (the simulated load scenario) prescribes. A `Member` is a simulated
-//! frontend, and `now` is the second of the simulation.
+//! Samples the frontends once per second, and injects the faults that the trace prescribes. A
+//! `Member` is a simulated frontend, and `now` is the second of the simulation.
 
 use std::collections::BTreeMap;
 

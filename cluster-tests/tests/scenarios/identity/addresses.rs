@@ -83,8 +83,8 @@ async fn the_only_control_node_and_an_ingress_node_change_their_addresses() -> R
     cluster.end()
 }
 
-/// Restarts the agents (main daemons) of `nodes` with the address `127.0.0.<host>`, and waits until
-/// their old control processes have exited. The ports of the ingresses stay open.
+/// Restarts the agents of `nodes` with the address `127.0.0.<host>`, and waits until their old
+/// control processes have exited. The ports of the ingresses stay open.
 async fn relocate(cluster: &mut Cluster, nodes: &[usize], host: u8) -> Result<()> {
     let mut controls = Vec::new();
     for &index in nodes {

@@ -68,8 +68,7 @@ fn services_share_a_build_with_arguments_and_secrets() -> Result<()> {
     })
 }
 
-/// Whether a blob (a file that the nodes store for builds, such as an image layer) contains `text`
-/// after decompression.
+/// Whether a blob contains `text` after decompression.
 fn is_in_a_blob(cluster: &Cluster, text: &str) -> Result<bool> {
     for path in images::blobs(&cluster.nodes) {
         let stored = std::fs::read(path)?;

@@ -1,5 +1,5 @@
-//! An app with PostgreSQL and Redis is deployed, migrated, cloned (copied with its data into a new
-//! environment) and rolled back. The Laravel and Rails examples run only with `FLEET_LONG=1`.
+//! An app with PostgreSQL and Redis is deployed, migrated, cloned and rolled back. The Laravel and
+//! Rails examples run only with `FLEET_LONG=1`.
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::cli::{Cli, REFUSED};

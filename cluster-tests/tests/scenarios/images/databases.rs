@@ -1,5 +1,4 @@
-//! An app with PostgreSQL and Redis as resources: servers that its manifest declares and fleet
-//! runs.
+//! An app with PostgreSQL and Redis as resources.
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;

@@ -1,8 +1,7 @@
 //! The `fleet resources` and `fleet database` commands work with PostgreSQL, Redis, MariaDB and
 //! Memcached, whether these run from container images or from packages installed on the node.
 //!
-//! A resource is a database or cache that the manifest declares and fleet runs. `fleet exec`
-//! reaches the resource `main` as `resource-main`.
+//! `fleet exec` reaches the resource `main` as `resource-main`.
 
 use std::process::Command;
 

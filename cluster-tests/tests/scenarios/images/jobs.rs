@@ -1,4 +1,4 @@
-//! `fleet run`, which starts a job (a one-off process), for a service with a container image.
+//! `fleet run` for a service with a container image.
 
 use anyhow::Result;
 use fleet_cluster_tests::cluster::Cluster;

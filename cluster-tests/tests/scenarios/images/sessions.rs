@@ -1,4 +1,4 @@
-//! `fleet exec`, `cp`, `proxy` and `run` with a container. A job is the process of `fleet run`.
+//! `fleet exec`, `cp`, `proxy` and `run` with a container.
 
 use std::fs;
 

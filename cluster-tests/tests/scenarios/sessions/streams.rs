@@ -1,6 +1,5 @@
 //! Data that is piped through `cat` in `fleet exec` arrives unchanged, also when fleet's own
-//! processes are killed: the control process (the Raft member), the agent (the main process of
-//! `fleetd`) and the supervisor (the parent of the node's long-running processes).
+//! processes are killed: the control process, the agent and the supervisor.
 
 use std::ops::Range;
 use std::process::Stdio;

@@ -124,8 +124,7 @@ async fn a_node_with_another_ca_cannot_connect(address: SocketAddr) -> Result<()
     Ok(())
 }
 
-/// A worker's certificate allows it only to open its own session, the stream on which it receives
-/// its assignments.
+/// A worker's certificate allows it only to open its own session.
 async fn a_worker_can_open_only_its_own_session(address: SocketAddr, node: &Node) -> Result<()> {
     let mut caller = Caller::node(address, NodeIdentity::read(node)?.credentials()?).await?;
     let id = caller.node;

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use fleet_model::{
     Command, Entry, State, Time,
+    app::autoscaling::Limits,
+    cluster::node::Role,
     command::{NewBuild, Registration, Report},
-    environment::Limits,
-    frontend::{Desired, Phase},
     ids::{AppName, Digest, EnvironmentKey, EnvironmentName, NodeId, ServiceName},
     manifest::{Manifest, Run, Scale, Service},
-    node::Role,
     plan::{IngressObservation, Observations, plan},
+    process::frontend::{Desired, Phase},
 };
 
 const NODES: u64 = 20;

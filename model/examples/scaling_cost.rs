@@ -7,16 +7,17 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use fleet_model::{
     Command, Entry, State, Time,
+    app::autoscaling::Limits,
+    app::environment::LoadedStatus,
+    cluster::node::Role,
     command::{NewBuild, Registration},
-    environment::{Limits, LoadedStatus},
-    frontend::{Desired, Frontend, Observed, Phase},
     ids::{
         AppName, Digest, EnvironmentKey, EnvironmentName, FrontendId, LoadedKey, NodeId,
         ServiceName,
     },
     manifest::{Manifest, Run, Service, Targets},
-    node::Role,
     plan::{IngressObservation, Observations, plan},
+    process::frontend::{Desired, Frontend, Observed, Phase},
     scaling::{FrontendTraffic, FrontendUsage, Signals},
     time::Millis,
 };

@@ -1,12 +1,19 @@
 //! Apps.
 
+pub mod autoscaling;
+pub mod environment;
+pub mod logs;
+pub mod release;
+pub mod rollout;
+pub mod timer;
+
 use fleet_wire::Wire;
 use imbl::OrdMap;
 
 use crate::{
     Time,
+    data::sql_script::SqlScript,
     ids::{AppName, EnvironmentName},
-    sql_script::SqlScript,
 };
 
 /// An application. It is created with the environment `prod`.

@@ -2,6 +2,9 @@
 //! Its build step is the work that a worker does to produce them: it builds or pulls the images and
 //! runs the build commands.
 
+pub mod git;
+pub mod image;
+
 use std::sync::Arc;
 
 use fleet_wire::Wire;
@@ -9,8 +12,8 @@ use imbl::OrdSet;
 
 use crate::{
     Time,
+    build::image::{BuildImage, Image, ImageSource},
     ids::{AppName, BuildId, Digest, NodeId, ServiceName},
-    image::{BuildImage, Image, ImageSource},
     manifest::Manifest,
     time::Millis,
 };

@@ -2,23 +2,25 @@
 
 mod resources;
 mod snapshots;
+mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     State,
-    access::{MAX_RULES, MAX_WHITELISTS, Whitelist},
-    acme::{MAX_ACCOUNTS, MAX_CONCURRENT_ORDERS, ORDERS_PER_WINDOW},
+    app::environment::LoadedStatus,
+    app::rollout::Phase,
+    app::timer::KEPT_SKIPPED,
+    build::git::MAX_BRANCHES,
     build::{BuildStatus, STEP_ATTEMPTS, STEPS_PER_NODE},
     builtin::{ALLOW_ALL, SELF_SIGNED},
-    certificate::{MAX_CERTIFICATES, TICKET_KEYS},
-    environment::LoadedStatus,
-    frontend::Desired,
-    git::MAX_BRANCHES,
     ids::{FrontendId, LoadedKey, NodeId},
-    job,
-    rollout::Phase,
-    timer,
+    process::frontend::Desired,
+    process::job,
+    rules::timers,
+    traffic::access::{MAX_RULES, MAX_WHITELISTS, Whitelist},
+    traffic::certificate::acme::{MAX_ACCOUNTS, MAX_CONCURRENT_ORDERS, ORDERS_PER_WINDOW},
+    traffic::certificate::{MAX_CERTIFICATES, TICKET_KEYS},
 };
 
 /// Returns a description of each violated invariant.
@@ -45,7 +47,7 @@ pub fn violations(state: &State) -> Vec<String> {
     certificates_are_consistent(state, &mut problems);
     whitelists_are_consistent(state, &mut problems);
     ssh_keys_are_consistent(state, &mut problems);
-    crate::volume::check::violations(state, &mut problems);
+    crate::check::volumes::violations(state, &mut problems);
     balancer_ports_are_unique(state, &mut problems);
     acme_is_consistent(state, &mut problems);
     problems
@@ -103,8 +105,8 @@ fn trust_is_consistent(state: &State, problems: &mut Vec<String>) {
 /// never run.
 fn timers_have_state(state: &State, problems: &mut Vec<String>) {
     for key in state.environments.keys() {
-        let defined = timer::active_release(state, key).map_or(0, |l| l.manifest.timers.len());
-        if timer::active(state, key).count() != defined {
+        let defined = timers::active_release(state, key).map_or(0, |l| l.manifest.timers.len());
+        if timers::active(state, key).count() != defined {
             problems.push(format!("a timer of {key} has no cursor"));
         }
     }
@@ -112,10 +114,7 @@ fn timers_have_state(state: &State, problems: &mut Vec<String>) {
         if !state.environments.contains_key(key) {
             problems.push(format!("{key} has timers and does not exist"));
         }
-        if timers
-            .values()
-            .any(|t| t.skipped.len() > timer::KEPT_SKIPPED)
-        {
+        if timers.values().any(|t| t.skipped.len() > KEPT_SKIPPED) {
             problems.push(format!("a timer of {key} keeps too many skipped runs"));
         }
     }
@@ -411,7 +410,7 @@ fn indexes_match_frontends(state: &State, problems: &mut Vec<String>) {
 
 /// Collections that grow over time are bounded.
 fn memory_is_bounded(state: &State, problems: &mut Vec<String>) {
-    if state.events.len() > crate::event::KEPT {
+    if state.events.len() > crate::cluster::event::KEPT {
         problems.push(format!("{} events are kept", state.events.len()));
     }
     if state.cached_responses.len() > crate::state::MAX_CACHED_RESPONSES
@@ -423,8 +422,8 @@ fn memory_is_bounded(state: &State, problems: &mut Vec<String>) {
         ));
     }
     let histories = state.loaded.values().flat_map(|loaded| &loaded.scaling);
-    let oversized =
-        histories.filter(|(_, history)| history.decisions.len() > crate::scaling::KEPT_DECISIONS);
+    let oversized = histories
+        .filter(|(_, history)| history.decisions.len() > crate::app::autoscaling::KEPT_DECISIONS);
     problems.extend(oversized.map(|(service, history)| {
         let count = history.decisions.len();
         format!("{count} decisions about {service} are kept")

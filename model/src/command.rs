@@ -21,6 +21,7 @@ mod config;
 mod domain;
 mod entry;
 mod environment;
+pub mod format;
 mod frontend;
 mod git;
 mod history;

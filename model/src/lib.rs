@@ -7,61 +7,39 @@
 //!
 //! The stored types carry their protobuf field numbers (`#[wire(N)]`, see [`fleet_wire`]). These
 //! define the format of the log, of Raft snapshots and of backups.
+//!
+//! Each module imports only those before it:
+//!
+//! | Layer | Modules |
+//! |---|---|
+//! | Values | `base`, [`manifest`] |
+//! | Stored records | [`cluster`], [`traffic`], [`build`], [`process`], [`data`], [`app`] |
+//! | All records together | [`state`] |
+//! | Rules that read the state | [`rules`], [`placement`], [`rollout`], [`route`], [`scaling`] |
+//! | Changes | [`command`], [`plan`] |
+//! | Views | [`status`], [`check`] |
 
-pub mod access;
-pub mod acme;
 pub mod app;
-pub mod assignment;
-pub mod backup;
-pub mod balance;
+mod base;
 pub mod build;
-pub mod builtin;
-pub mod certificate;
 pub mod check;
-pub mod cloning;
+pub mod cluster;
 pub mod command;
-pub mod environment;
-pub mod event;
-pub mod format;
-pub mod frontend;
-pub mod git;
-pub mod goal;
-pub mod health;
-pub mod ids;
-pub mod image;
-pub mod job;
-pub mod link;
-pub mod logs;
+pub mod data;
 pub mod manifest;
-pub mod mass_failure;
-pub mod network;
-pub mod node;
-mod outcome;
-pub mod overview;
+pub mod placement;
 pub mod plan;
-pub mod port;
-pub mod reference;
-pub mod registry;
-mod rejection;
-pub mod release;
-pub mod report;
-pub mod resource;
-pub mod restore;
-pub mod retention;
+pub mod process;
 pub mod rollout;
 pub mod route;
+pub mod rules;
 pub mod scaling;
-pub mod session;
-pub mod snapshot;
-pub mod sql_script;
-pub mod ssh;
 pub mod state;
 pub mod status;
-pub mod time;
-pub mod timer;
-pub mod trust;
-pub mod volume;
+pub mod traffic;
 
+pub use base::{builtin, ids, network, port, time};
+use base::{outcome, rejection};
 pub use command::{Command, Entry};
 pub use outcome::{Detail, Outcome};
 pub use rejection::Rejection;

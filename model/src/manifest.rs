@@ -17,15 +17,18 @@ mod ports;
 mod resource;
 mod run;
 mod scale;
+mod schedule;
 mod scheme;
 mod security;
 mod service;
-mod storage;
 mod timer;
 mod unsupported;
 mod variables;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 pub use self::{
     balancer::{Balancer, BalancerPort, MAX_BALANCER_PORTS},
@@ -39,7 +42,8 @@ pub use self::{
     ports::MAX_PORTS,
     resource::{Binding, Credential, MAX_RESOURCES, ResourceSpec},
     run::Run,
-    scale::{Resources, Scale, Targets},
+    scale::{Compute, Scale, Targets},
+    schedule::{InvalidSchedule, Schedule},
     scheme::{Port, Scheme},
     security::SecurityContext,
     service::{
@@ -49,8 +53,12 @@ pub use self::{
     timer::{Concurrency, MAX_TIMERS, Parallelism, Timer},
 };
 use fleet_wire::{Wire, with};
+use imbl::OrdMap;
 
 use crate::ids::{BalancerName, ResourceName, ServiceName, TimerName};
+
+/// Variables by name. The map is ordered, so all data derived from it is deterministic.
+pub type Variables = OrdMap<Arc<str>, Arc<str>>;
 
 /// The manifest of a build: its original text and the keys that this version supports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]

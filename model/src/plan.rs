@@ -16,9 +16,8 @@ pub mod builds;
 mod certificates;
 pub mod clock;
 mod cloning;
-pub mod copies;
+mod copies;
 mod disks;
-pub mod drain;
 mod git;
 mod guard;
 pub mod ingress;
@@ -27,21 +26,18 @@ pub mod lease;
 pub mod loading;
 mod mass_failure;
 pub mod membership;
-pub mod placement;
 mod prerequisites;
 mod promotion;
 pub mod resources;
-pub mod rolling;
 pub mod rollout;
-mod scaling;
+pub mod scaling;
 pub mod slots;
 mod snapshots;
-pub mod standby;
+mod starting;
 mod timers;
 pub mod transfers;
 mod trust;
 mod waits;
-pub mod warm_up;
 pub mod withdrawal;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,9 +46,9 @@ pub use self::guard::{ResponseCounts, Responses};
 use crate::{
     State, Time,
     command::{Action, Command, Placement, Step},
-    frontend::Frontend,
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId},
-    report::{Reason, Waiting},
+    process::frontend::Frontend,
+    rules::report::{Reason, Waiting},
     scaling::Signals,
     time::Millis,
 };

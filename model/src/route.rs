@@ -7,15 +7,16 @@ use std::collections::BTreeMap;
 pub use self::balancer::BalancerRoute;
 use crate::{
     State,
-    access::RequestLimits,
+    app::environment::{Environment, Loaded, LoadedStatus},
     build::Build,
-    environment::{Environment, Loaded, LoadedStatus},
+    builtin::SELF_SIGNED,
     ids::{EnvironmentKey, FrontendId, LoadedKey, ReleaseId, ServiceName},
     manifest::{Service, check},
     network::{Network, whitelist},
-    plan::standby,
     port::TransportPort,
+    rollout::standby,
     time::Millis,
+    traffic::access::RequestLimits,
 };
 
 /// The routes of one environment.
@@ -267,9 +268,30 @@ pub fn main_endpoint(state: &State, key: &EnvironmentKey, build: Option<&Build>)
 /// The host name for SSH.
 #[must_use]
 pub fn ssh_endpoint(state: &State, key: &EnvironmentKey) -> String {
-    format!("{}.{}", crate::ssh::ENDPOINT, suffix(state, key))
+    format!("{}.{}", crate::cluster::ssh::ENDPOINT, suffix(state, key))
 }
 
 fn suffix(state: &State, key: &EnvironmentKey) -> String {
     format!("{}.{}.{}", key.name, key.app, state.cluster.domain)
+}
+
+/// Returns a custom domain of the environment that the certificate does not cover. Without
+/// custom domains, returns the first generated host (one under the cluster's domain) if the
+/// certificate covers no generated host. Ignores wildcard hosts. Returns `None` for the
+/// built-in self-signed certificate and for one that is not issued yet.
+#[must_use]
+pub fn uncovered_host(state: &State, key: &EnvironmentKey, certificate: &str) -> Option<String> {
+    let issued = state.certificates.get(certificate)?.issued.as_deref()?;
+    if certificate == SELF_SIGNED {
+        return None;
+    }
+    let hosts = environment(state, key)?.hosts;
+    let hosts = hosts.into_keys().filter(|host| !host.starts_with("*."));
+    let (generated, custom): (Vec<_>, Vec<_>) =
+        hosts.partition(|host| state.is_under_cluster_domain(host));
+    match custom.is_empty() {
+        false => custom.into_iter().find(|host| !issued.covers(host)),
+        true if generated.iter().any(|host| issued.covers(host)) => None,
+        true => generated.into_iter().next(),
+    }
 }

@@ -4,10 +4,13 @@ mod access;
 mod acme;
 mod balance;
 mod certificates;
+pub mod dependencies;
 mod format;
 mod git;
 mod group;
+mod jobs;
 mod releases;
+pub mod resource_status;
 mod resources;
 mod rollouts;
 mod snapshots;
@@ -23,35 +26,35 @@ use imbl::{OrdMap, OrdSet};
 pub use self::group::Group;
 use crate::{
     Outcome, Rejection, Time,
-    access::Whitelist,
-    acme::Account,
     app::App,
-    backup::Backups,
-    balance::Balance,
+    app::environment::{Environment, Loaded},
+    app::release::Release,
+    app::rollout::Rollout,
+    app::timer::Timers,
     build::Build,
+    build::git::Repository,
     builtin::{ALLOW_ALL, SELF_SIGNED},
-    certificate::{Certificate, Tls},
-    environment::{Environment, Loaded},
-    event::Event,
-    format::FormatLevel,
-    frontend::{Desired, Frontend},
-    git::Repository,
+    cluster::backup::Backups,
+    cluster::balance::Balance,
+    cluster::event::Event,
+    cluster::format::FormatLevel,
+    cluster::node::{Node, Role},
+    cluster::registry::Registry,
+    cluster::ssh::SshKey,
+    cluster::trust::Trust,
+    data::resource::{Resource, ResourceKey},
+    data::restore::Restore,
+    data::snapshot::{self, Snapshot},
+    data::volume::Volume,
     ids::{
         AppName, BuildId, EnvironmentKey, FrontendId, LoadedKey, NodeId, ReleaseId, RequestId,
         RestoreId, ServiceName, SnapshotId, VolumeId,
     },
-    job::Jobs,
-    node::{Node, Role},
-    registry::Registry,
-    release::Release,
-    resource::{Resource, ResourceKey},
-    restore::Restore,
-    rollout::Rollout,
-    snapshot::{self, Snapshot},
-    ssh::SshKey,
-    timer::Timers,
-    trust::Trust,
-    volume::Volume,
+    process::frontend::{Desired, Frontend},
+    process::job::Jobs,
+    traffic::access::Whitelist,
+    traffic::certificate::acme::Account,
+    traffic::certificate::{Certificate, Tls},
 };
 
 /// The replicated state. All maps are ordered and persistent: iteration order is the same on every

@@ -2,16 +2,20 @@
 //!
 //! None of it is in the Raft log: it is needed most when nothing can be committed.
 
+pub mod goal;
 mod monitor;
+pub mod overview;
 mod replication;
 #[cfg(test)]
 mod tests;
 mod upgrade;
 
+pub use fleet_storage::Disk;
+
 pub use self::monitor::{Monitor, View};
 pub use self::replication::Follower;
 pub use self::upgrade::{Upgrade, UpgradeStep, UpgradeView};
-use crate::{State, Time, ids::NodeId, node::LOST_AFTER, time::Millis};
+use crate::{State, Time, cluster::node::LOST_AFTER, ids::NodeId, time::Millis};
 
 /// Time between two reports of a process.
 pub const REPORT_INTERVAL: Millis = Millis::seconds(2);
@@ -42,28 +46,6 @@ pub struct Report {
     /// Its own problems. The leader adds the problems of other nodes that only the leader can
     /// detect.
     pub problems: Vec<Problem>,
-}
-
-/// The file system of the data directory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Disk {
-    pub free_bytes: u64,
-    pub total_bytes: u64,
-}
-
-impl Disk {
-    /// The bytes that stay free for the Raft log: 10 % of the file system, at most 2 GiB.
-    #[must_use]
-    pub fn reserve(self) -> u64 {
-        (self.total_bytes / 10).min(2 << 30)
-    }
-
-    /// Whether less than [`Self::reserve`] is free. A file system without a size limit reports a
-    /// total of zero, and is never full.
-    #[must_use]
-    pub fn is_full(self) -> bool {
-        self.free_bytes < self.reserve()
-    }
 }
 
 /// A condition that makes `cluster status --check` fail.

@@ -3,10 +3,10 @@
 
 use fleet_model::{
     Command, Outcome, Rejection, Time,
-    access::{ALLOW_ALL, Limit, MAX_LIMIT, MAX_RULES, Rate, RequestLimits},
     command::{AccessChange as Change, Code, EnvironmentOptions, LimitChange},
     network::Network,
     route,
+    traffic::access::{ALLOW_ALL, Limit, MAX_LIMIT, MAX_RULES, Rate, RequestLimits},
 };
 
 use crate::common::{CheckedState, app, environment, registration};

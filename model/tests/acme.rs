@@ -13,13 +13,15 @@ use std::collections::BTreeSet;
 
 use fleet_model::{
     Command, Time,
-    acme::{MAX_CONCURRENT_ORDERS, MAX_RETRY_AFTER, ORDER_TIMEOUT, Progress, RETRY_DELAYS},
-    certificate::SELF_SIGNED,
     command::{AcmeChange, CertificateChange, Code, NewManaged},
     ids::NodeId,
     plan::{Observations, plan},
     route,
     time::Millis,
+    traffic::certificate::SELF_SIGNED,
+    traffic::certificate::acme::{
+        MAX_CONCURRENT_ORDERS, MAX_RETRY_AFTER, ORDER_TIMEOUT, Progress, RETRY_DELAYS,
+    },
 };
 
 use self::fixture::{CA, DAY, Fixture, issued, request};

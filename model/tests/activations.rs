@@ -2,9 +2,9 @@
 
 use fleet_model::{
     Command,
+    app::rollout::Phase,
     command::Code,
-    goal::{Goal, Progress},
-    rollout::Phase,
+    status::goal::{Goal, Progress},
 };
 
 use crate::common::{Fleet, app, prod, web};

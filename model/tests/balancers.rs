@@ -5,10 +5,10 @@ use std::sync::Arc;
 use fleet_model::{
     Command,
     command::{EnvironmentOptions, MoveBalancerPort},
-    frontend::Desired,
     ids::{BalancerName, EnvironmentKey, FrontendId, NodeId},
     manifest::{Balancer, Manifest},
     port::TransportPort,
+    process::frontend::Desired,
     route::{self, BalancerRoute},
     time::Millis,
 };

@@ -4,10 +4,10 @@
 
 use fleet_model::{
     Command, Detail, Rejection,
+    app::release::{Outcome, Status},
     command::{Code, VariableChange},
     ids::ReleaseId,
-    reference,
-    release::{Outcome, Status},
+    rules::reference,
 };
 
 use crate::common::{Fleet, app, prod, web};

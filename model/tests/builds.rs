@@ -8,7 +8,8 @@ use fleet_model::{
     command::{BuildReport, BuildStepResult, Code, NewBuild},
     ids::{BuildId, NodeId},
     manifest::{self, Run, Service},
-    plan::{Observations, copies},
+    plan::Observations,
+    rules::copies,
     time::Millis,
 };
 

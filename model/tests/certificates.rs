@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use fleet_model::{
     Command, Outcome, Rejection, Time,
-    certificate::{IssuedCertificate, MAX_CHAIN_BYTES, SELF_SIGNED, TICKET_PERIOD},
     command::{CertificateChange as Change, Code, NewCertificate},
     plan::Observations,
     route,
+    traffic::certificate::{IssuedCertificate, MAX_CHAIN_BYTES, SELF_SIGNED, TICKET_PERIOD},
 };
 
 use crate::common::{CheckedState, environment, registration};

@@ -3,12 +3,12 @@
 
 use fleet_model::{
     Command, Time,
-    backup::Schedule,
+    cluster::backup::Schedule,
+    cluster::format::FormatLevel,
+    cluster::node::{Lease, Role},
     command::{BackupResult, NewToken, TrustChange},
-    format::FormatLevel,
-    frontend::Phase,
-    node::{Lease, Role},
     plan::clock::{Adjustment, TOLERANCE, adjustment, follower_time, needs_level_2},
+    process::frontend::Phase,
     time::Millis,
 };
 

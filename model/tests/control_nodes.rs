@@ -6,13 +6,11 @@ use std::collections::BTreeSet;
 use fleet_model::{
     Command, Rejection, Time,
     build::BuildStatus,
+    cluster::node::Lease,
     command::NodeChange,
     ids::{Digest, NodeId},
-    node::Lease,
-    plan::{
-        copies::{self, FETCH_TIMEOUT, MissingCopies},
-        membership::{self, Change, Membership},
-    },
+    plan::membership::{self, Change, Membership},
+    rules::copies::{self, FETCH_TIMEOUT, MissingCopies},
     time::Millis,
 };
 

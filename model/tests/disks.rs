@@ -7,11 +7,12 @@ use std::collections::BTreeSet;
 use fleet_model::{
     Command, Time,
     build::{Blob, Build},
+    cluster::node::Lease,
     command::NewBuild,
     ids::{BuildId, NodeId},
-    node::Lease,
-    plan::{copies, plan},
-    retention::Retention,
+    plan::plan,
+    rules::copies,
+    rules::retention::Retention,
 };
 
 use crate::{

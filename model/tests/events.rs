@@ -1,6 +1,6 @@
 //! Which app an event belongs to. Format level 1 does not record it.
 
-use fleet_model::{Command, Time, format::FormatLevel, ids::AppName};
+use fleet_model::{Command, Time, cluster::format::FormatLevel, ids::AppName};
 
 use crate::common::CheckedState;
 

@@ -2,8 +2,9 @@
 
 use fleet_model::{
     Command, Rejection, Time,
+    cluster::format::{self, FormatLevel},
     command::Code,
-    format::{self, FormatLevel},
+    command::format::{check_join, raise},
     ids::NodeId,
 };
 
@@ -24,7 +25,7 @@ fn two_nodes() -> CheckedState {
 fn raise(cluster: &CheckedState, reported: &[u32]) -> Result<Command, Rejection> {
     let levels = reported.iter().copied().map(FormatLevel::reported);
     let supported = (1..).map(NodeId).zip(levels).collect();
-    format::raise(&cluster.state, FormatLevel::V2, &supported)
+    raise(&cluster.state, FormatLevel::V2, &supported)
 }
 
 #[test]
@@ -54,7 +55,7 @@ fn a_node_that_joins_after_the_check_prevents_the_change() {
 #[test]
 fn the_level_never_decreases_and_excludes_older_nodes() {
     let mut cluster = two_nodes();
-    assert!(format::check_join(&cluster.state, FormatLevel::V1).is_ok());
+    assert!(check_join(&cluster.state, FormatLevel::V1).is_ok());
     for level in [FormatLevel::V2, FormatLevel::V2, FormatLevel::V1] {
         let confirmed = [1, 2].map(NodeId).into();
         let command = Command::RaiseFormatLevel { level, confirmed };
@@ -63,6 +64,6 @@ fn the_level_never_decreases_and_excludes_older_nodes() {
         // The log index of the first of these commands.
         assert_eq!(cluster.state.format_since, 3);
     }
-    assert!(format::check_join(&cluster.state, FormatLevel::V1).is_err());
-    assert!(format::check_join(&cluster.state, FormatLevel::V2).is_ok());
+    assert!(check_join(&cluster.state, FormatLevel::V1).is_err());
+    assert!(check_join(&cluster.state, FormatLevel::V2).is_ok());
 }

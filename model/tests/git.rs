@@ -2,8 +2,10 @@
 
 use fleet_model::{
     Command, Outcome, Rejection,
+    build::git::{
+        Action, Branch, BranchName, Commit, CommitId, MAX_BRANCHES, Push, Remote, Repository,
+    },
     command::{Code, EnvironmentOptions, GitChange},
-    git::{Action, Branch, BranchName, Commit, CommitId, MAX_BRANCHES, Push, Remote, Repository},
     ids::BuildId,
 };
 

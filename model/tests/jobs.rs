@@ -5,15 +5,15 @@
 
 use fleet_model::{
     Command, Detail, Rejection,
+    cluster::node::{Capability, Facts},
     command::{
         ClusterRecovery, Code, EnvironmentOptions, JobCommand, KEPT_RELEASES, NodeChange, Report,
         VariableChange,
     },
-    frontend::{Exit, Phase},
     ids::{FrontendId, NodeId},
-    job::{self, Job, JobOptions, JobSpec, Origin, Status},
     manifest::Run,
-    node::{Capability, Facts},
+    process::frontend::{Exit, Phase},
+    process::job::{self, Job, JobOptions, JobSpec, Origin, Status},
     time::Millis,
 };
 

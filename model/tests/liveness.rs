@@ -6,14 +6,14 @@
 
 use fleet_model::{
     Command,
+    app::environment::LoadedStatus,
+    app::rollout::{DEADLINE, Phase},
+    cluster::node::{Facts, LOST_AFTER, Lease},
     command::{Code, NodeChange, Scale},
-    environment::LoadedStatus,
-    frontend::{self, Desired, Frontend},
     ids::{FrontendId, NodeId},
     manifest::Service,
-    node::{Facts, LOST_AFTER, Lease},
     plan::Observations,
-    rollout::{DEADLINE, Phase},
+    process::frontend::{self, Desired, Frontend},
     time::Millis,
 };
 

@@ -6,10 +6,10 @@
 
 use fleet_model::{
     Command,
+    cluster::node::{Lease, Vote},
     command::NodeChange,
     ids::NodeId,
     manifest::Service,
-    node::{Lease, Vote},
     time::Millis,
 };
 
@@ -194,7 +194,7 @@ fn the_quarantine_of_a_flapping_node_doubles() {
     fleet.advance(30);
     assert_eq!(fleet.frontends_per_node("web"), [0, 1]);
     // A long stable period resets `flap_count`, which counts how often the node was lost.
-    fleet.now = fleet.now.plus(fleet_model::node::FLAP_RESET_AFTER);
+    fleet.now = fleet.now.plus(fleet_model::cluster::node::FLAP_RESET_AFTER);
     fleet.advance(1);
     fleet.silence(2);
     fleet.advance(17);

@@ -2,13 +2,13 @@
 
 use fleet_model::{
     Command, Time,
-    backup::Schedule,
     build::BuildStatus,
+    cluster::backup::Schedule,
+    cluster::node::Role,
     command::{BackupResult, ClusterRecovery, ClusterRestore, Code, RECOVERY_ID_GAP, Report},
-    frontend::Phase,
     ids::{FrontendId, NodeId},
-    node::Role,
     plan::{Observations, plan},
+    process::frontend::Phase,
     state::Origin,
     time::Millis,
 };

@@ -4,13 +4,13 @@
 
 use fleet_model::{
     Command, Time,
+    app::environment::LoadedStatus,
+    app::rollout,
+    cluster::node::Lease,
     command::{Advance, EnvironmentOptions, Report},
-    environment::LoadedStatus,
-    frontend::Phase,
     ids::{FrontendId, NodeId},
-    node::Lease,
     plan::{IngressObservation, Observations, plan},
-    rollout,
+    process::frontend::Phase,
 };
 
 use crate::common::{CheckedState, app, build_of, digest, environment, registration, removal};
@@ -284,7 +284,7 @@ fn a_reactivated_release_is_not_its_own_predecessor() {
     };
     checked.commit(Time(42), again).unwrap();
     let previous = &checked.state.environments[&key].previous;
-    assert_eq!(*previous, fleet_model::environment::Previous::None);
+    assert_eq!(*previous, fleet_model::app::environment::Previous::None);
 }
 
 #[test]

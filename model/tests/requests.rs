@@ -3,7 +3,7 @@
 //! Format level 1 does not store the fingerprint of a request.
 
 use fleet_model::{
-    Command, Entry, Outcome, Rejection, State, Time, command::Code, format::FormatLevel,
+    Command, Entry, Outcome, Rejection, State, Time, cluster::format::FormatLevel, command::Code,
     ids::RequestId, state::RequestFingerprint,
 };
 

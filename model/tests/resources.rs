@@ -9,17 +9,20 @@ use std::collections::BTreeMap;
 
 use fleet_model::{
     Command, Detail, Rejection,
-    assignment::{PORTS_CAPABILITY, VOLUMES_CAPABILITY},
+    app::rollout,
+    build::image::{self, CONTAINERS_CAPABILITY, Image},
+    cluster::node::{Capability, Facts},
     command::{Code, JobCommand, NewBuild, Report, ResourceCommand, VariableChange},
-    frontend::{Exit, Phase},
+    data::resource::{Resource, ResourceKey, ResourceName},
     ids::{FrontendId, NodeId},
-    image::{self, BuildInput, BuildOptions, CONTAINERS_CAPABILITY, Image, Selection, SourceTree},
-    job::{JOBS_CAPABILITY, JobOptions, JobSpec, Origin},
     manifest::{Manifest, ResourceSpec, Run},
-    node::{Capability, Facts},
     plan::plan,
-    resource::{Resource, ResourceKey, ResourceName, status::Status, users::Dependencies},
-    rollout,
+    process::assignment::{PORTS_CAPABILITY, VOLUMES_CAPABILITY},
+    process::frontend::{Exit, Phase},
+    process::job::{JOBS_CAPABILITY, JobOptions, JobSpec, Origin},
+    rules::images::{BuildInput, BuildOptions, Selection, SourceTree},
+    state::dependencies::Dependencies,
+    state::resource_status::Status,
 };
 
 use crate::common::{Fleet, app, build_of, count, digest, environment, manifest, prod, service};
@@ -128,7 +131,7 @@ impl Shop {
             tree: &NoFiles,
             options: &BuildOptions::default(),
         };
-        image::select(&self.fleet.checked.state, &input)
+        fleet_model::rules::images::select(&self.fleet.checked.state, &input)
     }
 
     /// Creates a build whose images are already pulled, and a release of it.
@@ -275,7 +278,7 @@ impl Shop {
     /// they have a host name, as in a container, instead of an IP address.
     fn variables(&self, by_name: bool) -> BTreeMap<String, String> {
         let state = &self.fleet.checked.state;
-        let active = |(_, loaded): &(_, &fleet_model::environment::Loaded)| {
+        let active = |(_, loaded): &(_, &fleet_model::app::environment::Loaded)| {
             loaded.name == self.fleet.active()
         };
         let (key, loaded) = state.loaded.iter().find(active).unwrap();

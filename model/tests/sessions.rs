@@ -4,8 +4,8 @@
 use fleet_model::{
     Command, Detail,
     command::{Code, NewSession},
-    frontend::Phase,
-    session,
+    process::frontend::Phase,
+    rules::session,
 };
 
 use crate::common::{Fleet, count, environment, prod, report};

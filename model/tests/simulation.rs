@@ -17,7 +17,7 @@ mod worker;
 
 use std::ops::Range;
 
-use fleet_model::{format::FormatLevel, plan::clock::TOLERANCE};
+use fleet_model::{cluster::format::FormatLevel, plan::clock::TOLERANCE};
 
 use self::run::{Faults, World};
 

@@ -5,12 +5,12 @@
 
 use fleet_model::{
     Command, Time,
+    cluster::node::{LOST_AFTER, Lease, SINGLETONS_KILLED_AFTER},
     command::{NewBuild, Report},
-    frontend::{Desired, Frontend, Phase},
     ids::{FrontendId, NodeId},
     manifest::Service,
-    node::{LOST_AFTER, Lease, SINGLETONS_KILLED_AFTER},
     plan::{IngressObservation, Observations},
+    process::frontend::{Desired, Frontend, Phase},
     time::Millis,
 };
 
@@ -50,7 +50,7 @@ fn healthy() -> (CheckedState, Observations, Frontend) {
         },
         Command::SetLimits {
             environment: environment("shop/prod"),
-            limits: fleet_model::environment::Limits { min: 1, max: 1 },
+            limits: fleet_model::app::autoscaling::Limits { min: 1, max: 1 },
         },
         Command::Load {
             environment: environment("shop/prod"),

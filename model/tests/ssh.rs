@@ -2,8 +2,8 @@
 
 use fleet_model::{
     Command, Time,
+    cluster::ssh::{Denied, Destination, SshKey},
     command::{Code, KeyChange},
-    ssh::{Denied, Destination, SshKey},
 };
 
 use crate::{

@@ -2,11 +2,11 @@
 
 use fleet_model::{
     Command,
+    app::rollout::Phase,
+    cluster::node::Facts,
     ids::{FrontendId, LoadedKey, NodeId, ReleaseId},
     manifest::Service,
-    node::Facts,
     plan::ResponseCounts,
-    rollout::Phase,
     route,
 };
 

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use fleet_model::{
     Command, Time,
+    cluster::format::FormatLevel,
     command::{ClusterRecovery, Code, TimerCommand},
-    format::FormatLevel,
-    frontend::Exit,
     ids::TimerName,
-    job::{End, Job, Origin},
-    manifest::{Concurrency, Manifest, Parallelism, Run, Timer},
-    overview,
+    manifest::{Concurrency, Manifest, Parallelism, Run, Schedule, Timer},
+    process::frontend::Exit,
+    process::job::{End, Job, Origin},
+    rules::timers,
+    status::overview,
     time::Millis,
-    timer::{self, Schedule},
 };
 
 use crate::common::{Fleet, count, manifest, prod, service};
@@ -306,7 +306,7 @@ fn a_run_beyond_the_job_limit_is_skipped_as_a_whole() {
         plan_at(&mut fleet, minute * MINUTE);
     }
     assert_eq!(minutes(&fleet).len(), 80);
-    let wide = timer::find(&fleet.checked.state, &prod(), "wide").unwrap();
+    let wide = timers::find(&fleet.checked.state, &prod(), "wide").unwrap();
     assert_eq!(wide.state.skipped[0].scheduled, Time(4 * MINUTE));
     assert_eq!(fleet.events_with("timer wide did not run"), 1);
 }

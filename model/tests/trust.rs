@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use fleet_model::{
     Command, Detail, Outcome, Rejection, Time,
+    cluster::node::{Lease, Role},
+    cluster::trust::{Stage, TOKEN_RETENTION},
     command::{Code, NewAuthority, NewToken, PresentedToken, TrustChange},
     ids::NodeId,
-    node::{Lease, Role},
     plan::{Observations, plan},
     time::Millis,
-    trust::{Stage, TOKEN_RETENTION},
 };
 
 use crate::common::{CheckedState, digest, registration, removal};

@@ -3,8 +3,8 @@
 
 use fleet_model::{
     Command, Time,
+    cluster::format::FormatLevel,
     command::{Code, VariableChange},
-    format::FormatLevel,
 };
 
 use crate::common::{CheckedState, environment};

@@ -5,17 +5,18 @@ use std::sync::Arc;
 
 use fleet_model::{
     Command, Rejection,
-    assignment::{MountSource, PRIVILEGED_CAPABILITY, VOLUMES_CAPABILITY},
+    cluster::node::{Capability, Facts},
     command::{
         Code, EnvironmentOptions, JobCommand, NodeChange, Setting, SnapshotCommand, VolumeCommand,
     },
-    frontend::{Desired, Frontend},
-    job::{JOBS_CAPABILITY, JobOptions, JobSpec, Origin},
+    data::volume::{NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY, SHARED_DIRECTORY, Volume},
     manifest::{Manifest, Run, Service, ServiceMount, Storage},
-    node::{Capability, Facts},
-    overview,
     plan::plan,
-    volume::{NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY, SHARED_DIRECTORY, Volume, mounts},
+    process::assignment::{MountSource, PRIVILEGED_CAPABILITY, VOLUMES_CAPABILITY},
+    process::frontend::{Desired, Frontend},
+    process::job::{JOBS_CAPABILITY, JobOptions, JobSpec, Origin},
+    rules::mounts,
+    status::overview,
 };
 
 use crate::common::{

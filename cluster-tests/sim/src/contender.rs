@@ -5,7 +5,7 @@
 //! because of its set point. The KPA counts requests in flight, so it targets the concurrency at
 //! that utilisation. [`Contender::set_points`] lists other set points.
 
-use fleet_model::scaling::{Policy, Step, Target};
+use fleet_model::app::autoscaling::{Policy, Step, Target};
 
 use crate::load::Trace;
 use crate::scaler::Autoscaler;

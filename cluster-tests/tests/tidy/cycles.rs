@@ -1,4 +1,5 @@
-//! Finds import cycles between the files of a crate.
+//! Finds import cycles between the files of a crate, and between its subjects: the modules of its
+//! root, each with its folder.
 //!
 //! A file imports another through `use` or through a path that starts with `crate`, `super` or
 //! `self`. A re-export counts as an import of the file that defines the item. Imports between a
@@ -29,6 +30,39 @@ pub(crate) fn between_files(workspace: &Workspace) -> Vec<Violation> {
         }
     }
     violations
+}
+
+/// The crates that are too large to understand file by file.
+const LAYERED: [&str; 2] = ["model/src/", "node/control/src/"];
+
+/// Returns one violation for each import that is part of a cycle between subjects.
+pub(crate) fn between_subjects(workspace: &Workspace) -> Vec<Violation> {
+    let mut imports = Vec::new();
+    let mut graph = Graph::new();
+    for (file, imported) in Modules::new(workspace).graph() {
+        for (target, path) in imported {
+            if let (Some(from), Some(to)) = (subject_of(file), subject_of(target))
+                && from != to
+            {
+                graph.entry(from).or_default().insert(to, path.clone());
+                imports.push((file, from, to, path));
+            }
+        }
+    }
+    imports.retain(|(_, from, to, _)| reaches(&graph, to, from));
+    let violation = |(file, from, to, path)| {
+        Violation::new(
+            file,
+            format!("imports {path} from {to}, which depends on {from}"),
+        )
+    };
+    imports.into_iter().map(violation).collect()
+}
+
+/// Returns `model/src/app` for `model/src/app.rs` and for every file in `model/src/app/`.
+fn subject_of(file: &str) -> Option<&str> {
+    let root = LAYERED.iter().find(|root| file.starts_with(**root))?;
+    Some(&file[..root.len() + file[root.len()..].find(['/', '.'])?])
 }
 
 fn reaches(graph: &Graph<'_>, from: &str, to: &str) -> bool {

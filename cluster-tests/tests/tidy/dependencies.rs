@@ -5,11 +5,19 @@ use crate::source::{SourceFile, Workspace};
 
 /// The only dependencies that the crates in these directories may have, apart from dev- and
 /// build-dependencies.
-const ALLOWED: [(&str, &[&str]); 3] = [
+const ALLOWED: [(&str, &[&str]); 4] = [
     (
         "model",
-        &["croner", "fleet-wire", "imbl", "jiff", "thiserror"],
+        &[
+            "croner",
+            "fleet-storage",
+            "fleet-wire",
+            "imbl",
+            "jiff",
+            "thiserror",
+        ],
     ),
+    ("model/storage", &["fleet-wire"]),
     ("cluster-tests/sim", &["fleet-model", "rand_xoshiro"]),
     ("proto", &["prost", "prost-types", "tonic", "tonic-prost"]),
 ];
@@ -61,6 +69,13 @@ pub(crate) fn between_crates(workspace: &Workspace) -> Vec<Violation> {
             }
         }
     }
+    // Only the client is installed without the daemon, so only its indirect dependencies count.
+    for name in indirect_dependencies(workspace, "client") {
+        if is_forbidden("client", &name) {
+            let message = format!("must not depend on {name} through another crate");
+            violations.push(Violation::new("client/Cargo.toml", message));
+        }
+    }
     // The code is checked too, because tests can use dev-dependencies, which the loop above does
     // not cover.
     for file in &workspace.files {
@@ -88,8 +103,8 @@ fn is_allowed(dir: &str, name: &str) -> bool {
 fn is_forbidden(dir: &str, name: &str) -> bool {
     let list = FORBIDDEN.iter().find(|(rule_dir, _)| *rule_dir == dir);
     // Examples and integration tests name their own crate.
-    let is_own = name.strip_prefix("fleet-") == dir.rsplit('/').next();
-    !is_own && list.is_some_and(|(_, groups)| groups.iter().any(|group| group.contains(&name)))
+    !is_crate_in(dir, name)
+        && list.is_some_and(|(_, groups)| groups.iter().any(|group| group.contains(&name)))
 }
 
 fn dependencies(dir: &str, manifest: &str) -> Vec<String> {
@@ -101,6 +116,26 @@ fn dependencies(dir: &str, manifest: &str) -> Vec<String> {
         .and_then(|table| table.as_table())
         .map(|table| table.keys().cloned().collect())
         .unwrap_or_default()
+}
+
+/// Returns the dependencies of those crates of the workspace on which the crate in `dir` depends.
+fn indirect_dependencies(workspace: &Workspace, dir: &str) -> Vec<String> {
+    let direct = |dir: &str| {
+        let manifests = workspace
+            .manifests
+            .iter()
+            .filter(|(other, _)| *other == dir);
+        Vec::from_iter(manifests.flat_map(|(_, manifest)| dependencies(dir, manifest)))
+    };
+    let names = direct(dir);
+    let dirs = workspace.manifests.iter().map(|(dir, _)| dir);
+    dirs.filter(|dir| names.iter().any(|name| is_crate_in(dir, name)))
+        .flat_map(|dir| [direct(dir), indirect_dependencies(workspace, dir)].concat())
+        .collect()
+}
+
+fn is_crate_in(dir: &str, name: &str) -> bool {
+    name.strip_prefix("fleet-") == dir.rsplit('/').next()
 }
 
 /// Returns the first segment of every import and qualified path, spelled as a package name.

@@ -18,6 +18,7 @@ fn forbidden_dependencies_are_reported() {
         dependencies::between_crates,
         &[
             ("client/src/a.rs", "use fleet_model::Id;"),
+            ("client/Cargo.toml", "[dependencies]\nfleet-images = '1'"),
             ("model/Cargo.toml", "[dependencies]\ntokio = '1'"),
             ("node/control/src/a.rs", "use {fleet_ingress::A, crate::b};"),
             ("node/control/src/b.rs", "fn f() { log!(fleet_worker::A) }"),
@@ -29,6 +30,10 @@ fn forbidden_dependencies_are_reported() {
         ],
         &[
             ("node/control/src/c.rs", "use fleet_raft::Handle;"),
+            (
+                "node/images/Cargo.toml",
+                "[dependencies]\nfleet-model = '1'",
+            ),
             ("node/ingress/tests/a.rs", "use fleet_ingress::A;"),
         ],
     );
@@ -62,6 +67,23 @@ fn import_cycles_are_reported() {
             // Imports in test code do not count.
             ("x/src/f.rs", "#[cfg(test)] mod tests { use crate::e::E; }"),
             ("x/src/testing.rs", "use crate::e::E;"),
+        ],
+    );
+}
+
+#[test]
+fn cycles_between_subjects_are_reported() {
+    expect(
+        cycles::between_subjects,
+        &[
+            ("model/src/a/one.rs", "use crate::b::B;"),
+            ("model/src/b/two.rs", "use crate::a::A;"),
+        ],
+        &[
+            ("model/src/lib.rs", ""),
+            ("model/src/a.rs", "pub struct A;"),
+            ("model/src/b.rs", "pub struct B;"),
+            ("model/src/c.rs", "use crate::{a::A, b::B};"),
         ],
     );
 }

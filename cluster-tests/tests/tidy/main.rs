@@ -27,7 +27,6 @@ impl Violation {
 
 type Rule = fn(&Workspace) -> Vec<Violation>;
 
-/// "The model" is `fleet-model`, the crate of the replicated state.
 #[test]
 fn crates_have_only_allowed_dependencies() {
     check(
@@ -50,6 +49,14 @@ fn files_have_no_import_cycles() {
     check(
         cycles::between_files,
         "files in a cycle cannot be understood one at a time; move what they share to another file",
+    );
+}
+
+#[test]
+fn subjects_import_in_one_direction() {
+    check(
+        cycles::between_subjects,
+        "the lib.rs of the crate lists its layers; move the imported item down, or its user up",
     );
 }
 

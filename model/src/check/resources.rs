@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::{State, resource::users::Dependencies};
+use crate::{State, state::dependencies::Dependencies};
 
 pub(super) fn are_consistent(state: &State, problems: &mut Vec<String>) {
     let (mut processes, mut volumes) = (BTreeSet::new(), BTreeSet::new());

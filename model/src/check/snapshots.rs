@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use crate::{
     State,
-    restore::{Purpose, Stage},
-    snapshot::{FinalSnapshot, Status, Verification},
-    volume::Kind,
+    data::restore::{Purpose, Stage},
+    data::snapshot::{FinalSnapshot, Status, Verification},
+    data::volume::Kind,
 };
 
 pub(super) fn snapshots_are_consistent(state: &State, problems: &mut Vec<String>) {

@@ -7,11 +7,11 @@ use fleet_wire::{Wire, with};
 use super::{Code, Detail, Rejection, settings};
 use crate::{
     State,
-    access::{Limit, MAX_LIMIT, MAX_RULES, MAX_WHITELISTS, Rate, Whitelist},
-    event::Kind,
+    cluster::event::Kind,
     ids::EnvironmentKey,
     network::Network,
-    reference,
+    rules::reference,
+    traffic::access::{Limit, MAX_LIMIT, MAX_RULES, MAX_WHITELISTS, Rate, Whitelist},
 };
 
 /// A change of a whitelist or of an environment's access settings.

@@ -7,10 +7,10 @@ use super::{
 };
 use crate::{
     State,
+    app::release::Outcome,
+    app::rollout::Phase,
     ids::{EnvironmentKey, RolloutId},
-    plan::warm_up,
-    release::Outcome,
-    rollout::Phase,
+    rollout::warm_up,
 };
 
 /// Applies the next step of a rollout. `expected_revision` is the rollout's revision when the step

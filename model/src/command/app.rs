@@ -16,9 +16,9 @@ use crate::{
     State,
     app::App,
     builtin::DEFAULT_ENVIRONMENT,
-    event::Kind,
+    cluster::event::Kind,
     ids::{AppName, EnvironmentKey, EnvironmentName},
-    reference::{self, unknown_app},
+    rules::reference::{self, unknown_app},
 };
 
 pub(super) fn create(state: &mut State, name: &str, actor: &Arc<str>) -> Result<Detail, Rejection> {

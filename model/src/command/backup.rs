@@ -7,9 +7,9 @@ use fleet_wire::Wire;
 use super::{Code, Detail, Rejection, checks::find_node, system_actor};
 use crate::{
     State, Time,
-    backup::{Attempt, BackupFile, MAX_INTERVAL, MAX_KEPT, MIN_INTERVAL, Schedule},
-    event::Kind,
-    format::FormatLevel,
+    cluster::backup::{Attempt, BackupFile, MAX_INTERVAL, MAX_KEPT, MIN_INTERVAL, Schedule},
+    cluster::event::Kind,
+    cluster::format::FormatLevel,
     ids::NodeId,
 };
 

@@ -13,10 +13,10 @@ use fleet_wire::Wire;
 use super::{Code, Detail, Rejection, settings, status::touch};
 use crate::{
     State,
-    event::Kind,
+    cluster::event::Kind,
     ids::EnvironmentKey,
     port::{Protocol, TransportPort},
-    reference,
+    rules::reference,
 };
 
 /// The substitutes for taken ports: above the default `frontend_ports`, and below the ephemeral

@@ -10,10 +10,11 @@
 
 use crate::{
     State,
-    environment::{Environment, Previous},
+    app::environment::{Environment, Previous},
+    app::release::{Outcome, Release, differing},
+    app::rollout::Phase,
     ids::{BuildId, EnvironmentKey, ReleaseId},
-    release::{Outcome, Release, Variables, differing},
-    rollout::Phase,
+    manifest::Variables,
 };
 
 /// Records that `incoming` is about to become active, and reapplies the pending changes on top of

@@ -11,14 +11,13 @@ use super::{
 };
 use crate::{
     State, Time,
+    app::environment::{LoadedStatus, MAX_FRONTENDS},
+    build::image::BuildImage,
     build::{Blob, Build, BuildStatus, BuildStep, LOST_ARTEFACT},
-    environment::{LoadedStatus, MAX_FRONTENDS},
-    event::Kind,
+    cluster::event::Kind,
     ids::{AppName, BuildId, Digest, EnvironmentKey, EnvironmentName, NodeId},
-    image::BuildImage,
     manifest::{Manifest, Scale},
-    plan::copies,
-    reference,
+    rules::{copies, reference},
 };
 
 /// An uploaded and inspected artefact that becomes a build.

@@ -9,10 +9,10 @@ use super::{
 };
 use crate::{
     State,
+    build::image::{BUILDER_CAPABILITY, BuildImage, Image},
     build::{Blob, Build, BuildStep, STEP_ATTEMPTS, STEPS_PER_NODE},
+    cluster::node::{Lease, Role},
     ids::{BuildId, Digest, NodeId},
-    image::{BUILDER_CAPABILITY, BuildImage, Image},
-    node::{Lease, Role},
 };
 
 /// A worker's report of a build step that has ended.

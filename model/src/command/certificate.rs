@@ -13,13 +13,13 @@ use super::{AcmeChange, Code, Detail, Rejection, settings, system_actor};
 use crate::{
     State, Time,
     builtin::SELF_SIGNED,
-    certificate::{
+    cluster::event::Kind,
+    ids::EnvironmentKey,
+    rules::reference,
+    traffic::certificate::{
         Certificate, IssuedCertificate, MAX_CERTIFICATES, MAX_CHAIN_BYTES, TICKET_KEYS, TicketKey,
         days_until,
     },
-    event::Kind,
-    ids::EnvironmentKey,
-    reference,
 };
 
 /// A change of a certificate or of an environment's TLS settings.

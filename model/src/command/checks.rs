@@ -4,12 +4,12 @@ use super::{Code, Rejection};
 use crate::{
     State,
     app::App,
-    environment::Environment,
+    app::environment::Environment,
+    app::rollout::Phase,
+    cluster::node::Node,
     ids::{AppName, EnvironmentKey, NodeId},
-    job::Job,
-    node::Node,
-    reference,
-    rollout::Phase,
+    process::job::Job,
+    rules::reference,
 };
 
 /// `what` completes the sentence "environment X is protected and cannot ...".

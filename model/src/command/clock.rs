@@ -10,7 +10,12 @@ use std::{
 
 use super::{Detail, system_actor, update::update};
 use crate::{
-    State, Time, environment::Loaded, event::Kind, restore, rollout::Phase, snapshot, time::Millis,
+    State, Time,
+    app::environment::Loaded,
+    app::rollout::Phase,
+    cluster::event::Kind,
+    data::{restore, snapshot},
+    time::Millis,
 };
 
 /// Sets the cluster's time to `to`.

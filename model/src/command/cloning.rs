@@ -15,11 +15,13 @@ use super::{
 };
 use crate::{
     State,
-    cloning::{Inheritance, NewClone, Transition, transition},
-    environment::{ClonePhase, Cloning, Environment},
+    app::environment::Environment,
+    data::cloning::{ClonePhase, Cloning},
+    data::restore::{Item, Purpose},
+    data::snapshot::{Filter, Snapshot, SourceKind, Status},
     ids::{EnvironmentKey, EnvironmentName, SnapshotId},
-    restore::{Item, Purpose, select},
-    snapshot::{Filter, Snapshot, SourceKind, Status},
+    rules::cloning::{Inheritance, NewClone, Transition, transition},
+    rules::restores,
 };
 
 pub(super) fn create(
@@ -147,8 +149,8 @@ fn begin_snapshot(
 /// Returns the matching parts of a snapshot that is available or will be.
 fn parts(snapshot: &Snapshot, filter: &Filter) -> Result<Vec<Item>, Rejection> {
     let items = match snapshot.status {
-        Status::Creating(_) => select::matching(snapshot, filter),
-        _ => select::of_snapshot(snapshot, filter)?,
+        Status::Creating(_) => restores::matching(snapshot, filter),
+        _ => restores::of_snapshot(snapshot, filter)?,
     };
     if items.is_empty() {
         let what = filter.kind.map_or("data", |kind| kind.as_str());

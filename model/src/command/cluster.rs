@@ -5,7 +5,10 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{Code, Detail, Rejection, system_actor};
-use crate::{State, event::Kind, format::FormatLevel, ids::NodeId, node::Role, state::Cluster};
+use crate::{
+    State, cluster::event::Kind, cluster::format::FormatLevel, cluster::node::Role, ids::NodeId,
+    state::Cluster,
+};
 
 pub(super) fn init(
     state: &mut State,

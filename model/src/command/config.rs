@@ -7,7 +7,7 @@ use crate::{
     State,
     ids::EnvironmentKey,
     manifest::{MAX_CONFIG_BYTES, is_storage_id},
-    reference,
+    rules::reference,
 };
 
 /// The maximum number of configs that are set in an environment.

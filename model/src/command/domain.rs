@@ -3,7 +3,7 @@
 use super::{Code, Rejection};
 use crate::{
     State,
-    environment::Environment,
+    app::environment::Environment,
     ids::{EnvironmentKey, ReleaseId, ServiceName},
     manifest::Manifest,
 };

@@ -13,16 +13,16 @@ use super::{
 };
 use crate::{
     Time,
-    backup::Schedule,
-    cloning::NewClone,
-    environment::Limits,
-    format::FormatLevel,
+    app::autoscaling::Limits,
+    cluster::backup::Schedule,
+    cluster::format::FormatLevel,
+    cluster::node::{Facts, Lease},
+    data::resource::ResourceKey,
     ids::{
         AppName, BuildId, Digest, EnvironmentKey, FrontendId, LoadedKey, NodeId, RequestId,
         RolloutId, ServiceName,
     },
-    node::{Facts, Lease},
-    resource::ResourceKey,
+    rules::cloning::NewClone,
 };
 
 /// A committed command with its log metadata.

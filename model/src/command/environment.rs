@@ -12,9 +12,9 @@ use super::{
 };
 use crate::{
     State,
-    environment::{Environment, LoadedStatus, Previous, Settings, check_name},
+    app::environment::{Environment, LoadedStatus, Previous, Settings, check_name},
     ids::{AppName, EnvironmentKey, EnvironmentName},
-    reference,
+    rules::reference,
 };
 
 /// The initial settings of an environment. Empty names select the defaults.

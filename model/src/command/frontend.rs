@@ -5,12 +5,12 @@ use fleet_wire::Wire;
 use super::{Detail, Rejection, system_actor};
 use crate::{
     State,
-    environment::Loaded,
-    event::Kind,
-    frontend::{Desired, Exit, Frontend, Observed, Phase},
+    app::environment::Loaded,
+    cluster::event::Kind,
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, ServiceName},
-    plan::placement,
+    placement,
     port::NodePorts,
+    process::frontend::{Desired, Exit, Frontend, Observed, Phase},
 };
 
 /// The slot and node of a new frontend.

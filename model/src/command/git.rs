@@ -14,11 +14,11 @@ use super::{
 };
 use crate::{
     State,
-    event::Kind,
-    git::{
+    build::git::{
         Action, BranchName, CommitId, MAX_ANCESTORS, MAX_BRANCHES, MAX_PENDING, Push, Remote,
         Repository, Tracker,
     },
+    cluster::event::Kind,
     ids::{AppName, EnvironmentKey, EnvironmentName},
 };
 

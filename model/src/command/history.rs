@@ -9,9 +9,9 @@ use imbl::OrdMap;
 use crate::{
     State,
     builtin::system_actor,
+    cluster::event::{Event, KEPT, Kind},
+    cluster::format::v1_messages,
     command::{Code, Outcome, Rejection},
-    event::{Event, KEPT, Kind},
-    format::v1_messages,
     ids::{AppName, EnvironmentKey, RequestId},
     state::{CachedResponse, MAX_CACHED_RESPONSES, RequestFingerprint},
 };

@@ -12,13 +12,13 @@ use super::{
 };
 use crate::{
     State,
-    environment::{Previous, ReleaseStep},
-    event::Kind,
-    frontend::{Desired, Exit, Phase},
+    app::environment::{Previous, ReleaseStep},
+    cluster::event::Kind,
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, ReleaseId},
-    job::{End, Expiry, Job, JobSpec, MAX_ACTIVE, MAX_ACTIVE_PER_ENVIRONMENT},
-    plan::placement,
-    reference,
+    placement,
+    process::frontend::{Desired, Exit, Phase},
+    process::job::{End, Expiry, Job, JobSpec, MAX_ACTIVE, MAX_ACTIVE_PER_ENVIRONMENT},
+    rules::reference,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]

@@ -16,11 +16,11 @@ use super::{
 };
 use crate::{
     State,
-    environment::{Loaded, LoadedStatus, Previous},
-    event::Kind,
+    app::environment::{Loaded, LoadedStatus, Previous},
+    app::release::Outcome,
+    cluster::event::Kind,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
-    reference,
-    release::Outcome,
+    rules::reference,
 };
 
 /// The result of loading or unloading a release.

@@ -7,9 +7,9 @@ use fleet_wire::{Wire, with};
 use super::{Code, Detail, Rejection, settings};
 use crate::{
     State, Time,
+    app::logs::{Collector, LogSettings, MAX_DELETED_RELEASES},
     ids::{EnvironmentKey, ReleaseId},
-    logs::{Collector, LogSettings, MAX_DELETED_RELEASES},
-    reference,
+    rules::reference,
     time::Millis,
 };
 

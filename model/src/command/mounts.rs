@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use super::{Code, Rejection};
 use crate::{
     State,
-    assignment::PRIVILEGED_CAPABILITY,
-    event,
+    cluster::event,
+    cluster::node::Node,
+    data::volume::{Kind, MAX_VOLUMES, NFS_SERVER_CAPABILITY, SHARED_DIRECTORY, Volume},
     ids::{EnvironmentKey, NodeId, ServiceName, VolumeId},
     manifest::{Manifest, Service},
-    node::Node,
-    plan::placement::volumes::{nfs_server, ties_to_node},
-    volume::{Kind, MAX_VOLUMES, NFS_SERVER_CAPABILITY, SHARED_DIRECTORY, Volume},
+    placement::volumes::{nfs_server, ties_to_node},
+    process::assignment::PRIVILEGED_CAPABILITY,
 };
 
 /// Rejects a release with mounts that no node can provide, or that exceed the environment's limit

@@ -16,10 +16,10 @@ pub(super) use self::{change::change, forget::forget};
 use super::{Code, Detail, Rejection, checks::find_node, system_actor};
 use crate::{
     State, Time,
-    event::Kind,
+    cluster::event::Kind,
+    cluster::node::{FLAP_RESET_AFTER, Facts, Lease, Node, Role, Vote},
     ids::NodeId,
-    mass_failure::MassFailure,
-    node::{FLAP_RESET_AFTER, Facts, Lease, Node, Role, Vote},
+    rules::mass_failure::MassFailure,
 };
 
 /// A node that requests to join.

@@ -12,11 +12,10 @@ use super::{
 };
 use crate::{
     State,
-    environment::Failure,
-    frontend::{Desired, Frontend, Observed, Phase},
-    health::STABLE_AFTER,
+    app::rollout,
     ids::{EnvironmentKey, NodeId},
-    rollout,
+    process::frontend::{Desired, Frontend, Observed, Phase},
+    process::health::{Failure, STABLE_AFTER},
 };
 
 impl Report {

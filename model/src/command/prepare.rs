@@ -5,15 +5,15 @@ use std::sync::Arc;
 use super::{Code, Rejection, release};
 use crate::{
     State,
+    app::environment::{Environment, Loaded, LoadedStatus, Slot},
+    app::release::Release,
     build::Build,
-    environment::{Environment, Loaded, LoadedStatus, Slot},
-    format::FormatLevel,
+    cluster::format::FormatLevel,
+    cluster::node::Node,
     ids::{EnvironmentKey, ReleaseId, ServiceName},
     manifest::{Manifest, Service},
-    node::Node,
-    plan::placement,
-    reference::{self, Loadable},
-    release::Release,
+    placement,
+    rules::reference::{self, Loadable},
 };
 
 type Slots = imbl::OrdMap<(ServiceName, u32), Slot>;
@@ -154,7 +154,7 @@ fn manifest_of(
     if let Some(message) = build.manifest.unsupported() {
         return Err(Rejection::new(Code::Unsupported, message));
     }
-    crate::link::check_links(build, &release.variables)?;
+    crate::rules::link::check_links(build, &release.variables)?;
     let missing = build.manifest.missing_variables(&release.variables);
     if let Some(first) = missing.first() {
         let key = &release.environment;

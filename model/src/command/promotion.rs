@@ -23,16 +23,14 @@ use super::{
 };
 use crate::{
     State,
-    environment::{Environment, Loaded, LoadedStatus, Settings},
-    event::{Kind, ROLLOUT_STATUS},
+    app::autoscaling::ScalingHistory,
+    app::environment::{Environment, Loaded, LoadedStatus, Settings},
+    app::rollout::{AutoscaledCounts, Phase, RollingUpdate, Strategy},
+    cluster::event::{Kind, ROLLOUT_STATUS},
     ids::{EnvironmentKey, LoadedKey, ReleaseId, ServiceName},
-    plan::{
-        rolling::{bounds, targets},
-        standby,
-    },
-    reference,
-    rollout::{AutoscaledCounts, Phase, RollingUpdate, Strategy},
-    scaling::ScalingHistory,
+    rollout::rolling::{bounds, targets},
+    rollout::standby,
+    rules::reference,
     time::Millis,
 };
 
@@ -337,7 +335,7 @@ fn max_stop_time(
 
 /// Returns the number of slots that failed at most one guard period ago.
 fn recent_failures(state: &State, loaded: &Loaded, environment: &Environment) -> u32 {
-    let recent = |slot: &&crate::environment::Slot| {
+    let recent = |slot: &&crate::app::environment::Slot| {
         slot.last_failure
             .as_ref()
             .is_some_and(|failure| state.now.since(failure.at) <= environment.settings.guard)

@@ -15,11 +15,11 @@ use super::{
 use crate::{
     State,
     build::{BuildStatus, LOST_ARTEFACT},
-    event::Kind,
+    cluster::event::Kind,
+    cluster::node::Role,
+    cluster::trust::Trust,
     ids::{Digest, NodeId},
-    node::Role,
     state::Origin,
-    trust::Trust,
 };
 
 /// A cluster restored from a backup.

@@ -7,8 +7,8 @@ use fleet_wire::Wire;
 use super::{Code, Detail, Rejection};
 use crate::{
     State,
-    event::Kind,
-    registry::{self, Login, MAX_LOGIN_BYTES, MAX_MIRRORS, MAX_REGISTRIES, Registry},
+    cluster::event::Kind,
+    cluster::registry::{self, Login, MAX_LOGIN_BYTES, MAX_MIRRORS, MAX_REGISTRIES, Registry},
 };
 
 /// Adds or changes the registry `server`. Settings that are absent or empty stay as they are.

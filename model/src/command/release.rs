@@ -5,11 +5,12 @@ use std::sync::Arc;
 use super::{Code, Detail, Rejection, checks::writable_environment};
 use crate::{
     State,
-    environment::Previous,
-    event::Kind,
+    app::environment::Previous,
+    app::release::Release,
+    cluster::event::Kind,
     ids::{BuildId, EnvironmentKey, ReleaseId},
-    reference,
-    release::{Release, Variables},
+    manifest::Variables,
+    rules::reference,
 };
 
 /// The number of releases kept per environment, separately for those that are known good (see

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use super::{Code, Rejection, job};
 use crate::{
     State,
-    environment::ReleaseStep,
+    app::environment::ReleaseStep,
     ids::LoadedKey,
-    job::{Job, JobOptions, JobSpec, Origin},
+    process::job::{Job, JobOptions, JobSpec, Origin},
 };
 
 /// Starts the release command, if the manifest has one. The release must already be in

@@ -18,10 +18,10 @@ use super::{
 };
 use crate::{
     State,
-    event::Kind,
+    cluster::event::Kind,
+    data::resource::{Definition, Password, Resource, ResourceKey},
+    data::volume,
     ids::{EnvironmentKey, NodeId, VolumeId},
-    resource::{Definition, Password, Resource, ResourceKey},
-    volume,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]

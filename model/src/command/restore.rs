@@ -8,10 +8,11 @@ use std::sync::Arc;
 use super::{Code, Rejection, checks::writable_environment, snapshot::lifecycle, system_actor};
 use crate::{
     State,
-    event::Kind,
+    cluster::event::Kind,
+    data::restore::{Item, Purpose, Restore, Script, Stage, Status},
+    data::snapshot::{Filter, Snapshot, Transfer},
     ids::{EnvironmentKey, RestoreId},
-    restore::{Item, Purpose, Restore, Script, Stage, Status, select},
-    snapshot::{Filter, Snapshot, Transfer},
+    rules::restores,
 };
 
 /// Begins to load `items`, which must not be empty.
@@ -58,7 +59,7 @@ pub(super) fn begin(
 
 /// Begins to verify a snapshot.
 pub(super) fn verify(state: &mut State, snapshot: &Snapshot) -> Result<(), Rejection> {
-    let items = select::of_snapshot(snapshot, &Filter::default())?;
+    let items = restores::of_snapshot(snapshot, &Filter::default())?;
     let (key, actor) = (&snapshot.environment, system_actor());
     begin(state, key, Purpose::Verify, items, Vec::new(), &actor).map(drop)
 }
@@ -122,7 +123,7 @@ fn advance(state: &mut State, id: RestoreId) {
 fn finish(state: &mut State, mut restore: Restore) {
     let (id, key) = (restore.id, restore.environment.clone());
     let mut loaded = restore.items.iter().filter(|i| i.stage != Stage::Done);
-    if let Some(conflict) = loaded.find_map(|item| select::conflict(state, &key, item)) {
+    if let Some(conflict) = loaded.find_map(|item| restores::conflict(state, &key, item)) {
         return end(state, id, Some(conflict));
     }
     let mut items = restore.items.iter_mut();

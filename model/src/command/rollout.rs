@@ -13,13 +13,13 @@ use super::{
 };
 use crate::{
     State,
-    environment::{Loaded, LoadedStatus, Previous},
-    event::Kind,
+    app::environment::{Loaded, LoadedStatus, Previous},
+    app::release::Outcome,
+    app::rollout::{DEADLINE, Phase, Rollout, Strategy},
+    cluster::event::Kind,
     ids::{EnvironmentKey, LoadedKey, ReleaseId, RolloutId},
-    plan::warm_up,
-    reference,
-    release::Outcome,
-    rollout::{DEADLINE, Phase, Rollout, Strategy},
+    rollout::warm_up,
+    rules::reference,
 };
 
 /// A step of a rollout.

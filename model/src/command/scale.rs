@@ -10,10 +10,11 @@ use super::{
 };
 use crate::{
     State,
-    environment::{Limits, Loaded, MAX_FRONTENDS, Scaling},
-    event::Kind,
+    app::autoscaling::Limits,
+    app::environment::{Loaded, MAX_FRONTENDS, Scaling},
+    cluster::event::Kind,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
-    reference,
+    rules::reference,
 };
 
 /// The arguments of `scale`. Values that are `None` stay as they are.

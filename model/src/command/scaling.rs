@@ -7,11 +7,11 @@ use fleet_wire::{Wire, with};
 use super::{Code, Detail, Rejection, settings::change};
 use crate::{
     State,
-    event::Kind,
+    app::autoscaling::{Autoscaling, Decision, MAX_COOLDOWN, MIN_GRACE, PolicyKind, Step, Target},
+    app::rollout::{Phase, Strategy},
+    cluster::event::Kind,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
-    reference,
-    rollout::{Phase, Strategy},
-    scaling::{Autoscaling, Decision, MAX_COOLDOWN, MIN_GRACE, PolicyKind, Step, Target},
+    rules::reference,
     time::Millis,
 };
 
@@ -315,7 +315,7 @@ fn rescale_one(state: &mut State, item: Rescale) -> Option<()> {
 }
 
 /// Raises the target counts of a promotion and of its rollback. The number of frontends that the
-/// promotion keeps healthy and waits for does not change ([`crate::rollout::AutoscaledCounts`]).
+/// promotion keeps healthy and waits for does not change ([`crate::app::rollout::AutoscaledCounts`]).
 fn scale_up_promotion(state: &mut State, key: &LoadedKey, service: &ServiceName, increase: u32) {
     let index = state.index;
     let Some(rollout) = state.rollouts.get(&key.environment) else {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use fleet_wire::Wire;
 
 use super::{Detail, Rejection};
-use crate::{State, event::Kind, ids::FrontendId, session::Process};
+use crate::{State, cluster::event::Kind, ids::FrontendId, rules::session::Process};
 
 const MAX_ACTION_CHARS: usize = 200;
 

@@ -11,12 +11,13 @@ use super::{
 };
 use crate::{
     State,
-    environment::{Limits, Loaded, MAX_FRONTENDS, Settings},
-    event::Kind,
-    format::FormatLevel,
+    app::autoscaling::Limits,
+    app::environment::{Loaded, MAX_FRONTENDS, Settings},
+    app::rollout::Strategy,
+    cluster::event::Kind,
+    cluster::format::FormatLevel,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
-    reference,
-    rollout::Strategy,
+    rules::reference,
     time::Millis,
 };
 

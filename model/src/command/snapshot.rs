@@ -15,17 +15,15 @@ use super::{
 };
 use crate::{
     State,
-    ids::{AppName, EnvironmentKey, SnapshotId, SnapshotName},
-    plan::copies,
-    reference,
-    restore::{
-        Purpose,
-        select::{self, Selection},
-    },
-    snapshot::{
+    data::restore::Purpose,
+    data::snapshot::{
         Filter, FinalSnapshot, MAX_IN_PROGRESS, MAX_KEPT, MAX_MANUAL, Snapshot, SourceKind, Status,
-        TransferId, Trigger, Verification, due,
+        TransferId, Trigger, Verification,
     },
+    ids::{AppName, EnvironmentKey, SnapshotId, SnapshotName},
+    rules::restores::{self, Selection},
+    rules::snapshots::due,
+    rules::{copies, reference},
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -83,7 +81,7 @@ pub enum SnapshotCommand {
     },
 }
 
-/// New values of a [`crate::snapshot::Schedule`]. `None` keeps the current value.
+/// New values of a [`crate::data::snapshot::Schedule`]. `None` keeps the current value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct ScheduleChange {
     #[wire(1)]
@@ -111,7 +109,7 @@ pub(super) fn apply(
         SnapshotCommand::SetSchedule(key, change) => set_schedule(state, &key, change, actor)?,
         SnapshotCommand::Restore(key, selection) => {
             refuse_if_cloning(reference::environment(state, &key)?)?;
-            let items = select::replacing(state, &key, &selection)?;
+            let items = restores::replacing(state, &key, &selection)?;
             let id = restore::begin(state, &key, Purpose::Replace, items, Vec::new(), actor)?;
             return Ok(Detail::Restore(id));
         }

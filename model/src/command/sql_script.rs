@@ -7,10 +7,10 @@ use fleet_wire::Wire;
 use super::{Code, Detail, Rejection, checks::find_app};
 use crate::{
     State,
-    event::Kind,
+    cluster::event::Kind,
+    data::sql_script::{MAX_SCRIPTS, SqlScript},
     ids::AppName,
-    reference,
-    sql_script::{MAX_SCRIPTS, SqlScript},
+    rules::reference,
 };
 
 /// A change of the SQL scripts of an app. It does not affect clones that are being created.

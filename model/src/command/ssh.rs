@@ -7,10 +7,10 @@ use fleet_wire::Wire;
 use super::{Code, Detail, Rejection};
 use crate::{
     State,
-    event::Kind,
+    cluster::event::Kind,
+    cluster::ssh::{MAX_ENVIRONMENTS, MAX_KEYS, SshKey},
     ids::EnvironmentKey,
-    reference,
-    ssh::{MAX_ENVIRONMENTS, MAX_KEYS, SshKey},
+    rules::reference,
 };
 
 const MAX_NAME_BYTES: usize = 64;

@@ -3,9 +3,9 @@
 use super::Rejection;
 use crate::{
     State,
-    environment::LoadedStatus,
+    app::environment::LoadedStatus,
+    app::rollout::Phase,
     ids::{EnvironmentKey, LoadedKey},
-    rollout::Phase,
 };
 
 /// Changes the status if the transition is valid.

@@ -7,12 +7,14 @@ use fleet_wire::{Field, Fields, Wire, Writer};
 use super::{Code, Detail, Rejection, job, system_actor, update::update};
 use crate::{
     State, Time,
-    event::Kind,
+    app::timer::{KEPT_SKIPPED, Skipped, Timers},
+    cluster::event::Kind,
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, TimerName},
-    job::{JobOptions, JobSpec, MAX_ACTIVE_PER_ENVIRONMENT, Origin},
     manifest::{Concurrency, Parallelism},
+    process::job::{JobOptions, JobSpec, MAX_ACTIVE_PER_ENVIRONMENT, Origin},
+    rules::timers,
+    rules::timers::ActiveTimer,
     time::Millis,
-    timer::{self, ActiveTimer, KEPT_SKIPPED, Skipped, Timers},
 };
 
 /// The longest that a timer pauses after the clock was set back. cron has the same limit.
@@ -93,7 +95,7 @@ fn fire(
     first: Time,
     last: Time,
 ) -> Result<Detail, Rejection> {
-    let mut timer = match timer::find(state, key, name.as_str()) {
+    let mut timer = match timers::find(state, key, name.as_str()) {
         Ok(timer) if timer.state.cursor < first && last <= state.now => timer.state.clone(),
         _ => return Err(Rejection::stale(format_args!("timer {name}"))),
     };
@@ -152,9 +154,9 @@ fn start(
     scheduled: Option<Time>,
     actor: &Arc<str>,
 ) -> Result<Vec<FrontendId>, Rejection> {
-    let timer = timer::find(state, key, name.as_str())?;
+    let timer = timers::find(state, key, name.as_str())?;
     let mut changed = state.clone();
-    for earlier in timer::running(state, key, name.as_str()) {
+    for earlier in timers::running(state, key, name.as_str()) {
         match timer.spec.concurrency {
             Concurrency::Allow => break,
             Concurrency::Replace => job::stop(&mut changed, earlier.id, "replaced by the next run"),
@@ -195,7 +197,7 @@ fn start(
         )?);
     }
     if timer.spec.concurrency == Concurrency::Allow
-        && timer::running(&changed, key, name.as_str()).count()
+        && timers::running(&changed, key, name.as_str()).count()
             > MAX_OVERLAPPING_JOBS.max(jobs.len())
     {
         let message = format!("a timer can have at most {MAX_OVERLAPPING_JOBS} unfinished jobs");
@@ -250,10 +252,10 @@ pub(super) fn activate(state: &mut State, incoming: &LoadedKey) {
         return;
     };
     // Outgoing timers keep their history, for a rollback.
-    let mut timers: Timers = timer::active(state, key)
+    let mut timers: Timers = timers::active(state, key)
         .map(|timer| (timer.name.clone(), timer.state.clone()))
         .collect();
-    let outgoing = timer::active_release(state, key);
+    let outgoing = timers::active_release(state, key);
     for (name, spec) in &loaded.manifest.timers {
         let known = state.timers.get(key).and_then(|timers| timers.get(name));
         let mut timer = known.cloned().unwrap_or_default();

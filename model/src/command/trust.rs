@@ -9,14 +9,14 @@ use imbl::OrdMap;
 use super::{Code, Detail, Registration, Rejection, checks::find_node, node, system_actor};
 use crate::{
     State, Time,
-    event::Kind,
-    ids::{Digest, NodeId},
-    node::Role,
-    time::Millis,
-    trust::{
+    cluster::event::Kind,
+    cluster::node::Role,
+    cluster::trust::{
         Authority, MAX_TOKEN_TTL, MAX_TOKEN_USES, MAX_TOKENS, NodeCertificate, Rotation, Stage,
         TOKEN_RETENTION, Token,
     },
+    ids::{Digest, NodeId},
+    time::Millis,
 };
 
 /// A change of the cluster's PKI.

@@ -12,10 +12,10 @@ use super::{Code, Detail, Rejection, checks::writable_environment, release};
 use crate::{
     State,
     builtin::SYSTEM_VARIABLES,
-    event::Kind,
+    cluster::event::Kind,
     ids::{EnvironmentKey, ReleaseId},
-    reference,
-    release::Variables,
+    manifest::Variables,
+    rules::reference,
 };
 
 /// A change of an environment's variables.

@@ -6,13 +6,14 @@ use fleet_wire::Wire;
 
 use super::{Action, Code, Detail, Rejection, Step, checks::refuse_if_protected, frontend, job};
 use crate::{
-    State, event,
-    frontend::{Desired, Frontend},
+    State,
+    cluster::event,
+    data::volume::Kind,
     ids::{EnvironmentKey, NodeId, ServiceName, VolumeId},
-    job::{Job, Status},
     manifest::Manifest,
-    reference,
-    volume::Kind,
+    process::frontend::{Desired, Frontend},
+    process::job::{Job, Status},
+    rules::reference,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]

@@ -20,7 +20,7 @@ pub struct Balancer {
     pub service: ServiceName,
     /// Maps each requested port of the ingress to the port of the service, which has the same
     /// protocol. If the requested port is taken, the ingress listens on another one; see
-    /// [`crate::environment::Environment::balancer_ports`].
+    /// [`crate::app::environment::Environment::balancer_ports`].
     #[wire(2)]
     pub ports: BTreeMap<TransportPort, u16>,
     /// The allowed client networks. If empty, all clients are allowed.

@@ -9,7 +9,7 @@ use super::{
     DeclaredVariables, Lifecycle, MAX_CONFIG_BYTES, Manifest, MetricSource, Requirement, Run,
     Service, check, numbers,
 };
-use crate::{release::Variables, timer::Schedule};
+use crate::manifest::{Schedule, Variables};
 
 impl Manifest {
     /// Returns the manifest for a release with these variables. Unset variables expand to the empty

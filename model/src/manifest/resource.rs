@@ -4,10 +4,10 @@
 
 use fleet_wire::Wire;
 
-use super::{Manifest, Resources};
+use super::{Compute, Manifest};
 use crate::{
     ids::{ResourceName, ServiceName},
-    release::Variables,
+    manifest::Variables,
 };
 
 /// The maximum number of resources in a manifest.
@@ -54,7 +54,7 @@ impl ResourceSpec {
     ///
     /// # Errors
     /// The rule that a size violates. It does not quote the value, which may come from a variable.
-    pub fn sizes(&self) -> Result<(u64, Resources), String> {
+    pub fn sizes(&self) -> Result<(u64, Compute), String> {
         let number = |key: &str, text: &str, low: u32, high: u32| match text.trim() {
             "" => Ok(None),
             text => match text.parse() {
@@ -66,10 +66,10 @@ impl ResourceSpec {
         };
         let storage = number("storage", &self.storage, 1, 1 << 20)?;
         let memory = number("mem", &self.memory, 16, 1 << 24)?;
-        let limits = Resources {
+        let limits = Compute {
             cpu_millicores: number("cpu", &self.cpu, 10, 1_024_000)?,
             memory_bytes: memory.map(|mib| u64::from(mib) << 20),
-            ..Resources::default()
+            ..Compute::default()
         };
         Ok((u64::from(storage.unwrap_or(DEFAULT_STORAGE)) << 30, limits))
     }

@@ -47,7 +47,7 @@ impl Scale {
 
 /// The CPU, memory and GPUs of one frontend. `None` means unspecified.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
-pub struct Resources {
+pub struct Compute {
     /// Thousandths of a core.
     #[wire(1)]
     pub cpu_millicores: Option<u32>,

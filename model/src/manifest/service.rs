@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use fleet_wire::{Wire, with};
 
 use super::{
-    DeclaredVariables, ExternalMetric, Health, Liveness, Manifest, NumberTemplates, Port,
-    Resources, Run, Scale, Scheme, SecurityContext, ServiceMount, Startup, Targets,
+    Compute, DeclaredVariables, ExternalMetric, Health, Liveness, Manifest, NumberTemplates, Port,
+    Run, Scale, Scheme, SecurityContext, ServiceMount, Startup, Targets,
 };
 use crate::{ids::ServiceName, port::TransportPort, time::Millis};
 
@@ -48,10 +48,10 @@ pub struct Service {
     pub scale: Option<Scale>,
     /// The resources reserved for each frontend. They are not a limit.
     #[wire(13, with = with::omit_default)]
-    pub requests: Resources,
+    pub requests: Compute,
     /// The resource limits of each frontend.
     #[wire(14, with = with::omit_default)]
-    pub limits: Resources,
+    pub limits: Compute,
     /// The autoscaling targets. Percentages refer to `requests`.
     #[wire(15, with = with::omit_default)]
     pub targets: Targets,
@@ -342,8 +342,8 @@ impl Default for Service {
             liveness: None,
             startup: None,
             scale: None,
-            requests: Resources::default(),
-            limits: Resources::default(),
+            requests: Compute::default(),
+            limits: Compute::default(),
             targets: Targets::default(),
             external_metric: None,
             numbers: NumberTemplates::new(),

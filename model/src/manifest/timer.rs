@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use fleet_wire::{Field, Fields, Value, Wire, Writer};
 
 use super::Run;
-use crate::{ids::ServiceName, timer::Schedule};
+use crate::{ids::ServiceName, manifest::Schedule};
 
 /// The maximum number of timers of one build, including those from crontabs.
 pub const MAX_TIMERS: usize = 100;

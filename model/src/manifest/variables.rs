@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Manifest, Service};
-use crate::{builtin::SYSTEM_VARIABLES, ids::ServiceName, release::Variables};
+use crate::{builtin::SYSTEM_VARIABLES, ids::ServiceName, manifest::Variables};
 
 impl Manifest {
     /// Returns the required variables that are not set, sorted. A release cannot run without them.

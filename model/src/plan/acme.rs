@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Draft, ingress::Ingresses};
 use crate::{
     State, Time,
-    acme::{AcmeState, MAX_CONCURRENT_ORDERS, ORDER_TIMEOUT, Order},
+    app::environment::Environment,
     builtin::SELF_SIGNED,
-    certificate::Certificate,
     command::{AcmeChange, AcmeFailed, CertificateChange, Command},
-    environment::Environment,
+    traffic::certificate::Certificate,
+    traffic::certificate::acme::{AcmeState, MAX_CONCURRENT_ORDERS, ORDER_TIMEOUT, Order},
 };
 
 /// Adds to `draft` the commands that the leader must commit now, and the times at which it must

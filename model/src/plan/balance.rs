@@ -5,15 +5,16 @@
 
 use std::collections::BTreeMap;
 
-use super::{Draft, placement};
+use super::Draft;
 use crate::{
     State,
+    app::environment::Loaded,
+    cluster::node::Node,
     command::Command,
-    environment::Loaded,
-    frontend::{Desired, Frontend},
     ids::{LoadedKey, NodeId, ServiceName},
     manifest::Service,
-    node::Node,
+    placement,
+    process::frontend::{Desired, Frontend},
     time::Millis,
 };
 

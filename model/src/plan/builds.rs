@@ -8,12 +8,12 @@ use std::{
 use super::Draft;
 use crate::{
     State,
+    build::image::{BUILDER_CAPABILITY, CONTAINERS_CAPABILITY},
     build::{Build, BuildStep, STEP_ATTEMPTS, STEP_DEADLINE, STEPS_PER_NODE},
+    cluster::node::{Lease, Node, Role},
     command::Command,
     ids::NodeId,
-    image::{BUILDER_CAPABILITY, CONTAINERS_CAPABILITY},
-    node::{Lease, Node, Role},
-    report::{NodeName, Reason, Refusal, Waiting},
+    rules::report::{NodeName, Reason, Refusal, Waiting},
 };
 
 pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Draft) {

@@ -4,8 +4,8 @@ use super::Draft;
 use crate::{
     State,
     builtin::SELF_SIGNED,
-    certificate::Certificate,
     command::{CertificateChange, Command},
+    traffic::certificate::Certificate,
 };
 
 pub(super) fn plan(state: &State, draft: &mut Draft) {

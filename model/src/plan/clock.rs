@@ -8,8 +8,8 @@
 
 use super::Observations;
 use crate::{
-    State, Time, environment::LoadedStatus::Loading, format::FormatLevel, frontend::Desired,
-    scaling::Signals, time::Millis,
+    State, Time, app::environment::LoadedStatus::Loading, cluster::format::FormatLevel,
+    process::frontend::Desired, scaling::Signals, time::Millis,
 };
 
 /// Cluster time is corrected only if it differs from the wall clock by more than this. The value is

@@ -1,7 +1,7 @@
 //! Moves each clone to its next phase when it is ready.
 
 use super::Draft;
-use crate::{Command, State, cloning::transition};
+use crate::{Command, State, rules::cloning::transition};
 
 pub(super) fn plan(state: &State, draft: &mut Draft) {
     let environments = state.environments.values();

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Draft;
 use crate::{
     State,
+    cluster::node::Role,
     ids::NodeId,
-    node::Role,
-    report::{NodeName, Reason, Waiting},
+    rules::report::{NodeName, Reason, Waiting},
     time::Millis,
 };
 

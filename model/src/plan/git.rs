@@ -4,7 +4,7 @@
 //! queued build.
 
 use super::Draft;
-use crate::{Command, State, command::GitChange, git::can_start, ids::EnvironmentKey};
+use crate::{Command, State, command::GitChange, ids::EnvironmentKey, rules::pushes::can_start};
 
 pub(super) fn plan(state: &State, draft: &mut Draft) {
     for (app, repository) in &state.repositories {

@@ -8,9 +8,9 @@
 use super::{Observations, loading};
 use crate::{
     State, Time,
-    environment::{Loaded, Slot},
+    app::environment::{Loaded, Slot},
+    app::rollout::Rollout,
     ids::{LoadedKey, ServiceName},
-    rollout::Rollout,
     time::Millis,
 };
 

@@ -8,10 +8,10 @@
 use super::{IngressObservation, Observations};
 use crate::{
     State, Time,
+    app::rollout::SILENT_INGRESS_HOLD,
+    cluster::node::{LOST_AFTER, Role},
     ids::{EnvironmentKey, FrontendId, NodeId},
-    node::{LOST_AFTER, Role},
-    report::NodeName,
-    rollout::SILENT_INGRESS_HOLD,
+    rules::report::NodeName,
 };
 
 /// The ingresses of the cluster, as the leader sees them now.

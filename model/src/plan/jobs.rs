@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use super::{BATCH_SIZE, Draft, placement::Placer};
+use super::{BATCH_SIZE, Draft};
 use crate::{
     State,
     command::{Command, JobCommand},
     ids::NodeId,
-    report::{Reason, Waiting},
-    timer,
+    placement::Placer,
+    rules::report::{Reason, Waiting},
+    rules::timers,
 };
 
 pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Draft) {
@@ -26,7 +27,7 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
         // A job waits until the databases and caches that it needs are ready. A job of a timer also
         // waits while the earlier run that it replaces is stopping.
         if !job.needs_node(state)
-            || timer::waits_for_replaced(state, job)
+            || timers::waits_for_replaced(state, job)
             || job.awaited_resources(state).next().is_some()
         {
             continue;

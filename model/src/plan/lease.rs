@@ -3,8 +3,8 @@
 use super::{Draft, Observations};
 use crate::{
     State,
+    cluster::node::{LOST_AFTER, Lease, Role, SUSPECT_AFTER},
     command::Command,
-    node::{LOST_AFTER, Lease, Role, SUSPECT_AFTER},
     time::Millis,
 };
 

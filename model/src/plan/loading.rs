@@ -3,14 +3,14 @@
 //!
 //! Failures are counted per slot, across the frontends that occupy it.
 
-use super::{Draft, prerequisites, resources::Readiness, warm_up};
+use super::{Draft, prerequisites, resources::Readiness, starting};
 use crate::{
     State,
+    app::environment::{Loaded, LoadedStatus, Slot},
     command::{Command, LoadResult},
-    environment::{Loaded, LoadedStatus, Slot},
-    health::{LOAD_DEADLINE, START_ATTEMPTS},
     ids::{LoadedKey, ServiceName},
-    report::Times,
+    process::health::{LOAD_DEADLINE, START_ATTEMPTS, Times},
+    rollout::warm_up,
     time::Millis,
 };
 
@@ -68,7 +68,7 @@ fn load_result(
         return Some(LoadResult::Failed { reason });
     }
     draft.wake(deadline);
-    warm_up::report(state, key, loaded, draft);
+    starting::report(state, key, loaded, draft);
     None
 }
 

@@ -6,8 +6,8 @@
 use super::Draft;
 use crate::{
     State, Time,
-    mass_failure::{MassFailure, PLACEMENT_INTERVAL, recent},
-    report::{Reason, Waiting},
+    rules::mass_failure::{MassFailure, PLACEMENT_INTERVAL, recent},
+    rules::report::{Reason, Waiting},
 };
 
 /// Limits how many frontends one run of the planner places on nodes during a mass failure.

@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     State,
+    cluster::node::{Node, Role, UNREACHABLE_AFTER, Vote},
     command::{Command, NodeChange},
     ids::NodeId,
-    node::{Node, Role, UNREACHABLE_AFTER, Vote},
     time::Millis,
 };
 

@@ -7,9 +7,9 @@ use super::{
 };
 use crate::{
     State, Time,
-    environment::{Loaded, ReleaseStep},
+    app::environment::{Loaded, ReleaseStep},
     ids::LoadedKey,
-    report::Reason,
+    rules::report::Reason,
 };
 
 /// Returns whether the prerequisites of a release are met: `Failed` if one has failed or is still

@@ -5,19 +5,20 @@ use super::{
     ingress::Ingresses,
     loading, prerequisites,
     resources::Readiness,
-    rolling,
+    starting,
     waits::{confirmed, outgoing_frontend_count, wait},
-    warm_up, withdrawal,
+    withdrawal,
 };
 use crate::{
     State, Time,
+    app::environment::{Loaded, Slot},
+    app::rollout::{Phase, Rollout},
     command::Advance,
-    environment::{Loaded, Slot},
-    frontend::{Desired, Frontend},
-    health::START_ATTEMPTS,
     ids::ServiceName,
-    report::Reason,
-    rollout::{Phase, Rollout},
+    process::frontend::{Desired, Frontend},
+    process::health::START_ATTEMPTS,
+    rollout::rolling,
+    rules::report::Reason,
 };
 
 /// Returns the next step, if there is one to take now. Adds to `draft`, the plan under
@@ -121,7 +122,7 @@ fn plan_rolling_update(
     }
     draft.wake(rollout.deadline);
     report_progress(state, rollout, draft);
-    warm_up::report(state, &incoming, loaded, draft);
+    starting::report(state, &incoming, loaded, draft);
     (!rolling::step(state, rollout).is_empty()).then_some(Advance::RollingStep)
 }
 
@@ -196,7 +197,7 @@ fn plan_rollback(
     if let Some(outgoing) = rollout.outgoing_key()
         && let Some(loaded) = state.loaded.get(&outgoing)
     {
-        warm_up::report(state, &outgoing, loaded, draft);
+        starting::report(state, &outgoing, loaded, draft);
     }
     (!rolling::step(state, rollout).is_empty()).then_some(Advance::RollingStep)
 }

@@ -2,16 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use super::{Draft, placement::Placer};
+use super::Draft;
 use crate::{
     State, Time,
+    app::environment::{Loaded, LoadedStatus},
+    cluster::node::Lease,
     command::{Command, ResourceCommand},
-    environment::{Loaded, LoadedStatus},
-    health::back_off,
+    data::resource::{Password, Process, Resource},
     ids::{LoadedKey, NodeId, ServiceName},
-    node::Lease,
-    report::{Reason, Waiting},
-    resource::{Password, Process, Resource, status::Status, users::Dependencies},
+    placement::Placer,
+    process::health::back_off,
+    rules::report::{Reason, Waiting},
+    state::dependencies::Dependencies,
+    state::resource_status::Status,
 };
 
 /// Returns the commands that give new resources their passwords. They are not part of the plan,

@@ -6,16 +6,16 @@
 use super::{
     Draft, Observations,
     ingress::Ingresses,
-    promotion,
+    promotion, starting,
     waits::{confirmed, outgoing_frontend_count, wait},
-    warm_up,
 };
 use crate::{
     State,
+    app::environment::LoadedStatus,
+    app::rollout::{Phase, Rollout},
     command::{Advance, Command},
-    environment::LoadedStatus,
-    report::Reason,
-    rollout::{Phase, Rollout},
+    rollout::warm_up,
+    rules::report::Reason,
 };
 
 pub(super) fn plan(
@@ -89,7 +89,7 @@ fn warming(state: &State, rollout: &Rollout, draft: &mut Draft) -> Option<Advanc
         wanted: progress.wanted,
     };
     wait(rollout, reason, draft);
-    warm_up::report(state, &incoming, loaded, draft);
+    starting::report(state, &incoming, loaded, draft);
     None
 }
 

@@ -5,16 +5,21 @@
 //! ([`crate::scaling::Signals::snapshot`]). A decision without a change is committed only if its
 //! reason is new ([`ScalingHistory::should_record`]).
 
+mod autoscaled_service;
+mod explain;
+
 use std::collections::BTreeSet;
 
+use self::autoscaled_service::AutoscaledService;
+pub use self::explain::{Explanation, Measure, Point, explain};
 use super::{BATCH_SIZE, Draft, Observations, ingress::Ingresses};
 #[cfg(doc)]
-use crate::scaling::ScalingHistory;
+use crate::app::autoscaling::ScalingHistory;
 use crate::{
     State,
     command::{Command, Rescale},
     ids::{LoadedKey, ServiceName},
-    scaling::{AutoscaledService, SWEEP_INTERVAL},
+    scaling::SWEEP_INTERVAL,
 };
 
 pub(super) fn plan(

@@ -7,20 +7,17 @@ mod scale_down;
 
 use std::{cell::LazyCell, collections::BTreeSet};
 
-use super::{
-    Draft,
-    mass_failure::Throttle,
-    placement::{self, Placer},
-    resources, rolling,
-};
+use super::{Draft, mass_failure::Throttle, resources};
 use crate::{
     State, Time,
+    app::environment::{Environment, Loaded},
     command::{Action, Command, Placement},
-    environment::{Environment, Loaded},
-    frontend::{Desired, Frontend, Phase},
-    health::{START_ATTEMPTS, back_off},
     ids::{LoadedKey, NodeId, ServiceName},
-    report::Reason,
+    placement::{self, Placer},
+    process::frontend::{Desired, Frontend, Phase},
+    process::health::{START_ATTEMPTS, back_off},
+    rollout::rolling,
+    rules::report::Reason,
     state::Group,
 };
 
@@ -263,7 +260,10 @@ impl Reconciler<'_> {
 
 /// Stops all frontends of a release that is unloading or has failed.
 fn stop_all(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) {
-    let why = if matches!(loaded.status, crate::environment::LoadedStatus::Unloading) {
+    let why = if matches!(
+        loaded.status,
+        crate::app::environment::LoadedStatus::Unloading
+    ) {
         "its release is unloaded"
     } else {
         "its release failed to load"

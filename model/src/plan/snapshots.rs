@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::Draft;
-use crate::{State, command::SnapshotCommand, snapshot::due, volume::Kind};
+use crate::{State, command::SnapshotCommand, data::volume::Kind, rules::snapshots::due};
 
 /// A scheduled snapshot waits while this many snapshots are in progress, because all environments
 /// are due at the same time by default.

@@ -2,7 +2,8 @@
 
 use super::{Draft, Observations};
 use crate::{
-    Command, State, command::TimerCommand, manifest::Concurrency, node::LOST_AFTER, timer,
+    Command, State, cluster::node::LOST_AFTER, command::TimerCommand, manifest::Concurrency,
+    rules::timers,
 };
 
 pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft) {
@@ -10,13 +11,13 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
     // concurrent runs therefore waits, instead of skipping a run because of that job.
     let reports_complete_at = observations.since.plus(LOST_AFTER);
     for key in state.timers.keys() {
-        for timer in timer::active(state, key) {
+        for timer in timers::active(state, key) {
             let Some(first) = timer.next() else { continue };
             if draft.now < first {
                 draft.wake(first);
             } else if draft.now < reports_complete_at
                 && timer.spec.concurrency == Concurrency::Forbid
-                && timer::running(state, key, timer.name.as_str())
+                && timers::running(state, key, timer.name.as_str())
                     .next()
                     .is_some()
             {

@@ -1,16 +1,18 @@
 //! Decides when the leader can copy the next part of a snapshot or restore, and when the copy
 //! fails.
 
-use super::{Draft, copies};
+use super::Draft;
 use crate::{
     Command, State,
+    cluster::node::Lease,
     command::{SnapshotCommand, TransferStep},
+    data::resource::engine::Engine,
+    data::resource::{Resource, ResourceKey},
+    data::restore::{Purpose, Restore, Script, Stage},
+    data::snapshot::{Content, Snapshot, SourceName, Transfer, TransferId},
     ids::{Digest, FrontendId, NodeId, VolumeId},
-    node::Lease,
-    report::{Reason, Waiting},
-    resource::{Resource, ResourceKey, engine::Engine},
-    restore::{Purpose, Restore, Script, Stage},
-    snapshot::{Content, Snapshot, SourceName, Transfer, TransferId},
+    rules::copies,
+    rules::report::{Reason, Waiting},
     time::Millis,
 };
 

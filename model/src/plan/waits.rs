@@ -3,8 +3,8 @@
 use super::{Draft, ingress::Ingresses};
 use crate::{
     State,
-    report::{Reason, Waiting},
-    rollout::Rollout,
+    app::rollout::Rollout,
+    rules::report::{Reason, Waiting},
 };
 
 /// Whether every ingress that still sends reports has applied version `route_version` of the route

@@ -6,14 +6,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Draft, ingress::Ingresses, placement};
+use super::{Draft, ingress::Ingresses};
 use crate::{
     State, Time,
+    app::environment::DEFAULT_DRAIN,
     command::Action,
-    environment::DEFAULT_DRAIN,
-    frontend::{Desired, Frontend},
     ids::EnvironmentKey,
-    report::{NodeName, Reason, Waiting},
+    placement,
+    process::frontend::{Desired, Frontend},
+    rules::report::{NodeName, Reason, Waiting},
     time::Millis,
 };
 

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use crate::{
     State,
-    environment::{Environment, Loaded, LoadedStatus},
+    app::environment::{Environment, Loaded, LoadedStatus},
     ids::{BalancerName, FrontendId, LoadedKey},
     manifest::BalancerPort,
     network::{Network, whitelist},
-    plan::standby,
     port::TransportPort,
+    rollout::standby,
     time::Millis,
 };
 

@@ -3,11 +3,12 @@
 mod step;
 mod target;
 
-use super::{
-    Cause, Decision, Hold, Policy, Reading, ScalingHistory, ServiceSignals, Size,
-    window::CONNECT_TIME,
+use super::{ServiceSignals, window::CONNECT_TIME};
+use crate::{
+    Time,
+    app::autoscaling::{Cause, Decision, Hold, Limits, Policy, Reading, ScalingHistory, Size},
+    time::Millis,
 };
-use crate::{Time, environment::Limits, time::Millis};
 
 /// Everything a decision depends on.
 #[derive(Clone, Copy, Debug)]
@@ -196,7 +197,7 @@ impl ScaleDownBlocker {
 impl Coverage {
     /// Returns the coverage of the external metric: a number that the app provides, such as the
     /// length of a queue.
-    pub(super) fn of_external(signals: &ServiceSignals, now: Time) -> Self {
+    pub(crate) fn of_external(signals: &ServiceSignals, now: Time) -> Self {
         Self {
             fresh: signals.external.is_fresh(now).into(),
             expected: 1,

@@ -3,9 +3,9 @@
 use super::{ServiceSignals, Totals};
 use crate::{
     State, Time,
-    frontend::Frontend,
     ids::{LoadedKey, ServiceName},
     manifest::ExternalMetric,
+    process::frontend::Frontend,
 };
 
 /// Returns the autoscaled services that have an external metric. Only active releases count: the

@@ -8,7 +8,7 @@ use crate::{Time, time::Millis};
 const MAX_GAP: Millis = Millis::seconds(5);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct ExternalSamples {
+pub(crate) struct ExternalSamples {
     pub first: Option<Time>,
     /// The time since which no sample is missing.
     pub complete_since: Option<Time>,

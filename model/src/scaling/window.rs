@@ -6,7 +6,7 @@
 //! and the mean of a window is a sum and a division.
 
 use super::external_samples::ExternalSamples;
-use crate::{Time, time::Millis};
+use crate::{Time, app::autoscaling::Signal, time::Millis};
 
 /// The totals of all frontends of a service in some interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -77,7 +77,7 @@ pub struct ServiceSignals {
     /// The time since which no usage sample is missing.
     usage_complete_since: Option<Time>,
     latency: Latency,
-    pub(super) external: ExternalSamples,
+    pub(crate) external: ExternalSamples,
 }
 
 const SECOND: u64 = 1000;
@@ -420,4 +420,16 @@ fn upper_bound(bucket: u64) -> u64 {
     }
     let (exponent, quarter) = (bucket / 4 + 1, bucket % 4);
     ((4 + quarter + 1) << (exponent - 2)) - 1
+}
+
+impl Signal {
+    pub(crate) fn amount(self, totals: &Totals) -> u64 {
+        match self {
+            Self::Cpu => totals.cpu_usec,
+            Self::Memory => totals.memory_kib_ms,
+            Self::Requests => totals.requests,
+            Self::InFlight => totals.in_flight_ms,
+            Self::External => totals.external_ms,
+        }
+    }
 }

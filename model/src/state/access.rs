@@ -1,7 +1,7 @@
 //! Queries about whitelists.
 
 use crate::{
-    State, builtin::ALLOW_ALL, environment::Environment, ids::EnvironmentKey, network::Network,
+    State, app::environment::Environment, builtin::ALLOW_ALL, ids::EnvironmentKey, network::Network,
 };
 
 impl State {

@@ -7,9 +7,11 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     State, Time,
-    acme::{AcmeState, ChallengeResponse, MAX_NAMES, Method, Order, Progress, names_that_fit},
-    certificate::{Certificate, IssuedCertificate},
-    environment::Environment,
+    app::environment::Environment,
+    traffic::certificate::acme::{
+        AcmeState, ChallengeResponse, MAX_NAMES, Method, Order, Progress, names_that_fit,
+    },
+    traffic::certificate::{Certificate, IssuedCertificate},
 };
 
 impl State {

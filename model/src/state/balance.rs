@@ -2,8 +2,8 @@
 
 use crate::{
     State,
-    balance::PAUSE_AFTER_NODE_CHANGE,
-    frontend::{Desired, Frontend},
+    cluster::balance::PAUSE_AFTER_NODE_CHANGE,
+    process::frontend::{Desired, Frontend},
 };
 
 impl State {

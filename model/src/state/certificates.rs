@@ -1,32 +1,8 @@
 //! Queries about the certificates of environments.
 
-use crate::{
-    State, Time, builtin::SELF_SIGNED, environment::Environment, ids::EnvironmentKey, route,
-    time::Millis,
-};
+use crate::{State, Time, app::environment::Environment, builtin::SELF_SIGNED, time::Millis};
 
 impl State {
-    /// Returns a custom domain of the environment that the certificate does not cover. Without
-    /// custom domains, returns the first generated host (one under the cluster's domain) if the
-    /// certificate covers no generated host. Ignores wildcard hosts. Returns `None` for the
-    /// built-in self-signed certificate and for one that is not issued yet.
-    #[must_use]
-    pub fn uncovered_host(&self, key: &EnvironmentKey, certificate: &str) -> Option<String> {
-        let issued = self.certificates.get(certificate)?.issued.as_deref()?;
-        if certificate == SELF_SIGNED {
-            return None;
-        }
-        let hosts = route::environment(self, key)?.hosts;
-        let hosts = hosts.into_keys().filter(|host| !host.starts_with("*."));
-        let (generated, custom): (Vec<_>, Vec<_>) =
-            hosts.partition(|host| self.is_under_cluster_domain(host));
-        match custom.is_empty() {
-            false => custom.into_iter().find(|host| !issued.covers(host)),
-            true if generated.iter().any(|host| issued.covers(host)) => None,
-            true => generated.into_iter().next(),
-        }
-    }
-
     /// Returns the name of the certificate that serves an environment: the configured one, or the
     /// self-signed one until the configured one is issued.
     #[must_use]

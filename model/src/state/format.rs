@@ -1,6 +1,6 @@
 //! Queries about the format level.
 
-use crate::{State, format::FormatLevel};
+use crate::{State, cluster::format::FormatLevel};
 
 impl State {
     /// The format level of the cluster. Every control node supports it, and it never decreases.

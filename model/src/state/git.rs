@@ -2,7 +2,7 @@
 
 use crate::{
     State,
-    git::{BranchName, Repository},
+    build::git::{BranchName, Repository},
     ids::{AppName, EnvironmentKey},
 };
 

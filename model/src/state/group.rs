@@ -6,8 +6,8 @@
 use imbl::{OrdMap, OrdSet};
 
 use crate::{
-    frontend::{Desired, Frontend, Phase},
     ids::FrontendId,
+    process::frontend::{Desired, Frontend, Phase},
 };
 
 /// The frontends of one service of one loaded release. "Wanted" means [`Desired::Run`].

@@ -2,9 +2,9 @@
 
 use crate::{
     State,
-    environment::Environment,
+    app::environment::Environment,
+    app::release::{Release, Status},
     ids::{LoadedKey, ReleaseId},
-    release::{Release, Status},
 };
 
 impl State {

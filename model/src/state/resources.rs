@@ -5,9 +5,10 @@
 use super::State;
 use crate::{
     Rejection,
+    data::resource::{Process, Resource, ResourceKey},
     ids::{BuildId, EnvironmentKey, FrontendId, LoadedKey, NodeId, ServiceName},
     rejection::Code,
-    resource::{Process, Resource, ResourceKey, users::Dependencies},
+    state::dependencies::Dependencies,
 };
 
 impl State {

@@ -1,6 +1,6 @@
 //! Queries about rollouts.
 
-use crate::{State, ids::EnvironmentKey, rollout::Rollout, time::Millis};
+use crate::{State, app::rollout::Rollout, ids::EnvironmentKey, time::Millis};
 
 impl State {
     /// Returns the promotion whose two releases share the traffic of an environment. The first

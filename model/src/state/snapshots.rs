@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use super::State;
 use crate::{
     Rejection,
-    ids::{AppName, BuildId, EnvironmentKey, ResourceName, SnapshotId},
-    rejection::Code,
-    resource::{Resource, ResourceKey},
-    restore::{self, Item, Purpose, Restore, Stage},
-    snapshot::{
+    data::resource::{Resource, ResourceKey},
+    data::restore::{self, Item, Purpose, Restore, Stage},
+    data::snapshot::{
         self, Content, FinalSnapshot, Part, Snapshot, Source, SourceKind, SourceName, Transfer,
         TransferId, Verification,
     },
-    volume::{Kind, Volume},
+    data::volume::{Kind, Volume},
+    ids::{AppName, BuildId, EnvironmentKey, ResourceName, SnapshotId},
+    rejection::Code,
 };
 
 impl State {

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use crate::{
     Rejection, State,
+    cluster::ssh::{Denied, Destination, SshKey},
     rejection::Code,
-    ssh::{Denied, Destination, SshKey},
 };
 
 impl State {

@@ -2,9 +2,9 @@
 
 use crate::{
     State,
+    cluster::node::Lease,
+    cluster::trust::{NodeCertificate, Stage},
     ids::{Digest, NodeId},
-    node::Lease,
-    trust::{NodeCertificate, Stage},
 };
 
 impl State {

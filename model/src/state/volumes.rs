@@ -2,9 +2,9 @@
 
 use super::State;
 use crate::{
+    cluster::node::Lease,
+    data::volume::{Kind, NFS_SERVER_CAPABILITY, Volume},
     ids::{EnvironmentKey, NodeId, VolumeId},
-    node::Lease,
-    volume::{Kind, NFS_SERVER_CAPABILITY, Volume},
 };
 
 impl State {

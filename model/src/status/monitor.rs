@@ -11,8 +11,8 @@ use super::{
 };
 use crate::{
     State,
+    cluster::node::{LOST_AFTER, Lease, Node, Role},
     ids::NodeId,
-    node::{LOST_AFTER, Lease, Node, Role},
     time::Millis,
 };
 

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use super::{ProblemKind::*, *};
 use crate::{
     State,
-    node::{Lease, Node, Role},
+    cluster::node::{Lease, Node, Role},
 };
 
 const EPOCH: u64 = 1_800_000_000_000;

@@ -3,8 +3,8 @@
 use super::{Problem, ProblemKind, Report, Source};
 use crate::{
     State,
+    cluster::node::{Lease, Node, Role},
     ids::NodeId,
-    node::{Lease, Node, Role},
 };
 
 /// Whether the processes of a node run the `fleetd` program that is installed on it.

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use fleet_model::{
-    acme::{MAX_ACCOUNTS, ORDERS_PER_WINDOW, WINDOW},
     command::{AcmeChange, AcmeFailed, Code, NewManaged},
+    traffic::certificate::acme::{MAX_ACCOUNTS, ORDERS_PER_WINDOW, WINDOW},
 };
 
 use super::fixture::{CA, Fixture, request};

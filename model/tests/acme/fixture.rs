@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use fleet_model::{
     Command, Outcome, Rejection, Time,
-    acme::{ChallengeResponse, Method, Order, Progress},
-    certificate::IssuedCertificate,
     command::{AcmeChange, AcmeFailed, CertificateChange, NewManaged, PlacedOrder},
     plan::{IngressObservation, Observations},
     time::Millis,
+    traffic::certificate::IssuedCertificate,
+    traffic::certificate::acme::{ChallengeResponse, Method, Order, Progress},
 };
 
 use crate::common::{CheckedState, registration};

@@ -4,10 +4,10 @@ use std::ops::Range;
 
 use fleet_model::{
     Command, Time,
-    acme::renewal_info::{RenewalWindow, query_interval},
+    cluster::format::FormatLevel,
     command::{AcmeChange, CertificateChange, Code},
-    format::FormatLevel,
     time::Millis,
+    traffic::certificate::acme::renewal_info::{RenewalWindow, query_interval},
 };
 
 use super::fixture::{DAY, Fixture};

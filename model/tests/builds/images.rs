@@ -3,14 +3,12 @@
 //! Images need format level 2. An "old" build or worker is one of fleet 0.1.0.
 
 use fleet_model::{
+    build::image::{self, BUILDER_CAPABILITY, CONTAINERS_CAPABILITY, Image, ImageSource},
+    cluster::format::FormatLevel,
+    cluster::node::{Capability, Facts},
+    cluster::registry::{self, Login},
     command::{RegistryChange, VariableChange},
-    format::FormatLevel,
-    image::{
-        self, BUILDER_CAPABILITY, BuildInput, BuildOptions, CONTAINERS_CAPABILITY, Image,
-        ImageSource, Selection, SourceTree,
-    },
-    node::{Capability, Facts},
-    registry::{self, Login},
+    rules::images::{BuildInput, BuildOptions, Selection, SourceTree},
 };
 
 use super::*;
@@ -68,7 +66,7 @@ impl Shop {
             tree: &Files(files),
             options: &BuildOptions::default(),
         };
-        image::select(&self.checked.state, &input)
+        fleet_model::rules::images::select(&self.checked.state, &input)
     }
 
     fn start_build(&mut self, name: &str, service: Service) {
@@ -464,7 +462,7 @@ fn a_privileged_container_needs_a_worker_that_allows_it() {
 
         let mut facts = shop.checked.state.nodes[&NodeId(3)].facts.clone().unwrap();
         facts.capabilities.push(Capability {
-            name: fleet_model::assignment::PRIVILEGED_CAPABILITY.into(),
+            name: fleet_model::process::assignment::PRIVILEGED_CAPABILITY.into(),
             enforced: true,
             detail: String::new(),
         });

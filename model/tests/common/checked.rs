@@ -5,15 +5,17 @@ mod rolling;
 use std::{collections::BTreeMap, sync::Arc};
 
 use fleet_model::{
-    Command, Entry, Outcome, Rejection, State, Time, check,
-    environment::LoadedStatus,
-    format::FormatLevel,
-    frontend::{Desired, Frontend, Phase},
-    health::START_ATTEMPTS,
+    Command, Entry, Outcome, Rejection, State, Time,
+    app::environment::LoadedStatus,
+    app::rollout::Rollout,
+    check,
+    cluster::format::FormatLevel,
+    cluster::node::Lease,
     ids::{FrontendId, LoadedKey, NodeId, RequestId, ServiceName},
-    node::Lease,
-    plan::{Observations, Plan, placement, plan},
-    rollout::Rollout,
+    placement,
+    plan::{Observations, Plan, plan},
+    process::frontend::{Desired, Frontend, Phase},
+    process::health::START_ATTEMPTS,
     route::{self, EnvironmentRoutes},
 };
 

@@ -4,13 +4,14 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use fleet_model::{
     Command, Outcome, Rejection, Time,
+    app::rollout,
+    cluster::node::Lease,
     command::{NewBuild, Report},
-    frontend::{Desired, Frontend, Phase},
     ids::{EnvironmentKey, FrontendId, NodeId, ReleaseId},
     manifest::{Manifest, Scale, Service},
-    node::Lease,
-    plan::{IngressObservation, Observations, drain},
-    rollout,
+    placement::drain,
+    plan::{IngressObservation, Observations},
+    process::frontend::{Desired, Frontend, Phase},
     time::Millis,
 };
 

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use fleet_model::{
     Command,
+    cluster::node::Role,
     command::{NewBuild, NodeChange, Registration},
     ids::{AppName, Digest, EnvironmentKey, EnvironmentName, NodeId, ServiceName},
     manifest::{Manifest, Port, Run, Scheme, Service},
-    node::Role,
 };
 
 pub fn app(name: &str) -> AppName {

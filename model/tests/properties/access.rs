@@ -2,9 +2,9 @@
 
 use fleet_model::{
     Command,
-    access::Rate,
     command::{AccessChange as Change, LimitChange},
     network::Network,
+    traffic::access::Rate,
 };
 use proptest::{option, prelude::*, sample::select};
 

@@ -2,12 +2,12 @@
 
 use fleet_model::{
     Command, Time,
-    acme::{ChallengeResponse, Method},
-    certificate::IssuedCertificate,
     command::{
         AcmeChange, AcmeFailed, CertificateChange as Change, NewCertificate, NewManaged,
         PlacedOrder,
     },
+    traffic::certificate::IssuedCertificate,
+    traffic::certificate::acme::{ChallengeResponse, Method},
 };
 use proptest::{prelude::*, sample::select};
 

@@ -2,11 +2,11 @@
 
 use fleet_model::{
     Command, Time,
+    app::autoscaling::Limits,
+    cluster::node::Lease,
     command::NewBuild,
-    environment::Limits,
     ids::NodeId,
     manifest::{Scale, Service},
-    node::Lease,
 };
 
 use crate::common::{CheckedState, app, digest, environment, manifest, registration, web};

@@ -7,16 +7,16 @@ pub use strategies::any_move;
 
 use fleet_model::{
     Command, Time,
+    app::autoscaling::Limits,
+    cluster::node::{Lease, Role, Vote},
     command::{
         Advance, BuildReport, BuildStepResult, EnvironmentOptions, LoadResult, NewBuild,
         NodeChange, Report, Setting, VariableChange,
     },
-    environment::Limits,
-    frontend::{Exit, Phase},
     ids::{EnvironmentKey, LoadedKey, NodeId},
     manifest::Scale,
-    node::{Lease, Role, Vote},
     plan::{IngressObservation, Observations, plan},
+    process::frontend::{Exit, Phase},
     time::Millis,
 };
 use proptest::{prelude::*, sample::Index, sample::select};

@@ -3,7 +3,7 @@
 
 use fleet_model::{
     Command, Time,
-    backup::Schedule,
+    cluster::backup::Schedule,
     command::{BackupResult, ClusterRecovery, ClusterRestore},
     ids::NodeId,
     time::Millis,

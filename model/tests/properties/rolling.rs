@@ -4,13 +4,14 @@
 
 use fleet_model::{
     Command, Time,
+    app::autoscaling::Limits,
+    app::rollout,
     command::{Code, NewBuild},
-    environment::Limits,
-    frontend::{Desired, Frontend, Phase},
     ids::{EnvironmentKey, NodeId},
     manifest::{Deployment, Scale, Service},
-    plan::{IngressObservation, Observations, rolling::bounds},
-    rollout,
+    plan::{IngressObservation, Observations},
+    process::frontend::{Desired, Frontend, Phase},
+    rollout::rolling::bounds,
     time::Millis,
 };
 use proptest::prelude::*;

@@ -1,7 +1,7 @@
 //! Which releases change a resource, and which changes are refused. The resource in these tests is
 //! named `main`.
 
-use fleet_model::{resource::engine::Engine, retention::Retention};
+use fleet_model::{data::resource::engine::Engine, rules::retention::Retention};
 
 use super::*;
 

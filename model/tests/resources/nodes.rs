@@ -3,7 +3,7 @@
 
 use fleet_model::{
     command::NodeChange,
-    goal::{Goal, Progress},
+    status::goal::{Goal, Progress},
 };
 
 use super::*;

@@ -10,16 +10,14 @@ mod restores;
 
 use fleet_model::{
     Command, Detail, Rejection, State, Time,
+    cluster::node::Lease,
     command::{Code, NodeChange, Report, ScheduleChange, SnapshotCommand, TransferStep},
-    frontend::Phase,
+    data::snapshot::{Filter, RETRY_AFTER, Schedule, Snapshot, SourceKind, Status, TransferId},
     ids::{NodeId, SnapshotName},
     manifest::{ServiceMount, Storage},
-    node::Lease,
-    plan::{
-        copies,
-        transfers::{self, Direction, Task},
-    },
-    snapshot::{Filter, RETRY_AFTER, Schedule, Snapshot, SourceKind, Status, TransferId},
+    plan::transfers::{self, Direction, Task},
+    process::frontend::Phase,
+    rules::copies,
     status::{Monitor, ProblemKind, View},
     time::Millis,
 };

@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_model::{
     Command, Time,
+    app::autoscaling::{Decision, Limits, PolicyKind},
+    app::environment::Loaded,
     command::{AutoscalingChange, NewBuild, Report, TargetsChange},
-    environment::{Limits, Loaded},
-    frontend::{Desired, Phase},
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId},
     manifest::Service,
     plan::{IngressObservation, Observations, Plan},
-    scaling::{Decision, FrontendTraffic, FrontendUsage, PolicyKind, Signals},
+    process::frontend::{Desired, Phase},
+    scaling::{FrontendTraffic, FrontendUsage, Signals},
     time::Millis,
 };
 

@@ -3,10 +3,9 @@
 
 use fleet_model::{
     Time,
-    environment::Limits,
+    app::autoscaling::{Cause, Limits, Policy, ScalingHistory, Size, Step, Target},
     scaling::{
-        Blockers, Cause, Coverage, DecisionInput, Policy, ScaleDownBlocker, ScalingHistory,
-        ServiceSignals, Size, Step, Target, Totals, decide,
+        Blockers, Coverage, DecisionInput, ScaleDownBlocker, ServiceSignals, Totals, decide,
     },
     time::Millis,
 };
@@ -31,7 +30,7 @@ struct Input {
 }
 
 impl Input {
-    fn decide(&self) -> fleet_model::scaling::Decision {
+    fn decide(&self) -> fleet_model::app::autoscaling::Decision {
         let mut signals = ServiceSignals::default();
         for (from, to, totals) in &self.samples {
             signals.add(*from, *to, totals);

@@ -5,8 +5,9 @@
 //! selects the `target` policy at n % CPU.
 
 use fleet_model::{
+    app::autoscaling::{Cause, Hold, PolicyKind},
     command::{AutoscalingChange, TargetsChange},
-    scaling::{Cause, Hold, PolicyKind, explain},
+    plan::scaling::explain,
     time::Millis,
 };
 
@@ -321,7 +322,7 @@ fn a_new_leader_respects_the_grace_period() {
 
 #[test]
 fn unplaceable_frontends_are_reported_and_placed_once_there_is_capacity() {
-    use fleet_model::report::Reason;
+    use fleet_model::rules::report::Reason;
     let mut spec = crate::common::web();
     spec.requests.cpu_millicores = Some(1000);
     let mut cluster = Cluster::with_service(spec);
@@ -359,7 +360,7 @@ fn unplaceable_frontends_are_reported_and_placed_once_there_is_capacity() {
 fn facts(node: u64, cpu_millicores: u64) -> fleet_model::Command {
     fleet_model::Command::RecordFacts {
         node: fleet_model::ids::NodeId(node),
-        facts: fleet_model::node::Facts {
+        facts: fleet_model::cluster::node::Facts {
             version: "1".to_owned(),
             boot: "b".to_owned(),
             cpu_millicores,

@@ -5,9 +5,8 @@
 
 use fleet_model::{
     Command,
+    app::autoscaling::{Limits, PolicyKind},
     command::{AutoscalingChange, Code, Scale, TargetsChange},
-    environment::Limits,
-    scaling::PolicyKind,
     time::Millis,
 };
 

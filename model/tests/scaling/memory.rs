@@ -2,12 +2,10 @@
 
 use fleet_model::{
     State, Time,
-    frontend::{Desired, Frontend, Observed, Phase},
+    app::autoscaling::{Cause, Decision, Hold, KEPT_DECISIONS, PolicyKind, ScalingHistory},
     ids::{FrontendId, NodeId},
-    scaling::{
-        Cause, Decision, FrontendTraffic, FrontendUsage, Hold, KEPT_DECISIONS, PolicyKind,
-        ScalingHistory, Signals,
-    },
+    process::frontend::{Desired, Frontend, Observed, Phase},
+    scaling::{FrontendTraffic, FrontendUsage, Signals},
 };
 
 use super::cluster::Cluster;
@@ -100,7 +98,7 @@ fn only_recent_decisions_are_kept_and_repeated_holds_are_skipped() {
         to,
         cause,
         policy: PolicyKind::Step,
-        bounds: fleet_model::environment::Limits { min: 1, max: 10 },
+        bounds: fleet_model::app::autoscaling::Limits { min: 1, max: 10 },
         ready: 2,
         unreported: 0,
         readings: Vec::new(),

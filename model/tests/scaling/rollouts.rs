@@ -4,11 +4,11 @@
 
 use fleet_model::{
     Command,
+    app::autoscaling::{Cause, Hold},
+    app::environment::LoadedStatus,
+    app::rollout::Phase,
     command::{AutoscalingChange, Scale, Setting, TargetsChange},
-    environment::LoadedStatus,
     manifest::Service,
-    rollout::Phase,
-    scaling::{Cause, Hold},
     time::Millis,
 };
 
@@ -99,7 +99,7 @@ fn promoted_with_capacity(frontends: u64, mut spec: Service) -> Cluster {
     for node in 1..=3 {
         cluster.commit(Command::RecordFacts {
             node: fleet_model::ids::NodeId(node),
-            facts: fleet_model::node::Facts {
+            facts: fleet_model::cluster::node::Facts {
                 version: "1".to_owned(),
                 boot: "b".to_owned(),
                 cpu_millicores: if node <= frontends { 1_000 } else { 500 },

@@ -2,12 +2,11 @@
 
 use fleet_model::{
     State, Time,
-    environment::Limits,
-    frontend::{Desired, Frontend, Observed, Phase},
+    app::autoscaling::{Decision, Limits, Policy, ScalingHistory, Size, Target},
     ids::{FrontendId, LoadedKey, NodeId},
+    process::frontend::{Desired, Frontend, Observed, Phase},
     scaling::{
-        Blockers, Coverage, Decision, DecisionInput, FrontendUsage, Policy, ScalingHistory,
-        ServiceSignals, Signals, Size, Target, Totals, decide,
+        Blockers, Coverage, DecisionInput, FrontendUsage, ServiceSignals, Signals, Totals, decide,
     },
     time::Millis,
 };

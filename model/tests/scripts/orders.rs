@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use fleet_model::{
     Command, State, Time,
-    acme::{ChallengeResponse, Method, Order, Progress},
-    certificate::IssuedCertificate,
     command::{AcmeChange, AcmeFailed, CertificateChange, NewManaged, PlacedOrder},
     time::Millis,
+    traffic::certificate::IssuedCertificate,
+    traffic::certificate::acme::{ChallengeResponse, Method, Order, Progress},
 };
 
 const DAY: Millis = Millis::seconds(86_400);

@@ -2,17 +2,17 @@
 
 use fleet_model::{
     Command, Outcome, Rejection, Time,
+    app::autoscaling::Limits,
     command::{
         AccessChange, CertificateChange, EnvironmentOptions, NewBuild, NodeChange, Report, Scale,
         Setting, VariableChange,
     },
-    environment::Limits,
-    frontend::{Desired, Exit, Frontend, Phase},
     ids::{EnvironmentKey, NodeId},
     manifest::Service,
     network::Network,
     plan::{IngressObservation, Observations},
-    report::Waiting,
+    process::frontend::{Desired, Exit, Frontend, Phase},
+    rules::report::Waiting,
     time::Millis,
 };
 
@@ -198,7 +198,7 @@ impl Runner {
     fn copies(&self) -> Vec<Command> {
         let state = &self.checked.state;
         let copy = |node: NodeId| {
-            let wanted = fleet_model::plan::copies::to_fetch(state, node);
+            let wanted = fleet_model::rules::copies::to_fetch(state, node);
             wanted
                 .into_iter()
                 .map(move |digest| Command::RecordCopy { digest, node })

@@ -2,12 +2,12 @@
 
 use fleet_model::{
     Outcome, Rejection, State,
-    environment::Previous,
+    app::environment::Previous,
     ids::{EnvironmentKey, LoadedKey, ReleaseId},
     network::Network,
-    plan::warm_up,
-    report::Waiting,
+    rollout::warm_up,
     route,
+    rules::report::Waiting,
 };
 
 pub fn result(result: &Result<Outcome, Rejection>) -> Vec<String> {

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use fleet_model::{
     Command, Time,
-    frontend::Frontend,
     ids::FrontendId,
     plan::clock::{Adjustment, adjustment},
+    process::frontend::Frontend,
     time::Millis,
 };
 

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 
 use fleet_model::{
     Command, Time,
+    app::rollout::{Phase, SILENT_INGRESS_HOLD},
+    cluster::node::{LOST_AFTER, Lease},
     command::{Action, Advance},
-    frontend,
     ids::{FrontendId, NodeId},
-    node::{LOST_AFTER, Lease},
     plan::{IngressObservation, Observations, plan},
-    rollout::{Phase, SILENT_INGRESS_HOLD},
+    process::frontend,
     route,
     time::Millis,
 };
@@ -262,7 +262,7 @@ impl World {
 
     fn assignments_for(&self, node: NodeId) -> BTreeMap<FrontendId, Assignment> {
         let state = &self.checked.state;
-        let fails = |frontend: &fleet_model::frontend::Frontend| {
+        let fails = |frontend: &fleet_model::process::frontend::Frontend| {
             let loaded = state.loaded.get(&frontend.loaded);
             loaded.is_some_and(|loaded| loaded.name.starts_with("bad"))
         };

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use fleet_model::{
     Time,
     command::Report,
-    frontend::Desired,
     ids::{EnvironmentKey, FrontendId, NodeId},
     plan::IngressObservation,
+    process::frontend::Desired,
     route::EnvironmentRoutes,
     time::Millis,
 };

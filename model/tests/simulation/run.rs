@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use fleet_model::{
     Command, Time,
     command::{Action, Advance},
-    frontend::Phase,
     ids::{FrontendId, NodeId},
-    report::Waiting,
+    process::frontend::Phase,
+    rules::report::Waiting,
     time::Millis,
 };
 

@@ -11,13 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_model::{
     Command, Entry, State, Time, check,
+    cluster::node::{Capability, Facts, SINGLETONS_KILLED_AFTER},
     command::{Report, TimerCommand, system_actor},
-    frontend::{Exit, Phase},
     ids::{FrontendId, NodeId},
-    job::{JOBS_CAPABILITY, Job},
     manifest::{Concurrency, Timer},
-    node::{Capability, Facts, SINGLETONS_KILLED_AFTER},
     plan::{Observations, plan},
+    process::frontend::{Exit, Phase},
+    process::job::{JOBS_CAPABILITY, Job},
     time::Millis,
 };
 

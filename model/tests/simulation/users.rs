@@ -2,13 +2,15 @@
 
 use fleet_model::{
     Command, Detail,
+    app::autoscaling::Limits,
+    app::environment::LoadedStatus,
+    cluster::node::Lease,
     command::{self, EnvironmentOptions, NewBuild, Setting, VariableChange},
-    environment::{Limits, LoadedStatus},
-    frontend::Phase,
     ids::{EnvironmentKey, LoadedKey, NodeId, ServiceName},
     manifest::{Scale, Service},
-    node::Lease,
-    plan::{balance, warm_up},
+    plan::balance,
+    process::frontend::Phase,
+    rollout::warm_up,
 };
 
 use super::run::World;
@@ -169,7 +171,7 @@ impl World {
     fn warm_release(&self, key: &EnvironmentKey, reference: &str) -> Option<LoadedKey> {
         let state = &self.checked.state;
         let environment = state.environments.get(key)?;
-        let loaded = fleet_model::reference::loaded(state, environment, reference).ok()?;
+        let loaded = fleet_model::rules::reference::loaded(state, environment, reference).ok()?;
         let counts = warm_up::counts(state, &loaded, environment.active.as_ref());
         let healthy = |service: &ServiceName| {
             state

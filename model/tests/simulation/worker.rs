@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use fleet_model::{
     Time,
     command::Report,
-    frontend::{Desired, Exit, Phase},
     ids::{FrontendId, NodeId},
+    process::frontend::{Desired, Exit, Phase},
     time::Millis,
 };
 

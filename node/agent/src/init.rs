@@ -9,7 +9,7 @@ use fleet_local::{
         write_operator_token,
     },
 };
-use fleet_model::{manifest::check, node::Role};
+use fleet_model::{cluster::node::Role, manifest::check};
 use fleet_trust::{Authority, ClusterKey, NodeKey};
 
 use super::{

@@ -34,7 +34,7 @@ use fleet_local::{
     status::Alarms,
     telemetry, trust,
 };
-use fleet_model::{node::Role, status::Upgrade};
+use fleet_model::{cluster::node::Role, status::Upgrade};
 use futures::future::BoxFuture;
 use tokio::sync::{Mutex, watch};
 

@@ -9,7 +9,7 @@ use fleet_local::{
     config::{IdentityError, Node},
     trust::read_operator_token,
 };
-use fleet_model::node::Role;
+use fleet_model::cluster::node::Role;
 use fleet_proto::v1::{
     self,
     local_server::{Local, LocalServer},

@@ -2,7 +2,7 @@
 
 use std::{io, sync::Arc};
 
-use fleet_control::backup::BackupError;
+use fleet_control::store::backup::BackupError;
 use fleet_local::{
     config::{
         DataDirLocation, Endpoint, FirstStart, Identity, IdentityError, LocationError, Node,

@@ -6,8 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use fleet_model::node::Role;
-use fleet_model::status::ProblemKind;
+use fleet_model::{cluster::node::Role, status::ProblemKind};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Mutex;
 

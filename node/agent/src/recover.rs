@@ -11,7 +11,7 @@ use fleet_local::{
     config::{Endpoint, FirstStart, Node, Peers},
     trust::Trust,
 };
-use fleet_model::node::Role;
+use fleet_model::cluster::node::Role;
 use fleet_raft::Damage;
 use futures::future::join_all;
 

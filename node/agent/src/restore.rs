@@ -3,14 +3,14 @@
 use std::{os::unix::fs::OpenOptionsExt as _, path::Path, sync::Arc};
 
 use fleet_control::{
-    backup::Backup,
     recovery::{self, RestoreSummary},
+    store::backup::Backup,
 };
 use fleet_local::{
     config::{FirstStart, Node},
     trust::read_cluster_key,
 };
-use fleet_model::node::Role;
+use fleet_model::cluster::node::Role;
 use fleet_proto::v1::{RestoreRequest, restore_request::Part};
 use fleet_trust::ClusterKey;
 use tokio::io::AsyncWriteExt as _;

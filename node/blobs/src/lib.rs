@@ -19,6 +19,7 @@ pub mod archive;
 pub mod client;
 pub mod compressed;
 pub mod digest;
+mod image;
 mod locks;
 pub mod receive;
 pub mod send;
@@ -27,6 +28,7 @@ pub mod store;
 
 pub use client::Client;
 pub use digest::Digest;
+pub use image::image_from_config;
 pub use receive::receive;
 pub use server::Service;
 pub use store::{MAX_ARTEFACT_BYTES, Object, Store};

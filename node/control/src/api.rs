@@ -53,10 +53,10 @@ use fleet_proto::v1;
 use tonic::{Request, Response, Status, service::Routes};
 
 use crate::{
+    auth::user::actor,
     context::{CommandOutcome, Context},
     errors::invalid_field,
     limits::MAX_MESSAGE_BYTES,
-    user::actor,
 };
 
 /// Implements every service of `fleet.v1`, one per module.
@@ -167,7 +167,7 @@ fn instant(time: fleet_model::Time) -> v1::Instant {
 /// Takes the message out of a request. Also records its hash, which detects a request id that is
 /// reused for a different request.
 fn message<T: prost::Message>(request: Request<T>) -> T {
-    super::fingerprint::record(request.get_ref());
+    crate::context::fingerprint::record(request.get_ref());
     request.into_inner()
 }
 

@@ -4,14 +4,16 @@
 //! current ones must be replaced. The planner (`fleet_model::plan`) cannot do that, because it must
 //! be deterministic and keys need randomness.
 
+pub(crate) mod acme;
+
 use std::{sync::Arc, time::Duration};
 
 use fleet_local::trust::{FilesError, TICKET_KEY_PURPOSE, TLS_KEY_PURPOSE};
 use fleet_model::{
     Command, State, Time,
-    acme::{ChallengeResponse, Method},
-    certificate::{Certificate, IssuedCertificate, SELF_SIGNED, TICKET_PERIOD},
     command::CertificateChange,
+    traffic::certificate::acme::{ChallengeResponse, Method},
+    traffic::certificate::{Certificate, IssuedCertificate, SELF_SIGNED, TICKET_PERIOD},
 };
 use fleet_proto::internal::{
     AcmeAnswer, ServedCertificate, ServedTls, TicketKey, TicketKeys, TlsChange,
@@ -20,9 +22,9 @@ use fleet_trust::{ClusterKey, SelfSignedIssuer, WebCertificate};
 use tokio::sync::watch;
 
 use crate::{
-    authority::to_model_time,
+    auth::authority::to_model_time,
     context::Context,
-    periodic::{self, RETRY_DELAY},
+    context::periodic::{self, RETRY_DELAY},
 };
 
 /// Encrypts the key of a certificate for the state.
@@ -112,7 +114,7 @@ impl KeyDecryptor {
 
     fn tickets(&self, state: &State) -> TicketKeys {
         let tickets = &state.tls.tickets;
-        let key = |key: &fleet_model::certificate::TicketKey| {
+        let key = |key: &fleet_model::traffic::certificate::TicketKey| {
             let secret = self.decrypt(TICKET_KEY_PURPOSE, &key.sealed, "tickets")?;
             Some(TicketKey {
                 id: key.id,

@@ -1,5 +1,17 @@
 //! The state that all parts of the control process share.
 
+pub(crate) mod build_output;
+pub(crate) mod fingerprint;
+pub(crate) mod format;
+pub(crate) mod forward;
+pub(crate) mod git_locks;
+pub(crate) mod observations;
+pub(crate) mod periodic;
+mod propose;
+pub(crate) mod route_failures;
+pub(crate) mod status_reports;
+pub(crate) mod tunnels;
+
 use std::{
     collections::BTreeSet,
     sync::{Arc, OnceLock},
@@ -14,7 +26,7 @@ use fleet_local::{
 use fleet_model::{
     Command, Detail, Outcome, State,
     ids::{NodeId, RequestId},
-    report::Waiting,
+    rules::report::Waiting,
 };
 use fleet_proto::internal::Fence;
 use fleet_raft::ProposeError;
@@ -22,13 +34,13 @@ use fleet_trust::ClusterKey;
 use tokio::sync::{Mutex, watch};
 
 use crate::{
-    codec,
+    context::fingerprint,
+    context::git_locks::CacheLocks,
+    context::observations::ObservationStore,
+    context::status_reports::Monitor,
+    context::tunnels::Workers,
     errors::{CommandError, NoQuorum},
-    fingerprint,
-    git::locks::CacheLocks,
-    monitor::reports::Monitor,
-    observations::ObservationStore,
-    workers::Workers,
+    store::codec,
 };
 
 /// The time after which the outcome of a proposal is reported as unknown.
@@ -213,7 +225,7 @@ impl Context {
 /// replace their list with this one, so an old address could disconnect them permanently.
 pub(crate) fn control_addresses(context: &Context, state: &State) -> Vec<String> {
     state
-        .nodes_with(fleet_model::node::Role::Control)
+        .nodes_with(fleet_model::cluster::node::Role::Control)
         .map(|node| {
             let current = context.consensus.address(node.id.0);
             current.unwrap_or_else(|| node.address.clone())

@@ -9,7 +9,7 @@ use fleet_raft::{ProposeError, ReadError};
 use prost::Message as _;
 use tonic::Status;
 
-use crate::codec;
+use crate::store::codec;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CommandError {

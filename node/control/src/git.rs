@@ -4,9 +4,7 @@
 
 mod build;
 mod cache;
-pub(super) mod credentials;
 mod fetch;
-pub(super) mod locks;
 mod progress;
 mod protocol;
 mod push;
@@ -23,7 +21,7 @@ use fleet_model::{
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use crate::{context::Context, errors::describe, exec};
+use crate::{context::Context, errors::describe, workers::exec};
 
 pub(super) use self::push::receive_pack;
 

@@ -5,52 +5,33 @@
 //! decisions: its `apply` is the Raft state machine, and its `plan` (the planner) proposes the
 //! commands that move the cluster towards the desired state. It then sends the results to workers,
 //! ingresses and API clients.
+//!
+//! Each module imports only those before it:
+//!
+//! | Layer | Modules |
+//! |---|---|
+//! | Shared | [`store`], `errors`, `limits`, `context` |
+//! | Parts of a node | `cluster`, `auth`, `blobs`, `certificates`, `workers`, `monitor` |
+//! | The leader | `sessions`, `leader` |
+//! | Ways in | `api`, `git`, `ssh` |
+//! | The process | `server`, `start` |
 
-mod access_control;
-mod acme;
 mod api;
-mod assignments;
-mod authority;
-pub mod backup;
-mod builds;
+mod auth;
+mod blobs;
 mod certificates;
-mod cluster_time;
-pub mod codec;
+mod cluster;
 mod context;
-mod copies;
-mod data_snapshots;
-mod discovery;
 mod errors;
-mod exec;
-mod external_metrics;
-mod fingerprint;
-mod format;
-mod forward;
 mod git;
-mod join_rate_limit;
+mod leader;
 mod limits;
-mod logs;
-mod membership;
-mod metrics;
 mod monitor;
-mod observations;
-mod periodic;
-mod propose;
-mod reconciler;
-pub mod recovery;
-mod registries;
-mod replica;
-mod retention;
-mod route_failures;
-mod routes;
-mod scheduled_backups;
-mod self_renewal;
 mod server;
 mod sessions;
 mod ssh;
 mod start;
-pub mod state_machine;
-mod user;
+pub mod store;
 mod workers;
 
 use std::{
@@ -68,8 +49,20 @@ use tokio::sync::watch;
 
 use fleet_local::{clock, config};
 
+use self::{
+    auth::self_renewal,
+    blobs::{copies, retention},
+    certificates::acme,
+    cluster::{discovery, membership, replica},
+    context::format,
+    leader::{data_snapshots, external_metrics, logs, reconciler, scheduled_backups},
+    monitor::metrics,
+    store::state_machine,
+};
+
+pub use cluster::replica::VOTER_SERVICE;
 pub(crate) use context::Context;
-pub use replica::VOTER_SERVICE;
+pub use start::recovery;
 
 /// Runs the control process until it receives a signal to stop.
 ///

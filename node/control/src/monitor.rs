@@ -1,6 +1,6 @@
 //! Every control node collects the status of all nodes here. `fleet_model::status` evaluates it.
 
-pub(super) mod reports;
+pub(crate) mod metrics;
 mod service;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -8,8 +8,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use fleet_local::status;
 use fleet_model::{
     State,
+    cluster::node::Role,
     ids::NodeId,
-    node::Role,
     status::{Follower, Problem, ProblemKind, Source, View},
     time::Millis,
 };

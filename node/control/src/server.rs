@@ -17,8 +17,12 @@ use tonic_health::{
 };
 
 use crate::{
-    access_control::AccessControlLayer, api, context::Context, limits::MAX_ANONYMOUS_MESSAGE_BYTES,
-    monitor, replica, sessions, workers,
+    api,
+    auth::access_control::AccessControlLayer,
+    cluster::replica,
+    context::{Context, tunnels},
+    limits::MAX_ANONYMOUS_MESSAGE_BYTES,
+    monitor, sessions,
 };
 
 /// Binds the API port.

@@ -4,15 +4,18 @@
 //! A session is a bidirectional gRPC stream, and lasts at most for one Raft term. A node that loses
 //! leadership ends its sessions with an error that names the new leader, if it is known.
 
+pub(crate) mod assignments;
+pub(crate) mod builds;
 mod frontend_reports;
 mod ingress;
+pub(crate) mod routes;
 mod volumes;
 mod worker;
 
 use std::sync::Arc;
 
 use fleet_local::leader::LEADER_METADATA;
-use fleet_model::{ids::NodeId, node::Role};
+use fleet_model::{cluster::node::Role, ids::NodeId};
 use fleet_proto::internal::{
     ingress_sessions_server::IngressSessionsServer, worker_sessions_server::WorkerSessionsServer,
 };
@@ -20,7 +23,7 @@ use fleet_raft::Leadership;
 use tonic::{Request, Status, Streaming, metadata::MetadataValue};
 
 use crate::{
-    access_control::{calling_node, not_a_member, wrong_node_id},
+    auth::access_control::{calling_node, not_a_member, wrong_node_id},
     context::Context,
     limits::MAX_MESSAGE_BYTES,
 };

@@ -10,21 +10,12 @@ use fleet_proto::internal::{
     SshBytes,
     ssh_relay_server::{SshRelay, SshRelayServer},
 };
-use fleet_ssh::{KeyPair, Server};
+use fleet_ssh::Server;
 use futures::{StreamExt as _, stream::BoxStream};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::context::Context;
-
-/// Returns the SSH host key. It is derived from the cluster key, which a CA rotation does not
-/// change.
-pub(super) fn host_key(context: &Context) -> Result<KeyPair, Status> {
-    let key = context
-        .cluster_key()
-        .map_err(|error| Status::internal(format!("cannot derive the SSH host key: {error}")))?;
-    Ok(KeyPair::from_seed(&key.derive("fleet ssh host key")))
-}
+use crate::{auth::ssh_host_key::host_key, context::Context};
 
 pub(super) async fn run(context: Arc<Context>) {
     match host_key(&context) {

@@ -4,6 +4,8 @@
 //! complete. A restore or a recovery begins a new Raft log, whose epoch is stored with the node's
 //! ids in its identity file.
 
+pub mod recovery;
+
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -14,8 +16,8 @@ use fleet_local::{
 };
 use fleet_model::{
     Command, State,
+    cluster::format::FormatLevel,
     command::{ClusterRecovery, ClusterRestore, NewAuthority, Registration, TrustChange},
-    format::FormatLevel,
     ids::NodeId,
 };
 use fleet_raft::{Consensus, Options, Timers};
@@ -23,10 +25,10 @@ use fleet_trust::ExpectedPeer;
 use tokio::sync::watch;
 
 use crate::{
-    authority::{digest, key_digest, to_model_time},
-    context::Context,
-    format, membership,
-    state_machine::ReplicatedState,
+    auth::authority::{digest, key_digest, to_model_time},
+    cluster::membership,
+    context::{Context, format},
+    store::state_machine::ReplicatedState,
 };
 
 /// The number of entries between two Raft snapshots.

@@ -23,9 +23,9 @@ use std::{
 };
 
 use fleet_model::{
-    assignment::{Artefact, Limits},
     ids::FrontendId,
     manifest::Run,
+    process::assignment::{Artefact, Limits},
 };
 use fleet_supervisor::{Client, ExitStatus};
 use fleet_worker::{InventoryState, Launch, Runtime, RuntimeError, Step, UIDS};

@@ -12,9 +12,9 @@ mod node;
 use std::time::Duration;
 
 use fleet_model::{
-    assignment::{Assignment, CheckKind, Desired, RepeatedCheck},
-    frontend::Phase,
     manifest::Run,
+    process::assignment::{Assignment, CheckKind, Desired, RepeatedCheck},
+    process::frontend::Phase,
 };
 use fleet_proto::internal::Fence;
 

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use fleet_model::ids::Digest;
+use fleet_storage::Digest;
 
 use self::{files::Files, manifest::Image};
 pub use crate::Error;

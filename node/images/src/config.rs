@@ -5,12 +5,9 @@ use std::{
     time::Duration,
 };
 
-use fleet_model::{ids::Digest, image::Image};
+use fleet_storage::Digest;
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
-
-use crate::stream;
 
 /// The limit for every JSON document of an image.
 pub(crate) const MAX_JSON: usize = 8 << 20;
@@ -137,20 +134,6 @@ impl ImageConfig {
         })
         .to_string()
     }
-}
-
-/// Describes the image whose original configuration file is `json`. For a pulled image, `pinned` is
-/// its reference with the digest that the tag resolved to.
-pub fn image_from_config(json: &[u8], pinned: Option<String>) -> Result<Image, ConfigError> {
-    let config = ImageConfig::parse(json)?;
-    Ok(Image {
-        id: stream::digest(Sha256::new_with_prefix(json)),
-        pinned,
-        config: config.to_json().into(),
-        port: config.exposed_ports.first().copied(),
-        architecture: config.architecture,
-        layers: config.layers,
-    })
 }
 
 /// The OCI name of this machine's architecture.

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use fleet_model::ids::Digest;
+use fleet_storage::Digest;
 
 /// Why a layer or an archive could not be read or written.
 #[derive(Debug, thiserror::Error)]

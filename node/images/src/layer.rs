@@ -14,7 +14,7 @@ use std::{
     path::Path,
 };
 
-use fleet_model::ids::Digest;
+use fleet_storage::Digest;
 use rustix::{
     fs::{CWD, RenameFlags},
     io::Errno,

@@ -14,7 +14,7 @@ pub mod tree;
 pub mod volume;
 
 pub use self::{
-    config::{ConfigError, Healthcheck, ImageConfig, host_architecture, image_from_config},
+    config::{ConfigError, Healthcheck, ImageConfig, host_architecture},
     error::Error,
     reference::{ReferenceError, check_reference},
 };

@@ -3,7 +3,7 @@
 
 use std::{io, path::Path};
 
-use fleet_model::status::Disk;
+use fleet_storage::Disk;
 use rustix::fs::{StatVfs, statvfs};
 
 pub use crate::Error;

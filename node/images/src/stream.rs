@@ -3,7 +3,7 @@
 use std::io::{self, BufReader, Cursor, Read};
 
 use flate2::bufread::MultiGzDecoder;
-use fleet_model::ids::Digest;
+use fleet_storage::Digest;
 use sha2::{Digest as _, Sha256};
 
 use crate::{Error, error::invalid};

@@ -39,7 +39,7 @@ pub use range::{Range, RangeError};
 pub use roles::{Roles, RolesError};
 pub use settings::{RaftTimers, Settings, is_node_name};
 
-use fleet_model::node::Role;
+use fleet_model::cluster::node::Role;
 
 use crate::trust::{Trust, TrustError};
 

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_model::node::Role;
+use fleet_model::cluster::node::Role;
 use fleet_proto::internal::{SshBytes, ssh_relay_client::SshRelayClient};
 use fleet_trust::ExpectedPeer;
 use tokio::{

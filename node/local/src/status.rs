@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use fleet_model::{
     Time,
-    format::FormatLevel,
+    cluster::format::FormatLevel,
     ids::NodeId,
     status::{REPORT_INTERVAL, Report, Upgrade},
 };

@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 
 use fleet_model::{
     ids::{ServiceName, TimerName},
-    manifest::{Concurrency, MAX_TIMERS, Manifest, Parallelism, Run, Timer},
-    timer::Schedule,
+    manifest::{Concurrency, MAX_TIMERS, Manifest, Parallelism, Run, Schedule, Timer},
 };
 
 /// The command with which crontabs for Anchor Fleet, fleet's predecessor, check that their release

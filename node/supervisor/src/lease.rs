@@ -11,7 +11,7 @@
 use std::{io, os::fd::OwnedFd, path::PathBuf, time::Duration};
 
 use fleet_model::{
-    node::{SINGLETONS_KILLED_AFTER, SINGLETONS_STOP_AFTER},
+    cluster::node::{SINGLETONS_KILLED_AFTER, SINGLETONS_STOP_AFTER},
     time::Millis,
 };
 use fleet_wire::Wire as _;

@@ -49,7 +49,7 @@ mod table;
 mod tmpfs;
 mod tree;
 
-pub use fleet_model::assignment::Limits;
+pub use fleet_model::process::assignment::Limits;
 
 pub use self::{
     capabilities::{Capabilities, Cgroups, Feature, Verdict},

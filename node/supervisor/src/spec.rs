@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeMap, fmt, path::PathBuf, time::Duration};
 
-pub(crate) use fleet_model::assignment::Limits;
 use fleet_model::port::Protocol;
+pub(crate) use fleet_model::process::assignment::Limits;
 use fleet_wire::{Wire, text_value, with};
 
 /// The name of a managed process: `control`, `ingress-3`, `f-17`. It is used for files, directories

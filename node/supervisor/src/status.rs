@@ -3,7 +3,7 @@
 
 use std::{fmt, time::Duration};
 
-use fleet_model::{Time, frontend::Exit, node::SINGLETONS_STOP_AFTER};
+use fleet_model::{Time, cluster::node::SINGLETONS_STOP_AFTER, process::frontend::Exit};
 use fleet_wire::{Wire, with};
 
 use super::spec::{Claim, ProcessId, User};

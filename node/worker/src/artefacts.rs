@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use fleet_images::space;
-use fleet_model::{assignment::Artefact, ids::Digest};
+use fleet_model::{ids::Digest, process::assignment::Artefact};
 
 pub(crate) use self::{layers::Layers, replicas::Replicas};
 

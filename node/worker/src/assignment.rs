@@ -10,8 +10,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use fleet_images::ImageConfig;
 use fleet_model::{
-    assignment::{Assignment, CheckKind, HealthCheck, Link, RepeatedCheck},
-    image::source_path,
+    process::assignment::{Assignment, CheckKind, HealthCheck, Link, RepeatedCheck},
+    rules::images::source_path,
 };
 
 /// The defaults of a health check. They equal those of the manifest.

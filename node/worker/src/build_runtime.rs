@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, collections::BTreeSet, fmt, path::Path, path::PathBuf};
 
-use fleet_model::{assignment::Limits, ids::BuildId, manifest::Run};
+use fleet_model::{ids::BuildId, manifest::Run, process::assignment::Limits};
 use fleet_supervisor::ProcessExit;
 use fleet_wire::Wire;
 

@@ -27,7 +27,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_model::image::Image;
+use fleet_model::build::image::Image;
 use fleet_supervisor::disk::ignore_absent;
 use tokio::{sync::watch, task::JoinHandle};
 

@@ -7,14 +7,14 @@ use std::{
 };
 
 use fleet_model::{
-    assignment::{
-        GPU_CAPABILITY, PORTS_CAPABILITY, PRIVILEGED_CAPABILITY, TLS_CHECKS_CAPABILITY,
-        VOLUMES_CAPABILITY,
+    build::image::{BUILDER_CAPABILITY, CONTAINERS_CAPABILITY},
+    cluster::node::GPU_CAPABILITY,
+    data::resource::engine::Engine,
+    data::volume::{NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY},
+    process::assignment::{
+        PORTS_CAPABILITY, PRIVILEGED_CAPABILITY, TLS_CHECKS_CAPABILITY, VOLUMES_CAPABILITY,
     },
-    image::{BUILDER_CAPABILITY, CONTAINERS_CAPABILITY},
-    job::JOBS_CAPABILITY,
-    resource::engine::Engine,
-    volume::{NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY},
+    process::job::JOBS_CAPABILITY,
 };
 use fleet_proto::internal as wire;
 use tokio::sync::watch;

@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_model::assignment::AssignedJob;
+use fleet_model::process::assignment::AssignedJob;
 use fleet_proto::v1::{SessionCommand, TerminalSize};
 use prost::Message as _;
 use tokio::{net::UnixStream, sync::Mutex};

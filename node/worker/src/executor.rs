@@ -9,9 +9,9 @@ use std::{
 
 use fleet_local::clock::BootTime;
 use fleet_model::{
-    assignment::{Assignment, HealthCheck, Link},
     ids::{Digest, FrontendId},
     port::TransportPort,
+    process::assignment::{Assignment, HealthCheck, Link},
 };
 use fleet_supervisor::ProcessExit;
 use tokio::{sync::mpsc, time::Instant};
@@ -53,7 +53,7 @@ pub(crate) trait Executor: Send + Sync + 'static {
     ) -> impl Future<Output = Result<ProcessExit, String>> + Send;
 
     /// Extends the lease under which singletons may run. When it expires, the supervisor stops
-    /// them, and kills them [a little later](fleet_model::node::SINGLETONS_KILLED_AFTER), even if
+    /// them, and kills them [a little later](fleet_model::cluster::node::SINGLETONS_KILLED_AFTER), even if
     /// the agent is dead.
     fn renew(&self, until: BootTime) -> impl Future<Output = Result<(), String>> + Send;
 

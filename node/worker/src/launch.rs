@@ -4,9 +4,9 @@
 use std::{collections::BTreeMap, fmt};
 
 use fleet_model::{
-    assignment::{AssignedImage, Assignment, Mount},
     manifest::Run,
     port::{Protocol, TransportPort},
+    process::assignment::{AssignedImage, Assignment, Mount},
 };
 
 /// A command that a frontend runs in addition to its main process: the init command or a hook.

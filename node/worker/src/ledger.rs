@@ -9,8 +9,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use fleet_model::assignment::{Assignment, FrontendStatus};
-use fleet_model::port::TransportPort;
+use fleet_model::{
+    port::TransportPort,
+    process::assignment::{Assignment, FrontendStatus},
+};
 use fleet_wire::{Wire, with};
 
 use fleet_local::config::write_atomic;

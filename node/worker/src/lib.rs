@@ -41,7 +41,7 @@ use std::{path::PathBuf, sync::Arc};
 
 use anyhow::Context as _;
 use fleet_local::config;
-use fleet_model::node::Role;
+use fleet_model::cluster::node::Role;
 use fleet_proto::internal::node_logs_server::NodeLogsServer;
 use tokio::sync::watch;
 use tonic::service::Routes;

@@ -1,7 +1,7 @@
 //! Decodes orders.
 
 use bytes::Bytes;
-use fleet_model::{assignment::Assignment, ids::FrontendId};
+use fleet_model::{ids::FrontendId, process::assignment::Assignment};
 use fleet_proto::internal as wire;
 use fleet_wire::Wire;
 

@@ -7,7 +7,7 @@ use std::{
     process::Command,
 };
 
-use fleet_model::resource::engine::Engine;
+use fleet_model::data::resource::engine::Engine;
 
 /// Returns the installed versions, separated by commas, which the node reports under
 /// [`Engine::packages_capability`]. The error tells the user what to install, or that the engine

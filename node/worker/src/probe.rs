@@ -9,7 +9,7 @@ mod streak;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fleet_model::assignment::{CheckKind, HealthCheck};
+use fleet_model::process::assignment::{CheckKind, HealthCheck};
 use fleet_trust::AppStream;
 use http_body_util::{BodyExt as _, Empty};
 use hyper::client::conn::{http1, http2};

@@ -42,8 +42,7 @@ use std::{
 
 use fleet_container::exec;
 use fleet_local::clock::BootTime;
-use fleet_model::assignment::Link;
-use fleet_model::ids::FrontendId;
+use fleet_model::{ids::FrontendId, process::assignment::Link};
 use fleet_proto::internal::FrontendUsage;
 use fleet_supervisor::{
     Capabilities, Client, EventKind, ExitStatus, ProcessExit, ProcessId, ProcessInfo, ProcessSpec,

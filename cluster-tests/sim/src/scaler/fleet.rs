@@ -11,19 +11,21 @@
 
 use std::sync::Arc;
 
-use fleet_model::environment::{Environment, Limits, Loaded, LoadedStatus, Previous, Settings};
-use fleet_model::frontend::{Desired, Frontend, Observed, Phase};
-use fleet_model::ids::{
-    AppName, BuildId, EnvironmentKey, EnvironmentName, FrontendId, InvalidName,
+use fleet_model::{
+    State, Time,
+    app::autoscaling::{Limits, Policy, ScalingHistory, Size},
+    app::environment::{Environment, Loaded, LoadedStatus, Previous, Settings},
+    ids::{
+        AppName, BuildId, EnvironmentKey, EnvironmentName, FrontendId, InvalidName, LoadedKey,
+        NodeId, ReleaseId, ServiceName,
+    },
+    manifest::{Manifest, Service, Variables},
+    process::frontend::{Desired, Frontend, Observed, Phase},
+    scaling::{
+        Blockers, Coverage, DecisionInput, FrontendTraffic, FrontendUsage, ServiceSignals, Signals,
+        decide,
+    },
 };
-use fleet_model::ids::{LoadedKey, NodeId, ReleaseId, ServiceName};
-use fleet_model::manifest::{Manifest, Service};
-use fleet_model::release::Variables;
-use fleet_model::scaling::{
-    Blockers, Coverage, DecisionInput, FrontendTraffic, FrontendUsage, Policy, ScalingHistory,
-    ServiceSignals, Signals, Size, decide,
-};
-use fleet_model::{State, Time};
 
 use super::{Autoscaler, FrontendState, View};
 use crate::metrics::{Sample, Traffic};

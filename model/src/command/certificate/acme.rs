@@ -10,16 +10,17 @@ use std::{collections::BTreeSet, sync::Arc};
 pub use self::change::{Change, FailedOrder, NewManaged, PlacedOrder};
 use crate::{
     State, Time,
-    acme::{
-        AcceptedOrder, AcmeState, ChallengeResponse, MAX_CONCURRENT_ORDERS, MAX_NAMES,
-        MAX_RETRY_AFTER, MAX_ROOTS_BYTES, Order, WINDOW, renewal_info::RenewalWindow,
-    },
     builtin::SELF_SIGNED,
-    certificate::{Certificate, IssuedCertificate},
+    cluster::event::Kind,
     command::{Code, Detail, Rejection, certificate, system_actor},
-    event::Kind,
     manifest::check,
     time::Millis,
+    traffic::certificate::acme::renewal_info::RenewalWindow,
+    traffic::certificate::acme::{
+        AcceptedOrder, AcmeState, ChallengeResponse, MAX_CONCURRENT_ORDERS, MAX_NAMES,
+        MAX_RETRY_AFTER, MAX_ROOTS_BYTES, Order, WINDOW,
+    },
+    traffic::certificate::{Certificate, IssuedCertificate},
 };
 
 /// Error messages of an ACME server are truncated to this size.
@@ -302,7 +303,7 @@ fn issue(
     let omitted_host = omitted_host.map_or(String::new(), |host| format!(" without {host}"));
     let is_first_issue = certificate::is_not_issued_yet(state, name);
     let verb = if is_first_issue { "issued" } else { "renewed" };
-    let days = crate::certificate::days_until(issued.earliest_expiry(), now);
+    let days = crate::traffic::certificate::days_until(issued.earliest_expiry(), now);
     let expiry = certificate::describe_expiry(days);
     let message = format!("certificate {name} {verb}{omitted_host}: {expiry}");
     certificate::put(state, name, issued);

@@ -2,14 +2,14 @@
 
 use crate::{
     Rejection, State,
-    cloning::NewClone,
+    data::resource::engine::Engine,
+    data::restore::{Item, Script},
+    data::snapshot::Content,
+    data::sql_script::{SqlScript, Values},
     ids::ResourceName,
-    reference,
     rejection::Code,
-    resource::engine::Engine,
-    restore::{Item, Script},
-    snapshot::Content,
-    sql_script::{SqlScript, Values},
+    rules::cloning::NewClone,
+    rules::reference,
 };
 
 /// Returns the scripts in the order of their names. `items` are the snapshots of the resources and

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use crate::{
     Detail, Rejection, State,
+    build::git::{Action, Attempt, Repository, Tracker},
+    cluster::event::Kind,
     command::{Code, load, promotion},
-    event::Kind,
-    git::{Action, Attempt, Repository, Tracker, can_start},
     ids::{BuildId, EnvironmentKey},
-    reference,
+    rules::pushes::can_start,
+    rules::reference,
 };
 
 /// Loads or deploys the build that a push has queued. If that is refused, the refusal is recorded

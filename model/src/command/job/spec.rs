@@ -1,13 +1,11 @@
 //! Validates the specification of a job and fills in its defaults.
 
 use crate::{
-    command::{
-        Code, Rejection,
-        scale::{MIN_MEMORY, service_of},
-    },
-    environment::{Loaded, Settings},
-    job::{JobSpec, MAX_SPEC_BYTES},
+    app::environment::{Loaded, Settings},
+    command::scale::{MIN_MEMORY, service_of},
+    command::{Code, Rejection},
     manifest::Run,
+    process::job::{JobSpec, MAX_SPEC_BYTES},
 };
 
 impl JobSpec {

@@ -10,15 +10,14 @@ use fleet_wire::Wire;
 use super::{edit, forget, is_printable_word};
 use crate::{
     State,
-    command::{
-        Code, Detail, Rejection, build,
-        checks::{find_node, refuse_if_used_by_jobs},
-        volume::refuse_if_node_has_volumes,
-    },
-    event::Kind,
+    cluster::event::Kind,
+    cluster::node::{Lease, Node, Role, Vote},
+    command::checks::{find_node, refuse_if_used_by_jobs},
+    command::volume::refuse_if_node_has_volumes,
+    command::{Code, Detail, Rejection, build},
     ids::NodeId,
-    node::{Lease, Node, Role, Vote},
-    plan::{copies, drain},
+    placement::drain,
+    rules::copies,
     time::Millis,
 };
 
@@ -290,7 +289,7 @@ fn set_unreachable(
     };
     Ok(format!(
         "the control process of node {name} has not responded for {}; {help}",
-        crate::node::UNREACHABLE_AFTER
+        crate::cluster::node::UNREACHABLE_AFTER
     ))
 }
 

@@ -5,16 +5,13 @@ use std::sync::Arc;
 use super::{start, steps::revert};
 use crate::{
     State,
-    command::{
-        Code, Detail, Rejection,
-        checks::{refuse_if_rolling, writable_environment},
-        release, rollout,
-    },
-    environment::Environment,
+    app::environment::Environment,
+    app::release::{Outcome, Release},
+    app::rollout::{Phase, Rollout},
+    command::checks::{refuse_if_rolling, writable_environment},
+    command::{Code, Detail, Rejection, release, rollout},
     ids::{EnvironmentKey, ReleaseId},
-    reference,
-    release::{Outcome, Release},
-    rollout::{Phase, Rollout},
+    rules::reference,
 };
 
 /// Promotes a copy of an earlier release, so that the release history is append-only. If that

@@ -6,17 +6,15 @@ use imbl::OrdMap;
 use super::{max_stop_time, record_app_status};
 use crate::{
     State,
-    command::{
-        Advance, Rejection, base, release,
-        rollout::set_active_release,
-        status::{change_status, set_phase, set_status, touch},
-    },
-    environment::LoadedStatus,
-    event::{Kind, ROLLOUT_STATUS},
+    app::environment::LoadedStatus,
+    app::release::Outcome,
+    app::rollout::{DEADLINE, Phase, Rollout},
+    cluster::event::{Kind, ROLLOUT_STATUS},
+    command::rollout::set_active_release,
+    command::status::{change_status, set_phase, set_status, touch},
+    command::{Advance, Rejection, base, release},
     ids::{EnvironmentKey, LoadedKey, ServiceName},
-    plan::{rolling, standby},
-    release::Outcome,
-    rollout::{DEADLINE, Phase, Rollout},
+    rollout::{rolling, standby},
     state::Group,
     time::Millis,
 };

@@ -6,12 +6,12 @@
 use super::{create, put, record, restart_without_data, stop};
 use crate::{
     State,
+    app::environment::Loaded,
     build::Build,
     command::{Code, Rejection},
-    environment::Loaded,
+    data::resource::{Definition, MAX_PER_ENVIRONMENT, Resource, ResourceKey},
     ids::EnvironmentKey,
     manifest::ResourceSpec,
-    resource::{Definition, MAX_PER_ENVIRONMENT, Resource, ResourceKey},
 };
 
 /// Called when the release `loaded`, or a job of it, is about to start.

@@ -3,14 +3,13 @@
 use super::{put, record};
 use crate::{
     State,
+    cluster::node::Lease,
     command::Report,
-    environment::Failure,
-    frontend::{Observed, Phase},
-    health::{STABLE_AFTER, START_ATTEMPTS},
+    data::resource::{Process, Resource, ResourceKey},
     ids::{FrontendId, NodeId},
-    node::Lease,
-    plan::placement,
-    resource::{Process, Resource, ResourceKey},
+    placement,
+    process::frontend::{Observed, Phase},
+    process::health::{Failure, STABLE_AFTER, START_ATTEMPTS},
 };
 
 /// Assigns a new process to `node`. If a changed definition has failed to start too often, restores

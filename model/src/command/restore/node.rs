@@ -4,12 +4,12 @@ use std::cmp::Reverse;
 
 use crate::{
     State,
-    assignment::VOLUMES_CAPABILITY,
+    build::image::CONTAINERS_CAPABILITY,
+    cluster::node::{Lease, Node, Role},
+    data::snapshot::{Content, Source, SourceName},
+    data::volume::{Kind, NFS_SERVER_CAPABILITY},
     ids::{EnvironmentKey, NodeId},
-    image::CONTAINERS_CAPABILITY,
-    node::{Lease, Node, Role},
-    snapshot::{Content, Source, SourceName},
-    volume::{Kind, NFS_SERVER_CAPABILITY},
+    process::assignment::VOLUMES_CAPABILITY,
 };
 
 fn is_usable(node: &Node) -> bool {

@@ -5,13 +5,14 @@
 use super::node;
 use crate::{
     State,
-    command::{resource, snapshot::lifecycle, volume},
-    event,
+    cluster::event,
+    command::snapshot::lifecycle,
+    command::{resource, volume},
+    data::resource::ResourceKey,
+    data::restore::{Item, Purpose, Restore, Stage},
+    data::snapshot::{Content, RestoreRecord},
+    data::volume::Kind,
     ids::{EnvironmentKey, ResourceName},
-    resource::ResourceKey,
-    restore::{Item, Purpose, Restore, Stage},
-    snapshot::{Content, RestoreRecord},
-    volume::Kind,
 };
 
 fn resource_key(environment: &EnvironmentKey, name: ResourceName) -> ResourceKey {

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use crate::{
     Rejection, State,
     builtin::system_actor,
-    event::Kind,
+    cluster::event::Kind,
+    data::snapshot::{
+        Filter, FinalSnapshot, History, Part, RETRY_AFTER, Snapshot, Status, Transfer, Trigger,
+        Verification,
+    },
     ids::{Digest, EnvironmentKey, NodeId, SnapshotId, SnapshotName},
     rejection::Code,
-    snapshot::{
-        Filter, FinalSnapshot, History, Part, RETRY_AFTER, Snapshot, Status, Transfer, Trigger,
-        Verification, retention,
-    },
+    rules::snapshots::retention,
 };
 
 /// Begins a snapshot of the matching resources and volumes. Resources and volumes on lost nodes are

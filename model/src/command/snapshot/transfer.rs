@@ -7,11 +7,11 @@ use super::lifecycle;
 use crate::{
     Rejection, State,
     build::Blob,
+    cluster::event::Kind,
     command::restore,
-    event::Kind,
+    data::snapshot::{self, ATTEMPTS, Data, Transfer, TransferId},
     ids::{Digest, NodeId, SnapshotId},
-    plan::copies,
-    snapshot::{self, ATTEMPTS, Data, Transfer, TransferId},
+    rules::copies,
     time::Time,
 };
 
@@ -108,7 +108,7 @@ fn set(state: &mut State, work: TransferId, transfer: Transfer) {
         }
         TransferId::Restore(id) => {
             if let Some(restore) = state.restores.get_mut(&id) {
-                restore.status = crate::restore::Status::Running(transfer);
+                restore.status = crate::data::restore::Status::Running(transfer);
             }
         }
     }

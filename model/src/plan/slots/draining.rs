@@ -6,13 +6,11 @@
 use super::{Draft, Reconciler, shut_down};
 use crate::{
     State,
-    frontend::{Desired, Frontend},
     ids::ServiceName,
-    plan::{
-        drain::{self, WaitReason},
-        placement,
-    },
-    report::{Reason, Waiting},
+    placement,
+    placement::drain::{self, WaitReason},
+    process::frontend::{Desired, Frontend},
+    rules::report::{Reason, Waiting},
 };
 
 /// Stops the frontends that remain after the deadline of a drain, even without a replacement.

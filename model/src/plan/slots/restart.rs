@@ -3,10 +3,10 @@
 use super::{Draft, Reconciler, shut_down};
 use crate::{
     State, Time,
-    frontend::{Desired, Frontend, Phase},
     ids::ServiceName,
-    plan::placement,
-    report::{Reason, Refusal},
+    placement,
+    process::frontend::{Desired, Frontend, Phase},
+    rules::report::{Reason, Refusal},
     state::Group,
 };
 

@@ -7,7 +7,9 @@
 use std::{cmp::Reverse, collections::BTreeSet};
 
 use super::{Draft, Reconciler, backoff_ended, shut_down};
-use crate::{command::Action, frontend::Frontend, ids::ServiceName, plan::placement, state::Group};
+use crate::{
+    command::Action, ids::ServiceName, placement, process::frontend::Frontend, state::Group,
+};
 
 /// Stops surplus frontends, and returns the slots to fill if too few remain.
 pub(super) fn plan(

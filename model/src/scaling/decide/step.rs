@@ -3,7 +3,8 @@
 
 use super::{Decision, DecisionInput, Hold};
 use crate::{
-    scaling::{Reading, Signal, Step, Totals},
+    app::autoscaling::{Reading, Signal, Step},
+    scaling::Totals,
     time::Millis,
 };
 

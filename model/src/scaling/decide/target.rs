@@ -18,7 +18,8 @@
 
 use super::{Cause, Coverage, Decision, DecisionInput, Hold};
 use crate::{
-    scaling::{Reading, Signal, TOLERANCE_PERCENT, Target, Totals},
+    app::autoscaling::{Reading, Signal, TOLERANCE_PERCENT, Target},
+    scaling::Totals,
     time::Millis,
 };
 

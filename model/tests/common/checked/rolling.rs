@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use fleet_model::{
     State,
-    frontend::Phase,
+    app::rollout::Rollout,
     ids::{LoadedKey, ServiceName},
     manifest::Deployment,
-    plan::rolling::bounds,
-    rollout::Rollout,
+    process::frontend::Phase,
+    rollout::rolling::bounds,
 };
 
 /// Asserts that a command of the planner did not reduce the healthy frontends below the minimum, or

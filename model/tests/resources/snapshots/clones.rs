@@ -5,19 +5,19 @@
 
 use fleet_model::{
     Command, Detail,
-    cloning::{Inheritance, NewClone, Origin},
+    app::environment::Environment,
     command::{
         Code, EnvironmentOptions, Setting, SnapshotCommand, SqlScriptChange, TransferStep,
         VariableChange,
     },
-    environment::Environment,
-    frontend::Phase,
-    goal::{Goal, Progress},
+    data::snapshot::SourceKind,
+    data::sql_script::{MAX_SCRIPT_BYTES, MAX_SCRIPTS, SqlScript},
     ids::{EnvironmentKey, ResourceName},
     plan::transfers::Direction,
-    restore::select::Selection,
-    snapshot::SourceKind,
-    sql_script::{MAX_SCRIPT_BYTES, MAX_SCRIPTS, SqlScript},
+    process::frontend::Phase,
+    rules::cloning::{Inheritance, NewClone, Origin},
+    rules::restores::Selection,
+    status::goal::{Goal, Progress},
     time::Millis,
 };
 use fleet_wire::Wire as _;

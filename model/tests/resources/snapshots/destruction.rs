@@ -6,8 +6,8 @@
 use fleet_model::{
     Command,
     command::{Code, NodeChange, SnapshotCommand},
-    goal::{Goal, Progress},
-    snapshot::Trigger,
+    data::snapshot::Trigger,
+    status::goal::{Goal, Progress},
 };
 
 use super::{DAY, Shop, failed, shop};

@@ -7,14 +7,12 @@
 use fleet_model::{
     Command, Detail,
     command::{Code, Setting, SnapshotCommand},
-    goal::{Goal, Progress},
+    data::restore::Restore,
+    data::snapshot::SourceKind,
     ids::{NodeId, VolumeId},
     manifest::ResourceSpec,
-    restore::{
-        Restore,
-        select::{self, Selection},
-    },
-    snapshot::SourceKind,
+    rules::restores::{self, Selection},
+    status::goal::{Goal, Progress},
 };
 use fleet_wire::Wire as _;
 
@@ -200,10 +198,10 @@ fn frontends_follow_a_lost_volume_to_the_node_where_it_is_restored() {
         snapshot: Some(name("database")),
         ..Selection::default()
     };
-    let warning = select::unrestorable_data_warning(shop.state(), &prod(), &database);
+    let warning = restores::unrestorable_data_warning(shop.state(), &prod(), &database);
     assert!(warning.unwrap().ends_with("volume uploads"));
     assert_eq!(
-        select::unrestorable_data_warning(shop.state(), &prod(), &only_lost_data()),
+        restores::unrestorable_data_warning(shop.state(), &prod(), &only_lost_data()),
         None
     );
     assert!(shop.fleet.healthy("web").is_empty());

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use fleet_model::{node::Role, status::Upgrade};
+use fleet_model::{cluster::node::Role, status::Upgrade};
 use fleet_proto::internal::{
     AgentUpgradeRequest, AgentUpgradeResponse,
     agent_upgrade_server::{AgentUpgrade, AgentUpgradeServer},

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use fleet_model::image::{SourceTree, source_path};
+use fleet_model::rules::images::{SourceTree, source_path};
 
 /// The maximum number of symbolic links that are followed for one path, as in Linux.
 const MAX_LINKS: usize = 40;

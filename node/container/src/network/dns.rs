@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use fleet_model::assignment::Link;
+use fleet_model::process::assignment::Link;
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// Where resolvers that listen on loopback list their upstream servers.

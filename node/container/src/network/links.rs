@@ -8,7 +8,7 @@
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use fleet_model::assignment::Link;
+use fleet_model::process::assignment::Link;
 
 use super::program::NFT;
 use super::{Error, namespace};

@@ -9,7 +9,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use fleet_model::assignment::Link;
+use fleet_model::process::assignment::Link;
 use fleet_wire::Wire;
 
 use super::udp::Targets;

@@ -8,8 +8,10 @@ use std::thread;
 use fleet_container::network::hosts;
 use fleet_container::proxy::{LinkFile, Proxy};
 use fleet_container::{Port, Ports};
-use fleet_model::assignment::Link;
-use fleet_model::port::{Protocol, TransportPort};
+use fleet_model::{
+    port::{Protocol, TransportPort},
+    process::assignment::Link,
+};
 use rustix::net::sockopt;
 
 use crate::harness::{DEADLINE, Namespace, assert_connected, isolated};

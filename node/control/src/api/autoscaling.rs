@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use fleet_model::{
     State,
+    app::autoscaling::{Autoscaling, Policy, PolicyKind},
+    app::environment::Environment,
     command::{AutoscalingChange, TargetsChange},
-    environment::Environment,
     ids::LoadedKey,
     plan::Observations,
-    reference,
-    scaling::{Autoscaling, Policy, PolicyKind},
+    rules::reference,
     time::Millis,
 };
 use fleet_proto::v1::{self, set_autoscaling_request::Change};
@@ -20,9 +20,8 @@ use tonic::Status;
 
 use super::{Reply, instant, reply, resolve};
 use crate::{
-    context::Context,
+    context::{Context, forward},
     errors::{invalid, rejected},
-    forward,
 };
 
 pub(super) fn change(request: Option<Change>) -> Result<AutoscalingChange, Status> {

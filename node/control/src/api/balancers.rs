@@ -1,7 +1,7 @@
 //! `fleet.v1.Balancers`.
 
 use fleet_model::{
-    Command, State, command::MoveBalancerPort, environment::Environment, manifest::Manifest,
+    Command, State, app::environment::Environment, command::MoveBalancerPort, manifest::Manifest,
     port::PortError, route,
 };
 use fleet_proto::v1::{
@@ -10,7 +10,7 @@ use fleet_proto::v1::{
 use tonic::Request;
 
 use super::{Api, Reply, message, receipt, reply, request_id, resolve, services::current_release};
-use crate::{errors::invalid_field, forward, route_failures::RouteFailures};
+use crate::{context::forward, context::route_failures::RouteFailures, errors::invalid_field};
 
 #[tonic::async_trait]
 impl Balancers for Api {

@@ -12,16 +12,16 @@ use fleet_model::{
     build::{Build, BuildStatus},
     command::NewBuild,
     ids::Digest,
-    image::BuildInput,
     manifest::Manifest,
-    reference,
+    rules::images::BuildInput,
+    rules::reference,
 };
 use fleet_proto::v1::{self, WaitGoal, builds_server::Builds};
 use tonic::{Request, Response, Status};
 
 use super::{Api, Reply, instant, message, or_empty, page, receipt, reply, request_id, resolve};
 use crate::{
-    copies,
+    blobs::copies,
     errors::{failed_precondition, invalid, rejected},
 };
 

@@ -5,8 +5,8 @@ mod acme;
 
 use fleet_model::{
     Command, Rejection, State,
-    certificate::Certificate,
     command::{AcmeChange, CertificateChange, Code, NewCertificate},
+    traffic::certificate::Certificate,
 };
 use fleet_proto::v1::{self, certificates_server::Certificates};
 use fleet_trust::{

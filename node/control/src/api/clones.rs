@@ -3,10 +3,10 @@
 use fleet_model::{
     Command, State,
     builtin::SELF_SIGNED,
-    cloning::{Inheritance, NewClone, Origin},
     command::EnvironmentOptions,
     ids::{AppName, EnvironmentKey},
     route,
+    rules::cloning::{Inheritance, NewClone, Origin},
 };
 use fleet_proto::v1::{self, WaitGoal, clones_server::Clones};
 use tonic::{Request, Status};

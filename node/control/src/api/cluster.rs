@@ -2,7 +2,7 @@
 
 mod backup;
 
-use fleet_model::{Command, State, format::FormatLevel, node::Role};
+use fleet_model::{Command, State, cluster::format::FormatLevel, cluster::node::Role};
 use fleet_proto::v1::{self, cluster_server::Cluster};
 use tonic::{Code, Request, Status};
 
@@ -10,8 +10,8 @@ use super::{
     Api, Reply, message, or_empty, problems, receipt, reply, request_id, resolve, strings,
 };
 use crate::{
-    authority::fingerprints, backup::hex, codec, errors::with_reason, format, membership,
-    user::actor,
+    auth::authority::fingerprints, auth::user::actor, cluster::membership, context::format,
+    errors::with_reason, store::backup::hex, store::codec,
 };
 
 #[tonic::async_trait]
@@ -69,7 +69,7 @@ impl Cluster for Api {
         let state = self.0.local_state();
         let leadership = self.0.consensus.leadership().borrow().clone();
         let matched = self.0.consensus.members().matched;
-        let member = |node: &fleet_model::node::Node| v1::ClusterMember {
+        let member = |node: &fleet_model::cluster::node::Node| v1::ClusterMember {
             node_id: node.id.0,
             name: node.name.clone(),
             address: node.address.clone(),

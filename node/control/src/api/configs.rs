@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use fleet_model::{
     Command, Rejection, State,
+    app::environment::Environment,
     command::Code,
-    environment::Environment,
     manifest::{Manifest, Service},
-    volume::mounts,
+    rules::mounts,
 };
 use fleet_proto::v1::{self, configs_server::Configs};
 use tonic::Request;

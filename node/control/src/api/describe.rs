@@ -4,20 +4,20 @@ use std::sync::Arc;
 
 use fleet_model::{
     State,
-    access::Limit,
-    environment::{Environment, Loaded, LoadedStatus, Previous},
+    app::environment::{Environment, Loaded, LoadedStatus, Previous},
+    app::release::Release,
+    app::rollout::{Phase, Rollout, Strategy},
     ids::{EnvironmentKey, LoadedKey, ReleaseId, ServiceName},
-    release::Release,
-    report::{Reason, Waiting},
-    rollout::{Phase, Rollout, Strategy},
     route,
+    rules::report::{Reason, Waiting},
+    traffic::access::Limit,
 };
 use fleet_proto::v1::{
     self, EnvironmentStatus, PreviousReleaseState, RolloutPhase, RolloutStrategy,
 };
 
 use super::{autoscaling, instant, or_empty, resolve::active_key};
-use crate::{context::Context, forward};
+use crate::context::{Context, forward};
 
 /// Returns a row of `env list`.
 pub(super) fn environment(state: &State, environment: &Environment) -> v1::Environment {
@@ -221,7 +221,7 @@ fn endpoints(state: &State, environment: &Environment, ssh_port: Option<u16>) ->
         .values()
         .any(|key| key.has_shell_access(&environment.key));
     let ssh = ssh_port.filter(|_| has_key).map(|port| v1::Endpoint {
-        name: fleet_model::ssh::ENDPOINT.to_owned(),
+        name: fleet_model::cluster::ssh::ENDPOINT.to_owned(),
         host: route::ssh_endpoint(state, &environment.key),
         port: Some(port.into()),
     });

@@ -4,16 +4,16 @@ mod change;
 
 use fleet_model::{
     Command, Detail, State,
-    access::Rate,
+    app::autoscaling::Limits,
     command::{
         AccessChange, CertificateChange, EnvironmentOptions, LimitChange, Setting, SnapshotCommand,
     },
-    environment::Limits,
+    data::snapshot::KEPT_AFTER_DESTRUCTION,
+    data::volume::NFS_SERVER_CAPABILITY,
     ids::EnvironmentKey,
-    reference,
-    snapshot::KEPT_AFTER_DESTRUCTION,
+    rules::reference,
     time::Millis,
-    volume::NFS_SERVER_CAPABILITY,
+    traffic::access::Rate,
 };
 use fleet_proto::v1::{
     self,
@@ -329,7 +329,7 @@ pub(super) fn uncovered_hosts_warning(
     key: &EnvironmentKey,
     certificate: &str,
 ) -> Option<String> {
-    let missing = state.uncovered_host(key, certificate)?;
+    let missing = fleet_model::route::uncovered_host(state, key, certificate)?;
     let issued = state.certificates.get(certificate)?.issued.as_deref()?;
     let names = issued.names.join(", ");
     Some(format!(

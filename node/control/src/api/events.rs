@@ -2,7 +2,7 @@
 
 use fleet_model::{
     State,
-    event::{Event, Kind},
+    cluster::event::{Event, Kind},
 };
 use fleet_proto::v1::{self, events_server::Events};
 use tokio::sync::mpsc;
@@ -26,7 +26,7 @@ impl Events for Api {
         let size = page::size(
             request.page_size,
             DEFAULT_PAGE_SIZE,
-            fleet_model::event::KEPT,
+            fleet_model::cluster::event::KEPT,
         );
         let mut older = state
             .events

@@ -2,7 +2,7 @@
 //! clients and workers.
 
 use fleet_exec::{client::Responses, tools::Tool};
-use fleet_model::session::environment_for;
+use fleet_model::rules::session::environment_for;
 use fleet_proto::v1::{self, exec_response::Kind, exec_server::Exec, session_request};
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
@@ -10,9 +10,9 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{Api, Reply, reply, request_id, resolve};
 use crate::{
+    auth::user::actor,
     errors::{invalid, rejected},
-    exec,
-    user::actor,
+    workers::exec,
 };
 
 #[tonic::async_trait]

@@ -3,10 +3,10 @@
 
 use fleet_model::{
     Command, State,
+    build::git::{Action, BranchName, Remote},
     command::GitChange,
-    git::{Action, BranchName, Remote},
     ids::AppName,
-    reference,
+    rules::reference,
 };
 use fleet_proto::{
     WEBHOOK_PATH,
@@ -16,8 +16,8 @@ use tonic::{Request, Status};
 
 use super::{Api, Reply, message, receipt, reply, request_id, resolve};
 use crate::{
+    auth::git_credentials::Credentials,
     errors::{invalid_field, rejected},
-    git::credentials::Credentials,
 };
 
 #[tonic::async_trait]

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use fleet_model::{Command, command::KeyChange, ssh::SshKey};
+use fleet_model::{Command, cluster::ssh::SshKey, command::KeyChange};
 use fleet_proto::v1::{self, keys_server::Keys};
 use fleet_ssh::PublicKey;
 use tonic::Request;
 
 use super::{Api, Reply, instant, message, receipt, reply, request_id, resolve, strings};
 use crate::{
+    auth::ssh_host_key::host_key,
     errors::{invalid_field, rejected},
-    ssh,
 };
 
 #[tonic::async_trait]
@@ -72,7 +72,7 @@ impl Keys for Api {
     }
 
     async fn host(&self, _: Request<v1::HostKeyRequest>) -> Reply<v1::HostKeyResponse> {
-        let key = ssh::host_key(&self.0)?;
+        let key = host_key(&self.0)?;
         reply(v1::HostKeyResponse {
             public_key: key.public_openssh(),
             fingerprint: key.fingerprint(),

@@ -13,10 +13,10 @@ use bytes::Bytes;
 use fleet_local::trust::read_operator_token;
 use fleet_model::{
     Command, Detail, State,
+    cluster::format::{self, FormatLevel},
+    cluster::node::Role,
     command::{PresentedToken, Registration, TrustChange},
-    format::{self, FormatLevel},
     ids::{NodeId, RequestId},
-    node::Role,
     plan::membership::address_change,
 };
 use fleet_proto::internal::{
@@ -29,12 +29,12 @@ use tonic::{Request, Response, Status};
 
 use super::{Reply, message, reply, request_id};
 use crate::{
-    access_control::{calling_node, not_a_member, wrong_node_id},
-    authority::{SignError, digest, fingerprints, key_digest, sign, to_model_time},
+    auth::access_control::{calling_node, not_a_member, wrong_node_id},
+    auth::authority::{SignError, digest, fingerprints, key_digest, sign, to_model_time},
+    auth::join_rate_limit::JoinRateLimit,
+    cluster::discovery,
     context::{Context, control_addresses},
-    discovery,
     errors::{invalid, rejected},
-    join_rate_limit::JoinRateLimit,
 };
 
 pub(crate) struct Service {

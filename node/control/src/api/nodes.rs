@@ -5,14 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_model::{
     Command, State,
-    assignment::PRIVILEGED_CAPABILITY,
+    cluster::node::{Lease, Node, Role, Vote},
     command::NodeChange,
+    data::volume::{NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY},
     ids::NodeId,
-    node::{Lease, Node, Role, Vote},
-    plan::{drain, placement::capacity::Requested},
+    placement::capacity::Requested,
+    placement::drain,
+    process::assignment::PRIVILEGED_CAPABILITY,
     status::{Problem, Source},
     time::Millis,
-    volume::{NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY},
 };
 use fleet_proto::v1::{self, CapabilityLevel, NodeRole, NodeState, nodes_server::Nodes};
 use tonic::Request;
@@ -20,7 +21,7 @@ use tonic::Request;
 use super::{
     Api, Reply, instant, message, page, problems, receipt, reply, request_id, resolve, strings,
 };
-use crate::{forward, membership, monitor};
+use crate::{cluster::membership, context::forward, monitor};
 
 type NodeReply = Reply<v1::ChangeNodeResponse>;
 
@@ -281,7 +282,7 @@ fn state_of(node: &Node, lease: Lease, degraded: bool) -> NodeState {
     }
 }
 
-fn capability(capability: &fleet_model::node::Capability) -> v1::Capability {
+fn capability(capability: &fleet_model::cluster::node::Capability) -> v1::Capability {
     let level = if capability.enforced {
         CapabilityLevel::Enforced
     } else {

@@ -7,20 +7,18 @@ use std::time::Duration;
 
 use fleet_model::{
     State,
-    environment::Environment,
+    app::environment::Environment,
     ids::EnvironmentKey,
-    overview::{
-        self, RATE_WINDOW,
-        explain::{Explanation, Subject},
-    },
-    reference,
+    rules::reference,
     scaling::Signals,
+    status::overview::explain::{Explanation, Subject},
+    status::overview::{self, RATE_WINDOW},
 };
 use fleet_proto::v1::{self, overview_client::OverviewClient, overview_server::Overview};
 use tonic::{Request, Status, transport::Channel};
 
 use super::{Api, Reply, describe, instant, message, or_empty, page, problems, reply, resolve};
-use crate::{errors::rejected, forward, limits::MAX_MESSAGE_BYTES, monitor};
+use crate::{context::forward, errors::rejected, limits::MAX_MESSAGE_BYTES, monitor};
 
 const DEFAULT_LIMIT: usize = 20;
 const MAX_LIMIT: usize = 1000;

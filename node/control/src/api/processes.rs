@@ -5,13 +5,14 @@ pub(super) mod job;
 use fleet_images::ImageConfig;
 use fleet_model::{
     Command, Detail, State,
+    build::image::Image,
     command::JobCommand,
-    frontend::{Desired, Frontend, Phase},
     ids::{LoadedKey, ServiceName},
-    image::Image,
     manifest::Run,
-    plan::{placement::capacity, standby},
-    session,
+    placement::capacity,
+    process::frontend::{Desired, Frontend, Phase},
+    rollout::standby,
+    rules::session,
 };
 use fleet_proto::v1::{self, ProcessStatus, processes_server::Processes};
 use tonic::{Request, Status};

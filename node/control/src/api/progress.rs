@@ -8,7 +8,7 @@ mod target;
 
 use std::{pin::Pin, sync::Arc};
 
-use fleet_model::{State, event::Event, goal::Progress, report::Waiting};
+use fleet_model::{State, cluster::event::Event, rules::report::Waiting, status::goal::Progress};
 use fleet_proto::v1::{
     self, ProgressLine, ProgressOutcome, progress_client::ProgressClient, progress_server,
 };
@@ -20,7 +20,11 @@ use tonic::{Request, Status};
 
 use self::{steps::StartSteps, target::Target};
 use super::{Api, Reply, events, instant, message, reply};
-use crate::{builds::log::Reader, context::Context, errors::leader_changed, forward};
+use crate::{
+    context::{Context, forward},
+    errors::leader_changed,
+    sessions::builds::log::Reader,
+};
 
 /// The number of lines buffered for a slow client.
 const QUEUE_CAPACITY: usize = 64;

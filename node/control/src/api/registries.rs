@@ -2,16 +2,16 @@
 
 use fleet_model::{
     Command,
+    cluster::registry::{self, Login, Registry},
     command::RegistryChange,
-    registry::{self, Login, Registry},
 };
 use fleet_proto::v1::{self, registries_server::Registries};
 use tonic::{Request, Status};
 
 use super::{Api, Reply, message, or_empty, receipt, reply, request_id};
 use crate::{
+    auth::registries,
     errors::{invalid, rejected},
-    registries,
 };
 
 #[tonic::async_trait]

@@ -2,11 +2,11 @@
 
 use fleet_model::{
     Command, Detail, State,
-    environment::Environment,
+    app::environment::Environment,
+    app::release::{self, Outcome, Release},
+    app::rollout::Rollout,
     ids::{EnvironmentKey, ReleaseId, RolloutId},
-    reference,
-    release::{self, Outcome, Release},
-    rollout::Rollout,
+    rules::reference,
 };
 use fleet_proto::v1::{self, WaitGoal, releases_server::Releases};
 use tonic::{Request, Status};

@@ -2,10 +2,10 @@
 
 use fleet_model::{
     Rejection, State,
+    app::environment::Environment,
     command::Code,
-    environment::Environment,
     ids::{AppName, EnvironmentKey, EnvironmentName, LoadedKey, NodeId},
-    reference,
+    rules::reference,
 };
 use tonic::Status;
 

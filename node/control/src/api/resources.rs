@@ -2,19 +2,17 @@
 
 use fleet_model::{
     Command, State,
+    app::environment::Loaded,
     command::ResourceCommand,
-    environment::Loaded,
-    frontend::Phase,
+    data::resource::credentials::Credentials,
+    data::resource::engine::{Engine, Tool},
+    data::resource::{Process, Resource, ResourceKey},
     ids::{EnvironmentKey, ResourceName},
     manifest::ResourceSpec,
-    plan::placement::Placer,
-    report::Reason,
-    resource::{
-        Process, Resource, ResourceKey,
-        credentials::Credentials,
-        engine::{Engine, Tool},
-        status::Status as Condition,
-    },
+    placement::Placer,
+    process::frontend::Phase,
+    rules::report::Reason,
+    state::resource_status::Status as Condition,
 };
 use fleet_proto::v1::{self, ProcessStatus, ResourceStatus, resources_server::Resources};
 use tonic::{Request, Status};

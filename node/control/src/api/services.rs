@@ -2,8 +2,8 @@
 
 use fleet_model::{
     Command, Detail, State,
+    app::environment::{Environment, Loaded},
     command::Scale,
-    environment::{Environment, Loaded},
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     manifest,
     port::Protocol,
@@ -120,7 +120,7 @@ fn service(
     let overrides = settings.scale.get(name).copied().unwrap_or_default();
     let bounds = loaded.bounds(name, settings);
     let desired = loaded.desired.get(name).copied().unwrap_or(0);
-    let healthy = |f: &&fleet_model::frontend::Frontend| f.service == *name && f.healthy();
+    let healthy = |f: &&fleet_model::process::frontend::Frontend| f.service == *name && f.healthy();
     let running = state.frontends_of(key).filter(healthy).count() as u32;
     let (cpu, memory) = (
         service.requests.cpu_millicores,

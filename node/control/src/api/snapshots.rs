@@ -6,9 +6,9 @@ pub(super) mod view;
 use fleet_model::{
     Detail, State,
     command::{ScheduleChange, SnapshotCommand},
+    data::snapshot::{Filter, Schedule, Snapshot, SourceKind},
     ids::{AppName, EnvironmentKey, SnapshotName},
-    restore::select::{self, Selection},
-    snapshot::{Filter, Schedule, Snapshot, SourceKind},
+    rules::restores::{self, Selection},
 };
 use fleet_proto::v1::{self, SnapshotType, WaitGoal, snapshots_server::Snapshots};
 use tonic::{Request, Status};
@@ -130,10 +130,10 @@ impl Snapshots for Api {
         let warnings = [
             skipped_scripts_warning(&state, &key, &request.name),
             // Selected data that stays lost, because no snapshot has it.
-            select::unrestorable_data_warning(&state, &key, &selection),
+            restores::unrestorable_data_warning(&state, &key, &selection),
         ];
         if request.dry_run {
-            let items = select::replacing(&state, &key, &selection).map_err(rejected)?;
+            let items = restores::replacing(&state, &key, &selection).map_err(rejected)?;
             let mut receipt = v1::Receipt {
                 app: key.app.to_string(),
                 environment: key.name.to_string(),

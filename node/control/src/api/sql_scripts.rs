@@ -2,7 +2,8 @@
 //! created from a snapshot, for example to remove personal data.
 
 use fleet_model::{
-    Command, command::SqlScriptChange, ids::ResourceName, reference, sql_script::SqlScript,
+    Command, command::SqlScriptChange, data::sql_script::SqlScript, ids::ResourceName,
+    rules::reference,
 };
 use fleet_proto::v1::{self, sql_scripts_server::SqlScripts};
 use tonic::Request;

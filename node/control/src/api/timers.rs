@@ -4,9 +4,10 @@ use fleet_model::{
     Command, Detail, State,
     command::TimerCommand,
     ids::{EnvironmentKey, TimerName},
-    job::{Job, Origin},
     manifest::Parallelism,
-    timer::{self, ActiveTimer},
+    process::job::{Job, Origin},
+    rules::timers,
+    rules::timers::ActiveTimer,
 };
 use fleet_proto::v1::{self, ProcessStatus, timers_server::Timers};
 use tonic::{Request, Status};
@@ -21,7 +22,7 @@ impl Timers for Api {
         let state = self.0.read(request.stale).await?;
         let key = resolve::environment_or_default(&state, &request.app, &request.environment)?;
         let history = history(&state, &key);
-        let timers = timer::active(&state, &key)
+        let timers = timers::active(&state, &key)
             .map(|timer| to_api(timer, &history))
             .collect();
         reply(v1::ListTimersResponse { timers })
@@ -65,7 +66,7 @@ impl Timers for Api {
             runs.retain(|run| run.timer == request.name);
             // A timer that was removed can still have a history.
             if runs.is_empty() {
-                timer::find(&state, &key, &request.name).map_err(rejected)?;
+                timers::find(&state, &key, &request.name).map_err(rejected)?;
             }
         }
         let rows = runs.into_iter().map(|run| (sort_key(&run), run));

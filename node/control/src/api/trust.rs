@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use fleet_model::{
     Command,
+    cluster::node::Role,
+    cluster::trust::{TOKEN_TTL, Token},
     command::{NewToken, TrustChange},
-    node::Role,
     time::Millis,
-    trust::{TOKEN_TTL, Token},
 };
 use fleet_proto::v1::{self, NodeRole, trust_server::Trust};
 use fleet_trust::{CertificateDer, Fingerprint, JoinToken, certificates_to_pem};
@@ -20,7 +20,7 @@ use super::{
     receipt, reply, request_id,
 };
 use crate::{
-    authority::{digest, fingerprints, generate},
+    auth::authority::{digest, fingerprints, generate},
     errors::unavailable,
 };
 

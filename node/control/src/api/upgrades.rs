@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use tonic::Request;
 
 use super::{Api, Reply, message, or_empty, reply, resolve};
-use crate::{errors::unavailable, forward, monitor};
+use crate::{context::forward, errors::unavailable, monitor};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 

@@ -5,10 +5,10 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use fleet_model::{
     Command, Detail, State,
+    app::release::differing,
     command::VariableChange,
     ids::{EnvironmentKey, ReleaseId},
-    reference,
-    release::differing,
+    rules::reference,
 };
 use fleet_proto::v1::{self, variables_server::Variables};
 use tonic::{Request, Status};

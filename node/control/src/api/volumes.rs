@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use fleet_model::{
     Command, State,
     command::VolumeCommand,
+    data::volume::{Kind, Volume},
     ids::EnvironmentKey,
-    volume::{Kind, Volume},
 };
 use fleet_proto::v1::{
     self, VolumeKind, VolumeStatus, volumes_client::VolumesClient, volumes_server::Volumes,
@@ -14,7 +14,7 @@ use fleet_proto::v1::{
 use tonic::Request;
 
 use super::{Api, Reply, instant, message, receipt, reply, request_id, resolve, strings};
-use crate::forward;
+use crate::context::forward;
 
 #[tonic::async_trait]
 impl Volumes for Api {

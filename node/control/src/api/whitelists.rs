@@ -2,9 +2,9 @@
 
 use fleet_model::{
     Command, Rejection, State,
-    access::{MAX_RULES, Whitelist},
     command::{AccessChange, Code},
     network::Network,
+    traffic::access::{MAX_RULES, Whitelist},
 };
 use fleet_proto::v1::{self, whitelists_server::Whitelists};
 use tonic::{Request, Status};

@@ -7,8 +7,8 @@ use fleet_blobs::Store;
 use fleet_model::{
     State,
     app::App,
+    build::git::{BranchName, Commit, CommitId, Push},
     command::GitChange,
-    git::{BranchName, Commit, CommitId, Push},
     ids::{AppName, BuildId, EnvironmentKey, EnvironmentName},
 };
 use fleet_package::{Options, Source};
@@ -16,7 +16,7 @@ use fleet_proto::v1::{CreateBuildRequest, builds_server::Builds as _};
 use sha2::{Digest as _, Sha256};
 
 use super::{propose, repo::Repo, retry};
-use crate::{api, context::Context, errors::with_hint, user};
+use crate::{api, auth::user, context::Context, errors::with_hint};
 
 /// A commit's subject is truncated to this many characters.
 const MAX_SUBJECT: usize = 200;

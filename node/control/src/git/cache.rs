@@ -10,7 +10,7 @@
 use std::{collections::BTreeSet, path::PathBuf};
 
 use anyhow::{Result, ensure};
-use fleet_model::{State, app::App, git::CommitId};
+use fleet_model::{State, app::App, build::git::CommitId};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _},
     sync::OwnedMutexGuard,

@@ -6,17 +6,14 @@ use std::{collections::BTreeSet, fs, path::PathBuf, sync::Arc, time::Duration};
 use anyhow::{Context as _, Result};
 use fleet_model::{
     State,
+    build::git::{BranchName, CommitId, Remote},
     command::GitChange,
-    git::{BranchName, CommitId, Remote},
     ids::AppName,
 };
 use futures::{StreamExt as _, stream::FuturesUnordered};
 
-use super::{
-    POLL_INTERVAL, TRANSFER_TIMEOUT, build::Target, credentials::Credentials, propose, read,
-    repo::Repo,
-};
-use crate::context::Context;
+use super::{POLL_INTERVAL, TRANSFER_TIMEOUT, build::Target, propose, read, repo::Repo};
+use crate::{auth::git_credentials::Credentials, context::Context};
 
 /// The user name under which the resulting changes and builds are recorded.
 const USER: &str = "webhook";

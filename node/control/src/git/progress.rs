@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use fleet_model::{
     State,
-    git::{Action, Attempt, Repository},
+    build::git::{Action, Attempt, Repository},
     ids::BuildId,
 };
 use fleet_proto::v1::{

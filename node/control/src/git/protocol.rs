@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, io};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use fleet_model::git::{CommitId, Repository};
+use fleet_model::build::git::{CommitId, Repository};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 
 pub(super) const FLUSH: &str = "0000";

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
-use fleet_model::{State, app::App, command::GitChange, git::BranchName, ssh::SshKey};
+use fleet_model::{
+    State, app::App, build::git::BranchName, cluster::ssh::SshKey, command::GitChange,
+};
 
 use super::{
     TRANSFER_TIMEOUT,

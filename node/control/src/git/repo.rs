@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_images::space;
-use fleet_model::git::{Commit, CommitId, MAX_ANCESTORS};
+use fleet_model::build::git::{Commit, CommitId, MAX_ANCESTORS};
 use fleet_package::MAX_ENTRIES;
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process_group, prlimit};
 use tokio::{

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use fleet_model::{
     Command,
+    build::git::{BranchName, CommitId},
     command::GitChange,
-    git::{BranchName, CommitId},
     ids::AppName,
 };
 use fleet_proto::internal::{
@@ -19,12 +19,12 @@ use http::StatusCode;
 use ring::hmac;
 use tonic::{Request, Response, Status};
 
-use super::credentials::Credentials;
 use crate::{
-    backup::hex,
+    auth::git_credentials::Credentials,
     context::Context,
     errors::{CommandError, describe, rejected},
     limits::MAX_MESSAGE_BYTES,
+    store::backup::hex,
 };
 
 pub(crate) struct Service(Arc<Context>);

@@ -11,10 +11,10 @@ use fleet_proto::internal::{
 };
 use tonic::{Request, Response, Status, Streaming};
 
-use super::reports::{Monitor, now};
 use crate::{
-    access_control::{calling_node, not_a_member},
+    auth::access_control::{calling_node, not_a_member},
     context::Context,
+    context::status_reports::{Monitor, now},
 };
 
 /// Enough for a leader that reports a problem of each of 2,000 nodes.

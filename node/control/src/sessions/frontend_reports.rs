@@ -8,10 +8,10 @@ use std::{
 use bytes::Bytes;
 use fleet_model::{
     Command, State,
-    assignment::FrontendStatus,
     command::Report,
-    frontend::{Exit, Phase},
     ids::NodeId,
+    process::assignment::FrontendStatus,
+    process::frontend::{Exit, Phase},
 };
 use fleet_raft::{MAX_PROPOSAL_BYTES, ProposeError};
 use fleet_wire::Wire as _;
@@ -128,7 +128,7 @@ mod tests {
     use fleet_model::ids::FrontendId;
 
     use super::*;
-    use crate::{assignments::tests::state, codec};
+    use crate::{sessions::assignments::tests::state, store::codec};
 
     const NODE: NodeId = NodeId(1);
 

@@ -8,8 +8,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use fleet_model::{
     State,
+    cluster::node::Role,
     ids::{AppName, EnvironmentKey, EnvironmentName, FrontendId, LoadedKey, NodeId},
-    node::Role,
     plan::{IngressObservation, ResponseCounts},
     scaling::FrontendTraffic,
 };
@@ -24,9 +24,9 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{AcceptedSession, QUEUE_CAPACITY, open, wait_until_deposed, wait_until_removed};
 use crate::{
     certificates::KeyDecryptor,
+    context::route_failures::IngressSupport,
     context::{Context, control_addresses},
-    route_failures::IngressSupport,
-    routes,
+    sessions::routes,
 };
 
 pub(crate) struct Sessions(pub(super) Arc<Context>);

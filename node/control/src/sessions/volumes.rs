@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use fleet_model::{
     Command, State,
+    cluster::node::Role,
     command::VolumeCommand,
     ids::{NodeId, VolumeId},
-    node::Role,
 };
 use fleet_proto::internal::VolumeOrders;
 use tokio::sync::watch;

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use fleet_model::{
     Command, State, Time,
+    cluster::node::{Capability, Facts, Lease, Role},
     command::NodeChange,
     ids::{BuildId, FrontendId, NodeId},
-    node::{Capability, Facts, Lease, Role},
     scaling::FrontendUsage,
 };
 use fleet_proto::internal::{
@@ -30,10 +30,12 @@ use super::{
 };
 use crate::{
     Context,
-    assignments::SentAssignments,
-    builds::{awaits_attempt, ended, is_running, orders::SentBuilds, output::Output},
+    context::build_output::Output,
     context::control_addresses,
-    observations::{DuplicateNode, Incarnation},
+    context::observations::{DuplicateNode, Incarnation},
+    sessions::assignments::SentAssignments,
+    sessions::builds::orders::SentBuilds,
+    sessions::builds::{awaits_attempt, ended, is_running},
 };
 
 pub(crate) struct Sessions(pub(super) Arc<Context>);

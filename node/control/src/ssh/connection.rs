@@ -5,14 +5,14 @@ use std::{net::IpAddr, sync::Arc};
 use fleet_exec::tools::Tool;
 use fleet_model::{
     State,
-    ssh::{Denied, Destination},
+    cluster::ssh::{Denied, Destination},
 };
 use fleet_proto::v1::SessionCommand;
 use fleet_ssh::{Backend, Login, Program, Session};
 use tokio::sync::OnceCell;
 
 use super::session;
-use crate::{context::Context, exec, git};
+use crate::{context::Context, git, workers::exec};
 
 pub(super) struct Connection {
     context: Arc<Context>,

@@ -15,7 +15,7 @@ use tokio::{
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 use tokio_util::io::ReaderStream;
 
-use crate::{context::Context, errors::describe, exec};
+use crate::{context::Context, errors::describe, workers::exec};
 
 /// Returns the exit status. Dropping the future ends the command, like a terminal hangup.
 /// `is_forward` is set if the channel is a port forward.

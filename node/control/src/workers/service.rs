@@ -16,7 +16,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use crate::{access_control::calling_node, context::Context, errors::unavailable};
+use crate::{auth::access_control::calling_node, context::Context, errors::unavailable};
 
 pub(crate) struct Service(Arc<Context>);
 

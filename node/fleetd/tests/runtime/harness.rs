@@ -15,9 +15,9 @@ use std::{
 
 use fleet_images::ImageConfig;
 use fleet_model::{
-    assignment::{Artefact, AssignedImage, Assignment},
     ids::{Digest, FrontendId},
     manifest::{Run, SecurityContext},
+    process::assignment::{Artefact, AssignedImage, Assignment},
 };
 use fleet_supervisor::{Client, ExitStatus, ProcessExit, ProcessId};
 use fleet_worker::{ContainerSettings, InventoryState, Launch, Runtime, Step, UIDS};

@@ -3,9 +3,9 @@
 use std::{fs, os::unix::fs::symlink};
 
 use fleet_model::{
-    assignment::{Mount, MountSource},
     ids::VolumeId,
     manifest::Run,
+    process::assignment::{Mount, MountSource},
 };
 use fleet_supervisor::ExitStatus;
 use fleet_worker::{ContainerSettings, Step};

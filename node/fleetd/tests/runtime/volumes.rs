@@ -11,8 +11,8 @@ use std::{
 };
 
 use fleet_model::{
-    assignment::{Mount, MountSource},
     ids::{FrontendId, VolumeId},
+    process::assignment::{Mount, MountSource},
 };
 use fleet_supervisor::ExitStatus;
 use fleet_worker::{InventoryState, Launch, Runtime, UIDS, VolumeError};

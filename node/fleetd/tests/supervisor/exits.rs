@@ -7,9 +7,9 @@ use std::{
 };
 
 use fleet_model::{
-    assignment::{Artefact, Assignment},
     ids::{Digest, FrontendId},
     manifest::Run,
+    process::assignment::{Artefact, Assignment},
 };
 use fleet_supervisor::{ExitStatus, Phase};
 use fleet_worker::{ContainerSettings, Launch, Runtime, Step, UIDS};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use fleet_local::clock::BootTime;
 use fleet_model::{
-    node::{SINGLETONS_KILLED_AFTER, SINGLETONS_STOP_AFTER},
+    cluster::node::{SINGLETONS_KILLED_AFTER, SINGLETONS_STOP_AFTER},
     time::Millis,
 };
 use fleet_supervisor::{ExitStatus, ProcessSpec, Refusal};

@@ -6,8 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use fleet_model::assignment::{Artefact, Assignment, CheckKind, FrontendStatus, HealthCheck};
-use fleet_model::{frontend::Phase, ids::FrontendId, manifest::Run};
+use fleet_model::{
+    ids::FrontendId,
+    manifest::Run,
+    process::assignment::{Artefact, Assignment, CheckKind, FrontendStatus, HealthCheck},
+    process::frontend::Phase,
+};
 use fleet_proto::internal as wire;
 use fleet_proto::internal::blobs_server::BlobsServer;
 use fleet_proto::internal::worker_order::Order;

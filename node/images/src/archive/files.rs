@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use fleet_model::ids::Digest;
+use fleet_storage::Digest;
 use serde::de::DeserializeOwned;
 use sha2::{Digest as _, Sha256};
 use tar::EntryType;

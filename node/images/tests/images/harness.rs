@@ -6,7 +6,7 @@ use std::{
 };
 
 use fleet_images::{Error, layer};
-use fleet_model::ids::Digest;
+use fleet_storage::Digest;
 use sha2::{Digest as _, Sha256};
 use tar::{Builder, EntryType, Header};
 use tempfile::TempDir;

@@ -1,7 +1,7 @@
 //! The setting `resource_packages`: the types of resources that this node runs from its installed
 //! Debian packages instead of container images.
 
-use fleet_model::resource::engine::Engine;
+use fleet_model::data::resource::engine::Engine;
 
 use super::error::SettingsError;
 

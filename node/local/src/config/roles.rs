@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use fleet_model::node::Role;
+use fleet_model::cluster::node::Role;
 
 /// A non-empty set of roles. The default is all of them.
 #[derive(Clone, Debug, PartialEq, Eq)]

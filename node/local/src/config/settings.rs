@@ -7,7 +7,7 @@ use std::num::{NonZeroU16, NonZeroU32};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use fleet_model::resource::engine::Engine;
+use fleet_model::data::resource::engine::Engine;
 
 use super::file::{File, RaftFile};
 use super::{

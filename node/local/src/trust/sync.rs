@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use fleet_model::node::Role;
+use fleet_model::cluster::node::Role;
 use fleet_proto::internal as wire;
 use fleet_proto::internal::membership_client::MembershipClient;
 use fleet_trust::{ExpectedPeer, Fingerprint};

@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 
 use fleet_model::{
-    assignment::Mount,
+    data::volume::SHARED_DIRECTORY,
     ids::ServiceName,
     manifest::{MAX_CONFIG_BYTES, MAX_MOUNTS, Service, ServiceMount, Storage, is_storage_id},
-    volume::SHARED_DIRECTORY,
+    process::assignment::Mount,
 };
 
 use super::super::{

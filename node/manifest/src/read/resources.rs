@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use fleet_model::{
     builtin::SYSTEM_VARIABLES,
+    data::resource::engine::Engine,
     ids::ResourceName,
     manifest::{Binding, MAX_RESOURCES, ResourceSpec, variable_names_in},
-    resource::engine::Engine,
 };
 
 use super::super::{

@@ -1,6 +1,6 @@
 //! `scale`: the number of frontends and their resources.
 
-use fleet_model::manifest::{Resources, Scale, Targets};
+use fleet_model::manifest::{Compute, Scale, Targets};
 
 use super::super::{
     ManifestError,
@@ -34,8 +34,8 @@ pub(super) fn counts(node: &Node, service: &str) -> Result<Option<Scale>, Manife
         .map_err(|problem| node.error(format!("scale of {service} {problem}")))
 }
 
-pub(super) fn requests(scale: &Fields<'_>) -> Resources {
-    Resources {
+pub(super) fn requests(scale: &Fields<'_>) -> Compute {
+    Compute {
         cpu_millicores: scale.number("cpu"),
         memory_bytes: scale.number("memory").map(mebibytes),
         gpus: gpus(scale),
@@ -49,10 +49,10 @@ fn gpus(scale: &Fields<'_>) -> Option<u32> {
 }
 
 /// The memory request is also the limit, unless a limit is set. The CPU request is not.
-pub(super) fn limits(scale: &Fields<'_>) -> Resources {
+pub(super) fn limits(scale: &Fields<'_>) -> Compute {
     let limit = scale.nested("limit");
     let memory = limit.number("memory").or(scale.number("memory"));
-    Resources {
+    Compute {
         cpu_millicores: limit.number("cpu"),
         memory_bytes: memory.map(mebibytes),
         gpus: None,

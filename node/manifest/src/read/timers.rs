@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use fleet_model::{
     ids::{ServiceName, TimerName},
-    manifest::{Concurrency, MAX_TIMERS, Parallelism, Service, Timer},
-    timer::Schedule,
+    manifest::{Concurrency, MAX_TIMERS, Parallelism, Schedule, Service, Timer},
 };
 
 use super::super::{

@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 use fleet_model::{
     ids::ServiceName,
     manifest::{
-        Affinity, Build, Deployment, Liveness, Manifest, Resources, Run, Scale, Service, Startup,
+        Affinity, Build, Compute, Deployment, Liveness, Manifest, Run, Scale, Service, Startup,
         Targets, Timings, Variable,
     },
     time::Millis,
@@ -93,7 +93,7 @@ fn all_keys_of_a_web_service_are_parsed() {
     );
     assert_eq!(
         web.requests,
-        Resources {
+        Compute {
             cpu_millicores: Some(250),
             memory_bytes: Some(512 << 20),
             gpus: None,
@@ -101,7 +101,7 @@ fn all_keys_of_a_web_service_are_parsed() {
     );
     assert_eq!(
         web.limits,
-        Resources {
+        Compute {
             cpu_millicores: Some(1000),
             memory_bytes: Some(512 << 20),
             gpus: None,

@@ -1,6 +1,9 @@
 //! `ports`, the ports of health checks, and `links`.
 
-use fleet_model::{ids::ServiceName, manifest::Service, release::Variables};
+use fleet_model::{
+    ids::ServiceName,
+    manifest::{Service, Variables},
+};
 
 use super::super::{parse, report};
 

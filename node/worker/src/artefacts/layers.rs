@@ -7,7 +7,7 @@ use std::{
 };
 
 use fleet_images::layer;
-use fleet_model::assignment::Artefact;
+use fleet_model::process::assignment::Artefact;
 use fleet_supervisor::disk::create_private_dir;
 use tokio::sync::Semaphore;
 

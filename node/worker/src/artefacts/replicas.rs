@@ -6,7 +6,7 @@ use std::path::Path;
 
 use fleet_blobs::archive;
 use fleet_local::{config::Endpoint, trust::Trust};
-use fleet_model::assignment::Artefact;
+use fleet_model::process::assignment::Artefact;
 
 use super::{FetchError, Source};
 use crate::error::{blocking, error_chain};

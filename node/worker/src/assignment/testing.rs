@@ -2,9 +2,9 @@
 #![allow(clippy::unwrap_used)]
 
 use fleet_model::{
-    assignment::{Artefact, AssignedImage, Limits},
     ids::{Digest, FrontendId},
     manifest::Run,
+    process::assignment::{Artefact, AssignedImage, Limits},
 };
 
 use super::*;

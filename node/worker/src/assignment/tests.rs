@@ -6,15 +6,15 @@ use std::fmt::Debug;
 
 use fleet_model::{
     Time,
-    assignment::{
+    build::image::Dockerfile,
+    ids::{BuildId, EnvironmentName, FrontendId},
+    manifest::{Run, SecurityContext},
+    process::assignment::{
         AssignedImage, AssignedJob, BuildCommand, BuildOrder, Desired, FrontendStatus, ImageInput,
         ImageOrder, Limits, RegistryAccess,
     },
-    frontend::{Exit, Phase},
-    ids::{BuildId, EnvironmentName, FrontendId},
-    image::Dockerfile,
-    job::Terminal,
-    manifest::{Run, SecurityContext},
+    process::frontend::{Exit, Phase},
+    process::job::Terminal,
 };
 use fleet_wire::Wire;
 

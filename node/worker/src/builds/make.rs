@@ -14,7 +14,7 @@ use std::{
 };
 
 use fleet_blobs::{Object, archive, digest};
-use fleet_model::assignment::{BuildCommand, BuildOrder, Limits};
+use fleet_model::process::assignment::{BuildCommand, BuildOrder, Limits};
 use fleet_supervisor::{ProcessExit, disk::ignore_absent};
 
 use super::{

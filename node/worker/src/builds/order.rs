@@ -1,9 +1,9 @@
 //! Decodes and validates build orders: the control plane's requests to run a build on this node.
 
 use fleet_model::{
-    assignment::{BuildOrder, ImageInput},
-    image::source_path,
     manifest::interpolated,
+    process::assignment::{BuildOrder, ImageInput},
+    rules::images::source_path,
 };
 use fleet_wire::Wire as _;
 

@@ -13,9 +13,9 @@ use std::{
 
 use fleet_model::{
     Time,
-    assignment::{Artefact, BuildCommand, BuildOrder, Limits},
     ids::BuildId,
     manifest::Run,
+    process::assignment::{Artefact, BuildCommand, BuildOrder, Limits},
 };
 use fleet_supervisor::ProcessExit;
 

@@ -11,9 +11,9 @@ use std::{
 
 use fleet_local::clock::BootTime;
 use fleet_model::{
-    assignment::{Assignment, CheckKind, HealthCheck, Link},
     ids::{Digest, FrontendId},
     port::{Protocol, TransportPort},
+    process::assignment::{Assignment, CheckKind, HealthCheck, Link},
 };
 use fleet_supervisor::ProcessExit;
 use tokio::{

@@ -8,7 +8,7 @@ use fleet_logs::{LogName, Source, Store};
 
 use crate::ledger::Ledger;
 use crate::runtime::process_id;
-use fleet_model::assignment::Assignment;
+use fleet_model::process::assignment::Assignment;
 
 /// Writes the labels of one frontend. If this fails, its output goes to text files, which the agent
 /// imports into the log when it next starts.

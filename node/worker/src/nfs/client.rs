@@ -12,8 +12,8 @@ use std::{
 };
 
 use fleet_model::{
-    assignment::{Assignment, MountSource},
     ids::FrontendId,
+    process::assignment::{Assignment, MountSource},
 };
 use fleet_supervisor::User;
 use rustix::mount::{UnmountFlags, unmount};
@@ -33,7 +33,7 @@ const MOUNT_RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Returns the path of the NFS mount program, or why it is not available. The node reports this as
-/// [`fleet_model::volume::NFS_CLIENT_CAPABILITY`].
+/// [`fleet_model::data::volume::NFS_CLIENT_CAPABILITY`].
 pub(crate) fn detect() -> Result<String, String> {
     MOUNT.find().map(|path| path.display().to_string())
 }

@@ -33,7 +33,7 @@ pub(crate) struct Exports {
     pub(crate) clients: Vec<String>,
 }
 
-/// Checks whether this node can serve NFS ([`fleet_model::volume::NFS_SERVER_CAPABILITY`]). If so,
+/// Checks whether this node can serve NFS ([`fleet_model::data::volume::NFS_SERVER_CAPABILITY`]). If so,
 /// returns the canonical path of `volumes`, the directory of all volumes. If not, returns why.
 pub(crate) fn detect(volumes: &Path) -> Result<String, String> {
     EXPORTFS.find()?;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use fleet_model::assignment::{CheckKind, HealthCheck};
+use fleet_model::process::assignment::{CheckKind, HealthCheck};
 
 /// The number of consecutive failures that make a healthy frontend unhealthy.
 pub(crate) const FAILURE_THRESHOLD: u32 = 3;

@@ -1,6 +1,6 @@
 //! Counts the results of startup and liveness checks towards their thresholds.
 
-use fleet_model::assignment::{CheckKind, RepeatedCheck};
+use fleet_model::process::assignment::{CheckKind, RepeatedCheck};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Streak {

@@ -5,9 +5,9 @@
 use std::{sync::Arc, time::Duration};
 
 use fleet_model::{
-    assignment::{Assignment, HealthCheck, RepeatedCheck},
     ids::FrontendId,
     port::TransportPort,
+    process::assignment::{Assignment, HealthCheck, RepeatedCheck},
 };
 use tokio::time::Instant;
 

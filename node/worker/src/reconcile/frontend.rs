@@ -5,8 +5,8 @@
 
 use fleet_local::clock::Now;
 use fleet_model::{
-    assignment::{Assignment, Desired, FrontendStatus},
-    frontend::Phase,
+    process::assignment::{Assignment, Desired, FrontendStatus},
+    process::frontend::Phase,
 };
 use tokio::time::Instant;
 

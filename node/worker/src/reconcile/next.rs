@@ -1,6 +1,6 @@
 //! Decides the next action for one frontend, from its desired state, its stage and the time.
 
-use fleet_model::assignment::Assignment;
+use fleet_model::process::assignment::Assignment;
 use tokio::time::Instant;
 
 use super::{

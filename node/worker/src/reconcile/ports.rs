@@ -8,8 +8,8 @@ use std::{
 
 use fleet_local::config::Range;
 use fleet_model::{
-    assignment::{Assignment, FixedPort},
     port::{Protocol, TransportPort},
+    process::assignment::{Assignment, FixedPort},
 };
 
 use crate::executor::PortState;

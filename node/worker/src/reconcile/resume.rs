@@ -6,8 +6,8 @@
 
 use fleet_local::clock::Now;
 use fleet_model::{
-    assignment::{Assignment, FrontendStatus},
-    frontend::Phase,
+    process::assignment::{Assignment, FrontendStatus},
+    process::frontend::Phase,
 };
 
 use super::{

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use fleet_local::clock::Now;
-use fleet_model::assignment::{Assignment, CheckKind, HealthCheck, RepeatedCheck};
+use fleet_model::process::assignment::{Assignment, CheckKind, HealthCheck, RepeatedCheck};
 use fleet_supervisor::ProcessExit;
 use tokio::time::Instant;
 

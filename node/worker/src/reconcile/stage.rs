@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use fleet_local::clock::Now;
-use fleet_model::assignment::Assignment;
+use fleet_model::process::assignment::Assignment;
 use fleet_supervisor::ProcessExit;
 use tokio::time::Instant;
 

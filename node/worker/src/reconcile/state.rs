@@ -11,10 +11,10 @@ use std::{
 
 use fleet_local::clock::Now;
 use fleet_model::{
-    assignment::{FrontendStatus, Link},
-    frontend::Phase,
     ids::{Digest, FrontendId},
     port::TransportPort,
+    process::assignment::{FrontendStatus, Link},
+    process::frontend::Phase,
 };
 use fleet_supervisor::ProcessExit;
 use tokio::time::Instant;

@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use fleet_model::assignment::Limits;
+use fleet_model::process::assignment::Limits;
 use fleet_supervisor::{ProcessExit, ProcessSpec};
 
 use super::{

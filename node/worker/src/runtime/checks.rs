@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use fleet_container::exec;
-use fleet_model::{assignment::HealthCheck, ids::FrontendId};
+use fleet_model::{ids::FrontendId, process::assignment::HealthCheck};
 use fleet_supervisor::ProcessSpec;
 
 use super::{Runtime, limits::with_defaults, names::check_id};

@@ -20,8 +20,8 @@ use fleet_container::{
 
 use fleet_images::ImageConfig;
 use fleet_model::{
-    assignment::{AssignedImage, Assignment, Link},
     ids::FrontendId,
+    process::assignment::{AssignedImage, Assignment, Link},
 };
 use fleet_supervisor::{ProcessId, ProcessSpec};
 

@@ -1,6 +1,6 @@
 //! The default resource limits of processes.
 
-use fleet_model::assignment::Limits;
+use fleet_model::process::assignment::Limits;
 
 /// The limit on open files: enough for ten thousand client connections and an outgoing connection
 /// for each.

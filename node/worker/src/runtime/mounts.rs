@@ -16,8 +16,8 @@ use std::{
 use fleet_container::{Bind, BindKind};
 use fleet_images::{tree, volume::UNOWNED};
 use fleet_model::{
-    assignment::{Assignment, Mount, MountSource},
     ids::{FrontendId, VolumeId},
+    process::assignment::{Assignment, Mount, MountSource},
 };
 use fleet_supervisor::{Claim, ProcessSpec, Tmpfs, User};
 

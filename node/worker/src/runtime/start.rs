@@ -3,7 +3,7 @@
 //! A launch is either the main process of a frontend or job, or a step.
 
 use fleet_container::gpu::Gpu;
-use fleet_model::assignment::{Mount, MountSource};
+use fleet_model::process::assignment::{Mount, MountSource};
 use fleet_supervisor::{Cgroups, ProcessInfo, ProcessSpec};
 
 use super::{

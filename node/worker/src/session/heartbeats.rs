@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 
-use fleet_model::node::SINGLETONS_STOP_AFTER;
+use fleet_model::cluster::node::SINGLETONS_STOP_AFTER;
 
 use fleet_local::clock::BootTime;
 

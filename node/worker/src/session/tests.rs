@@ -5,10 +5,10 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use fleet_model::node::SINGLETONS_STOP_AFTER;
 use fleet_model::{
-    assignment::{Assignment, FrontendStatus},
-    frontend::Phase,
+    cluster::node::SINGLETONS_STOP_AFTER,
+    process::assignment::{Assignment, FrontendStatus},
+    process::frontend::Phase,
 };
 use fleet_proto::internal as wire;
 use fleet_proto::internal::worker_order::Order;

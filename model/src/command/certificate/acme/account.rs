@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use super::{NewManaged, has_challenges, managed};
 use crate::{
     State, Time,
-    acme::{Account, MAX_ACCOUNTS},
     command::{Code, Detail, Rejection, certificate},
+    traffic::certificate::acme::{Account, MAX_ACCOUNTS},
 };
 
 /// Creates or updates the account for the directory of `new`, a certificate that is to be ordered

@@ -12,8 +12,9 @@ use fleet_wire::{Wire, with};
 
 use crate::{
     Time,
-    acme::{ChallengeResponse, Method, renewal_info::RenewalWindow},
-    certificate::IssuedCertificate,
+    traffic::certificate::IssuedCertificate,
+    traffic::certificate::acme::renewal_info::RenewalWindow,
+    traffic::certificate::acme::{ChallengeResponse, Method},
 };
 
 /// A change of an ACME certificate, account or order.

@@ -2,12 +2,11 @@
 
 use fleet_model::{
     Time,
-    environment::Loaded,
+    app::autoscaling::{Cause, Decision, PolicyKind, Reading, Signal, Step, Target},
+    app::environment::Loaded,
     ids::{LoadedKey, ServiceName},
-    scaling::{
-        self, Cause, Coverage, Decision, Explanation, Point, PolicyKind, Reading, Signal, Step,
-        Target,
-    },
+    plan::scaling::{Explanation, Point},
+    scaling::{self, Coverage},
     time::Millis,
 };
 use fleet_proto::v1::{self, SignalAim};

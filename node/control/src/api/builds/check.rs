@@ -6,8 +6,8 @@ use fleet_model::{
     Rejection, State,
     command::Code,
     ids::{Digest, EnvironmentKey},
-    image::BuildInput,
     manifest::{Service, variable_names_in},
+    rules::images::BuildInput,
 };
 use fleet_proto::v1;
 use tonic::Status;

@@ -5,16 +5,17 @@ use std::collections::BTreeSet;
 use fleet_model::{
     Rejection, State,
     build::Build,
+    build::image::{BuildImage, ImageSource},
     command::Code,
     ids::Digest,
-    image::{BuildImage, BuildInput, BuildOptions, ImageSource, Selection, select},
+    rules::images::{BuildInput, BuildOptions, Selection, select},
 };
 use fleet_proto::v1::{self, build_options};
 use tonic::Status;
 
 use crate::{
+    blobs::copies,
     context::Context,
-    copies,
     errors::{invalid, rejected},
 };
 
@@ -26,7 +27,7 @@ pub(super) fn options(wire: Option<v1::BuildOptions>) -> Result<BuildOptions, St
             (Some(ImageSource::Registry { reference }), None)
         }
         Some(build_options::Image::Uploaded(v1::UploadedImage { name, config })) => {
-            let image = fleet_images::image_from_config(&config, None)
+            let image = fleet_blobs::image_from_config(&config, None)
                 .map_err(|error| invalid(format!("{name}: {error}"), "export the image again"))?;
             (Some(ImageSource::Upload { name }), Some(image))
         }

@@ -2,7 +2,7 @@
 
 use std::{pin::Pin, sync::Arc};
 
-use fleet_model::{State, build::Build, event::Kind, ids::BuildId, reference};
+use fleet_model::{State, build::Build, cluster::event::Kind, ids::BuildId, rules::reference};
 use fleet_proto::v1::{self, builds_client::BuildsClient};
 use futures::Stream;
 use tokio::sync::mpsc;
@@ -12,13 +12,10 @@ use tonic::Status;
 use super::super::progress::lost_leadership;
 use crate::{
     api::{instant, resolve},
-    builds::{
-        is_running,
-        log::{Line, Reader, has_log},
-    },
-    context::Context,
+    context::{Context, forward},
     errors::{leader_changed, rejected},
-    forward,
+    sessions::builds::is_running,
+    sessions::builds::log::{Line, Reader, has_log},
 };
 
 /// The number of messages buffered for a slow client.

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use fleet_model::{
     State,
-    acme::{Method, PUBLIC_DIRECTORY, Progress},
-    certificate::Certificate,
     command::NewManaged,
+    traffic::certificate::Certificate,
+    traffic::certificate::acme::{Method, PUBLIC_DIRECTORY, Progress},
 };
 use fleet_proto::v1;
 use fleet_trust::certificates_from_pem;

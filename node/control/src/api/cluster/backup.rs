@@ -12,8 +12,8 @@ use bytes::Bytes;
 use fleet_blobs::Object;
 use fleet_model::{
     State,
-    backup::{DEFAULT_KEPT, Schedule},
     build::{Build, BuildStatus},
+    cluster::backup::{DEFAULT_KEPT, Schedule},
     time::Millis,
 };
 use fleet_proto::v1::{self, backup_response::Part};
@@ -24,10 +24,10 @@ use tonic::Status;
 
 use crate::{
     api::{instant, non_empty, or_empty, resolve},
-    backup::{BackupContents, hex},
+    blobs::copies,
     context::Context,
-    copies,
     errors::failed_precondition,
+    store::backup::{BackupContents, hex},
 };
 
 /// The number of bytes in one message.
@@ -183,7 +183,7 @@ pub(super) fn schedule(schedule: v1::BackupSchedule) -> Schedule {
 pub(super) fn list(state: &State) -> v1::ListBackupsResponse {
     let backups = &state.backups;
     let last = backups.last.as_ref();
-    let to_api = |file: &fleet_model::backup::BackupFile| v1::TakenBackup {
+    let to_api = |file: &fleet_model::cluster::backup::BackupFile| v1::TakenBackup {
         index: file.index,
         taken: Some(instant(file.at)),
         node_id: file.node.0,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_model::{
     State,
-    event::{Event, Kind},
+    cluster::event::{Event, Kind},
     ids::EnvironmentKey,
 };
 use fleet_proto::v1;
@@ -54,7 +54,7 @@ fn page_of(
     let size = page::size(
         request.page_size,
         DEFAULT_PAGE_SIZE,
-        fleet_model::event::KEPT,
+        fleet_model::cluster::event::KEPT,
     );
     let events = state.events.range(from..).map(|(_, event)| event);
     let lines = events.filter(|event| is_scaling_event_of(event, key, release));

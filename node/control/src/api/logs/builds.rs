@@ -4,14 +4,14 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use fleet_model::{
     State,
+    app::release::Release,
     build::Build,
     ids::{BuildId, EnvironmentKey, LoadedKey},
-    release::Release,
 };
 use fleet_proto::internal::{LogCursor, LogPage, ReadLogRequest, StoredLogGroup, StoredLogLine};
 use tokio::time::timeout;
 
-use crate::{builds::log::Reader, context::Context};
+use crate::{context::Context, sessions::builds::log::Reader};
 
 pub(super) const GROUP: &str = "build";
 

@@ -3,7 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use fleet_model::{Rejection, State, command::Code, environment::Environment, ids::FrontendId};
+use fleet_model::{
+    Rejection, State, app::environment::Environment, command::Code, ids::FrontendId,
+};
 use fleet_proto::{
     internal::{ReadLogRequest, StoredLogGroup},
     v1,
@@ -15,7 +17,7 @@ use crate::{
     api::resolve,
     context::Context,
     errors::{invalid, not_found, rejected},
-    logs::to_wire,
+    leader::logs::to_wire,
 };
 
 pub(super) async fn for_request(
@@ -52,7 +54,7 @@ fn select_environment<'a>(
         return Ok(named);
     }
     let target_environment = split_process(&request.target).and_then(|(_, id)| {
-        let key = fleet_model::session::Process::by_id(state, id)
+        let key = fleet_model::rules::session::Process::by_id(state, id)
             .ok()?
             .environment();
         state.environments.get(key).filter(|_| key.app == app)

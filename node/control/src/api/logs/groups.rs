@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fleet_model::{State, Time, environment::Environment, ids::ReleaseId, reference};
+use fleet_model::{State, Time, app::environment::Environment, ids::ReleaseId, rules::reference};
 use fleet_proto::{
     internal::{StoredLogGroup, node_logs_client::NodeLogsClient},
     v1,
@@ -16,7 +16,7 @@ use crate::{
     api::{instant, page, resolve},
     context::Context,
     errors::rejected,
-    logs::to_wire,
+    leader::logs::to_wire,
 };
 
 /// The groups of one environment. A group appears once for each worker or build that has it.

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use fleet_model::node::Role;
+use fleet_model::cluster::node::Role;
 use fleet_proto::{
     internal::{LogResumeToken, ReadLogRequest},
     v1,
@@ -29,7 +29,7 @@ use crate::{
     api::resolve,
     context::Context,
     errors::{invalid, unavailable},
-    logs::to_wire,
+    leader::logs::to_wire,
 };
 
 const MAX_TAIL: u32 = 100_000;

@@ -1,7 +1,7 @@
 //! Shows and changes the log settings of an environment.
 
 use fleet_logs::forward::Destination;
-use fleet_model::{Command, command::LogChange, logs::Collector, time::Millis};
+use fleet_model::{Command, app::logs::Collector, command::LogChange, time::Millis};
 use fleet_proto::{internal::log_forwarding_client::LogForwardingClient, v1};
 use tokio::task::spawn_blocking;
 use tonic::Status;
@@ -9,10 +9,10 @@ use tonic::Status;
 use super::workers;
 use crate::{
     api::{receipt, request_id, resolve},
+    auth::user::actor,
     context::Context,
     errors::invalid,
-    logs::{decrypt_headers, encrypt_headers, to_wire},
-    user::actor,
+    leader::logs::{decrypt_headers, encrypt_headers, to_wire},
 };
 
 pub(super) async fn get(

@@ -18,7 +18,7 @@ use super::{
     merge::{Queue, Tail},
     workers,
 };
-use crate::{context::Context, logs::call};
+use crate::{context::Context, leader::logs::call};
 
 /// Longer than the time that a worker may spend searching for the last lines.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(25);

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use fleet_model::{State, ids::NodeId, node::Role};
+use fleet_model::{State, cluster::node::Role, ids::NodeId};
 use futures::future::join_all;
 use tonic::{Status, transport::Channel};
 
-use crate::{api::Reply, context::Context, logs::call};
+use crate::{api::Reply, context::Context, leader::logs::call};
 
 /// Shorter than the 5 s that clients wait for a unary call.
 const TIMEOUT: Duration = Duration::from_secs(4);

@@ -10,9 +10,10 @@ use std::time::Duration;
 use fleet_model::{
     Command,
     command::{NodeChange, refuse_if_node_has_volumes},
-    goal::{Goal, Progress},
     ids::{NodeId, RequestId},
-    plan::{copies, drain},
+    placement::drain,
+    rules::copies,
+    status::goal::{Goal, Progress},
 };
 use fleet_proto::internal::{LeaveRequest, LeaveResponse, membership_client::MembershipClient};
 use tonic::Status;
@@ -20,9 +21,9 @@ use tonic::Status;
 use super::Service;
 use crate::{
     api::{request_id, strings},
-    errors::rejected,
-    errors::{failed_precondition, leader_changed, unavailable, with_reason},
-    forward, membership,
+    cluster::membership,
+    context::forward,
+    errors::{failed_precondition, leader_changed, rejected, unavailable, with_reason},
 };
 
 /// How long moving the frontends may take.

@@ -13,9 +13,9 @@ use tonic::Status;
 
 use super::{authorities, verified_key};
 use crate::{
-    access_control::not_a_member,
     api::request_id,
-    authority::{key_digest, sign},
+    auth::access_control::not_a_member,
+    auth::authority::{key_digest, sign},
     context::Context,
 };
 

@@ -4,10 +4,10 @@ use fleet_model::{
     State,
     command::JobCommand,
     ids::{EnvironmentKey, ServiceName},
-    job::{self, Job, JobOptions, JobSpec, Origin, Terminal},
-    manifest::{Resources, Run},
-    plan::placement::Placer,
-    report::Reason,
+    manifest::{Compute, Run},
+    placement::Placer,
+    process::job::{self, Job, JobOptions, JobSpec, Origin, Terminal},
+    rules::report::Reason,
     time::Millis,
 };
 use fleet_proto::v1::{self, ProcessStatus};
@@ -47,12 +47,12 @@ pub(super) fn command(
         },
         options: JobOptions {
             variables: term.into_iter().map(|term| ("TERM".into(), term)).collect(),
-            requests: Resources {
+            requests: Compute {
                 cpu_millicores: request.cpu_millicores,
                 memory_bytes: request.memory_bytes,
                 gpus: request.gpus,
             },
-            limits: Resources {
+            limits: Compute {
                 cpu_millicores: request.cpu_limit_millicores,
                 memory_bytes: request.memory_limit_bytes,
                 gpus: None,

@@ -4,22 +4,23 @@
 use fleet_local::config::Settings;
 use fleet_model::{
     State,
-    environment::Environment,
+    app::environment::Environment,
+    app::release::differing,
+    app::rollout::{Phase, Rollout},
     ids::ServiceName,
     manifest::Service,
-    plan::{ingress::Ingresses, standby},
-    release::differing,
-    report::NodeName,
-    rollout::{Phase, Rollout},
+    plan::ingress::Ingresses,
+    rollout::standby,
     route,
+    rules::report::NodeName,
     state::Group,
 };
 use fleet_proto::v1::{RolloutProgress, ServiceProgress};
 
 use crate::{
     api::{balancers, base_url},
-    assignments::resource::data_path_warning,
     context::Context,
+    sessions::assignments::resource::data_path_warning,
 };
 
 /// Returns `None` if the rollout is not a promotion.

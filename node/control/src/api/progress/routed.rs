@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fleet_model::{plan::ingress::Ingresses, report::Reason};
+use fleet_model::{plan::ingress::Ingresses, rules::report::Reason};
 use fleet_proto::v1::{ProgressLine, ProgressOutcome};
 use tokio::sync::mpsc;
 use tonic::Status;

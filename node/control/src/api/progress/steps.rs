@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 
 use fleet_model::{
     State,
-    event::{Event, Kind, ROLLOUT_STATUS},
-    frontend::{Frontend, Phase},
-    goal::Progress,
+    cluster::event::{Event, Kind, ROLLOUT_STATUS},
     ids::{EnvironmentKey, FrontendId},
+    process::frontend::{Frontend, Phase},
+    status::goal::Progress,
 };
 use fleet_proto::v1::ProgressLine;
 

@@ -2,15 +2,15 @@
 
 use fleet_model::{
     State,
-    event::{Event, Kind, ROLLOUT_STATUS},
-    goal::{Goal, Progress},
+    app::rollout::Rollout,
+    cluster::event::{Event, Kind, ROLLOUT_STATUS},
     ids::{
         AppName, BuildId, EnvironmentKey, EnvironmentName, LoadedKey, ReleaseId, RestoreId,
         RolloutId,
     },
-    reference,
-    report::Waiting,
-    rollout::Rollout,
+    rules::reference,
+    rules::report::Waiting,
+    status::goal::{Goal, Progress},
 };
 use fleet_proto::v1::{self, WaitGoal};
 use tonic::Status;
@@ -69,7 +69,7 @@ impl Target {
         let Goal::Drained(node) = self.goal else {
             return None;
         };
-        let remaining = fleet_model::plan::drain::remaining(state, node);
+        let remaining = fleet_model::placement::drain::remaining(state, node);
         Some(remaining.iter().map(ToString::to_string).collect())
     }
 
@@ -126,7 +126,7 @@ impl Target {
 /// Returns the progress while frontends from before a restart still exist.
 fn restarting(state: &State, key: &LoadedKey) -> Option<Progress> {
     let loaded = state.loaded.get(key)?;
-    let outdated = |f: &&fleet_model::frontend::Frontend| {
+    let outdated = |f: &&fleet_model::process::frontend::Frontend| {
         let since = loaded.restarts.get(&f.service);
         since.is_some_and(|since| f.placed_at < *since)
     };

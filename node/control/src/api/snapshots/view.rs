@@ -2,9 +2,11 @@
 
 use fleet_model::{
     State,
-    restore::Item,
-    snapshot::{Part, Schedule, Snapshot, SourceKind, SourceName, Status, Trigger, Verification},
-    volume::{Kind, Volume},
+    data::restore::Item,
+    data::snapshot::{
+        Part, Schedule, Snapshot, SourceKind, SourceName, Status, Trigger, Verification,
+    },
+    data::volume::{Kind, Volume},
 };
 use fleet_proto::v1::{self, SnapshotStatus, SnapshotTrigger, SnapshotType, SnapshotVerification};
 

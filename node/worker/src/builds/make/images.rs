@@ -5,7 +5,7 @@ use std::{fs, io, path::Path};
 
 use fleet_blobs::Object;
 use fleet_builder::{BuiltImage, Dockerfile, Job, Registry, Source as JobSource};
-use fleet_model::assignment::{BuildOrder, ImageInput, Limits, RegistryAccess};
+use fleet_model::process::assignment::{BuildOrder, ImageInput, Limits, RegistryAccess};
 use fleet_supervisor::disk::create_private_dir;
 
 use super::{AttemptError, LIMITS, failed, log_failed, run};
@@ -127,7 +127,7 @@ fn write_job(job: &Job, file: &Path) -> io::Result<()> {
 }
 
 fn add_image(output: &mut Output, built: BuiltImage) -> io::Result<()> {
-    let image = fleet_images::image_from_config(&built.config, built.pinned);
+    let image = fleet_blobs::image_from_config(&built.config, built.pinned);
     output.images.push(image.map_err(io::Error::other)?);
     for (digest, file) in built.new_layers {
         let size = file.metadata()?.len();

@@ -9,10 +9,10 @@ use std::{
 
 use fleet_local::{clock::BootTime, config::Range};
 use fleet_model::{
-    assignment::{Assignment, FrontendStatus, HealthCheck, Link},
-    frontend::Phase,
     ids::{Digest, FrontendId},
     port::TransportPort,
+    process::assignment::{Assignment, FrontendStatus, HealthCheck, Link},
+    process::frontend::Phase,
 };
 use fleet_supervisor::ProcessExit;
 use tokio::{

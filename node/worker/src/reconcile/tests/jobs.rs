@@ -2,9 +2,9 @@
 //! reported the job.
 
 use fleet_model::{
-    assignment::{AssignedJob, Assignment},
-    frontend::Phase,
     ids::FrontendId,
+    process::assignment::{AssignedJob, Assignment},
+    process::frontend::Phase,
 };
 
 use super::fake::{Node, entry, full, run, wait_for_phase};

@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use fleet_model::{
-    assignment::{Assignment, Desired},
-    frontend::Phase,
     ids::FrontendId,
+    process::assignment::{Assignment, Desired},
+    process::frontend::Phase,
 };
 use fleet_supervisor::ProcessExit;
 

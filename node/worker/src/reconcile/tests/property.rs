@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use fleet_local::clock::Now;
 use fleet_model::{
-    assignment::{Assignment, Desired},
-    frontend::Phase,
     manifest::Run,
+    process::assignment::{Assignment, Desired},
+    process::frontend::Phase,
 };
 use proptest::prelude::*;
 use tokio::time::Instant;

@@ -4,10 +4,10 @@
 
 use fleet_local::clock::BootTime;
 use fleet_model::{
-    assignment::{Assignment, Desired},
-    frontend::Phase,
     ids::FrontendId,
     manifest::Run,
+    process::assignment::{Assignment, Desired},
+    process::frontend::Phase,
     time::Millis,
 };
 use fleet_supervisor::ProcessExit;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use fleet_local::clock::{self, Now};
 use fleet_model::{
-    assignment::{Assignment, RepeatedCheck},
-    frontend::Phase,
     ids::FrontendId,
     manifest::Run,
+    process::assignment::{Assignment, RepeatedCheck},
+    process::frontend::Phase,
 };
 
 use super::fake::{Node, exit, full, run, wait_for_phase, wait_until_removed};

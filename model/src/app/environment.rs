@@ -1,0 +1,210 @@
+//! Environments and the releases loaded into them.
+
+mod loaded;
+mod name;
+
+use std::sync::Arc;
+
+use fleet_wire::{Wire, with};
+use imbl::{OrdMap, OrdSet};
+
+pub use self::{
+    loaded::{Loaded, LoadedStatus, ReleaseStep, Slot},
+    name::check_name,
+};
+use crate::{
+    Time,
+    app::autoscaling::{Autoscaling, Limits},
+    app::logs::LogSettings,
+    builtin::{ALLOW_ALL, DEFAULT_ENVIRONMENT, SELF_SIGNED},
+    data::cloning::{ClonePhase, Cloning},
+    data::snapshot,
+    ids::{EnvironmentKey, EnvironmentName, ReleaseId, ServiceName},
+    manifest::Variables,
+    port::TransportPort,
+    time::Millis,
+    traffic::access::RequestLimits,
+};
+
+/// An isolated place for releases of an app, with its variables and settings.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Environment {
+    #[wire(1)]
+    pub key: EnvironmentKey,
+    #[wire(2)]
+    pub created: Time,
+    #[wire(3)]
+    pub updated: Time,
+    /// The release that receives traffic on the environment's own host names.
+    #[wire(4)]
+    pub active: Option<ReleaseId>,
+    #[wire(5)]
+    pub previous: Previous,
+    /// The variables of the next release.
+    #[wire(6)]
+    pub variables: Variables,
+    /// The release whose build is reused when a change of variables creates the next release.
+    #[wire(7)]
+    pub newest_release: Option<ReleaseId>,
+    #[wire(8)]
+    pub settings: Settings,
+    /// The variables whose values are hidden on a terminal. This affects display only.
+    #[wire(11)]
+    pub masked_variables: OrdSet<Arc<str>>,
+    /// A balancer forwards TCP or UDP ports of the ingress to a service. This maps each port that a
+    /// balancer of a loaded release requests to the port on which the ingress listens. No two
+    /// balancers of the cluster listen on the same port.
+    #[wire(2250)]
+    pub balancer_ports: OrdMap<TransportPort, u16>,
+    /// `Some` while this environment waits for a copy of another one's data, or if the copy failed.
+    #[wire(2350)]
+    pub cloning: Option<Cloning>,
+    /// It is removed once nothing runs in it and no final snapshot is pending.
+    #[wire(9)]
+    pub destroying: bool,
+    /// Log index of the last change.
+    #[wire(10)]
+    pub revision: u64,
+}
+
+impl Environment {
+    /// Returns the port on which the ingress listens for a port that a balancer requests.
+    #[must_use]
+    pub fn listen_port(&self, requested: TransportPort) -> Option<TransportPort> {
+        let number = *self.balancer_ports.get(&requested)?;
+        Some(TransportPort {
+            number,
+            ..requested
+        })
+    }
+
+    /// Returns why creating this environment as a copy of another one failed, if it did.
+    #[must_use]
+    pub fn clone_failure(&self) -> Option<&str> {
+        match &self.cloning.as_ref()?.phase {
+            ClonePhase::Failed { reason } => Some(reason),
+            ClonePhase::Waiting { .. } | ClonePhase::Restoring => None,
+        }
+    }
+}
+
+/// The release that was active before. The CLI shows `Never` and `None` differently.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub enum Previous {
+    /// Nothing was ever active.
+    #[wire(1)]
+    Never,
+    /// A release has been active, but there is no previous one, for example because the active
+    /// release is the first or the previous one was unloaded.
+    #[wire(2)]
+    None,
+    #[wire(3)]
+    Release(ReleaseId),
+}
+
+/// The user's settings of an environment.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Settings {
+    /// The name of the list of allowed client networks.
+    #[wire(1)]
+    pub whitelist: String,
+    /// The name of the certificate for HTTPS.
+    #[wire(2)]
+    pub certificate: String,
+    /// Redirects HTTP to HTTPS, unless the certificate is self-signed.
+    #[wire(400, with = with::negated)]
+    pub redirect: bool,
+    /// Replaces unhealthy frontends. Otherwise they are only removed from routing.
+    #[wire(3)]
+    pub recycling: bool,
+    /// Prevents destroying or deactivating the environment and unloading its active release.
+    #[wire(4)]
+    pub protected: bool,
+    /// The ingress returns 503 with a maintenance page.
+    #[wire(5)]
+    pub maintenance: bool,
+    /// The default bounds of each service's frontend count.
+    #[wire(6)]
+    pub limits: Limits,
+    #[wire(flatten)]
+    pub request_limits: RequestLimits,
+    /// The Git branch whose pushes this environment receives (`env track`). At most one.
+    #[wire(7)]
+    pub tracked_branches: Vec<String>,
+    /// How long requests in flight may delay the stop of a frontend.
+    #[wire(8)]
+    pub drain: Millis,
+    /// The guard period, in which a promoted release is rolled back if it fails. Zero disables it.
+    #[wire(9)]
+    pub guard: Millis,
+    /// The values set with `scale`, which override the manifest.
+    #[wire(10)]
+    pub scale: OrdMap<ServiceName, Scaling>,
+    #[wire(300, with = with::or_default)]
+    pub autoscaling: Autoscaling,
+    #[wire(1000, with = with::omit_default)]
+    pub logs: LogSettings,
+    /// Releases that are loaded from now on mount the environment's NFS volume at `/nfs/shared`.
+    #[wire(2100)]
+    pub nfs: bool,
+    /// The contents of configs set with `config set`, by id. They override those of the manifest.
+    #[wire(2101)]
+    pub configs: OrdMap<String, Arc<str>>,
+    #[wire(2300, with = with::omit_default)]
+    pub snapshots: snapshot::Schedule,
+}
+
+/// The values set with `scale` for a service. `None` keeps the manifest's or the environment's.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
+pub struct Scaling {
+    #[wire(1)]
+    pub min: Option<u32>,
+    #[wire(2)]
+    pub max: Option<u32>,
+    /// CPU of each frontend, in thousandths of a core.
+    #[wire(3)]
+    pub cpu_millicores: Option<u32>,
+    /// Memory of each frontend, in bytes.
+    #[wire(4)]
+    pub memory_bytes: Option<u64>,
+}
+
+/// The default of [`Settings::drain`].
+pub const DEFAULT_DRAIN: Millis = Millis::seconds(30);
+
+/// The default of [`Settings::guard`].
+pub const DEFAULT_GUARD: Millis = Millis::seconds(30);
+
+/// The most frontends of one service. A larger value is probably a typo.
+pub const MAX_FRONTENDS: u32 = 10_000;
+
+impl Settings {
+    /// Returns the default settings: 2 to 10 frontends in `prod`, and 2 in other environments.
+    #[must_use]
+    pub fn initial(name: &EnvironmentName) -> Self {
+        let max = if name.as_str() == DEFAULT_ENVIRONMENT {
+            10
+        } else {
+            2
+        };
+        Self {
+            whitelist: ALLOW_ALL.to_owned(),
+            certificate: SELF_SIGNED.to_owned(),
+            redirect: true,
+            recycling: false,
+            protected: false,
+            maintenance: false,
+            limits: Limits { min: 2, max },
+            request_limits: RequestLimits::default(),
+            tracked_branches: Vec::new(),
+            drain: DEFAULT_DRAIN,
+            guard: DEFAULT_GUARD,
+            scale: OrdMap::new(),
+            autoscaling: Autoscaling::default(),
+            logs: LogSettings::default(),
+            nfs: false,
+            configs: OrdMap::new(),
+            snapshots: snapshot::Schedule::default(),
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! Releases that are loaded into an environment.
+
+use std::sync::Arc;
+
+use fleet_wire::Wire;
+use imbl::OrdMap;
+
+use super::{MAX_FRONTENDS, Settings};
+use crate::{
+    Time,
+    app::autoscaling::{Limits, ScalingHistory},
+    ids::{BuildId, FrontendId, ReleaseId, ServiceName},
+    manifest::{Compute, Manifest, Variables},
+    process::health::Failure,
+};
+
+/// A release that runs frontends in an environment, whether or not it receives traffic.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+#[wire(finish = count_failures)]
+pub struct Loaded {
+    #[wire(1, with = release_in_key)]
+    pub release: ReleaseId,
+    #[wire(2)]
+    pub build: BuildId,
+    /// Its name in this environment, a DNS label: the build's name, with a suffix such as `-2` if
+    /// that is taken.
+    #[wire(3)]
+    pub name: String,
+    #[wire(4)]
+    pub status: LoadedStatus,
+    /// When it was loaded.
+    #[wire(5)]
+    pub loaded: Time,
+    #[wire(6)]
+    pub updated: Time,
+    /// When `status` began.
+    #[wire(7)]
+    pub since: Time,
+    #[wire(8)]
+    pub manifest: Arc<Manifest>,
+    #[wire(9)]
+    pub variables: Variables,
+    /// The desired count of each service.
+    #[wire(10)]
+    pub desired: OrdMap<ServiceName, u32>,
+    #[wire(11, with = slot_list)]
+    pub slots: OrdMap<(ServiceName, u32), Slot>,
+    /// The sum of [`Slot::failures`], cached to avoid a scan of `slots`.
+    #[wire(skip)]
+    pub failures: u32,
+    /// For each restarted service: frontends placed before this time must be replaced.
+    #[wire(13)]
+    pub restarts: OrdMap<ServiceName, Time>,
+    /// The state of the release command, which must succeed before frontends start, such as a
+    /// database migration. `None` if the manifest has none, or it has succeeded.
+    #[wire(2400)]
+    pub release_step: Option<ReleaseStep>,
+    /// The scaling history of each service.
+    #[wire(300)]
+    pub scaling: OrdMap<ServiceName, ScalingHistory>,
+    /// Log index of the last change of `status` or `desired`.
+    #[wire(12)]
+    pub revision: u64,
+}
+
+/// The state of a release command that has not succeeded.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub enum ReleaseStep {
+    /// The id of the job that runs the command. Jobs and frontends share one id type.
+    #[wire(1)]
+    Running(FrontendId),
+    #[wire(2)]
+    Failed(String),
+}
+
+fn count_failures(mut loaded: Loaded) -> fleet_wire::Result<Loaded> {
+    let failures = loaded.slots.values().map(|slot| slot.failures);
+    loaded.failures = failures.fold(0, u32::saturating_add);
+    Ok(loaded)
+}
+
+/// In a snapshot, field 1 is the key of the loaded release, which contains the release id.
+mod release_in_key {
+    use fleet_wire::{Field, Fields, Result, Writer};
+
+    use crate::ids::{LoadedKey, ReleaseId};
+
+    pub(super) fn write(_: &ReleaseId, _: u32, _: &mut Writer) {}
+
+    pub(super) fn read(number: u32, fields: &Fields<'_>) -> Result<ReleaseId> {
+        Ok(LoadedKey::read_field(number, fields)?.release)
+    }
+}
+
+/// Encodes each slot as one message, with the service as field 1 and the number as field 2.
+mod slot_list {
+    use fleet_wire::{Fields, Raw, Result, Wire, Writer};
+
+    use super::{OrdMap, ServiceName, Slot};
+
+    type Slots = OrdMap<(ServiceName, u32), Slot>;
+
+    pub(super) fn write(slots: &Slots, number: u32, out: &mut Writer) {
+        for (key, slot) in slots {
+            out.message(number, |out| {
+                key.write_fields(out);
+                slot.write_fields(out);
+            });
+        }
+    }
+
+    pub(super) fn read(number: u32, fields: &Fields<'_>) -> Result<Slots> {
+        let entry = |raw: Raw<'_>| {
+            let entry = raw.message()?;
+            Ok((
+                <(ServiceName, u32)>::read_fields(&entry)?,
+                Slot::read_fields(&entry)?,
+            ))
+        };
+        fields.all(number).map(entry).collect()
+    }
+}
+
+/// The history of a slot: one numbered position of a service, like the ordinal of a StatefulSet
+/// pod.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
+pub struct Slot {
+    /// The number of frontends that have been placed in the slot.
+    #[wire(3)]
+    pub incarnation: u64,
+    /// The number of consecutive failures.
+    #[wire(4)]
+    pub failures: u32,
+    #[wire(5)]
+    pub last_failure: Option<Failure>,
+}
+
+/// The status of a loaded release. [`LoadedStatus::may_become`] defines the transitions.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub enum LoadedStatus {
+    #[wire(1)]
+    Loading,
+    #[wire(2)]
+    Running,
+    #[wire(3)]
+    Activating,
+    #[wire(4)]
+    Active,
+    /// No longer active, but an ingress may still send to it or requests are in flight.
+    #[wire(5)]
+    Deactivating,
+    #[wire(6)]
+    Unloading,
+    #[wire(7)]
+    Failed { reason: String },
+}
+
+impl LoadedStatus {
+    /// Returns the name that the CLI prints.
+    #[must_use]
+    pub fn as_str(&self) -> &'static str {
+        match self {
+            Self::Loading => "LOADING",
+            Self::Running => "RUNNING",
+            Self::Activating => "ACTIVATING",
+            Self::Active => "ACTIVE",
+            Self::Deactivating => "DEACTIVATING",
+            Self::Unloading => "UNLOADING",
+            Self::Failed { .. } => "FAILED",
+        }
+    }
+
+    /// The transition table.
+    #[must_use]
+    pub fn may_become(&self, next: &Self) -> bool {
+        use LoadedStatus::{Activating, Active, Deactivating, Failed, Loading, Running, Unloading};
+        matches!(
+            (self, next),
+            (Loading, Running | Activating | Failed { .. })
+                | (Running, Activating | Active)
+                | (Activating, Active | Running)
+                // A promotion is being rolled back.
+                | (Activating, Deactivating)
+                | (Active, Deactivating)
+                // Activated again while its last requests were still in flight.
+                | (Deactivating, Running | Activating | Active)
+                // The first release of an environment failed, so there is nothing to roll back to.
+                | (Deactivating, Failed { .. })
+                | (Failed { .. } | Unloading, Loading | Activating)
+                | (Loading | Running | Deactivating | Failed { .. }, Unloading)
+        )
+    }
+
+    /// Whether its frontends should run.
+    #[must_use]
+    pub fn wants_frontends(&self) -> bool {
+        !matches!(self, Self::Unloading | Self::Failed { .. })
+    }
+}
+
+impl Loaded {
+    /// Returns the bounds of a service's count: from `fleet scale`, else the manifest, else the
+    /// environment.
+    #[must_use]
+    pub fn bounds(&self, service: &ServiceName, settings: &Settings) -> Limits {
+        let spec = self.manifest.services.get(service);
+        if spec.is_some_and(|service| service.agent) {
+            // An agent service runs one frontend per worker, so the configured bounds do not apply.
+            return Limits {
+                min: 0,
+                max: MAX_FRONTENDS,
+            };
+        }
+        let configured = match spec.and_then(|service| service.scale) {
+            Some(scale) => Limits {
+                min: scale.min,
+                max: scale.max,
+            },
+            None => settings.limits,
+        };
+        let manual = settings.scale.get(service).copied().unwrap_or_default();
+        let min = manual.min.unwrap_or(configured.min);
+        Limits {
+            min,
+            max: manual.max.unwrap_or(configured.max).max(min),
+        }
+    }
+
+    /// Returns the resource limits of each frontend: from `fleet scale`, else the manifest. The CPU
+    /// value of `fleet scale` is a limit only if the manifest has a CPU limit.
+    #[must_use]
+    pub fn limits(&self, service: &ServiceName, settings: &Settings) -> Compute {
+        let spec = self.manifest.services.get(service);
+        let configured = spec.map(|service| service.limits).unwrap_or_default();
+        let manual = settings.scale.get(service).copied().unwrap_or_default();
+        Compute {
+            cpu_millicores: configured
+                .cpu_millicores
+                .map(|cpu| manual.cpu_millicores.unwrap_or(cpu)),
+            memory_bytes: manual.memory_bytes.or(configured.memory_bytes),
+            ..configured
+        }
+    }
+
+    /// Returns the resource requests of each frontend: from `fleet scale`, else the manifest.
+    #[must_use]
+    pub fn requests(&self, service: &ServiceName, settings: &Settings) -> Compute {
+        let spec = self.manifest.services.get(service);
+        let configured = spec.map(|service| service.requests).unwrap_or_default();
+        let manual = settings.scale.get(service).copied().unwrap_or_default();
+        Compute {
+            cpu_millicores: manual.cpu_millicores.or(configured.cpu_millicores),
+            memory_bytes: manual.memory_bytes.or(configured.memory_bytes),
+            ..configured
+        }
+    }
+
+    /// Whether a service can be autoscaled: it is no agent service, and its minimum is below its
+    /// maximum.
+    #[must_use]
+    pub fn can_autoscale(&self, service: &ServiceName, settings: &Settings) -> bool {
+        let Limits { min, max } = self.bounds(service, settings);
+        let spec = self.manifest.services.get(service);
+        min < max && spec.is_some_and(|service| !service.agent)
+    }
+
+    /// Whether the service uses the environment's bounds because its manifest has no `scale` key.
+    #[must_use]
+    pub fn scaled_by_environment(&self, service: &ServiceName) -> bool {
+        self.manifest
+            .services
+            .get(service)
+            .is_some_and(|s| s.scale.is_none())
+    }
+}

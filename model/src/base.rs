@@ -1,0 +1,9 @@
+//! The values that all other modules use. The crate root exports them.
+
+pub mod builtin;
+pub mod ids;
+pub mod network;
+pub(crate) mod outcome;
+pub mod port;
+pub(crate) mod rejection;
+pub mod time;

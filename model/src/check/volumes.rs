@@ -1,0 +1,43 @@
+//! The invariants of volumes.
+
+use std::collections::BTreeSet;
+
+use crate::{State, data::volume::Kind, process::frontend::Desired, rules::mounts};
+
+/// Adds a description of each violated invariant to `problems`.
+pub(crate) fn violations(state: &State, problems: &mut Vec<String>) {
+    let mut names = BTreeSet::new();
+    for (id, volume) in &state.volumes {
+        if id.0 >= state.next_id || state.discarded_volumes.contains_key(id) {
+            problems.push(format!("volume {id} has an id that is not unique"));
+        }
+        if !state.environments.contains_key(&volume.environment) {
+            problems.push(format!("volume {id} has no environment"));
+        }
+        // Services find their volumes by name, so these names must be unique in an environment.
+        // Volumes of the kind `PerNode` share a name, which must be unique only on each node.
+        let node = volume.node.filter(|_| volume.kind == Kind::PerNode);
+        if volume.kind.is_of_services() && !names.insert((&volume.environment, &volume.name, node))
+        {
+            problems.push(format!("volume {id} has the name of another"));
+        }
+    }
+    // A discarded volume is listed until its node confirms that it has deleted the data.
+    for (id, node) in &state.discarded_volumes {
+        if !state.nodes.contains_key(node) {
+            problems.push(format!("volume {id} waits for a removed node"));
+        }
+    }
+    for frontend in state.frontends.values() {
+        let manifest = state.loaded.get(&frontend.loaded).map(|l| &l.manifest);
+        let service = manifest.and_then(|manifest| manifest.services.get(&frontend.service));
+        let (Some(manifest), Some(service)) = (manifest, service) else {
+            continue;
+        };
+        let key = &frontend.loaded.environment;
+        let mounts = mounts::resolve(state, key, manifest, &frontend.service, frontend.node);
+        if frontend.desired != Desired::Stop && mounts.len() != service.runtime.mounts.len() {
+            problems.push(format!("{} lacks a volume", frontend.name()));
+        }
+    }
+}

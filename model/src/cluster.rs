@@ -1,0 +1,10 @@
+//! The records of the cluster itself, which belong to no app.
+
+pub mod backup;
+pub mod balance;
+pub mod event;
+pub mod format;
+pub mod node;
+pub mod registry;
+pub mod ssh;
+pub mod trust;

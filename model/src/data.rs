@@ -1,0 +1,8 @@
+//! The records of what apps store: resources, volumes, and their snapshots and restores.
+
+pub mod cloning;
+pub mod resource;
+pub mod restore;
+pub mod snapshot;
+pub mod sql_script;
+pub mod volume;

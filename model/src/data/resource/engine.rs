@@ -1,0 +1,329 @@
+//! What each type of resource runs: its image, its port, and the commands of its server and tools.
+//!
+//! Each engine has a shell script in `engine/`, which works in the official image and, without a
+//! container, with the distribution packages installed on a node. The script is passed in an
+//! environment variable, so that the arguments stay short and a running server keeps the tools that
+//! match its files.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use crate::{
+    cluster::node::Node,
+    manifest::Run,
+    process::assignment::{CheckKind, HealthCheck},
+};
+
+/// The path of a resource's volume. It is not the data directory of any image, because those differ
+/// between versions. The scripts find the volume through `FLEET_MOUNT_RESOURCE`, a variable that
+/// the node names after this path.
+pub const DATA_PATH: &str = "/resource";
+
+/// The time between SIGTERM and SIGKILL, in which a server writes its last checkpoint.
+pub const TERMINATION_GRACE: Duration = Duration::from_secs(60);
+
+/// A type of resource that fleet can set up, check and dump. A resource of any other type runs its
+/// image unchanged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Engine {
+    Postgres,
+    Postgis,
+    Mysql,
+    Mariadb,
+    Redis,
+    Memcached,
+}
+
+/// Where the programs of an engine come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Runtime<'a> {
+    Image,
+    /// The packages of the node. Without a `version`, the newest installed one is used.
+    Packages {
+        version: Option<&'a str>,
+    },
+}
+
+/// A command that runs beside the server, through `exec`. It exits with a non-zero status at the
+/// first error, which it writes to stderr.
+///
+/// With an SQL engine, all tools but `Dump` and `Restore` take the name of a database as an
+/// optional last argument.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tool {
+    /// The interactive client. Without a terminal it executes stdin. The clients of Redis and
+    /// Memcached continue after an error.
+    Console,
+    /// Executes the SQL on stdin.
+    Sql,
+    /// Writes one database to stdout, without owners and privileges.
+    Export,
+    /// Loads an export from stdin. With `--replace` as the first argument, it empties the database
+    /// first.
+    Import,
+    /// Writes all databases to stdout, without the generated credentials.
+    Dump,
+    /// Replaces all databases with the dump on stdin. It can be repeated after an interruption.
+    Restore,
+}
+
+impl Engine {
+    pub const ALL: [Self; 6] = [
+        Self::Postgres,
+        Self::Postgis,
+        Self::Mysql,
+        Self::Mariadb,
+        Self::Redis,
+        Self::Memcached,
+    ];
+
+    /// Returns the engine for `type` in a manifest.
+    #[must_use]
+    pub fn named(kind: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|engine| engine.name() == kind)
+    }
+
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Postgres => "postgres",
+            Self::Postgis => "postgis",
+            Self::Mysql => "mysql",
+            Self::Mariadb => "mariadb",
+            Self::Redis => "redis",
+            Self::Memcached => "memcached",
+        }
+    }
+
+    /// Returns the reference of the official image. The default versions must not change: a
+    /// manifest without a version would get a server that cannot read its data.
+    #[must_use]
+    pub fn image(self, version: Option<&str>) -> String {
+        let (repository, default) = match self {
+            Self::Postgres => ("postgres", "17"),
+            Self::Postgis => ("postgis/postgis", "17-3.5"),
+            Self::Mysql => ("mysql", "8.4"),
+            Self::Mariadb => ("mariadb", "11.4"),
+            Self::Redis => ("redis", "7.2"),
+            Self::Memcached => ("memcached", "1.6"),
+        };
+        format!("{repository}:{}", version.unwrap_or(default))
+    }
+
+    /// The standard port. The server listens on `PORT`, which in a container is this one.
+    #[must_use]
+    pub fn port(self) -> u16 {
+        match self {
+            Self::Postgres | Self::Postgis => 5432,
+            Self::Mysql | Self::Mariadb => 3306,
+            Self::Redis => 6379,
+            Self::Memcached => 11211,
+        }
+    }
+
+    /// Whether it needs a volume at [`DATA_PATH`].
+    #[must_use]
+    pub fn keeps_data(self) -> bool {
+        self != Self::Memcached
+    }
+
+    #[must_use]
+    pub fn is_sql(self) -> bool {
+        !matches!(self, Self::Redis | Self::Memcached)
+    }
+
+    /// Returns the URL that services get in a variable, such as `MY_DB_URL` for the resource
+    /// `my-db`. `address` is `host:port`, and `password` must need no escaping.
+    #[must_use]
+    pub fn url(self, address: &str, password: &str) -> String {
+        match self {
+            Self::Postgres | Self::Postgis => {
+                format!("postgres://app:{password}@{address}/app?sslmode=disable")
+            }
+            Self::Mysql | Self::Mariadb => format!("mysql://root:{password}@{address}/app"),
+            Self::Redis => format!("redis://:{password}@{address}"),
+            Self::Memcached => format!("memcached://{address}"),
+        }
+    }
+
+    /// Returns the variables that the server, its check and its tools need.
+    #[must_use]
+    pub fn variables(self, runtime: Runtime<'_>, password: &str) -> BTreeMap<String, String> {
+        let (runtime, version) = match runtime {
+            Runtime::Image => ("image", ""),
+            Runtime::Packages { version } => (
+                "packages",
+                version.map_or("", |version| self.series(version)),
+            ),
+        };
+        let variables = [
+            ("FLEET_SCRIPT", self.script()),
+            ("FLEET_RUNTIME", runtime),
+            ("FLEET_PACKAGE_VERSION", version),
+            ("FLEET_PASSWORD", password),
+        ];
+        variables
+            .map(|(name, value)| (name.into(), value.into()))
+            .into()
+    }
+
+    /// Returns the command of the server. It initialises the volume if that is empty.
+    #[must_use]
+    pub fn command(self) -> Run {
+        Run::Argv(self.call("serve"))
+    }
+
+    /// Returns the check that passes when the server answers queries.
+    #[must_use]
+    pub fn readiness(self) -> HealthCheck {
+        let (kind, argv) = match self {
+            Self::Memcached => (CheckKind::Tcp, Vec::new()),
+            _ => (CheckKind::Command, self.call("ready")),
+        };
+        HealthCheck {
+            kind,
+            argv,
+            interval: Duration::from_secs(10),
+            timeout: Duration::from_secs(10),
+            // Recovery after a crash can take long, and a restart would only repeat it.
+            start_deadline: Duration::from_secs(3600),
+            retries: 3,
+            ..HealthCheck::default()
+        }
+    }
+
+    /// Returns the arguments of a tool, or `None` if the engine lacks it.
+    #[must_use]
+    pub fn tool(self, tool: Tool) -> Option<Vec<String>> {
+        let (action, available) = match tool {
+            Tool::Console => ("console", true),
+            Tool::Sql => ("sql", self.is_sql()),
+            Tool::Export => ("export", self.keeps_data()),
+            Tool::Import => ("import", self.keeps_data()),
+            Tool::Dump => ("dump", self.keeps_data()),
+            Tool::Restore => ("restore", self.keeps_data()),
+        };
+        available.then(|| self.call(action))
+    }
+
+    /// Returns the name of the capability that a node reports if it has the engine's packages. The
+    /// capability's `detail` lists their versions, separated by `", "`.
+    #[must_use]
+    pub fn packages_capability(self) -> &'static str {
+        match self {
+            Self::Postgres => "postgres packages",
+            Self::Postgis => "postgis packages",
+            Self::Mysql => "mysql packages",
+            Self::Mariadb => "mariadb packages",
+            Self::Redis => "redis packages",
+            Self::Memcached => "memcached packages",
+        }
+    }
+
+    /// Whether `node` has the packages, in the series of `version` if there is one.
+    #[must_use]
+    pub fn is_installed(self, node: &Node, version: Option<&str>) -> bool {
+        let capability = node.capability(self.packages_capability());
+        capability.is_some_and(|found| found.enforced && self.has_version(&found.detail, version))
+    }
+
+    fn has_version(self, installed: &str, version: Option<&str>) -> bool {
+        let series = version.map_or("", |version| self.series(version));
+        installed.split(", ").any(|installed| {
+            let rest = installed.strip_prefix(series);
+            series.is_empty() || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        })
+    }
+
+    /// Returns the part of a version or image tag that selects the format of the data: `14` for
+    /// PostgreSQL `14.2-alpine`, and `8.0` for MySQL `8.0.36`. It is empty for a tag such as
+    /// `latest`.
+    #[must_use]
+    pub fn series(self, version: &str) -> &str {
+        let end = version.find(|c: char| !c.is_ascii_digit() && c != '.');
+        let numbers = &version[..end.unwrap_or(version.len())];
+        let parts = match self {
+            // Before version 10, a major version of PostgreSQL had two numbers.
+            Self::Postgres | Self::Postgis if !numbers.starts_with("9.") => 1,
+            _ => 2,
+        };
+        let dot = numbers.match_indices('.').nth(parts - 1);
+        dot.map_or(numbers, |(index, _)| &numbers[..index])
+    }
+
+    fn script(self) -> &'static str {
+        match self {
+            Self::Postgres | Self::Postgis => concat!(
+                include_str!("engine/common.sh"),
+                include_str!("engine/postgres.sh")
+            ),
+            Self::Mysql | Self::Mariadb => concat!(
+                include_str!("engine/common.sh"),
+                include_str!("engine/mysql.sh")
+            ),
+            Self::Redis => concat!(
+                include_str!("engine/common.sh"),
+                include_str!("engine/redis.sh")
+            ),
+            Self::Memcached => concat!(
+                include_str!("engine/common.sh"),
+                include_str!("engine/memcached.sh")
+            ),
+        }
+    }
+
+    /// Returns the arguments that run the function `do_ACTION` of the script.
+    fn call(self, action: &str) -> Vec<String> {
+        // The Alpine images of Redis and Memcached have no bash.
+        let shell = if self.is_sql() { "bash" } else { "sh" };
+        let line = format!(r#"eval "$FLEET_SCRIPT"; do_{action} "$@""#);
+        vec![shell.into(), "-c".into(), line, self.name().into()]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::manifest::interpolated;
+
+    #[test]
+    fn a_version_selects_the_packages_of_its_series() {
+        for (engine, installed, version, offered) in [
+            (Engine::Postgres, "15, 16", None, true),
+            (Engine::Postgres, "15, 16", Some("16.2-alpine"), true),
+            (Engine::Postgres, "15, 16", Some("latest"), true),
+            (Engine::Postgres, "15, 16", Some("1"), false),
+            (Engine::Postgres, "9.5", Some("9.6.24"), false),
+            (Engine::Postgis, "15", Some("15-3.3"), true),
+            (Engine::Mariadb, "10.11.6", Some("10.11.2"), true),
+            (Engine::Mariadb, "10.11.6", Some("10.1"), false),
+            (Engine::Redis, "7.0.15", Some("7"), true),
+            (Engine::Redis, "7.0.15", Some("7.2"), false),
+        ] {
+            assert_eq!(
+                engine.has_version(installed, version),
+                offered,
+                "{version:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn each_command_has_a_script_function_and_survives_interpolation() {
+        use Tool::{Console, Dump, Export, Import, Restore, Sql};
+        for engine in Engine::ALL {
+            let tools = [Console, Sql, Export, Import, Dump, Restore].map(|tool| engine.tool(tool));
+            let check = Some(engine.readiness().argv).filter(|argv| !argv.is_empty());
+            for argv in tools
+                .into_iter()
+                .chain([check, Some(engine.call("serve"))])
+                .flatten()
+            {
+                let line = &argv[2];
+                assert_eq!(&interpolated(line, |_| None), line);
+                let function = line.split(' ').find(|word| word.starts_with("do_"));
+                let definition = format!("\n{}() {{", function.unwrap_or_default());
+                assert!(engine.script().contains(&definition), "{argv:?}");
+            }
+        }
+    }
+}

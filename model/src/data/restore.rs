@@ -1,0 +1,136 @@
+//! Restores: loading snapshots into new volumes (docs/reference/data.md).
+//!
+//! Each part of a snapshot is loaded into a temporary instance of the resource, or a temporary
+//! volume, that no service sees. A restore with [`Purpose::Verify`] then discards it. Any other
+//! restore replaces the environment's resources and volumes in one command at its end, so a failure
+//! changes nothing.
+
+use std::sync::Arc;
+
+use fleet_wire::Wire;
+
+pub use crate::ids::RestoreId;
+use crate::{
+    data::resource::{Definition, Password},
+    data::snapshot::{SourceName, Transfer},
+    ids::{EnvironmentKey, ResourceName, SnapshotId, VolumeId},
+};
+
+/// Loads snapshots into new volumes, to replace the data of an environment or to verify them.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Restore {
+    #[wire(1)]
+    pub id: RestoreId,
+    /// The environment that receives the data.
+    #[wire(2)]
+    pub environment: EnvironmentKey,
+    #[wire(3)]
+    pub purpose: Purpose,
+    /// The items in the order in which they are loaded. There is at least one.
+    #[wire(4)]
+    pub items: Vec<Item>,
+    #[wire(5)]
+    pub status: Status,
+    /// The SQL scripts in the order in which they run. They are removed when the restore ends.
+    #[wire(6)]
+    pub scripts: Vec<Script>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
+pub enum Purpose {
+    /// Only checks that the snapshot can be loaded.
+    #[wire(1)]
+    Verify,
+    /// Replaces the data of an environment.
+    #[wire(2)]
+    Replace,
+    /// Provides the first data of a new environment.
+    #[wire(3)]
+    Clone,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub enum Status {
+    #[wire(1)]
+    Running(Transfer),
+    #[wire(2)]
+    Complete,
+    #[wire(3)]
+    Failed { reason: String },
+}
+
+/// One part of a snapshot, that is, the data of one resource or volume.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Item {
+    #[wire(1)]
+    pub snapshot: SnapshotId,
+    #[wire(2)]
+    pub source: SourceName,
+    #[wire(3)]
+    pub stage: Stage,
+    /// Restore only if the current data is missing or its node is lost. This is checked again after
+    /// loading, because the node can return in the meantime.
+    #[wire(4)]
+    pub only_if_lost: bool,
+}
+
+/// The progress of an [`Item`].
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub enum Stage {
+    #[wire(1)]
+    Waiting,
+    /// This temporary resource of the environment reads a dump.
+    #[wire(2)]
+    LoadingDump(ResourceName),
+    /// An archive is unpacked into this temporary volume.
+    #[wire(3)]
+    LoadingFiles(VolumeId),
+    #[wire(4)]
+    Loaded {
+        /// A temporary volume.
+        #[wire(1)]
+        volume: VolumeId,
+        /// For a resource: the definition and the password with which the files were written.
+        #[wire(2)]
+        resource: Option<(Definition, Password)>,
+    },
+    /// Its temporary volume has been discarded, or has replaced the environment's volume.
+    #[wire(5)]
+    Done,
+}
+
+/// SQL that runs in a temporary instance after its dump has been loaded.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Script {
+    #[wire(1)]
+    pub name: String,
+    #[wire(2)]
+    pub resource: ResourceName,
+    #[wire(3)]
+    pub sql: Arc<str>,
+}
+
+impl Item {
+    pub(crate) fn is_pending(&self) -> bool {
+        !matches!(self.stage, Stage::Loaded { .. } | Stage::Done)
+    }
+}
+
+impl Restore {
+    #[must_use]
+    pub fn is_running(&self) -> bool {
+        matches!(self.status, Status::Running(_))
+    }
+
+    /// Returns the next item to load.
+    #[must_use]
+    pub fn current_item(&self) -> Option<&Item> {
+        self.items.iter().find(|item| item.is_pending())
+    }
+
+    /// Whether the restore is running and has an item from `snapshot`.
+    #[must_use]
+    pub fn reads(&self, snapshot: SnapshotId) -> bool {
+        self.is_running() && self.items.iter().any(|item| item.snapshot == snapshot)
+    }
+}

@@ -1,0 +1,86 @@
+//! Volumes: directories on a node that outlive processes and releases.
+//!
+//! The users of a volume are the frontends, jobs or resource that mount it. A volume is bound to a
+//! node when its first user is assigned to one, and never moves. A worker deletes a volume only
+//! when the leader asks it to, never because the state no longer lists the volume.
+
+mod storage;
+
+use fleet_wire::Wire;
+
+pub use crate::ids::VolumeId;
+use crate::{
+    Time,
+    ids::{EnvironmentKey, NodeId},
+};
+
+/// The name and path of the volume that the environment setting `nfs` adds to every service.
+pub const SHARED_DIRECTORY: &str = "/nfs/shared";
+
+/// The maximum number of distinct volume names in an environment, not counting the volumes of
+/// resources.
+pub const MAX_VOLUMES: usize = 100;
+
+/// The capability of exporting volumes with NFS, and mounting them too. The text reported with it
+/// is the directory in which the worker stores volumes.
+pub const NFS_SERVER_CAPABILITY: &str = "nfs server";
+
+/// The worker can mount the volumes of other nodes.
+pub const NFS_CLIENT_CAPABILITY: &str = "nfs client";
+
+/// A persistent directory of an environment.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Volume {
+    #[wire(1)]
+    pub id: VolumeId,
+    #[wire(2)]
+    pub environment: EnvironmentKey,
+    /// Its name in the manifest and the CLI; for [`Kind::Resource`], the name of the resource.
+    #[wire(3)]
+    pub name: String,
+    #[wire(4)]
+    pub kind: Kind,
+    /// The node that has the data; `None` until its first user is placed. It stays set when that
+    /// node is removed, so that no user starts with an empty directory unnoticed.
+    #[wire(5)]
+    pub node: Option<NodeId>,
+    /// The name of `node`, for messages after its removal.
+    #[wire(6)]
+    pub node_name: String,
+    #[wire(7)]
+    pub created: Time,
+    /// The directory in which its node stores volumes, as of the last placement of a user. Once it
+    /// is set, the volume is exported and all its users mount it with NFS.
+    #[wire(8)]
+    pub nfs_directory: Option<String>,
+}
+
+/// What a volume is for, which determines where its users can run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
+pub enum Kind {
+    /// The data of a resource. The resource refers to it by id, and it is discarded with the
+    /// resource.
+    #[wire(1)]
+    Resource,
+    /// A volume of services, whose frontends and jobs all run on its node.
+    #[wire(2)]
+    Local,
+    /// A volume of an agent service, which has one frontend per node. Each node has its own volume,
+    /// with the same name.
+    #[wire(3)]
+    PerNode,
+    /// A volume that other nodes can mount if its node has an NFS server.
+    #[wire(4)]
+    Shared,
+    /// It is being filled from a snapshot. No service can use it.
+    #[wire(5)]
+    Temporary,
+}
+
+impl Kind {
+    /// Whether services find the volume by its name.
+    #[must_use]
+    pub fn is_of_services(self) -> bool {
+        matches!(self, Self::Local | Self::PerNode | Self::Shared)
+    }
+}

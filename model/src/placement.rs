@@ -1,0 +1,483 @@
+//! Chooses the node for a frontend: filters exclude nodes and count their rejections, then a score
+//! ranks the rest.
+
+pub mod capacity;
+pub mod drain;
+pub(crate) mod jobs;
+pub(crate) mod resources;
+pub(crate) mod volumes;
+
+use std::{
+    borrow::Cow,
+    cell::OnceCell,
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use self::{
+    capacity::{Fit, Requested},
+    volumes::VolumeNeeds,
+};
+use crate::{
+    State, Time,
+    app::environment::Loaded,
+    build::image::{CONTAINERS_CAPABILITY, Image},
+    cluster::node::{Lease, Node, Role},
+    ids::{LoadedKey, NodeId, ServiceName},
+    manifest::{Compute, Service},
+    process::assignment::{PORTS_CAPABILITY, PRIVILEGED_CAPABILITY, TLS_CHECKS_CAPABILITY},
+    process::frontend::{Desired, Frontend},
+    rules::report::Refusal,
+};
+
+/// Counts what runs on each node, including the placements that this `Placer` has made.
+#[derive(Debug)]
+pub struct Placer<'a> {
+    state: &'a State,
+    now: Time,
+    /// Computed when the first service with resource requests is placed.
+    requested: OnceCell<BTreeMap<NodeId, Requested>>,
+    /// For each release placed so far: the nodes that have its artefact.
+    with_artefact: BTreeMap<LoadedKey, BTreeSet<NodeId>>,
+    nodes: Vec<&'a Node>,
+    full_disks: BTreeSet<NodeId>,
+    /// The number of frontends, jobs and resources on each node.
+    total: BTreeMap<NodeId, u32>,
+    of_service: BTreeMap<(LoadedKey, ServiceName), BTreeMap<NodeId, u32>>,
+}
+
+/// Lower is better. The fields are in order of priority.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Score {
+    /// A full disk does not exclude the node, because the frontend can still start there if its
+    /// artefact is cached.
+    disk_full: bool,
+    /// The sum of the weights of the matching affinity labels.
+    affinity: Reverse<u32>,
+    /// The frontends of the same service and release in the node's zone.
+    in_zone: u32,
+    /// The frontends of the same service and release on the node.
+    on_node: u32,
+    /// Frontends, jobs and resources on the node.
+    total: u32,
+    /// The node would have to download the artefact.
+    must_download: bool,
+    /// The id breaks ties, so that every leader makes the same choice.
+    node: NodeId,
+}
+
+/// A possible node for a new frontend.
+struct Candidate<'a> {
+    node: &'a Node,
+    now: Time,
+    service: Option<&'a Service>,
+    images: &'a [&'a Image],
+    /// Whether the node has the requested CPU, memory and GPUs.
+    fits: Fit,
+    /// Whether the service is an agent and already has a frontend of this release on the node.
+    has_same_agent: bool,
+}
+
+/// A predicate that accepts a node, and the reason for the nodes that it rejects.
+type Filter = (fn(&Candidate<'_>) -> bool, &'static str);
+
+const NO_CPU: &str = "have too little free CPU";
+const NO_GPUS: &str = "have too few free GPUs";
+const NO_MEMORY: &str = "have too little free memory";
+
+const FILTERS: &[Filter] = &[
+    (|c| c.node.has(Role::Worker), "are not workers"),
+    (|c| c.node.lease != Lease::New, "have never connected"),
+    (|c| c.node.lease == Lease::Ready, "do not respond"),
+    (|c| !c.node.draining, "are being drained"),
+    (
+        |c| {
+            c.node
+                .quarantined_until()
+                .is_none_or(|until| until <= c.now)
+        },
+        "are quarantined after repeated failures",
+    ),
+    (
+        |c| {
+            c.service
+                .is_none_or(|service| service.selects(&c.node.labels))
+        },
+        "do not match its node selector",
+    ),
+    (
+        |c| c.images.is_empty() || c.node.supports(CONTAINERS_CAPABILITY),
+        "cannot run containers",
+    ),
+    (
+        |c| {
+            c.images
+                .iter()
+                .all(|image| image.matches_architecture(c.node))
+        },
+        "do not have the architecture of its image",
+    ),
+    (
+        // Workers of version 0.1.0 ignore `runtime.directory`. They do not report the containers
+        // capability at all, not even as missing.
+        |c| {
+            let directory = c.service.and_then(|s| s.runtime.directory.as_deref());
+            directory.is_none_or(str::is_empty)
+                || c.node.capability(CONTAINERS_CAPABILITY).is_some()
+        },
+        "need a newer fleetd to start it in a subdirectory",
+    ),
+    (
+        |c| {
+            c.node.supports(PORTS_CAPABILITY)
+                || c.service.is_none_or(|s| s.extra_ports().is_empty())
+        },
+        "need a newer fleetd for its extra ports",
+    ),
+    (
+        |c| {
+            c.service
+                .is_none_or(|service| allows_privileges(c.node, service))
+        },
+        "do not have the setting allow_privileged",
+    ),
+    (
+        |c| c.service.is_none_or(|s| !s.runtime.tls) || c.node.supports(TLS_CHECKS_CAPABILITY),
+        "need a newer fleetd to check a port with TLS",
+    ),
+    (|c| c.fits.gpus, NO_GPUS),
+    (|c| c.fits.cpu, NO_CPU),
+    (|c| c.fits.memory, NO_MEMORY),
+    (|c| !c.has_same_agent, "already run this agent"),
+];
+
+fn allows_privileges(node: &Node, service: &Service) -> bool {
+    !service.runtime.privileged || node.supports(PRIVILEGED_CAPABILITY)
+}
+
+/// Returns the desired count of an agent service. Lost workers count, because their frontend may
+/// still run. Otherwise the service would have one frontend too many when the node returns, and
+/// another one would be stopped.
+pub(crate) fn agent_count(state: &State, loaded: &Loaded, service: &ServiceName) -> u32 {
+    u32::try_from(agent_nodes(state, loaded, service).count()).unwrap_or(u32::MAX)
+}
+
+/// Returns how many of `desired` frontends a rollout waits for. For an agent service, it does not
+/// wait for nodes that currently accept no frontends.
+pub(crate) fn awaited_count(
+    state: &State,
+    loaded: &Loaded,
+    service: &ServiceName,
+    desired: u32,
+) -> u32 {
+    if !loaded
+        .manifest
+        .services
+        .get(service)
+        .is_some_and(|service| service.agent)
+    {
+        return desired;
+    }
+    let available = agent_nodes(state, loaded, service).filter(|node| {
+        let quarantined = node
+            .quarantined_until()
+            .is_some_and(|until| until > state.now);
+        matches!(node.lease, Lease::Ready | Lease::Suspect) && !quarantined
+    });
+    desired.min(u32::try_from(available.count()).unwrap_or(u32::MAX))
+}
+
+/// Returns the nodes that should run an agent service.
+fn agent_nodes<'a>(
+    state: &'a State,
+    loaded: &'a Loaded,
+    name: &'a ServiceName,
+) -> impl Iterator<Item = &'a Node> {
+    let service = loaded.manifest.services.get(name);
+    let build = state.builds.get(&loaded.build);
+    let release = state.releases.get(&loaded.release);
+    let needs =
+        release.map(|r| VolumeNeeds::of(state, &r.environment, Some(&loaded.manifest), name));
+    state.nodes_with(Role::Worker).filter(move |node| {
+        !node.draining
+            && needs
+                .as_ref()
+                .is_none_or(|needs| needs.refusal(node).is_none())
+            && service.is_some_and(|service| service.selects(&node.labels))
+            && service.is_some_and(|service| allows_privileges(node, service))
+            && build.is_none_or(|build| build.images_of(name).all(|image| image.runs_on(node)))
+    })
+}
+
+/// Whether a frontend of this service must stop before its replacement starts.
+pub(crate) fn stops_first(state: &State, loaded: &LoadedKey, service: &ServiceName) -> bool {
+    service_spec(state, loaded, service).is_some_and(|service| service.singleton || service.agent)
+}
+
+/// Whether a node accepts another frontend of a service. The Raft state machine uses this to repeat
+/// the filters when it applies a placement.
+#[must_use]
+pub fn admits(state: &State, loaded: &LoadedKey, service: &ServiceName, node: NodeId) -> bool {
+    let Some(node) = state.nodes.get(&node) else {
+        return false;
+    };
+    let spec = service_spec(state, loaded, service);
+    let is_same_agent =
+        |f: &Frontend| f.service == *service && f.node == node.id && !f.observed.phase.has_ended();
+    let candidate = Candidate {
+        node,
+        now: state.now,
+        service: spec,
+        images: &images(state, loaded, service),
+        fits: match capacity::request(state, loaded, service) {
+            no_request if no_request == Compute::default() => Fit::ALL,
+            request => Requested::on(state, node.id).has_capacity(node, request),
+        },
+        has_same_agent: spec.is_some_and(|spec| spec.agent)
+            && state.frontends_of(loaded).any(is_same_agent),
+    };
+    FILTERS.iter().all(|(admits, _)| admits(&candidate))
+        && volume_needs(state, loaded, service).refusal(node).is_none()
+}
+
+/// Whether a slot of a singleton service has a live frontend, which must end before the next one is
+/// placed. Always false for other services.
+#[must_use]
+pub fn singleton_is_live(
+    state: &State,
+    loaded: &LoadedKey,
+    service: &ServiceName,
+    slot: u32,
+) -> bool {
+    state.is_singleton(loaded, service)
+        && state
+            .frontends_of(loaded)
+            .any(|f| f.service == *service && f.slot == slot && f.is_live())
+}
+
+/// Returns how many nodes each filter rejects for another frontend; empty if a node accepts it.
+#[must_use]
+pub fn refusals(state: &State, loaded: &LoadedKey, service: &ServiceName) -> Vec<Refusal> {
+    let refused = Placer::of(state, state.now).place(loaded, service);
+    refused.err().unwrap_or_default()
+}
+
+/// Whether one more frontend of a service has no node, but would have one with more capacity.
+pub(crate) fn lacks_capacity(state: &State, loaded: &LoadedKey, service: &ServiceName) -> bool {
+    let full = |refusal: &Refusal| matches!(&*refusal.why, NO_CPU | NO_MEMORY | NO_GPUS);
+    capacity::request(state, loaded, service) != Compute::default()
+        && refusals(state, loaded, service).iter().any(full)
+}
+
+pub(crate) fn service_spec<'a>(
+    state: &'a State,
+    loaded: &LoadedKey,
+    service: &ServiceName,
+) -> Option<&'a Service> {
+    state.loaded.get(loaded)?.manifest.services.get(service)
+}
+
+fn volume_needs<'a>(state: &'a State, key: &LoadedKey, service: &ServiceName) -> VolumeNeeds<'a> {
+    let manifest = state.loaded.get(key).map(|loaded| &*loaded.manifest);
+    VolumeNeeds::of(state, &key.environment, manifest, service)
+}
+
+fn images<'a>(state: &'a State, loaded: &LoadedKey, service: &ServiceName) -> Vec<&'a Image> {
+    let loaded = state.loaded.get(loaded);
+    let build = loaded.and_then(|loaded| state.builds.get(&loaded.build));
+    build
+        .into_iter()
+        .flat_map(|build| build.images_of(service))
+        .collect()
+}
+
+impl<'a> Placer<'a> {
+    #[must_use]
+    pub fn of(state: &'a State, now: Time) -> Self {
+        let mut placer = Self {
+            state,
+            now,
+            requested: OnceCell::new(),
+            with_artefact: BTreeMap::new(),
+            nodes: state.nodes.values().collect(),
+            full_disks: BTreeSet::new(),
+            total: BTreeMap::new(),
+            of_service: BTreeMap::new(),
+        };
+        for frontend in state
+            .frontends
+            .values()
+            .filter(|f| f.desired != Desired::Stop)
+        {
+            placer.add(&frontend.loaded, &frontend.service, frontend.node);
+        }
+        for node in state.jobs.active().filter_map(|job| job.node) {
+            *placer.total.entry(node).or_default() += 1;
+        }
+        for (_, process) in state.resource_processes() {
+            *placer.total.entry(process.node).or_default() += 1;
+        }
+        placer
+    }
+
+    /// Makes these nodes the last choice.
+    pub(crate) fn avoiding(mut self, full_disks: &BTreeSet<NodeId>) -> Self {
+        self.full_disks.clone_from(full_disks);
+        self
+    }
+
+    /// Chooses a node for another frontend and counts it there.
+    ///
+    /// # Errors
+    /// How many nodes each filter rejected, if none is left.
+    pub fn place(
+        &mut self,
+        loaded: &LoadedKey,
+        service: &ServiceName,
+    ) -> Result<NodeId, Vec<Refusal>> {
+        let state = self.state;
+        let spec = service_spec(state, loaded, service);
+        let with_artefact = self.with_artefact.entry(loaded.clone());
+        with_artefact.or_insert_with(|| nodes_with_artefact(state, loaded));
+        let nodes_with_agent = self.nodes_with_agent(spec, loaded, service);
+        let request = capacity::request(self.state, loaded, service);
+        let images = images(state, loaded, service);
+        let needs = volume_needs(state, loaded, service);
+        let refused_by = |node: &'a Node| {
+            let candidate = Candidate {
+                node,
+                now: self.now,
+                service: spec,
+                images: &images,
+                fits: self.fits(node, request),
+                has_same_agent: nodes_with_agent.contains(&node.id),
+            };
+            // Check the volumes first, so that the other reasons count only nodes that can mount
+            // the volumes.
+            let filter = || FILTERS.iter().position(|(admits, _)| !admits(&candidate));
+            let general = || filter().map(|rank| (rank + 1, Cow::Borrowed(FILTERS[rank].1)));
+            needs.refusal(node).map(|why| (0, why)).or_else(general)
+        };
+        let nodes = || self.nodes.iter().copied();
+        let candidates = nodes().filter(|node| refused_by(node).is_none());
+        let best = candidates
+            .min_by_key(|node| self.score(loaded, service, spec, node))
+            .map(|n| n.id);
+        let Some(node) = best else {
+            let mut counts = BTreeMap::new();
+            for reason in nodes().filter_map(refused_by) {
+                *counts.entry(reason).or_insert(0) += 1;
+            }
+            let counts = counts.into_iter().map(|((_, why), nodes)| (why, nodes));
+            return Err(most_frequent_first(counts));
+        };
+        self.add(loaded, service, node);
+        self.reserve(node, request);
+        Ok(node)
+    }
+
+    fn reserve(&mut self, node: NodeId, request: Compute) {
+        if let Some(requested) = self.requested.get_mut() {
+            requested.entry(node).or_default().add(request);
+        }
+    }
+
+    fn fits(&self, node: &Node, request: Compute) -> Fit {
+        if request == Compute::default() {
+            return Fit::ALL;
+        }
+        let everywhere = || Requested::everywhere(self.state);
+        let requested = self.requested.get_or_init(everywhere).get(&node.id);
+        let requested = requested.copied().unwrap_or_default();
+        requested.has_capacity(node, request)
+    }
+
+    /// Returns the nodes with a frontend of an agent service; empty for other services. Stopping
+    /// frontends count, because two agents on one node would compete for its ports.
+    fn nodes_with_agent(
+        &self,
+        spec: Option<&Service>,
+        loaded: &LoadedKey,
+        service: &ServiceName,
+    ) -> BTreeSet<NodeId> {
+        if !spec.is_some_and(|spec| spec.agent) {
+            return BTreeSet::new();
+        }
+        let placed = self.of_service.get(&(loaded.clone(), service.clone()));
+        let placed = placed.into_iter().flat_map(|nodes| nodes.keys().copied());
+        let alive = self
+            .state
+            .frontends_of(loaded)
+            .filter(|f| f.service == *service && !f.observed.phase.has_ended());
+        alive.map(|f| f.node).chain(placed).collect()
+    }
+
+    fn score(
+        &self,
+        loaded: &LoadedKey,
+        service: &ServiceName,
+        spec: Option<&Service>,
+        node: &Node,
+    ) -> Score {
+        let spread = self.of_service.get(&(loaded.clone(), service.clone()));
+        let on = |id: &NodeId| spread.and_then(|nodes| nodes.get(id)).copied().unwrap_or(0);
+        let in_zone = match node.zone() {
+            None => on(&node.id),
+            zone => {
+                let same_zone = self.nodes.iter().filter(|other| other.zone() == zone);
+                same_zone.map(|other| on(&other.id)).sum()
+            }
+        };
+        Score {
+            disk_full: self.full_disks.contains(&node.id),
+            affinity: affinity(spec, node),
+            in_zone,
+            on_node: on(&node.id),
+            total: self.total.get(&node.id).copied().unwrap_or(0),
+            must_download: !self
+                .with_artefact
+                .get(loaded)
+                .is_some_and(|with_artefact| with_artefact.contains(&node.id)),
+            node: node.id,
+        }
+    }
+
+    fn add(&mut self, loaded: &LoadedKey, service: &ServiceName, node: NodeId) {
+        *self.total.entry(node).or_default() += 1;
+        let nodes = self
+            .of_service
+            .entry((loaded.clone(), service.clone()))
+            .or_default();
+        *nodes.entry(node).or_default() += 1;
+    }
+}
+
+/// Sorts reasons by their number of nodes. Equally frequent ones keep their order.
+fn most_frequent_first(counts: impl IntoIterator<Item = (Cow<'static, str>, u32)>) -> Vec<Refusal> {
+    let refusal = |(why, nodes)| Refusal { nodes, why };
+    let mut refusals: Vec<_> = counts.into_iter().map(refusal).collect();
+    refusals.sort_by_key(|refusal| Reverse(refusal.nodes));
+    refusals
+}
+
+/// Returns the nodes that store a copy of a release's artefact or run one of its frontends.
+fn nodes_with_artefact(state: &State, key: &LoadedKey) -> BTreeSet<NodeId> {
+    let loaded = state.loaded.get(key);
+    let build = loaded.and_then(|loaded| state.builds.get(&loaded.build));
+    let copies = build.into_iter().flat_map(|build| &build.replicas).copied();
+    let running = state.frontends_of(key).map(|frontend| frontend.node);
+    copies.chain(running).collect()
+}
+
+/// Returns the sum of the weights of the matching affinity labels. Higher sums sort first.
+pub(crate) fn affinity(service: Option<&Service>, node: &Node) -> Reverse<u32> {
+    let preferences = service.into_iter().flat_map(|s| &s.node_affinity);
+    Reverse(
+        preferences
+            .filter(|to| node.labels.get(&to.label) == Some(&to.value))
+            .fold(0, |sum, to| sum.saturating_add(to.weight)),
+    )
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,191 @@
+//! Lists the frontends, jobs and resources that remain on a draining node, with the reason for
+//! each.
+//!
+//! The list depends only on the committed state, so `node drain --wait`, `node describe` and `node
+//! leave` show the same text. [`crate::plan::slots`] moves the frontends.
+
+use std::fmt;
+
+use crate::{
+    State,
+    cluster::node::Lease,
+    ids::{EnvironmentKey, FrontendId, NodeId},
+    manifest::Service,
+    placement,
+    process::frontend::{Desired, Frontend, Phase},
+    rules::report::{Refusal, write_refusals},
+};
+
+/// A frontend, job or resource that remains on the node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Remaining {
+    /// The processes of jobs and resources also have ids of this type.
+    pub frontend: FrontendId,
+    /// Its name in `ps`.
+    pub name: String,
+    pub environment: EnvironmentKey,
+    pub reason: WaitReason,
+}
+
+/// Why a frontend, job or resource is still on the node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WaitReason {
+    /// It is out of the route table and is finishing its requests or stopping.
+    Ending,
+    /// Its node is lost, so the drain does not wait for it.
+    Lost,
+    /// Its replacement is starting.
+    /// `by` is the name of the replacement, and `on` the name of its node.
+    Replacing { by: String, on: String },
+    /// It has no replacement on another node yet, for example because of a backoff after failures
+    /// or a rollout's limit on the number of frontends.
+    Waiting,
+    /// It belongs to an agent service, and stops after all other frontends and jobs on its node.
+    Agent,
+    /// A job cannot move.
+    Job,
+    /// It is a resource whose data is on the node. The drain does not wait for it.
+    Data,
+    /// No other node can take it.
+    Stuck {
+        /// It must stop before its replacement starts.
+        singleton: bool,
+        /// Why the nodes cannot take it.
+        refusals: Vec<Refusal>,
+        /// A hint that tells the operator how to make the move possible.
+        unblock: String,
+    },
+}
+
+/// Returns the frontends, jobs and resources on a node.
+#[must_use]
+pub fn remaining(state: &State, node: NodeId) -> Vec<Remaining> {
+    let live = state
+        .frontends_on(node)
+        .filter(|f| !f.observed.phase.has_ended());
+    let lost = state.nodes.get(&node).map(|node| node.lease) == Some(Lease::Lost);
+    let jobs = state.jobs.active_on(node).map(|job| Remaining {
+        frontend: job.id,
+        name: job.name(),
+        environment: job.spec.environment.clone(),
+        reason: if lost {
+            WaitReason::Lost
+        } else {
+            WaitReason::Job
+        },
+    });
+    let resources = state
+        .resources_on(node)
+        .map(|(resource, process)| Remaining {
+            frontend: process.id,
+            name: resource.service_name(),
+            environment: resource.key.environment.clone(),
+            reason: match resource.data_node(state) {
+                _ if lost => WaitReason::Lost,
+                Some(data) if data == node => WaitReason::Data,
+                _ => WaitReason::Waiting,
+            },
+        });
+    live.map(|frontend| describe(state, frontend))
+        .chain(jobs)
+        .chain(resources)
+        .collect()
+}
+
+pub(crate) fn describe(state: &State, frontend: &Frontend) -> Remaining {
+    Remaining {
+        frontend: frontend.id,
+        name: frontend.name(),
+        environment: frontend.loaded.environment.clone(),
+        reason: wait_reason(state, frontend),
+    }
+}
+
+fn wait_reason(state: &State, frontend: &Frontend) -> WaitReason {
+    if frontend.observed.phase == Phase::Lost {
+        return WaitReason::Lost;
+    }
+    if frontend.desired != Desired::Run {
+        return WaitReason::Ending;
+    }
+    let service = placement::service_spec(state, &frontend.loaded, &frontend.service);
+    if service.is_some_and(|service| service.agent) {
+        return WaitReason::Agent;
+    }
+    let draining = |node: NodeId| state.nodes.get(&node).is_none_or(|node| node.draining);
+    let group = state.group(&frontend.loaded, &frontend.service);
+    let successor = group
+        .into_iter()
+        .flat_map(|group| state.frontends_in(group, frontend.slot))
+        .find(|other| other.id != frontend.id && other.holds_slot() && !draining(other.node));
+    if let Some(successor) = successor {
+        let on = state.nodes.get(&successor.node);
+        return WaitReason::Replacing {
+            by: successor.name(),
+            on: on.map(|node| node.name.clone()).unwrap_or_default(),
+        };
+    }
+    let refusals = placement::refusals(state, &frontend.loaded, &frontend.service);
+    if refusals.is_empty() {
+        return WaitReason::Waiting;
+    }
+    WaitReason::Stuck {
+        singleton: service.is_some_and(|service| service.singleton),
+        refusals,
+        unblock: unblock_hint(state, frontend, service),
+    }
+}
+
+fn unblock_hint(state: &State, frontend: &Frontend, service: Option<&Service>) -> String {
+    let key = &frontend.loaded.environment;
+    let mut volumes = service.into_iter().flat_map(Service::volumes);
+    if volumes.any(|(name, kind)| placement::volumes::ties_to_node(state, key, name, kind)) {
+        return "volumes stay on their node; to stop it anyway: fleet node drain NODE --deadline 1s"
+            .to_owned();
+    }
+    let selects_other_node = |service: &Service| {
+        let mut others = state.nodes.values().filter(|n| n.id != frontend.node);
+        others.any(|node| service.selects(&node.labels))
+    };
+    match service {
+        Some(service) if !service.node_selector.is_empty() && !selects_other_node(service) => {
+            let selector = &service.node_selector;
+            let words: Vec<String> = selector.iter().map(|(k, v)| format!("{k}={v}")).collect();
+            let words = words.join(" ");
+            format!("label another node: fleet node labels set NODE {words}")
+        }
+        _ => "join another node, or undrain one: fleet node undrain NODE".to_owned(),
+    }
+}
+
+impl fmt::Display for Remaining {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {} {}", self.name, self.environment, self.reason)
+    }
+}
+
+impl fmt::Display for WaitReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Ending => f.write_str("is stopping"),
+            Self::Lost => f.write_str("is lost with its node"),
+            Self::Replacing { by, on } => write!(f, "waits for {by} on {on} to be healthy"),
+            Self::Waiting => f.write_str("waits to be placed on another node"),
+            Self::Job => f.write_str("is a job and runs until it ends"),
+            Self::Data => f.write_str("keeps running, because the only copy of its data is there"),
+            Self::Agent => f.write_str("belongs to an agent service and stops last"),
+            Self::Stuck {
+                singleton,
+                refusals,
+                unblock,
+            } => {
+                f.write_str(match singleton {
+                    true => "is a singleton that no other node can take",
+                    false => "cannot be replaced on any other node",
+                })?;
+                write_refusals(f, refusals)?;
+                write!(f, "; {unblock}")
+            }
+        }
+    }
+}

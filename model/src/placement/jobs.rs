@@ -1,0 +1,113 @@
+//! Chooses the node for a job. The node must pass the same filters as for a frontend of the job's
+//! service. In addition, the node must support jobs, and must be the node that the job names, if it
+//! names one.
+
+use std::{borrow::Cow, collections::BTreeMap};
+
+use super::{
+    Candidate, FILTERS, Placer, affinity,
+    capacity::{Fit, Requested},
+    most_frequent_first,
+    volumes::VolumeNeeds,
+};
+use crate::{
+    State, Time,
+    build::image::Image,
+    cluster::node::Node,
+    ids::NodeId,
+    manifest::Service,
+    process::job::{JOBS_CAPABILITY, Job},
+    rules::report::Refusal,
+};
+
+struct Requirements<'a> {
+    job: &'a Job,
+    service: Option<Service>,
+    image: Option<&'a Image>,
+    needs: VolumeNeeds<'a>,
+}
+
+impl<'a> Requirements<'a> {
+    fn of(state: &'a State, job: &'a Job) -> Self {
+        let name = &job.spec.service;
+        let manifest = job.manifest(state);
+        let needs = VolumeNeeds::of(state, &job.spec.environment, manifest.as_deref(), name);
+        let mut service = manifest.and_then(|manifest| manifest.services.get(name).cloned());
+        if let (Some(service), Some(labels)) = (&mut service, &job.spec.options.node_selector) {
+            service.node_selector.clone_from(labels);
+        }
+        let image = job.build(state).and_then(|build| build.image_of(name));
+        Self {
+            job,
+            service,
+            image,
+            needs,
+        }
+    }
+
+    fn refusal(&self, node: &Node, fits: Fit, now: Time) -> Option<Cow<'static, str>> {
+        let general = || self.general_refusal(node, fits, now).map(Cow::Borrowed);
+        self.needs.refusal(node).or_else(general)
+    }
+
+    fn general_refusal(&self, node: &Node, fits: Fit, now: Time) -> Option<&'static str> {
+        if self.job.spec.options.node.is_some_and(|id| id != node.id) {
+            return Some("are not the node it must run on");
+        }
+        let candidate = Candidate {
+            node,
+            now,
+            service: self.service.as_ref(),
+            images: self.image.as_slice(),
+            fits,
+            // The limit of one frontend per node for `agent` services does not apply to jobs.
+            has_same_agent: false,
+        };
+        match FILTERS.iter().find(|(admits, _)| !admits(&candidate)) {
+            Some((_, why)) => Some(why),
+            None => (!node.supports(JOBS_CAPABILITY)).then_some("need a newer fleetd to run jobs"),
+        }
+    }
+}
+
+/// Checks a planned placement again when it is applied.
+pub(crate) fn admits(state: &State, job: &Job, node: NodeId) -> bool {
+    state.nodes.get(&node).is_some_and(|node| {
+        let fits = Requested::on(state, node.id).has_capacity(node, job.spec.options.requests);
+        Requirements::of(state, job)
+            .refusal(node, fits, state.now)
+            .is_none()
+    })
+}
+
+impl Placer<'_> {
+    /// Chooses a node for a job, and adds the job to that node's process count and requested
+    /// resources. Prefers nodes with disk space, then those with the service's affinity labels,
+    /// then those with the fewest processes.
+    ///
+    /// # Errors
+    /// How many nodes each filter rejected, if none is left.
+    pub fn place_job(&mut self, job: &Job) -> Result<NodeId, Vec<Refusal>> {
+        let requirements = Requirements::of(self.state, job);
+        let request = job.spec.options.requests;
+        let mut refused = BTreeMap::new();
+        let mut candidates = Vec::new();
+        for node in &self.nodes {
+            match requirements.refusal(node, self.fits(node, request), self.now) {
+                Some(why) => *refused.entry(why).or_insert(0) += 1,
+                None => candidates.push((
+                    self.full_disks.contains(&node.id),
+                    affinity(requirements.service.as_ref(), node),
+                    self.total.get(&node.id).copied(),
+                    node.id,
+                )),
+            }
+        }
+        let Some((.., node)) = candidates.into_iter().min() else {
+            return Err(most_frequent_first(refused));
+        };
+        *self.total.entry(node).or_default() += 1;
+        self.reserve(node, request);
+        Ok(node)
+    }
+}

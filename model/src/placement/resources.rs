@@ -1,0 +1,103 @@
+//! Chooses the node for a resource: the one that has its data, or else one that passes the filters
+//! for frontends and can run its software.
+
+use std::{borrow::Cow, collections::BTreeMap};
+
+use super::{
+    Candidate, FILTERS, Placer,
+    capacity::{Fit, Requested},
+    most_frequent_first,
+};
+use crate::{
+    State, Time,
+    cluster::node::{Lease, Node},
+    data::resource::Resource,
+    ids::NodeId,
+    process::assignment::{PORTS_CAPABILITY, VOLUMES_CAPABILITY},
+    rules::report::Refusal,
+};
+
+/// Returns why the node cannot run the resource, as the end of a sentence that starts with "N
+/// nodes", or `None` if it can. `fits` returns whether the node has the requested CPU, memory and
+/// GPUs.
+fn refusal(
+    state: &State,
+    resource: &Resource,
+    node: &Node,
+    fits: impl FnOnce() -> Fit,
+    now: Time,
+) -> Option<&'static str> {
+    // The node with the data has no alternative, so it only has to send heartbeats (`lease`). It is
+    // accepted even while draining or quarantined (avoided after repeated outages), and the CPU and
+    // memory of the resource are already reserved there.
+    match resource.data_node(state) {
+        Some(id) if id != node.id => return Some("do not have its data"),
+        Some(_) => return (node.lease != Lease::Ready).then_some("do not respond"),
+        None => {}
+    }
+    let image = resource.image(state);
+    let candidate = Candidate {
+        node,
+        now,
+        service: None,
+        images: image.as_slice(),
+        fits: match resource.node == Some(node.id) {
+            true => Fit::ALL,
+            false => fits(),
+        },
+        has_same_agent: false,
+    };
+    if let Some((_, why)) = FILTERS.iter().find(|(admits, _)| !admits(&candidate)) {
+        return Some(why);
+    }
+    if !node.supports(PORTS_CAPABILITY) || !node.supports(VOLUMES_CAPABILITY) {
+        return Some("need a newer fleetd to run resources");
+    }
+    let definition = &resource.definition;
+    // A known type of database without an image runs from the node's distribution packages.
+    let packages = definition.engine().filter(|_| definition.image.is_none());
+    packages
+        .is_some_and(|engine| !engine.is_installed(node, definition.version.as_deref()))
+        .then_some("do not have its packages")
+}
+
+/// Checks a planned placement again when it is applied.
+pub(crate) fn admits(state: &State, resource: &Resource, node: NodeId) -> bool {
+    state.nodes.get(&node).is_some_and(|node| {
+        let fits = || Requested::on(state, node.id).has_capacity(node, resource.definition.limits);
+        refusal(state, resource, node, fits, state.now).is_none()
+    })
+}
+
+impl Placer<'_> {
+    /// Chooses a node for a resource and counts it there.
+    ///
+    /// # Errors
+    /// How many nodes each filter rejected, if none is left.
+    pub fn place_resource(&mut self, resource: &Resource) -> Result<NodeId, Vec<Refusal>> {
+        let request = resource.definition.limits;
+        let mut refused = BTreeMap::new();
+        let mut candidates = Vec::new();
+        for node in &self.nodes {
+            let fits = || self.fits(node, request);
+            match refusal(self.state, resource, node, fits, self.now) {
+                Some(why) => *refused.entry(Cow::Borrowed(why)).or_insert(0) += 1,
+                None => candidates.push((
+                    self.full_disks.contains(&node.id),
+                    // Prefer the previous node, so that the address of the resource does not
+                    // change.
+                    resource.node != Some(node.id),
+                    self.state.resources_on(node.id).count(),
+                    self.total.get(&node.id).copied(),
+                    node.id,
+                )),
+            }
+        }
+        let Some((.., node)) = candidates.into_iter().min() else {
+            return Err(most_frequent_first(refused));
+        };
+        *self.total.entry(node).or_default() += 1;
+        self.reserve(node, request);
+        Ok(node)
+    }
+}

@@ -1,0 +1,269 @@
+//! Builds the [`DecisionInput`] of a service from the state and the leader's observations.
+
+use std::{borrow::Cow, fmt};
+
+use crate::{
+    State, Time,
+    app::autoscaling::{Decision, Limits, Policy, ScalingHistory, Size},
+    app::environment::{Loaded, LoadedStatus, Settings},
+    app::rollout::Rollout,
+    ids::{LoadedKey, NodeId, ServiceName},
+    plan::Observations,
+    plan::ingress::Ingresses,
+    scaling::{
+        Blockers, Coverage, DecisionInput, MAX_SAMPLE_AGE, ScaleDownBlocker, ServiceSignals, decide,
+    },
+    state::Group,
+    time::Millis,
+};
+
+/// How long a loaded, inactive release is not scaled down, so that traffic can return to it.
+const KEEP_WARM: Millis = Millis::seconds(15 * 60);
+
+/// An autoscaled service.
+///
+/// During a promotion, the frontends and metrics of both releases are combined, and the count is
+/// the promotion's target.
+#[derive(Clone, Debug)]
+pub(crate) struct AutoscaledService<'a> {
+    /// The release to scale. During a promotion, it is the one that is taking over.
+    pub key: LoadedKey,
+    pub history: &'a ScalingHistory,
+    policy: Policy,
+    bounds: Limits,
+    /// The CPU and memory that count as 100 % of a frontend.
+    size: Size,
+    desired: u32,
+    ready: u32,
+    signals: Cow<'a, ServiceSignals>,
+    /// How complete the usage reports of the frontends are.
+    pub frontends: Coverage,
+    /// How complete the traffic reports of the ingresses are.
+    pub ingresses: Coverage,
+    blockers: Blockers,
+    now: Time,
+}
+
+/// Why a service is not autoscaled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SkipReason {
+    Gone,
+    /// It is an agent service, with one frontend per node.
+    Agent,
+    /// Its minimum equals its maximum.
+    FixedCount,
+    /// Its release is being loaded, unloaded, or has failed.
+    Status(&'static str),
+    /// An activation is scaling its release to the count of the active one.
+    WarmingUp,
+    /// A promotion is scaling its release down.
+    BeingReplaced,
+    /// It has no samples yet.
+    NoSamples,
+}
+
+impl fmt::Display for SkipReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Gone => f.write_str("the service no longer exists"),
+            Self::Agent => f.write_str("no change: an agent has one frontend per node"),
+            Self::FixedCount => f.write_str("no change: the minimum equals the maximum"),
+            Self::Status(status) => write!(f, "no change: the release is {status}"),
+            Self::WarmingUp => {
+                f.write_str("the release is being activated and gets the count of the active one")
+            }
+            Self::BeingReplaced => f.write_str("a promotion is replacing its frontends"),
+            Self::NoSamples => f.write_str("no change: its frontends have not reported yet"),
+        }
+    }
+}
+
+impl<'a> AutoscaledService<'a> {
+    /// Collects the input for a service, or returns why it is not autoscaled.
+    pub(crate) fn of(
+        state: &'a State,
+        observations: &'a Observations,
+        ingresses: &Ingresses<'_>,
+        key: &LoadedKey,
+        service: &ServiceName,
+        now: Time,
+    ) -> Result<Self, SkipReason> {
+        let loaded = state.loaded.get(key).ok_or(SkipReason::Gone)?;
+        let environment = state.environments.get(&key.environment);
+        let settings = &environment.ok_or(SkipReason::Gone)?.settings;
+        let spec = loaded
+            .manifest
+            .services
+            .get(service)
+            .ok_or(SkipReason::Gone)?;
+        let own_count = *loaded.desired.get(service).ok_or(SkipReason::Gone)?;
+        let bounds = loaded.bounds(service, settings);
+        if spec.agent {
+            return Err(SkipReason::Agent);
+        }
+        if bounds.min >= bounds.max {
+            return Err(SkipReason::FixedCount);
+        }
+        let rollout = state.rollouts.get(&key.environment);
+        let rollout = rollout.filter(|rollout| !rollout.phase.has_ended());
+        let promotion = rollout.filter(|rollout| rollout.is_promoting(&key.release));
+        let other = match promotion {
+            Some(promotion) => {
+                if promotion.shrinking_release() == Some(&key.release) {
+                    return Err(SkipReason::BeingReplaced);
+                }
+                other_key(promotion, key)
+            }
+            None => {
+                check_status(loaded)?;
+                None
+            }
+        };
+        let desired = promotion.map_or(Some(own_count), |promotion| {
+            promotion.target_counts()?.get(service).copied()
+        });
+        let mut groups = vec![state.group(key, service)];
+        let mut signals = observations.signals.of(key, service).map(Cow::Borrowed);
+        if let Some(other) = &other {
+            groups.push(state.group(other, service));
+            let other_signals = observations.signals.of(other, service);
+            signals = match (signals, other_signals) {
+                (Some(own_signals), Some(other_signals)) => {
+                    Some(Cow::Owned(own_signals.with(other_signals)))
+                }
+                (own_signals, other_signals) => own_signals.or(other_signals.map(Cow::Borrowed)),
+            };
+        }
+        let signals = signals.ok_or(SkipReason::NoSamples)?;
+        let history = loaded.scaling.get(service).unwrap_or(&EMPTY_HISTORY);
+        let policy = policy_of(loaded, service, settings);
+        Ok(Self {
+            key: key.clone(),
+            history,
+            policy,
+            bounds,
+            size: Size::of(
+                loaded.requests(service, settings),
+                loaded.limits(service, settings),
+            ),
+            desired: desired.ok_or(SkipReason::Gone)?,
+            ready: groups.iter().flatten().map(|group| group.healthy()).sum(),
+            frontends: usage_coverage(state, observations, &groups, &signals, now),
+            ingresses: traffic_coverage(observations, ingresses, now),
+            signals,
+            blockers: blockers(loaded, history, rollout, &policy, now),
+            now,
+        })
+    }
+
+    pub(crate) fn decide(&self) -> Decision {
+        decide(&DecisionInput {
+            policy: self.policy,
+            bounds: self.bounds,
+            size: self.size,
+            desired: self.desired,
+            ready: self.ready,
+            history: self.history,
+            signals: &self.signals,
+            frontends: self.frontends,
+            ingresses: self.ingresses,
+            blockers: self.blockers,
+            now: self.now,
+        })
+    }
+}
+
+static EMPTY_HISTORY: std::sync::LazyLock<ScalingHistory> =
+    std::sync::LazyLock::new(ScalingHistory::default);
+
+fn check_status(loaded: &Loaded) -> Result<(), SkipReason> {
+    match loaded.status {
+        LoadedStatus::Active | LoadedStatus::Running => Ok(()),
+        LoadedStatus::Activating => Err(SkipReason::WarmingUp),
+        _ => Err(SkipReason::Status(loaded.status.as_str())),
+    }
+}
+
+fn other_key(promotion: &Rollout, key: &LoadedKey) -> Option<LoadedKey> {
+    let keys = [promotion.incoming_key(), promotion.outgoing_key()];
+    keys.into_iter().flatten().find(|other| other != key)
+}
+
+/// Returns the conditions that currently prevent scaling down.
+fn blockers(
+    loaded: &Loaded,
+    history: &ScalingHistory,
+    rollout: Option<&Rollout>,
+    policy: &Policy,
+    now: Time,
+) -> Blockers {
+    if rollout.is_some() {
+        return Blockers {
+            shrink: Some(ScaleDownBlocker::Rollout),
+        };
+    }
+    let blocker = if loaded.status == LoadedStatus::Active {
+        // Before this release became active, another one got some or all of the traffic, so the
+        // metrics from that time are too low.
+        let until = loaded.since.plus(policy.lookback());
+        (until > now).then_some(ScaleDownBlocker::RecentlyActivated { until })
+    } else {
+        let count_set_at = history
+            .manually_set_at
+            .map_or(loaded.since, |set| set.max(loaded.since));
+        let until = count_set_at.plus(KEEP_WARM);
+        (until > now).then_some(ScaleDownBlocker::Warm { until })
+    };
+    Blockers { shrink: blocker }
+}
+
+/// Returns the coverage of the usage reports for the ready frontends.
+fn usage_coverage(
+    state: &State,
+    observations: &Observations,
+    groups: &[Option<&Group>],
+    signals: &ServiceSignals,
+    now: Time,
+) -> Coverage {
+    let mut coverage = Coverage::default();
+    for group in groups.iter().flatten() {
+        coverage.expected += group.healthy();
+        let fresh = group.ready().filter(|id| {
+            // A frontend that has just become ready is not yet expected to have a report.
+            let just_became_ready = || {
+                let frontend = state.frontends.get(id);
+                frontend.is_some_and(|f| now.since(f.observed.since) <= MAX_SAMPLE_AGE)
+            };
+            observations.signals.is_fresh(*id, now) || just_became_ready()
+        });
+        coverage.fresh += u32::try_from(fresh.count()).unwrap_or(u32::MAX);
+    }
+    let since = signals.usage_since();
+    coverage.first = since.map(|(first, _)| first);
+    coverage.complete_since = since.map(|(_, complete)| complete);
+    coverage
+}
+
+/// Returns the coverage of the traffic reports of the ingresses that may send requests.
+fn traffic_coverage(observations: &Observations, ingresses: &Ingresses<'_>, now: Time) -> Coverage {
+    let mut expected: Vec<NodeId> = ingresses.expected().collect();
+    expected.dedup();
+    let fresh = expected
+        .iter()
+        .filter(|node| observations.signals.is_ingress_fresh(**node, now))
+        .count();
+    let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+    let since = observations.signals.traffic_since();
+    Coverage {
+        fresh: count(fresh),
+        expected: count(expected.len()),
+        first: since.map(|(first, _)| first),
+        complete_since: since.map(|(_, complete)| complete),
+    }
+}
+
+pub(crate) fn policy_of(loaded: &Loaded, service: &ServiceName, settings: &Settings) -> Policy {
+    let spec = loaded.manifest.services.get(service);
+    let own = spec.map(|service| service.targets).unwrap_or_default();
+    Policy::of(&settings.autoscaling, &own)
+}

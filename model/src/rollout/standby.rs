@@ -1,0 +1,130 @@
+//! Standby frontends: those of the outgoing release that keep running without traffic until a
+//! promotion is complete, so that a rollback only changes routes (docs/reference/deploying.md).
+//!
+//! Their desired state stays `Run`: [`super::rolling`] keeps their count, and the route table omits
+//! them.
+
+use imbl::OrdMap;
+
+use super::rolling::bounds;
+use crate::{
+    State,
+    app::environment::Loaded,
+    app::rollout::{Phase, RollingUpdate, Rollout},
+    ids::{LoadedKey, ServiceName},
+    placement,
+    state::Group,
+};
+
+/// Returns [`RollingUpdate::standby`] for a new promotion: the services whose old frontends stay on
+/// standby, each with its count of new frontends in `targets`. Services without a public port or a
+/// balancer are left out: a queue worker cannot be cut off from its work, and would keep running
+/// the old code.
+pub(crate) fn services(
+    outgoing: &Loaded,
+    targets: &OrdMap<ServiceName, u32>,
+) -> OrdMap<ServiceName, u32> {
+    let public = outgoing.manifest.services.iter();
+    public
+        .filter(|(name, _)| outgoing.manifest.is_routed(name))
+        .map(|(name, _)| (name.clone(), targets.get(name).copied().unwrap_or(0)))
+        .collect()
+}
+
+/// The frontend counts that the outgoing release keeps on standby, if `deployment.maximum` and the
+/// cluster's capacity allow it.
+pub(crate) fn counts(update: &RollingUpdate) -> OrdMap<ServiceName, u32> {
+    let count = |name: &ServiceName| Some((name.clone(), *update.outgoing.get(name)?));
+    update.standby.keys().filter_map(count).collect()
+}
+
+/// Returns how many frontends of the incoming release wait for CPU or memory. The same number of
+/// standby frontends must stop.
+pub(crate) fn displaced(state: &State, rollout: &Rollout) -> u32 {
+    let Some((key, loaded)) = loaded(state, rollout.incoming_key()) else {
+        return 0;
+    };
+    let missing = |(service, desired): (&ServiceName, &u32)| {
+        let missing =
+            desired.saturating_sub(state.group(&key, service).map_or(0, Group::live_wanted));
+        (missing > 0 && placement::lacks_capacity(state, &key, service)).then_some(missing)
+    };
+    loaded.desired.iter().filter_map(missing).sum()
+}
+
+/// Whether the route table omits a service of the release that a promotion is scaling down (the old
+/// one, or the new one during a rollback), so that it gets no requests for the environment's hosts.
+///
+/// The result depends only on the phase and on which frontends are routable, and a change of either
+/// makes a new route table. So the Raft log entry that reports the crash of a new frontend also
+/// routes to the old ones again.
+#[must_use]
+pub fn is_bypassed(state: &State, key: &LoadedKey, service: &ServiceName) -> bool {
+    let rollout = state.rollouts.get(&key.environment);
+    let Some(rollout) = rollout.filter(|r| r.shrinking_release() == Some(&key.release)) else {
+        return false;
+    };
+    let Some(&target) = rollout
+        .rolling_update()
+        .and_then(|update| update.standby.get(service))
+    else {
+        return false;
+    };
+    let routable = |key: Option<LoadedKey>| {
+        let all = key.iter().flat_map(|key| state.frontends_of(key));
+        all.filter(|f| f.service == *service && f.routable())
+            .count() as u32
+    };
+    let new = routable(rollout.incoming_key());
+    match rollout.phase {
+        // If the new release does not run the service, the old frontends get its requests until the
+        // rolling update is complete.
+        Phase::Rolling => target > 0 && new >= target,
+        // The rolling update is complete, and the new release is being checked.
+        Phase::Guarding { .. } => target == 0 || new > 0,
+        _ => {
+            // During a rollback, bypass the new frontends only when enough old ones are routable to
+            // carry the load.
+            let spec = state.loaded.get(key).map(|l| &l.manifest.services);
+            let spec = spec.and_then(|services| services.get(service));
+            let deployment = spec.map(|s| s.deployment).unwrap_or_default();
+            routable(rollout.outgoing_key()) >= bounds(deployment, new).minimum.max(1)
+        }
+    }
+}
+
+/// Returns one warning for each service that could not keep all its old frontends while the new
+/// release is being checked (the guard period).
+#[must_use]
+pub fn warnings(state: &State, rollout: &Rollout) -> Vec<String> {
+    let has_guard_period =
+        matches!(rollout.phase, Phase::Guarding { until, .. } if until > rollout.since);
+    let (Some(update), Some((_, old)), Some((_, new)), true) = (
+        rollout.rolling_update(),
+        loaded(state, rollout.outgoing_key()),
+        loaded(state, rollout.incoming_key()),
+        has_guard_period,
+    ) else {
+        return Vec::new();
+    };
+    let warning = |(name, target): (&ServiceName, &u32)| {
+        let autoscaled = update.autoscaled.outgoing.get(name).copied().unwrap_or(0);
+        let before = update.outgoing.get(name)?.saturating_sub(autoscaled);
+        let kept = *old.desired.get(name).filter(|kept| **kept < before)?;
+        let deployment = new.manifest.services.get(name).map(|s| s.deployment);
+        let limit = deployment.filter(|d| kept + target >= bounds(*d, *target).maximum);
+        let why = limit.map_or("the cluster has no free capacity".to_owned(), |limit| {
+            format!("deployment.maximum is {} %", limit.maximum)
+        });
+        Some(format!(
+            "{kept} of {before} old frontends of {name} stay on standby because {why}; \
+             a rollback must start the others again"
+        ))
+    };
+    update.standby.iter().filter_map(warning).collect()
+}
+
+fn loaded(state: &State, key: Option<LoadedKey>) -> Option<(LoadedKey, &Loaded)> {
+    let loaded = state.loaded.get(key.as_ref()?)?;
+    Some((key?, loaded))
+}

@@ -1,0 +1,16 @@
+//! Rules that read the whole state, and that commands, the planner and the API share.
+
+pub mod cloning;
+pub mod copies;
+pub mod images;
+pub mod link;
+pub mod mass_failure;
+pub mod mounts;
+pub(crate) mod pushes;
+pub mod reference;
+pub mod report;
+pub mod restores;
+pub mod retention;
+pub mod session;
+pub(crate) mod snapshots;
+pub mod timers;

@@ -1,0 +1,415 @@
+//! Resolves the names that users type against the committed state.
+//!
+//! A build is named after its short commit hash (its git name), and can have several releases. A
+//! release reference is an id (`R` and uppercase letters), a git name, `active`, `previous`, or the
+//! name of a loaded release: its git name, with a suffix if the environment already used that name
+//! (`8ef9d2f-2`). Messages also call a build a release, as `fleet release` does.
+//!
+//! At format level 1, names must be resolved exactly as in fleet 0.1.0.
+
+use std::cmp::Reverse;
+
+use crate::{
+    Rejection, State,
+    app::environment::{Environment, Loaded, LoadedStatus, Previous},
+    build::{Build, BuildStatus},
+    data::sql_script::SqlScript,
+    ids::{AppName, BuildId, EnvironmentKey, LoadedKey, ReleaseId},
+    rejection::Code,
+};
+
+/// Returns an environment, or a rejection that suggests similar names.
+pub fn environment<'a>(
+    state: &'a State,
+    key: &EnvironmentKey,
+) -> Result<&'a Environment, Rejection> {
+    if !state.apps.contains_key(&key.app) {
+        return Err(unknown_app(state, key.app.as_str()));
+    }
+    state.environments.get(key).ok_or_else(|| {
+        let names = state
+            .environments_of(&key.app)
+            .map(|environment| environment.key.name.as_str());
+        Rejection::unknown(
+            Code::UnknownEnvironment,
+            &format!("environment of {}", key.app),
+            key.name.as_str(),
+            names,
+        )
+        .hint_if_none(format!("list them: fleet env list -a {}", key.app))
+    })
+}
+
+/// The rejection for an app that does not exist.
+#[must_use]
+pub fn unknown_app(state: &State, name: &str) -> Rejection {
+    Rejection::unknown(
+        Code::UnknownApp,
+        "app",
+        name,
+        state.apps.keys().map(AppName::as_str),
+    )
+    .hint_if_none(format!("create it: fleet apps create {name}"))
+}
+
+/// Returns an SQL script of an app, or a rejection that suggests similar names.
+pub fn sql_script<'a>(
+    state: &'a State,
+    app: &AppName,
+    name: &str,
+) -> Result<&'a SqlScript, Rejection> {
+    let found = state.apps.get(app);
+    let found = found.ok_or_else(|| unknown_app(state, app.as_str()))?;
+    found.sql_scripts.get(name).ok_or_else(|| {
+        let names = found.sql_scripts.keys().map(String::as_str);
+        Rejection::unknown(Code::UnknownScript, "SQL script", name, names)
+            .hint_if_none(format!("list them: fleet config sql list -a {app}"))
+    })
+}
+
+/// Resolves `reference` to a release that is loaded in `environment`.
+pub fn loaded(
+    state: &State,
+    environment: &Environment,
+    reference: &str,
+) -> Result<LoadedKey, Rejection> {
+    let key = &environment.key;
+    let key_of = |release: &ReleaseId| LoadedKey {
+        environment: key.clone(),
+        release: release.clone(),
+    };
+    match reference {
+        "active" => {
+            return environment.active.as_ref().map(key_of).ok_or_else(|| {
+                Rejection::new(
+                    Code::NothingActive,
+                    format!("no release is active in {}", key.name),
+                )
+                .hint(format!(
+                    "activate one: fleet env {} activate RELEASE",
+                    key.name
+                ))
+            });
+        }
+        "previous" => {
+            return match &environment.previous {
+                Previous::Release(release) if state.loaded.contains_key(&key_of(release)) => {
+                    Ok(key_of(release))
+                }
+                Previous::Release(release) => Err(not_loaded(state, environment, release.as_str())),
+                Previous::None | Previous::Never => Err(Rejection::new(
+                    Code::UnknownRelease,
+                    format!("{} has no previous release", key.name),
+                )),
+            };
+        }
+        _ => {}
+    }
+    let mut matching: Vec<_> = state
+        .loaded_in(key)
+        .filter(|(loaded_key, loaded)| {
+            loaded.name == reference
+                || loaded_key.release.as_str() == reference
+                || is_hex(reference) && without_suffix(&loaded.name).starts_with(reference)
+        })
+        .collect();
+    let not_unloading =
+        |(_, loaded): &(&LoadedKey, &Loaded)| loaded.status != LoadedStatus::Unloading;
+    if state.has_format_level_2() && matching.iter().any(not_unloading) {
+        matching.retain(not_unloading);
+    }
+    // If `8ef9d2f` and `8ef9d2f-2` are both loaded, the bare name is ambiguous. Only a name with a
+    // suffix or the release id is exact.
+    let exact = |(loaded_key, loaded): &&(&LoadedKey, &Loaded)| {
+        loaded_key.release.as_str() == reference
+            || loaded.name == reference && loaded.name != without_suffix(&loaded.name)
+    };
+    match (matching.iter().find(exact), matching.as_slice()) {
+        (Some((loaded_key, _)), _) | (None, [(loaded_key, _)]) => Ok((*loaded_key).clone()),
+        (None, []) => Err(not_loaded(state, environment, reference)),
+        (None, several) => Err(ambiguous(
+            reference,
+            several
+                .iter()
+                .map(|(k, l)| state.stored_label(&k.release, format!("{} ({})", l.name, k.release)))
+                .collect(),
+        )),
+    }
+}
+
+/// Returns a reference to a loaded release, for commands in hints: its id, or at format level 1 its
+/// name, which can be ambiguous.
+pub(crate) fn unambiguous_reference<'a>(state: &State, loaded: &'a Loaded) -> &'a str {
+    match state.has_format_level_2() {
+        true => loaded.release.as_str(),
+        false => &loaded.name,
+    }
+}
+
+/// Finds a loaded release by a name with a suffix, such as `8ef9d2f-2`.
+fn find_by_suffixed_name(
+    state: &State,
+    key: &EnvironmentKey,
+    reference: &str,
+) -> Option<ReleaseId> {
+    let has_suffix = |l: &Loaded| state.builds.get(&l.build).is_some_and(|b| b.name != l.name);
+    let mut loaded = state.loaded_in(key).filter(|_| state.has_format_level_2());
+    let found = loaded.find(|(_, loaded)| loaded.name == reference && has_suffix(loaded));
+    found.map(|(key, _)| key.release.clone())
+}
+
+/// The argument of `load`: a release by id or suffixed name, or else a build, as in [`build`].
+#[derive(Debug)]
+pub enum Loadable<'a> {
+    Release(ReleaseId),
+    Build(&'a Build),
+}
+
+/// Resolves the argument of `load`.
+pub fn loadable<'a>(
+    state: &'a State,
+    environment: &'a Environment,
+    reference: &str,
+) -> Result<Loadable<'a>, Rejection> {
+    if let Some(id) = ReleaseId::parse(reference) {
+        return match state.releases.get(&id) {
+            Some(release) if release.environment == environment.key => Ok(Loadable::Release(id)),
+            _ => Err(Rejection::new(
+                Code::UnknownRelease,
+                format!(
+                    "there is no release {reference} in {}",
+                    environment.key.name
+                ),
+            )
+            .hint(format!(
+                "list what can be loaded: fleet release list -a {}",
+                environment.key.app
+            ))),
+        };
+    }
+    if let Some(id) = find_by_suffixed_name(state, &environment.key, reference) {
+        return Ok(Loadable::Release(id));
+    }
+    let build = build(state, &environment.key.app, reference)?;
+    check_available(build)?;
+    Ok(Loadable::Build(build))
+}
+
+/// Rejects a build that has failed or is not complete.
+pub fn check_available(build: &Build) -> Result<(), Rejection> {
+    match &build.status {
+        BuildStatus::Complete => Ok(()),
+        BuildStatus::Running => Err(Rejection::new(
+            Code::BuildNotAvailable,
+            format!("release {} is still CREATING", build.name),
+        )
+        .hint(format!(
+            "wait until it is AVAILABLE: fleet release list -a {}",
+            build.app
+        ))),
+        BuildStatus::Failed { reason } => Err(Rejection::new(
+            Code::BuildNotAvailable,
+            format!("release {} FAILED: {reason}", build.name),
+        )
+        .hint("a failed release is not repaired: fix the code and create a new one")),
+    }
+}
+
+/// Resolves a release of `environment` by id, suffixed name, `active` or `previous`, or as the only
+/// release of a build.
+pub fn release(
+    state: &State,
+    environment: &Environment,
+    reference: &str,
+) -> Result<ReleaseId, Rejection> {
+    let key = &environment.key;
+    let none = |what: &str| {
+        Rejection::new(
+            Code::UnknownRelease,
+            format!("{} has no {what} release", key.name),
+        )
+    };
+    match reference {
+        "active" => environment.active.clone().ok_or_else(|| none("active")),
+        "previous" => match &environment.previous {
+            Previous::Release(release) if state.releases.contains_key(release) => {
+                Ok(release.clone())
+            }
+            _ => Err(none("previous")),
+        },
+        _ => match loadable(state, environment, reference)? {
+            Loadable::Release(id) => Ok(id),
+            Loadable::Build(build) => only_release_of(state, key, build, reference),
+        },
+    }
+}
+
+/// Returns the only release of a build in an environment, and rejects several as ambiguous. At
+/// format level 1, returns the newest one instead.
+fn only_release_of(
+    state: &State,
+    key: &EnvironmentKey,
+    build: &Build,
+    reference: &str,
+) -> Result<ReleaseId, Rejection> {
+    let by_name = state.has_format_level_2() && build.id.as_str() != reference;
+    let is_requested_build = |id: &BuildId| {
+        *id == build.id || by_name && state.builds.get(id).is_some_and(|b| b.name == build.name)
+    };
+    let releases = state.releases.values().filter(|r| r.environment == *key);
+    let mut found: Vec<_> = releases
+        .filter(|r| r.build.as_ref().is_some_and(is_requested_build))
+        .collect();
+    found.sort_by_key(|r| Reverse((r.created, &r.id)));
+    match found.as_slice() {
+        [] => Err(Rejection::new(
+            Code::UnknownRelease,
+            format!("{} was never released in {}", build.name, key.name),
+        )
+        .hint(format!(
+            "promote it: fleet releases promote {} -a {}",
+            build.name, key.app
+        ))),
+        [newest, others @ ..] if others.is_empty() || !state.has_format_level_2() => {
+            Ok(newest.id.clone())
+        }
+        several => {
+            let list = several.iter().map(|release| {
+                format!(
+                    "\n{}: {}",
+                    state.release_label(&release.id),
+                    release.description
+                )
+            });
+            let message = format!(
+                "{reference:?} could mean {} releases in {}:{}",
+                several.len(),
+                key.name,
+                list.collect::<String>()
+            );
+            Err(Rejection::new(Code::Ambiguous, message)
+                .hint("use the id of one of them")
+                .candidates(several.iter().map(|r| r.id.to_string()).collect()))
+        }
+    }
+}
+
+/// Resolves a build id, a name or a prefix of a name to the newest complete build, or to the newest
+/// build if none is complete. A whole name takes precedence over a prefix. A prefix of two
+/// different commits is ambiguous.
+pub fn build<'a>(
+    state: &'a State,
+    app: &'a AppName,
+    reference: &str,
+) -> Result<&'a Build, Rejection> {
+    let builds = state.builds_newest_first(app);
+    let mut matching: Vec<&Build> = builds
+        .iter()
+        .copied()
+        .filter(|b| {
+            b.id.as_str() == reference
+                || b.name == reference
+                || is_hex(reference) && b.name.starts_with(reference)
+        })
+        .collect();
+    // At format level 1, as in 0.1.0, a newer build that matches by prefix beats a whole name.
+    if state.has_format_level_2() && matching.iter().any(|b| b.name == reference) {
+        matching.retain(|b| b.name == reference);
+    }
+    let mut names: Vec<&str> = matching.iter().map(|b| b.name.as_str()).collect();
+    names.sort_unstable();
+    names.dedup();
+    if names.len() > 1 && !names.contains(&reference) {
+        let descriptions = matching
+            .iter()
+            .map(|b| format!("{} ({})", b.name, b.message))
+            .collect();
+        return Err(ambiguous(reference, descriptions));
+    }
+    let usable = |b: &&&Build| b.status == BuildStatus::Complete;
+    matching
+        .iter()
+        .find(usable)
+        .or(matching.first())
+        .copied()
+        .ok_or_else(|| {
+            let existing = builds.iter().map(|b| b.name.as_str());
+            Rejection::unknown(
+                Code::UnknownRelease,
+                &format!("release of {app}"),
+                reference,
+                existing,
+            )
+            .hint_if_none(format!(
+                "create it: fleet release create {reference} -a {app}"
+            ))
+        })
+}
+
+/// As [`build`], but from format level 2 on, a commit that was built more than once is ambiguous.
+pub fn only_build<'a>(
+    state: &'a State,
+    app: &'a AppName,
+    reference: &str,
+) -> Result<&'a Build, Rejection> {
+    let found = build(state, app, reference)?;
+    let mut same_name = state.builds_newest_first(app);
+    same_name.retain(|other| other.name == found.name);
+    if same_name.len() == 1 || found.id.as_str() == reference || !state.has_format_level_2() {
+        return Ok(found);
+    }
+    let message = format!("{reference:?} was built {} times", same_name.len());
+    Err(Rejection::new(Code::Ambiguous, message)
+        .hint(format!(
+            "use the id of one build; fleet builds -a {app} lists them"
+        ))
+        .candidates(same_name.iter().map(|build| build.id.to_string()).collect()))
+}
+
+fn not_loaded(state: &State, environment: &Environment, reference: &str) -> Rejection {
+    let key = &environment.key;
+    match loadable(state, environment, reference) {
+        Ok(_) => Rejection::new(
+            Code::NotLoaded,
+            format!("release {reference} is not loaded in {}", key.name),
+        )
+        .hint(format!(
+            "load it first: fleet env {} load {reference} -a {}",
+            key.name, key.app
+        )),
+        Err(rejection) => rejection,
+    }
+}
+
+fn ambiguous(reference: &str, candidates: Vec<String>) -> Rejection {
+    Rejection::new(
+        Code::Ambiguous,
+        format!("{reference:?} could mean {}", candidates.join(" or ")),
+    )
+    .hint("give more of the name, or the release id")
+    .candidates(candidates)
+}
+
+/// Returns the build name in the name of a loaded release: `8ef9d2f` for `8ef9d2f-2`.
+fn without_suffix(name: &str) -> &str {
+    match name.rsplit_once('-') {
+        Some((build_name, number)) if number.bytes().all(|b| b.is_ascii_digit()) => build_name,
+        _ => name,
+    }
+}
+
+fn is_hex(text: &str) -> bool {
+    text.len() >= 2 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_loaded_name_without_its_suffix_is_the_build_name() {
+        assert_eq!(without_suffix("8ef9d2f-2"), "8ef9d2f");
+        assert_eq!(without_suffix("8ef9d2f"), "8ef9d2f");
+        assert_eq!(without_suffix("my-dir"), "my-dir");
+    }
+}

@@ -1,0 +1,171 @@
+//! Chooses the parts of snapshots that a restore loads.
+
+use fleet_wire::Wire;
+
+use crate::{
+    Rejection, State,
+    data::restore::{Item, Stage},
+    data::snapshot::{Filter, Snapshot, Source, SourceName, Status},
+    ids::{EnvironmentKey, SnapshotName},
+    rejection::Code,
+    rules::reference,
+};
+
+/// What a user wants to restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
+pub struct Selection {
+    /// `None`: the snapshots that [`last_good`] chooses.
+    #[wire(1)]
+    pub snapshot: Option<SnapshotName>,
+    #[wire(2)]
+    pub filter: Filter,
+    /// Only resources and volumes whose node is lost or was removed.
+    #[wire(3)]
+    pub lost: bool,
+}
+
+/// Returns the items that replace the data of an environment.
+///
+/// # Errors
+/// If nothing matches, or the restore is not allowed now.
+pub fn replacing(
+    state: &State,
+    key: &EnvironmentKey,
+    selection: &Selection,
+) -> Result<Vec<Item>, Rejection> {
+    let environment = reference::environment(state, key)?;
+    let (app, name, filter) = (&key.app, &key.name, &selection.filter);
+    let sources = state.snapshot_sources(key);
+    let is_lost = |source: &&Source| state.source_outage(source).is_some();
+    let lost: Vec<_> = sources.iter().filter(is_lost).map(|s| &s.name).collect();
+    if selection.lost && lost.is_empty() {
+        let message = format!("no resource or volume of {name} is on a lost node");
+        return Err(Rejection::new(Code::NoData, message));
+    }
+    let mut items = match &selection.snapshot {
+        Some(snapshot) => of_snapshot(state.snapshot_named(app, snapshot.as_str())?, filter)?,
+        None => last_good(state, key, filter),
+    };
+    items.retain(|item| !selection.lost || lost.contains(&&item.source));
+    let is_missing = |name: &&String| !items.iter().any(|item| item.source.name == **name);
+    let missing = filter.names.iter().find(is_missing);
+    if items.is_empty() || missing.is_some() {
+        let what = missing.map_or("the selected resources and volumes", String::as_str);
+        let message = match &selection.snapshot {
+            Some(snapshot) => format!("snapshot {snapshot} has no data of {what}"),
+            None => format!("environment {name} has no snapshot of {what}"),
+        };
+        let hint = format!("list the snapshots: fleet snapshot list -a {app}");
+        return Err(Rejection::new(Code::NoData, message).hint(hint));
+    }
+    for item in &mut items {
+        item.only_if_lost = selection.lost || environment.settings.protected;
+        let exists = sources.iter().any(|source| source.name == item.source);
+        if environment.settings.protected && exists && !lost.contains(&&item.source) {
+            let source = &item.source;
+            let message = format!("environment {name} is protected, and {source} is not lost");
+            let hint = format!(
+                "restore only what is lost with --lost, or first: fleet env protected {name} OFF -a {app}"
+            );
+            return Err(Rejection::new(Code::Protected, message).hint(hint));
+        }
+        check_type(state, key, item)?;
+    }
+    Ok(items)
+}
+
+/// Returns a warning if selected data stays lost, because the chosen snapshots do not contain it.
+#[must_use]
+pub fn unrestorable_data_warning(
+    state: &State,
+    key: &EnvironmentKey,
+    selection: &Selection,
+) -> Option<String> {
+    let items = replacing(state, key, selection).ok()?;
+    let stays_lost = |source: &Source| {
+        selection.filter.matches(&source.name)
+            && state.source_outage(source).is_some()
+            && items.iter().all(|item| item.source != source.name)
+    };
+    let sources = state.snapshot_sources(key).into_iter().filter(stays_lost);
+    let names: Vec<_> = sources.map(|source| source.name.to_string()).collect();
+    (!names.is_empty()).then(|| format!("lost, and not in the snapshot: {}", names.join(", ")))
+}
+
+/// Returns an item for each matching resource and volume that has a restorable snapshot. It uses
+/// the newest one, but one that failed verification only if there is no other.
+#[must_use]
+pub fn last_good(state: &State, key: &EnvironmentKey, filter: &Filter) -> Vec<Item> {
+    let names = state.snapshot_sources(key).into_iter().map(|s| s.name);
+    let last = |name: SourceName| Some(item(state.last_good_snapshot(key, &name)?, name));
+    names
+        .filter(|n| filter.matches(n))
+        .filter_map(last)
+        .collect()
+}
+
+/// Returns the matching parts of a snapshot.
+///
+/// # Errors
+/// If the snapshot cannot be restored.
+pub fn of_snapshot(snapshot: &Snapshot, filter: &Filter) -> Result<Vec<Item>, Rejection> {
+    let name = &snapshot.name;
+    let message = match &snapshot.status {
+        _ if snapshot.is_usable() => return Ok(matching(snapshot, filter)),
+        Status::Creating(_) => format!("snapshot {name} is not available yet"),
+        Status::Failed { reason } => format!("snapshot {name} failed: {reason}"),
+        Status::Available(_) => format!("no copy of snapshot {name} is left"),
+    };
+    Err(Rejection::new(Code::NoData, message))
+}
+
+/// Like [`of_snapshot`], for a snapshot in any status.
+pub(crate) fn matching(snapshot: &Snapshot, filter: &Filter) -> Vec<Item> {
+    let names = snapshot.parts.iter().map(|part| part.source.name.clone());
+    let names = names.filter(|name| filter.matches(name));
+    names.map(|name| item(snapshot, name)).collect()
+}
+
+fn item(snapshot: &Snapshot, source: SourceName) -> Item {
+    Item {
+        snapshot: snapshot.id,
+        source,
+        stage: Stage::Waiting,
+        only_if_lost: false,
+    }
+}
+
+/// Returns why a loaded item must not replace the present data. While it was loading, a node can
+/// have returned, or a deploy can have created a resource.
+pub(crate) fn conflict(state: &State, key: &EnvironmentKey, item: &Item) -> Option<String> {
+    let is_live =
+        |source: &Source| source.name == item.source && state.source_outage(source).is_none();
+    if item.only_if_lost && state.snapshot_sources(key).iter().any(is_live) {
+        return Some(format!(
+            "{} is available again and may have newer data; to restore what is still lost: \
+             fleet snapshot restore --lost",
+            item.source
+        ));
+    }
+    Some(check_type(state, key, item).err()?.message)
+}
+
+/// Refuses to load a part into a resource that could not read it.
+fn check_type(state: &State, key: &EnvironmentKey, item: &Item) -> Result<(), Rejection> {
+    let stored = state.part_of(item);
+    let stored = stored.and_then(|part| part.source.content.definition());
+    let current = state.source_resource(key, &item.source);
+    let (Some(stored), Some(current)) = (stored, current.map(|r| &r.definition)) else {
+        return Ok(());
+    };
+    if stored.kind == current.kind && stored.engine() == current.engine() {
+        return Ok(());
+    }
+    let (source, old, new) = (&item.source, &stored.kind, &current.kind);
+    let message = match old == new {
+        true => format!("{source} has another image than in the snapshot"),
+        false => format!("{source} has type {new}, but type {old} in the snapshot"),
+    };
+    let hint = "restore the snapshot into a new environment: fleet env create NAME --snapshot S";
+    Err(Rejection::new(Code::InvalidValue, message).hint(hint))
+}

@@ -1,0 +1,4 @@
+//! When snapshots are taken and deleted.
+
+pub(crate) mod due;
+pub(crate) mod retention;

@@ -1,0 +1,103 @@
+//! The resources of a release, and the variables and links that its services receive for them.
+//!
+//! An instance is the server that fleet runs for a resource. A resource is external, and needs no
+//! instance, if the user has set its URL in a variable.
+
+use std::collections::BTreeMap;
+
+use crate::{
+    State,
+    app::environment::Loaded,
+    data::resource::credentials::Credentials,
+    data::resource::{Resource, ResourceKey},
+    ids::{EnvironmentKey, LoadedKey, ServiceName},
+    manifest::{Manifest, Variables},
+    port::TransportPort,
+    process::assignment::Link,
+};
+
+/// What determines the resources of a release.
+#[derive(Clone, Copy, Debug)]
+pub struct Dependencies<'a> {
+    pub environment: &'a EnvironmentKey,
+    pub manifest: &'a Manifest,
+    pub variables: &'a Variables,
+}
+
+impl<'a> Dependencies<'a> {
+    #[must_use]
+    pub fn of_loaded(key: &'a LoadedKey, loaded: &'a Loaded) -> Self {
+        Self {
+            environment: &key.environment,
+            manifest: &loaded.manifest,
+            variables: &loaded.variables,
+        }
+    }
+
+    /// Returns the instances that the release declares.
+    pub fn all(self, state: &'a State) -> impl Iterator<Item = &'a Resource> {
+        let built_in = self.manifest.built_in_resources(self.variables);
+        built_in.filter_map(move |(name, _)| {
+            state.resources.get(&ResourceKey {
+                environment: self.environment.clone(),
+                name: name.clone(),
+            })
+        })
+    }
+
+    /// Returns the instances that are not ready, of the release or of one of its services.
+    pub fn awaited(
+        self,
+        state: &'a State,
+        service: Option<&'a ServiceName>,
+    ) -> impl Iterator<Item = &'a Resource> {
+        self.all(state).filter(move |resource| {
+            service.is_none_or(|service| self.manifest.binds(service, &resource.key.name))
+                && !resource.is_ready(state)
+        })
+    }
+
+    /// Returns the variables of the resources that a service uses. `by_name` is set for a
+    /// container, which reaches a resource by host name instead of by address.
+    #[must_use]
+    pub fn variables(
+        self,
+        state: &State,
+        service: &ServiceName,
+        by_name: bool,
+    ) -> BTreeMap<String, String> {
+        let mut variables = BTreeMap::new();
+        for (name, binding) in self.manifest.bindings(service) {
+            let external = name.external_url(self.variables);
+            let built_in = || {
+                let resource = self.all(state).find(|r| r.key.name == *name)?;
+                match by_name {
+                    true => Some(resource.credentials_by_name()),
+                    false => resource.credentials_by_address(),
+                }
+            };
+            let Some(credentials) = external.map(Credentials::from_url).or_else(built_in) else {
+                continue;
+            };
+            for (variable, credential) in binding.variables() {
+                // With an external database, the user can set the other values too.
+                let user_value = external.and(self.variables.get(variable.as_str()));
+                let value = user_value.map_or(credentials.get(credential), |user_value| user_value);
+                variables.insert(variable, value.to_owned());
+            }
+        }
+        variables
+    }
+
+    /// Returns the links of a container to the resources that its service uses.
+    #[must_use]
+    pub fn links(self, state: &State, service: &ServiceName) -> Vec<Link> {
+        let used = |resource: &&Resource| self.manifest.binds(service, &resource.key.name);
+        let link = |resource: &Resource| Link {
+            hosts: vec![resource.service_name()],
+            port: TransportPort::tcp(resource.definition.port),
+            targets: resource.address.iter().cloned().collect(),
+        };
+        self.all(state).filter(used).map(link).collect()
+    }
+}

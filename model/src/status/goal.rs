@@ -1,0 +1,275 @@
+//! The conditions that a client can wait for after a command, and their progress.
+
+mod snapshots;
+
+use crate::{
+    State,
+    app::environment::LoadedStatus,
+    app::rollout::{Phase, Rollout},
+    build::BuildStatus,
+    data::resource::ResourceKey,
+    ids::{
+        BuildId, EnvironmentKey, LoadedKey, NodeId, ReleaseId, RestoreId, RolloutId, SnapshotId,
+    },
+    placement::drain,
+    rollout::{rolling, warm_up},
+    rules::copies,
+    rules::report::{Reason, Waiting},
+};
+
+/// A condition to wait for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Goal {
+    BuildAvailable(BuildId),
+    Loaded(LoadedKey),
+    /// Includes the release that the rollout activates, if known.
+    RolloutComplete(EnvironmentKey, RolloutId, Option<ReleaseId>),
+    Unloaded(LoadedKey),
+    /// A new environment has the data that it copies from snapshots, and its resources accept
+    /// connections.
+    Created(EnvironmentKey),
+    Gone(EnvironmentKey),
+    /// The release has exactly the desired number of frontends, and they are healthy.
+    CountReached(LoadedKey),
+    /// A draining node has no frontends or jobs left, or is lost. Resources whose data is on the
+    /// node stay.
+    Drained(NodeId),
+    ResourceReady(ResourceKey),
+    /// A snapshot of databases and volumes is complete and has passed a trial restore.
+    SnapshotVerified(EnvironmentKey, SnapshotId),
+    /// The data is restored, and the restored resources accept connections.
+    Restored(EnvironmentKey, RestoreId),
+}
+
+/// The progress towards a [`Goal`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Progress {
+    Pending {
+        phase: &'static str,
+        done: u32,
+        total: u32,
+    },
+    Reached(String),
+    /// The goal can no longer be reached, for this reason.
+    Failed(String),
+}
+
+impl Progress {
+    fn pending(phase: &'static str, done: u32, total: u32) -> Self {
+        Self::Pending { phase, done, total }
+    }
+}
+
+impl Goal {
+    /// Returns the environment that the goal belongs to, if any.
+    #[must_use]
+    pub fn environment(&self) -> Option<&EnvironmentKey> {
+        match self {
+            Self::BuildAvailable(_) | Self::Drained(_) => None,
+            Self::SnapshotVerified(key, _) | Self::Restored(key, _) => Some(key),
+            Self::RolloutComplete(key, ..) | Self::Created(key) | Self::Gone(key) => Some(key),
+            Self::ResourceReady(key) => Some(&key.environment),
+            Self::Loaded(key) | Self::Unloaded(key) | Self::CountReached(key) => {
+                Some(&key.environment)
+            }
+        }
+    }
+
+    /// Returns the progress in `state`. `waiting` lists what the planner was waiting for in its
+    /// last run.
+    #[must_use]
+    pub fn progress(&self, state: &State, waiting: &[Waiting]) -> Progress {
+        match self {
+            Self::BuildAvailable(id) => build(state, id),
+            Self::Loaded(key) => loaded(state, key),
+            Self::RolloutComplete(key, id, release) => match state.rollouts.get(key) {
+                None => Progress::Failed(format!("environment {} is gone", key.name)),
+                Some(later) if later.id > *id => superseded(state, later, release.as_ref()),
+                Some(found) => {
+                    stopping(state, found, waiting).unwrap_or_else(|| rollout(state, found))
+                }
+            },
+            Self::Unloaded(key) => match state.loaded.get(key) {
+                None => Progress::Reached("unloaded".to_owned()),
+                Some(loaded) if loaded.status == LoadedStatus::Unloading => {
+                    Progress::pending("unloading", 0, state.frontends_of(key).count() as u32)
+                }
+                Some(_) => Progress::Failed("the release was loaded again".to_owned()),
+            },
+            Self::Created(key) => snapshots::cloned(state, key),
+            Self::Gone(key) => match state.environments.get(key) {
+                None => Progress::Reached(format!("environment {} is gone", key.name)),
+                Some(environment) if !environment.destroying => {
+                    Progress::Failed(format!("environment {} was created again", key.name))
+                }
+                Some(_) => {
+                    let loaded = state.loaded_in(key).count() as u32;
+                    snapshots::final_failure(state, key).unwrap_or(Progress::pending(
+                        "destroying",
+                        0,
+                        loaded,
+                    ))
+                }
+            },
+            Self::CountReached(key) => count(state, key),
+            Self::ResourceReady(key) => resource(state, key),
+            Self::Drained(node) => drained(state, *node),
+            Self::SnapshotVerified(_, id) => snapshots::verified(state, *id),
+            Self::Restored(key, id) => snapshots::restored(state, key, *id),
+        }
+    }
+}
+
+fn resource(state: &State, key: &ResourceKey) -> Progress {
+    match state.resource(key) {
+        Err(unknown) => Progress::Failed(unknown.message),
+        Ok(found) if found.is_ready(state) => {
+            Progress::Reached(format!("resource {} is ready", key.name))
+        }
+        Ok(found) => match found.failure(state) {
+            Some(failure) => Progress::Failed(failure),
+            None => Progress::pending("starting", 0, 1),
+        },
+    }
+}
+
+fn drained(state: &State, id: NodeId) -> Progress {
+    let Some(node) = state.nodes.get(&id) else {
+        return Progress::Reached("the node has left".to_owned());
+    };
+    if !node.draining {
+        return Progress::Failed(format!("node {} is no longer being drained", node.name));
+    }
+    let remaining = drain::remaining(state, id);
+    let stays_with_data =
+        |remaining: &&drain::Remaining| remaining.reason == drain::WaitReason::Data;
+    if remaining
+        .iter()
+        .all(|remaining| remaining.reason == drain::WaitReason::Lost || stays_with_data(&remaining))
+    {
+        let staying: String = remaining
+            .iter()
+            .filter(stays_with_data)
+            .map(|remaining| format!("; {remaining}"))
+            .collect();
+        return Progress::Reached(format!("node {} is drained{staying}", node.name));
+    }
+    Progress::pending("draining", 0, remaining.len() as u32)
+}
+
+/// The messages say "release", because `fleet release create` calls a build that.
+fn build(state: &State, id: &BuildId) -> Progress {
+    match state.builds.get(id).map(|build| (build, &build.status)) {
+        None => Progress::Failed("the release was destroyed".to_owned()),
+        Some((build, BuildStatus::Complete)) => {
+            Progress::Reached(format!("release {} is AVAILABLE", build.name))
+        }
+        Some((_, BuildStatus::Failed { reason })) => Progress::Failed(reason.clone()),
+        Some((build, BuildStatus::Running)) if build.step.is_some() => {
+            Progress::pending("building", 0, 0)
+        }
+        Some((build, BuildStatus::Running)) => Progress::pending(
+            "copying",
+            build.copies() as u32,
+            copies::required_replicas(state) as u32,
+        ),
+    }
+}
+
+fn loaded(state: &State, key: &LoadedKey) -> Progress {
+    let Some(loaded) = state.loaded.get(key) else {
+        return Progress::Failed("the release was unloaded".to_owned());
+    };
+    match &loaded.status {
+        LoadedStatus::Loading => {
+            let progress = warm_up::of(state, key);
+            Progress::pending("loading", progress.healthy, progress.wanted)
+        }
+        LoadedStatus::Failed { reason } => Progress::Failed(reason.clone()),
+        LoadedStatus::Unloading => Progress::Failed("the release is being unloaded".to_owned()),
+        _ => Progress::Reached(format!(
+            "release {} is {}",
+            state.release_label(&key.release),
+            loaded.status.as_str()
+        )),
+    }
+}
+
+/// Returns the result of a rollout that `later` has replaced. Only the last rollout is stored, so
+/// the earlier one counts as successful if its release was active afterwards.
+fn superseded(state: &State, later: &Rollout, release: Option<&ReleaseId>) -> Progress {
+    let environment = state.environments.get(&later.environment);
+    let active = environment.and_then(|environment| environment.active.as_ref());
+    match release.filter(|id| ![later.outgoing.as_ref(), active].contains(&Some(id))) {
+        None => Progress::Reached("a later rollout followed it".to_owned()),
+        Some(id) => Progress::Failed(format!(
+            "release {} is not active: a later rollout has replaced it",
+            state.release_label(id)
+        )),
+    }
+}
+
+/// Returns the progress of stopping the old frontends, which a promotion keeps running for a fast
+/// rollback. The client waits for them, so that its next command finds the old release unloaded. It
+/// does not wait after a rollback to a release that was healthy before, or for a node or ingress
+/// that does not respond.
+fn stopping(state: &State, rollout: &Rollout, waiting: &[Waiting]) -> Option<Progress> {
+    let key = rollout.outgoing_key()?;
+    let unloading = state.loaded.get(&key)?.status == LoadedStatus::Unloading;
+    let complete = matches!(rollout.phase, Phase::Complete { .. });
+    let blocked_by_ingress = waiting.iter().any(|waiting| {
+        matches!(waiting.reason, Reason::SilentIngress { .. })
+            && waiting.environment.as_ref() == Some(&key.environment)
+    });
+    let total = state.frontends_of(&key).filter(|f| f.is_live()).count() as u32;
+    (complete
+        && unloading
+        && !rollout.rolling_update()?.known_good
+        && !blocked_by_ingress
+        && total > 0)
+        .then_some(Progress::pending("stopping", 0, total))
+}
+
+fn rollout(state: &State, rollout: &Rollout) -> Progress {
+    let incoming = rollout.incoming_key();
+    let name = rollout.incoming.as_ref().map(|id| state.release_label(id));
+    match &rollout.phase {
+        Phase::Warming => {
+            let progress = incoming.map(|key| warm_up::of(state, &key));
+            let (done, total) = progress.map_or((0, 0), |w| (w.healthy, w.wanted));
+            Progress::pending("warming", done, total)
+        }
+        Phase::Switching { .. } => Progress::pending("switching", 0, 0),
+        Phase::Draining { .. } => Progress::pending("draining", 0, 0),
+        Phase::Rolling => {
+            let (done, total) = rolling::progress(state, rollout);
+            Progress::pending("rolling", done, total)
+        }
+        Phase::Guarding { .. } => Progress::pending("watching", 0, 0),
+        Phase::Reverting { .. } => {
+            let (done, total) = rolling::progress(state, rollout);
+            Progress::pending("going back", done, total)
+        }
+        Phase::Complete { .. } => Progress::Reached(match name {
+            Some(name) => format!("release {name} is ACTIVE"),
+            None => "no release is active".to_owned(),
+        }),
+        Phase::Failed { reason } => Progress::Failed(reason.clone()),
+    }
+}
+
+fn count(state: &State, key: &LoadedKey) -> Progress {
+    let Some(loaded) = state.loaded.get(key) else {
+        return Progress::Failed("the release was unloaded".to_owned());
+    };
+    let desired: u32 = loaded.desired.values().sum();
+    let existing = state.frontends_of(key).count() as u32;
+    let progress = warm_up::of(state, key);
+    if progress.is_warm() && existing == desired {
+        return Progress::Reached(format!(
+            "{desired} frontends of {} are healthy",
+            state.release_label(&key.release)
+        ));
+    }
+    Progress::pending("scaling", progress.healthy, desired)
+}

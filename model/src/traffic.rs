@@ -1,0 +1,4 @@
+//! The records of what the ingress checks and presents: whitelists, limits and certificates.
+
+pub mod access;
+pub mod certificate;

@@ -1,0 +1,36 @@
+//! The git deploy key and the webhook secret of an app. They are derived from the cluster key. They
+//! are therefore equal on all control nodes, and no Raft log entry or backup contains them.
+
+use fleet_model::{State, ids::AppName, rules::reference::unknown_app};
+use fleet_ssh::KeyPair;
+use tonic::Status;
+
+use crate::{context::Context, errors::rejected, store::backup::hex};
+
+pub(crate) struct Credentials {
+    key_seed: [u8; 32],
+    pub(crate) webhook_secret: String,
+}
+
+impl Credentials {
+    pub(crate) fn derive(context: &Context, state: &State, app: &AppName) -> Result<Self, Status> {
+        let unknown = || rejected(unknown_app(state, app.as_str()));
+        // The creation time is included, so that an app recreated under an old name gets new
+        // credentials.
+        let created = state.apps.get(app).ok_or_else(unknown)?.created.0;
+        let key = context
+            .cluster_key()
+            .map_err(|error| Status::internal(format!("cannot read the cluster key: {error}")))?;
+        let derive =
+            |what, version| key.derive(&format!("fleet git {what} {app} {created} {version}"));
+        let repository = state.repository(app);
+        Ok(Self {
+            key_seed: derive("deploy key", repository.key_version),
+            webhook_secret: hex(&derive("webhook secret", repository.secret_version)),
+        })
+    }
+
+    pub(crate) fn deploy_key(&self) -> KeyPair {
+        KeyPair::from_seed(&self.key_seed)
+    }
+}

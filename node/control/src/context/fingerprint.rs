@@ -1,0 +1,71 @@
+//! Computes the fingerprint (a keyed hash) of the current API request. The Raft state machine
+//! compares it when it sees a request id again, to detect an id that is reused for a different
+//! request.
+
+use std::cell::Cell;
+
+use fleet_local::{config, trust::read_cluster_key};
+use fleet_model::state::RequestFingerprint;
+use http::Uri;
+use sha2::{Digest as _, Sha256};
+use tokio::task::futures::TaskLocalFuture;
+
+tokio::task_local! {
+    static CALL: Call;
+}
+
+pub(crate) struct Call {
+    uri: Uri,
+    digest: Cell<Option<[u8; 32]>>,
+}
+
+pub(crate) type Scoped<F> = TaskLocalFuture<Call, F>;
+
+/// Runs `handler` with the gRPC method at `uri` as the current call.
+pub(crate) fn scope<F: Future>(uri: Uri, handler: F) -> Scoped<F> {
+    let digest = Cell::new(None);
+    CALL.scope(Call { uri, digest }, handler)
+}
+
+/// Records the request message of the current call.
+///
+/// The message is encoded again, because clients may order fields and map entries differently in
+/// each attempt.
+pub(crate) fn record(message: &impl prost::Message) {
+    // Record nothing outside a gRPC call. That happens for a Git push, which calls a handler
+    // directly, with a request id that the cluster generates.
+    let _ = CALL.try_with(|call| {
+        let method = call.uri.path();
+        // Of the internal methods, only `Leave` needs a fingerprint: only its request id comes
+        // from a client without a signature.
+        if method.starts_with("/fleet.v1.") || method == "/fleet.internal.Membership/Leave" {
+            let hash = Sha256::new().chain_update(method).chain_update([0]);
+            let hash = hash.chain_update(message.encode_to_vec());
+            call.digest.set(Some(hash.finalize().into()));
+        }
+    });
+}
+
+/// The HMAC key. Requests contain passwords, and fingerprints are stored in backups, so an unkeyed
+/// hash would let the reader of a backup guess passwords offline.
+pub(crate) struct Key(ring::hmac::Key);
+
+impl Key {
+    /// Derives the key, which is the same on all control nodes. Returns `None` if this node cannot
+    /// read the cluster key.
+    pub(crate) fn read(node: &config::Node) -> Option<Self> {
+        let secret = read_cluster_key(&node.paths())
+            .ok()?
+            .derive("request fingerprint");
+        Some(Self(ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &secret)))
+    }
+
+    /// The fingerprint of the message that the current call has recorded.
+    pub(crate) fn current(&self) -> Option<RequestFingerprint> {
+        let digest = CALL.try_with(|call| call.digest.get()).ok()??;
+        let tag = ring::hmac::sign(&self.0, &digest);
+        Some(RequestFingerprint(u64::from_le_bytes(
+            *tag.as_ref().first_chunk()?,
+        )))
+    }
+}

@@ -1,0 +1,343 @@
+//! The reports of workers and ingresses, in the leader's memory. They are never committed, and a
+//! new leader starts without them.
+//!
+//! An ingress process is identified by its node and a random number (`process`).
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use bytes::Bytes;
+use fleet_model::{
+    State, Time,
+    cluster::node::{LOST_AFTER, SUSPECT_AFTER},
+    ids::{BuildId, LoadedKey, NodeId},
+    plan::{IngressObservation, Observations, ResponseCounts},
+    scaling::Signals,
+};
+use fleet_proto::internal::VolumeStatus;
+use tokio::sync::{Notify, watch};
+
+use crate::{
+    context::build_output::{Output, Outputs},
+    context::route_failures::{IngressSupport, RouteFailures},
+};
+
+#[derive(Default)]
+pub(crate) struct ObservationStore {
+    reports: Mutex<Reports>,
+    /// Notified when a report may change the plan.
+    changed: Notify,
+    /// Notified when a measurement may change a frontend count.
+    measured: Notify,
+    /// Changes whenever a build step writes output.
+    output_written: watch::Sender<()>,
+}
+
+#[derive(Default)]
+struct Reports {
+    data: Observations,
+    /// The open worker sessions.
+    workers: BTreeMap<NodeId, Incarnation>,
+    /// Rejected duplicates of a node, so that each is reported once.
+    duplicates: BTreeSet<(NodeId, Incarnation)>,
+    /// The ingress processes with an open session.
+    connected: BTreeSet<(NodeId, u64)>,
+    /// The output of running build steps.
+    output: Outputs,
+    /// The last report of each worker about its volumes.
+    volumes: BTreeMap<NodeId, Vec<VolumeStatus>>,
+    route_failures: RouteFailures,
+}
+
+/// Identifies one run of the agent on one machine.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Incarnation {
+    /// The kernel's boot id.
+    pub(crate) boot: String,
+    /// A random number that the agent chooses when it starts.
+    pub(crate) nonce: u64,
+}
+
+/// The error when two machines use the same node identity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct DuplicateNode {
+    /// This duplicate has not been reported before.
+    pub(crate) is_first_report: bool,
+}
+
+impl ObservationStore {
+    /// Clears everything. Called when this node becomes the leader.
+    pub(crate) fn reset(&self, now: Time) {
+        let data = Observations {
+            since: now,
+            signals: Signals::new(now),
+            ..Observations::default()
+        };
+        *self.lock() = Reports {
+            data,
+            ..Reports::default()
+        };
+    }
+
+    /// Called after cluster time has jumped; see [`Observations::restart`]. Restarts the heartbeat
+    /// timeouts and drops the measurements. Sessions stay open.
+    pub(crate) fn restart(&self, now: Time) {
+        self.lock().data.restart(now);
+    }
+
+    pub(crate) fn snapshot(&self) -> Observations {
+        self.lock().data.clone()
+    }
+
+    /// Returns the observations for a planner run at `now`. Unlike `snapshot`, this marks the new
+    /// measurements as used.
+    pub(crate) fn take_for_plan(&self, now: Time) -> Observations {
+        let mut reports = self.lock();
+        let signals = reports.data.signals.snapshot(now);
+        Observations {
+            signals,
+            ..reports.data.clone()
+        }
+    }
+
+    /// Waits until a report that may change the plan has arrived since the last call returned.
+    pub(crate) async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    /// Completes when there is a measurement that no plan has used.
+    pub(crate) async fn wait_for_measurement(&self) {
+        while !self.lock().data.signals.has_updates() {
+            self.measured.notified().await;
+        }
+    }
+
+    /// Records a measurement for the autoscaler: resource usage, traffic or an external metric.
+    /// `record` runs while the store is locked.
+    pub(crate) fn measure(&self, record: impl FnOnce(&mut Signals)) {
+        let mut reports = self.lock();
+        record(&mut reports.data.signals);
+        let changed = reports.data.signals.has_updates();
+        drop(reports);
+        if changed {
+            self.measured.notify_one();
+        }
+    }
+
+    /// Drops the measurements of frontends and services that no longer exist.
+    pub(crate) fn prune_measurements(&self, state: &State) {
+        self.lock().data.signals.forget(state);
+    }
+
+    /// Records a message of a worker. It wakes the planner only if the worker was unresponsive
+    /// before.
+    pub(crate) fn record_worker_message(&self, node: NodeId, now: Time) {
+        let before = self.lock().data.workers.insert(node, now);
+        if before.is_none_or(|before| now.since(before) >= SUSPECT_AFTER) {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Registers a worker session. It is rejected as a duplicate if another incarnation of the node
+    /// has a session that is open and responsive. An unresponsive session does not count, because
+    /// it has lost its connection. Neither does a closed one, because its agent was restarted.
+    pub(crate) fn worker_opened(
+        &self,
+        node: NodeId,
+        incarnation: &Incarnation,
+        now: Time,
+    ) -> Result<(), DuplicateNode> {
+        let mut reports = self.lock();
+        let last = reports.data.workers.get(&node).copied();
+        // After `restart`, an open session has no heartbeat yet, so count from the restart.
+        let alive = now.since(last.unwrap_or(reports.data.since)) < SUSPECT_AFTER;
+        let other = reports.workers.get(&node);
+        if alive && other.is_some_and(|other| other != incarnation) {
+            let is_first_report = reports.duplicates.insert((node, incarnation.clone()));
+            return Err(DuplicateNode { is_first_report });
+        }
+        reports.workers.insert(node, incarnation.clone());
+        Ok(())
+    }
+
+    pub(crate) fn worker_closed(&self, node: NodeId, incarnation: &Incarnation) {
+        let mut reports = self.lock();
+        if reports.workers.get(&node) == Some(incarnation) {
+            reports.workers.remove(&node);
+        }
+    }
+
+    pub(crate) fn record_volumes(&self, node: NodeId, volumes: Vec<VolumeStatus>) {
+        self.lock().volumes.insert(node, volumes);
+    }
+
+    /// Returns what a worker last reported about a volume.
+    pub(crate) fn volume(&self, id: u64) -> Option<VolumeStatus> {
+        let reports = self.lock();
+        let mut all = reports.volumes.values().flatten();
+        all.find(|volume| volume.volume_id == id).copied()
+    }
+
+    /// Returns when this leader last received a message from a worker.
+    pub(crate) fn worker_last_seen(&self, node: NodeId) -> Option<Time> {
+        self.lock().data.workers.get(&node).copied()
+    }
+
+    /// Registers an ingress session. For a new process, drops the disconnected processes of its
+    /// node. They must be dead: the supervisor starts an ingress only if the previous one has died
+    /// or is still connected.
+    pub(crate) fn ingress_opened(
+        &self,
+        node: NodeId,
+        process: u64,
+        observation: IngressObservation,
+    ) {
+        let mut reports = self.lock();
+        let Reports {
+            data, connected, ..
+        } = &mut *reports;
+        let processes = data.ingresses.entry(node).or_default();
+        // A reconnect proves nothing about the others: during a replacement, two processes serve.
+        let reconnects = processes.contains_key(&process);
+        processes.retain(|other, _| {
+            let keep = reconnects || connected.contains(&(node, *other));
+            if !keep {
+                data.signals.forget_ingress(node, *other);
+            }
+            keep
+        });
+        processes.insert(process, observation);
+        connected.insert((node, process));
+        drop(reports);
+        self.changed.notify_one();
+    }
+
+    /// Records the status of an ingress process, and drops the processes of its node that have been
+    /// disconnected for longer than `LOST_AFTER`.
+    pub(crate) fn record_ingress_status(
+        &self,
+        node: NodeId,
+        process: u64,
+        observation: IngressObservation,
+    ) {
+        let mut reports = self.lock();
+        let Reports {
+            data, connected, ..
+        } = &mut *reports;
+        // Mark the process as connected again. The end of its previous session, which removes the
+        // mark, can be detected after this session has begun.
+        connected.insert((node, process));
+        let processes = data.ingresses.entry(node).or_default();
+        let count_before = processes.len();
+        processes.retain(|other, last| {
+            let is_connected = connected.contains(&(node, *other));
+            let keep = is_connected || observation.last_seen.since(last.last_seen) < LOST_AFTER;
+            if !keep && *other != process {
+                data.signals.forget_ingress(node, *other);
+            }
+            keep
+        });
+        let dropped = processes.len() < count_before;
+        let before = processes.insert(process, observation.clone());
+        drop(reports);
+        let heartbeat_only = before.is_some_and(|before| {
+            let unchanged = IngressObservation {
+                last_seen: observation.last_seen,
+                ..before
+            };
+            unchanged == observation
+        });
+        if dropped || !heartbeat_only {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Adds an ingress's response counts for the releases that are loaded, and drops the counts of
+    /// other releases.
+    pub(crate) fn record_responses(
+        &self,
+        state: &State,
+        counts: impl Iterator<Item = (LoadedKey, ResponseCounts)>,
+        now: Time,
+    ) {
+        let data = &mut self.lock().data;
+        data.responses
+            .retain(|key, _| state.loaded.contains_key(key));
+        for (key, counts) in counts {
+            if data.count_responses(state, key, counts, now) {
+                self.changed.notify_one();
+            }
+        }
+    }
+
+    /// Records whether an ingress supports balancers, and which of their ports it could not open.
+    pub(crate) fn record_ingress_support(&self, node: NodeId, support: IngressSupport) {
+        self.lock().route_failures.record(node, support);
+    }
+
+    /// Returns the reports that show which routes an ingress cannot serve.
+    pub(crate) fn route_failures(&self) -> RouteFailures {
+        self.lock().route_failures.clone()
+    }
+
+    pub(crate) fn append_output(&self, chunk: Output) {
+        self.lock().output.append(chunk);
+        self.output_written.send_replace(());
+    }
+
+    /// Returns the output of a running build step from `offset` on, and the offset of its first
+    /// byte.
+    pub(crate) fn read_output(&self, build: &BuildId, offset: u64) -> (u64, Bytes) {
+        self.lock().output.read(build, offset)
+    }
+
+    /// Returns a receiver that changes whenever a build step writes output.
+    pub(crate) fn output_changes(&self) -> watch::Receiver<()> {
+        self.output_written.subscribe()
+    }
+
+    /// Drops the output of builds that are no longer running.
+    pub(crate) fn prune_output(&self, is_running: impl Fn(&BuildId) -> bool) {
+        self.lock().output.retain(is_running);
+    }
+
+    /// Records the end of an ingress session. With `clean_exit`, the process has stopped with no
+    /// requests in flight, and is dropped. Otherwise it might still be serving, so its last status
+    /// stays until `ingress_opened` or `record_ingress_status` drops it.
+    pub(crate) fn ingress_closed(&self, node: NodeId, process: u64, clean_exit: bool) {
+        let mut reports = self.lock();
+        reports.connected.remove(&(node, process));
+        let data = &mut reports.data;
+        if let Some(processes) = data.ingresses.get_mut(&node).filter(|_| clean_exit) {
+            processes.remove(&process);
+            data.signals.forget_ingress(node, process);
+        }
+        drop(reports);
+        self.changed.notify_one();
+    }
+
+    /// Returns the last status of a node's ingress and whether it is connected.
+    pub(crate) fn ingress_status(&self, node: NodeId) -> Option<(IngressObservation, bool)> {
+        let reports = self.lock();
+        let processes = reports.data.ingresses.get(&node)?;
+        let (process, observation) = processes
+            .iter()
+            .max_by_key(|(_, observation)| observation.last_seen)?;
+        let connected = reports.connected.contains(&(node, *process));
+        Some((observation.clone(), connected))
+    }
+
+    pub(crate) fn is_ingress_connected(&self, node: NodeId) -> bool {
+        matches!(self.ingress_status(node), Some((_, true)))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Reports> {
+        // Each write leaves the data consistent, so a poisoned lock is safe to use.
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,56 @@
+//! Runs periodic tasks on the leader.
+
+use std::{sync::Arc, time::Duration};
+
+use fleet_model::{State, Time};
+use tokio::sync::watch;
+
+use crate::context::Context;
+
+/// The delay after a failed attempt.
+pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// The longest sleep while waiting for the next run. It is limited because the clock can be
+/// changed, and the machine can be suspended.
+const MAX_SLEEP: Duration = Duration::from_secs(20);
+
+/// Runs `task` on a schedule while this node is the leader. `next_run_at` returns the time of the
+/// next run, or `None` if no run is scheduled. `task` gets a state that a quorum has confirmed, and
+/// returns the delay before the next check.
+pub(crate) async fn run_when_due(
+    context: Arc<Context>,
+    mut stopped: watch::Receiver<bool>,
+    next_run_at: impl Fn(&State, Time) -> Option<Time>,
+    task: impl AsyncFn(&Context, State, Time) -> Duration,
+) {
+    let mut leadership = context.consensus.leadership();
+    let mut state = context.state.clone();
+    loop {
+        tokio::select! {
+            _ = stopped.changed() => return,
+            leads = leadership.wait_for(|leadership| leadership.is_self) => {
+                if leads.is_err() { return }
+            }
+        }
+        let now = context.now();
+        let next = next_run_at(&state.borrow_and_update(), now);
+        let pause = match next {
+            // The quorum read stops a leader that has been deposed without noticing.
+            Some(at) if at <= now => match context.quorum_read().await {
+                Ok(state) if next_run_at(&state, now).is_some_and(|at| at <= now) => {
+                    task(&context, state, now).await
+                }
+                Ok(_) => Duration::ZERO,
+                Err(_) => RETRY_DELAY,
+            },
+            Some(at) => Duration::from_millis(at.since(now).0).min(MAX_SLEEP),
+            None => MAX_SLEEP,
+        };
+        // A state change can move the next run, so it ends a long pause, but not a retry delay.
+        tokio::select! {
+            _ = stopped.changed() => return,
+            changed = state.changed(), if pause > RETRY_DELAY => if changed.is_err() { return },
+            () = tokio::time::sleep(pause) => {}
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Proposes commands to Raft. If a command needs a higher format level, the level is raised first.
+
+use std::time::Duration;
+
+use fleet_model::{Command, ids::RequestId};
+
+use crate::{
+    context::{CommandOutcome, Context, format},
+    errors::CommandError,
+};
+
+/// How long a follower waits to apply a command that it has proposed.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Context {
+    /// Commits a user's command. A retry with the same `request` returns the first result.
+    pub(crate) async fn submit(
+        &self,
+        request: &RequestId,
+        actor: &str,
+        command: &Command,
+    ) -> Result<CommandOutcome, CommandError> {
+        self.propose_as(Some(request), actor, command).await
+    }
+
+    /// Commits a command that the cluster itself issues.
+    pub(crate) async fn propose(&self, command: &Command) -> Result<CommandOutcome, CommandError> {
+        let outcome = self.propose_as(None, "fleet", command).await?;
+        // Wait until this node has applied the command, because callers continue from the local
+        // state, which lags on a follower. The command has taken effect even if this wait fails.
+        let _ = self
+            .consensus
+            .wait_applied(outcome.index, APPLY_TIMEOUT)
+            .await;
+        Ok(outcome)
+    }
+
+    async fn propose_as(
+        &self,
+        request: Option<&RequestId>,
+        actor: &str,
+        command: &Command,
+    ) -> Result<CommandOutcome, CommandError> {
+        let level = self.state.borrow().format_level();
+        if command.format_level() > level {
+            // Boxed so that this rare path does not enlarge the future of every proposal.
+            Box::pin(format::raise_for(self, actor, command)).await?;
+        }
+        self.propose_unchecked(request, actor, command).await
+    }
+}

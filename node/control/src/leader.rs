@@ -1,0 +1,7 @@
+//! The background tasks that act only on the leader.
+
+pub(crate) mod data_snapshots;
+pub(crate) mod external_metrics;
+pub(crate) mod logs;
+pub(crate) mod reconciler;
+pub(crate) mod scheduled_backups;

@@ -1,0 +1,107 @@
+//! Runs a tool of a database, such as its dump program, in the container of the database server.
+
+use std::{io, pin::pin, sync::Arc};
+
+use bytes::Bytes;
+use fleet_exec::client::{Input, Output};
+use fleet_model::ids::FrontendId;
+use fleet_proto::v1::SessionCommand;
+use futures::{Stream, StreamExt as _};
+use tokio::sync::mpsc;
+use tonic::Status;
+
+use crate::{context::Context, workers::exec};
+
+/// How much of the end of stderr is kept. It becomes part of the replicated state.
+const STDERR_BYTES: usize = 1_000;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Error {
+    #[error("{stderr} (exit status {code})")]
+    Failed { code: u32, stderr: String },
+    #[error("its tool was ended by signal {0}")]
+    Killed(i32),
+    #[error("{}", .0.message())]
+    Session(Status),
+    #[error("the leader cannot read the snapshot: {0}")]
+    Input(io::Error),
+    #[error("the database has no such tool")]
+    Unsupported,
+}
+
+impl Error {
+    /// Whether the tool was prevented from finishing, as opposed to failing by itself or not
+    /// existing.
+    pub(super) fn is_interruption(&self) -> bool {
+        !matches!(self, Self::Failed { .. } | Self::Unsupported)
+    }
+}
+
+/// Runs `argv` in the container of the database server `process`, and succeeds if it exits with
+/// status 0. It runs in a session, as with `fleet exec`.
+pub(super) async fn run(
+    context: &Arc<Context>,
+    process: FrontendId,
+    argv: Vec<String>,
+    stdin: impl Stream<Item = io::Result<Bytes>>,
+    stdout: Option<mpsc::Sender<Bytes>>,
+) -> Result<(), Error> {
+    // A session without arguments would run a shell on the input.
+    if argv.is_empty() {
+        return Err(Error::Unsupported);
+    }
+    let command = SessionCommand {
+        argv,
+        ..SessionCommand::default()
+    };
+    // `input` must outlive the session, which ends when the channel is closed.
+    let (input, inputs) = mpsc::channel(1);
+    let (output, outputs) = mpsc::channel(1);
+    let session = exec::run_unrecorded(context, process, command, inputs, output);
+    let session = async { session.await.map_err(Error::Session) };
+    let drained = async { Ok(drain(outputs, stdout).await) };
+    let (exit, (), stderr) = tokio::try_join!(session, feed(stdin, &input), drained)?;
+    match (exit.code, exit.signal) {
+        (0, _) => Ok(()),
+        (code, 0) => Err(Error::Failed { code, stderr }),
+        (_, signal) => Err(Error::Killed(signal)),
+    }
+}
+
+/// Sends EOF only after all input was read, so that the tool cannot succeed with truncated input.
+async fn feed(
+    stdin: impl Stream<Item = io::Result<Bytes>>,
+    input: &mpsc::Sender<Input>,
+) -> Result<(), Error> {
+    let mut stdin = pin!(stdin);
+    while let Some(chunk) = stdin.next().await {
+        let chunk = Input::Data(chunk.map_err(Error::Input)?);
+        if input.send(chunk).await.is_err() {
+            // The tool has exited, and its status has the reason.
+            return Ok(());
+        }
+    }
+    drop(input.send(Input::Eof).await);
+    Ok(())
+}
+
+/// Forwards stdout, and returns the end of stderr as one line.
+async fn drain(mut outputs: mpsc::Receiver<Output>, stdout: Option<mpsc::Sender<Bytes>>) -> String {
+    let mut stderr = Vec::new();
+    while let Some(output) = outputs.recv().await {
+        match (output, &stdout) {
+            (Output::Stdout(chunk), Some(stdout)) => drop(stdout.send(chunk).await),
+            (Output::Stderr(chunk), _) => {
+                stderr.extend_from_slice(&chunk);
+                stderr.drain(..stderr.len().saturating_sub(STDERR_BYTES));
+            }
+            _ => {}
+        }
+    }
+    let text = String::from_utf8_lossy(&stderr);
+    let words = text.split(|c: char| c.is_whitespace() || c.is_control());
+    words
+        .filter(|word| !word.is_empty())
+        .collect::<Vec<_>>()
+        .join(" ")
+}

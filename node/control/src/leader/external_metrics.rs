@@ -1,0 +1,196 @@
+//! The leader reads the external metrics of autoscaled services.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
+
+use fleet_exec::client::{Input, Output};
+use fleet_model::{
+    State,
+    manifest::{MAX_EXTERNAL_VALUE, MetricSource, Run, interpolated, parse_thousandths},
+    process::frontend::Frontend,
+    scaling::{ServiceKey, external_metrics, metric_frontend},
+};
+use fleet_proto::v1::SessionCommand;
+use fleet_trust::WebConnector;
+use tokio::{
+    sync::{mpsc, watch},
+    time::{MissedTickBehavior, interval, sleep, timeout},
+};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::{context::Context, workers::exec};
+
+/// The pause between two readings of a metric.
+const INTERVAL: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Far more than a number needs.
+const MAX_OUTPUT_BYTES: usize = 1024;
+
+/// A value in thousandths, or why there is none. The reason quotes neither the URL nor the output,
+/// which may contain secrets.
+type Reading = Result<u64, String>;
+
+/// The task that reads one metric, and its last result.
+struct Reader {
+    last: watch::Receiver<Option<Reading>>,
+    _task: AbortOnDropHandle<()>,
+}
+
+/// Records the last value of each metric once per second, the rate at which the autoscaler's other
+/// inputs arrive.
+pub(crate) async fn run(context: Arc<Context>) {
+    let mut readers: BTreeMap<ServiceKey, Reader> = BTreeMap::new();
+    let mut leadership = context.consensus.leadership();
+    let mut ticks = interval(Duration::from_secs(1));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        if !leadership.borrow().is_self {
+            readers.clear();
+            if leadership.wait_for(|now| now.is_self).await.is_err() {
+                return;
+            }
+        }
+        let state = context.local_state();
+        let mut previous_readers = std::mem::take(&mut readers);
+        for (key, metric) in external_metrics(&state) {
+            let reader = previous_readers.remove(&key);
+            let reader = reader.unwrap_or_else(|| Reader::start(&context, &key, &metric.source));
+            let last = reader.last.borrow().clone();
+            if let Some(reading) = last {
+                let (observations, now) = (&context.observations, context.now());
+                observations.measure(|signals| signals.record_external(&state, &key, now, reading));
+            }
+            readers.insert(key, reader);
+        }
+    }
+}
+
+impl Reader {
+    fn start(context: &Arc<Context>, key: &ServiceKey, source: &MetricSource) -> Self {
+        let (context, key, source) = (context.clone(), key.clone(), source.clone());
+        let (sender, last) = watch::channel(None);
+        let task = tokio::spawn(async move {
+            for round in 0.. {
+                let reading =
+                    timeout(TIMEOUT, Box::pin(read(&context, &key, &source, round))).await;
+                let too_slow = || format!("no result within {} s", TIMEOUT.as_secs());
+                sender.send_replace(Some(reading.unwrap_or_else(|_| Err(too_slow()))));
+                sleep(INTERVAL).await;
+            }
+        });
+        Self {
+            last,
+            _task: AbortOnDropHandle::new(task),
+        }
+    }
+}
+
+/// `round` counts the readings, so that the healthy frontends take turns.
+async fn read(
+    context: &Arc<Context>,
+    key: &ServiceKey,
+    source: &MetricSource,
+    round: u32,
+) -> Reading {
+    let state = context.local_state();
+    let frontend = metric_frontend(&state, key, round).ok_or("no frontend is healthy")?;
+    let output = match source {
+        MetricSource::Command(command) => {
+            run_command(context, frontend, argv(&state, frontend, command)).await?
+        }
+        MetricSource::Url(path) if path.starts_with('/') => {
+            let address = frontend.observed.address.as_deref().unwrap_or_default();
+            get(&format!("http://{address}{path}")).await?
+        }
+        MetricSource::Url(url) => get(url).await?,
+    };
+    let text = str::from_utf8(&output).ok();
+    text.and_then(parse_thousandths)
+        .ok_or_else(|| format!("the result is not a number from 0 to {MAX_EXTERNAL_VALUE}"))
+}
+
+fn argv(state: &State, frontend: &Frontend, command: &Run) -> Vec<String> {
+    match command {
+        Run::Shell(line) => vec!["/bin/sh".into(), "-c".into(), line.clone()],
+        Run::Argv(words) => {
+            let loaded = state.loaded.get(&frontend.loaded);
+            let value = |name: &str| Some(&**loaded?.variables.get(name)?);
+            words.iter().map(|word| interpolated(word, value)).collect()
+        }
+    }
+}
+
+async fn run_command(
+    context: &Arc<Context>,
+    frontend: &Frontend,
+    argv: Vec<String>,
+) -> Result<Vec<u8>, String> {
+    let command = SessionCommand {
+        argv,
+        ..SessionCommand::default()
+    };
+    let (input, inputs) = mpsc::channel(1);
+    let (output, mut outputs) = mpsc::channel(1);
+    let _ = input.send(Input::Eof).await;
+    let collect = async move {
+        let mut all = Vec::new();
+        while let Some(output) = outputs.recv().await {
+            if let Output::Stdout(bytes) = output {
+                append(&mut all, &bytes)?;
+            }
+        }
+        Ok::<_, String>(all)
+    };
+    let session = exec::run_unrecorded(context, frontend.id, command, inputs, output);
+    let (exit, all) = tokio::join!(session, collect);
+    let all = all?;
+    let name = frontend.name();
+    match exit.map_err(|status| format!("{} (in {name})", status.message()))? {
+        exit if exit.code == 0 => Ok(all),
+        exit => Err(format!(
+            "the command exited with status {} in {name}",
+            exit.code
+        )),
+    }
+}
+
+async fn get(url: &str) -> Result<Vec<u8>, String> {
+    static CLIENT: LazyLock<Result<reqwest::Client, String>> = LazyLock::new(|| {
+        let roots = rustls_native_certs::load_native_certs().certs;
+        let tls = WebConnector::new(roots).map_err(|error| error.to_string())?;
+        let builder = reqwest::Client::builder().tls_backend_preconfigured(tls.config());
+        let builder = builder.redirect(reqwest::redirect::Policy::none());
+        builder.no_proxy().build().map_err(describe)
+    });
+    let client = CLIENT.as_ref()?;
+    let mut response = client.get(url).send().await.map_err(describe)?;
+    if !response.status().is_success() {
+        return Err(format!("the URL returned {}", response.status()));
+    }
+    let mut body = Vec::new();
+    while let Some(bytes) = response.chunk().await.map_err(describe)? {
+        append(&mut body, &bytes)?;
+    }
+    Ok(body)
+}
+
+fn describe(error: reqwest::Error) -> String {
+    let error = error.without_url();
+    let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |e| e.source());
+    let cause = causes.last().map(ToString::to_string).unwrap_or_default();
+    format!("the request failed: {cause}")
+}
+
+fn append(all: &mut Vec<u8>, more: &[u8]) -> Result<(), String> {
+    if all.len() + more.len() > MAX_OUTPUT_BYTES {
+        return Err(format!(
+            "the result is longer than {MAX_OUTPUT_BYTES} bytes"
+        ));
+    }
+    all.extend_from_slice(more);
+    Ok(())
+}

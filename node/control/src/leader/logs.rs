@@ -1,0 +1,159 @@
+//! The leader sends the log settings of all environments to every worker.
+//!
+//! The settings are the retention limits and the collectors. They are sent through the tunnel that
+//! each worker keeps open to this node.
+
+use std::{error::Error as _, sync::Arc, time::Duration};
+
+use fleet_model::{State, app::environment::Environment, app::logs::Collector};
+use fleet_proto::internal::{
+    LogEnvironment, LogForwarder, LogForwarders, LogRetention,
+    log_forwarding_client::LogForwardingClient, node_logs_client::NodeLogsClient,
+};
+use futures::future::join_all;
+use tokio::time::{sleep, timeout};
+use tonic::{Response, Status, transport::Channel};
+
+use crate::{context::Context, context::periodic::RETRY_DELAY, context::tunnels::Connected};
+
+/// A label, not a key. Decryption fails if it differs from the one used for encryption.
+const ENCRYPTION_PURPOSE: &str = "fleet log collector headers";
+
+/// The shortest time between two checks for changed settings. Each check reads all environments.
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
+
+type Settings = (LogRetention, LogForwarders);
+
+pub(crate) async fn run(context: Arc<Context>) {
+    context.while_leader(|| distribute(&context)).await;
+}
+
+async fn distribute(context: &Context) {
+    let (mut states, mut tunnels) = (context.state.clone(), context.workers.connected());
+    let (mut current, mut up_to_date) = (Settings::default(), Connected::new());
+    loop {
+        // Workers delete the logs of unlisted environments, so a quorum must confirm the state.
+        let confirmed = context.quorum_read().await.ok();
+        let Some(state) = confirmed.filter(|state| context.is_own_cluster(state)) else {
+            sleep(RETRY_DELAY).await;
+            continue;
+        };
+        let new = settings(context, &state);
+        if new != current {
+            (current, up_to_date) = (new, Connected::new());
+        }
+        let connected = tunnels.borrow_and_update().clone();
+        up_to_date = update(&connected, &up_to_date, &current).await;
+        sleep(MIN_INTERVAL).await;
+        let changed = |new: &State| !new.environments.ptr_eq(&state.environments);
+        tokio::select! {
+            new = states.wait_for(changed) => if new.is_err() { return },
+            _ = tunnels.changed() => {}
+            () = sleep(RETRY_DELAY), if up_to_date.len() < connected.len() => {}
+        }
+    }
+}
+
+/// Sends the settings to the connected workers that are not in `up_to_date` or have reconnected
+/// since. Returns all workers that have the settings now.
+async fn update(connected: &Connected, up_to_date: &Connected, settings: &Settings) -> Connected {
+    let calls = connected
+        .clone()
+        .into_iter()
+        .map(|(node, tunnel)| async move {
+            if !up_to_date
+                .get(&node)
+                .is_some_and(|t| Arc::ptr_eq(t, &tunnel))
+                && let Err(error) = send(&tunnel, settings.clone()).await
+            {
+                tracing::warn!(%node, error, "cannot send the log settings");
+                return None;
+            }
+            Some((node, tunnel))
+        });
+    join_all(calls).await.into_iter().flatten().collect()
+}
+
+async fn send(channel: &Channel, (retention, forwarders): Settings) -> Result<(), String> {
+    let mut store = NodeLogsClient::new(channel.clone());
+    let mut forwarding = LogForwardingClient::new(channel.clone());
+    let (stored, configured) = tokio::join!(
+        call(RETRY_DELAY, store.set_retention(retention)),
+        call(RETRY_DELAY, forwarding.configure(forwarders)),
+    );
+    stored.and(configured).map(drop)
+}
+
+/// Awaits a call to a worker. The error is a reason that can be shown to the user.
+pub(crate) async fn call<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T, String> {
+    match timeout(limit, Box::pin(call)).await {
+        Ok(Ok(response)) => Ok(response.into_inner()),
+        Ok(Err(status)) if status.source().is_some() => Err("not connected".to_owned()),
+        Ok(Err(status)) => Err(status.message().to_owned()),
+        Err(_) => Err(format!("no response within {} s", limit.as_secs())),
+    }
+}
+
+fn settings(context: &Context, state: &State) -> Settings {
+    let mut forwarders = Vec::new();
+    for environment in state.environments.values() {
+        for (protocol, collector) in environment.settings.logs.collectors() {
+            // Skip a collector whose headers cannot be decrypted. `fleet env logs` reports the
+            // error.
+            let Ok(headers) = decrypt_headers(context, collector) else {
+                continue;
+            };
+            forwarders.push(LogForwarder {
+                environment: Some(to_wire(environment)),
+                protocol: protocol.to_owned(),
+                url: collector.url.to_string(),
+                ca_pem: collector.ca_pem.to_string(),
+                headers,
+                since_unix_ms: collector.since.0,
+            });
+        }
+    }
+    let environments = state.environments.values().map(to_wire).collect();
+    (LogRetention { environments }, LogForwarders { forwarders })
+}
+
+pub(crate) fn to_wire(environment: &Environment) -> LogEnvironment {
+    let logs = &environment.settings.logs;
+    let deleted = logs.deleted_until.iter();
+    LogEnvironment {
+        app: environment.key.app.to_string(),
+        name: environment.key.name.to_string(),
+        created_unix_ms: environment.created.0,
+        keep_seconds: logs.keep.0 / 1_000,
+        size_bytes: logs.size,
+        deleted_until_us: deleted
+            .map(|(release, until)| (release.to_string(), until.0.saturating_mul(1_000)))
+            .collect(),
+    }
+}
+
+pub(crate) fn encrypt_headers(context: &Context, headers: &[String]) -> anyhow::Result<Arc<[u8]>> {
+    if headers.is_empty() {
+        return Ok(Arc::default());
+    }
+    let key = context.cluster_key()?;
+    Ok(key
+        .seal(ENCRYPTION_PURPOSE, headers.join("\n").as_bytes())
+        .into())
+}
+
+/// Fails if the cluster was restored from a backup without the key that encrypted the headers.
+pub(crate) fn decrypt_headers(
+    context: &Context,
+    collector: &Collector,
+) -> anyhow::Result<Vec<String>> {
+    if collector.sealed_headers.is_empty() {
+        return Ok(Vec::new());
+    }
+    let key = context.cluster_key()?;
+    let text = String::from_utf8(key.open(ENCRYPTION_PURPOSE, &collector.sealed_headers)?)?;
+    Ok(text.lines().map(str::to_owned).collect())
+}

@@ -1,0 +1,171 @@
+//! The Prometheus metrics of the control process. docs/reference/metrics.md describes them.
+
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
+
+use fleet_metrics::{Family, Kind, Page, Process};
+use fleet_model::{State, process::frontend::Phase};
+use fleet_raft::Leadership;
+
+use crate::context::Context;
+
+const TERM: Family = Family::new(
+    Kind::Gauge,
+    "fleet_control_raft_term",
+    &[],
+    "current Raft term of this node",
+);
+const LEADER: Family = Family::new(
+    Kind::Gauge,
+    "fleet_control_raft_leader",
+    &[],
+    "1 if this node is the leader, else 0",
+);
+const APPLIED: Family = Family::new(
+    Kind::Gauge,
+    "fleet_control_applied_index",
+    &[],
+    "index of the last log entry that this node has applied",
+);
+const SNAPSHOT: Family = Family::new(
+    Kind::Gauge,
+    "fleet_control_snapshot_index",
+    &[],
+    "last log index in this node's latest snapshot",
+);
+const FSYNCS: Family = Family::new(
+    Kind::Counter,
+    "fleet_control_log_fsyncs_total",
+    &[],
+    "number of times that the log was synced to disk",
+);
+const ROUTE_VERSION: Family = Family::new(
+    Kind::Gauge,
+    "fleet_control_route_generation",
+    &[],
+    "route version in the state of this node",
+);
+const FRONTENDS: Family = Family::new(
+    Kind::Gauge,
+    "fleet_control_frontends",
+    &["state"],
+    "frontends of the cluster by their last reported state, as applied on this node",
+);
+
+const PHASES: [Phase; 9] = [
+    Phase::Assigned,
+    Phase::Fetching,
+    Phase::Starting,
+    Phase::Healthy,
+    Phase::Unhealthy,
+    Phase::Stopping,
+    Phase::Stopped,
+    Phase::Failed,
+    Phase::Lost,
+];
+
+/// The Raft values on the metrics page.
+#[derive(Clone, Debug, Default)]
+struct RaftMetrics {
+    leadership: Leadership,
+    applied: u64,
+    snapshot: Option<u64>,
+    fsyncs: u64,
+}
+
+/// Returns the metrics address of the control process: the port after the metrics port of the
+/// ingress.
+pub(crate) fn address(ingress: SocketAddr) -> SocketAddr {
+    let mut address = ingress;
+    // Never saturates, because the settings reject port 65535 for the ingress's metrics.
+    address.set_port(ingress.port().saturating_add(1));
+    address
+}
+
+/// Serves the metrics until dropped. Returns at once if no address is configured.
+pub(crate) async fn run(context: Arc<Context>) {
+    let Some(ingress) = context.node.settings.metrics_listen else {
+        return;
+    };
+    let process = Process::start();
+    let alarms = context.alarms.clone();
+    let page = move || {
+        let consensus = &context.consensus;
+        let values = RaftMetrics {
+            leadership: consensus.leadership().borrow().clone(),
+            applied: *consensus.applied().borrow(),
+            snapshot: consensus.snapshot_index(),
+            fsyncs: consensus.counters().fsyncs,
+        };
+        page(&values, &context.local_state(), &process)
+    };
+    fleet_metrics::serve(address(ingress), page, move || alarms.details()).await;
+}
+
+fn page(consensus: &RaftMetrics, state: &State, process: &Process) -> String {
+    let mut page = Page::new();
+    page.write_unlabelled(&TERM, consensus.leadership.term);
+    page.write_unlabelled(&LEADER, u64::from(consensus.leadership.is_self));
+    page.write_unlabelled(&APPLIED, consensus.applied);
+    page.write_unlabelled(&SNAPSHOT, consensus.snapshot.unwrap_or_default());
+    page.write_unlabelled(&FSYNCS, consensus.fsyncs);
+    page.write_unlabelled(&ROUTE_VERSION, state.route_version);
+    let mut counts = BTreeMap::from(PHASES.map(|phase| (phase, 0_u64)));
+    for frontend in state.frontends.values() {
+        *counts.entry(frontend.observed.phase).or_insert(0) += 1;
+    }
+    let mut frontends = page.family(&FRONTENDS);
+    for (phase, count) in counts {
+        frontends.add(&[&phase.to_string()], count);
+    }
+    process.write(&mut page);
+    page.into_text()
+}
+
+#[cfg(test)]
+mod tests {
+    use fleet_metrics::PROCESS;
+
+    use super::*;
+
+    /// The metrics of the control process, without those that every process has.
+    const CONTROL: [Family; 7] = [
+        TERM,
+        LEADER,
+        APPLIED,
+        SNAPSHOT,
+        FSYNCS,
+        ROUTE_VERSION,
+        FRONTENDS,
+    ];
+
+    #[test]
+    fn every_family_is_shown_and_documented() {
+        let text = page(
+            &RaftMetrics::default(),
+            &State::default(),
+            &Process::start(),
+        );
+        let read = fleet_metrics::read(&text).unwrap();
+        let path = "../../docs/reference/metrics.md";
+        let manual = std::fs::read_to_string(path).unwrap();
+        let expected =
+            fleet_metrics::replace_docs_table(&manual, "## Control metrics", &read).unwrap();
+        match std::env::var_os("UPDATE_DOCS") {
+            Some(_) => std::fs::write(path, expected).unwrap(),
+            None => assert!(
+                manual == expected,
+                "{path} is outdated: run this test with UPDATE_DOCS=1"
+            ),
+        }
+        let families = CONTROL.iter().chain(&PROCESS);
+        let mut names: Vec<_> = families.map(|family| family.name).collect();
+        names.sort_unstable();
+        assert_eq!(read.keys().collect::<Vec<_>>(), names);
+        let states = read[FRONTENDS.name].samples.len();
+        assert_eq!(
+            states,
+            PHASES.len(),
+            "states without frontends are listed too"
+        );
+    }
+}

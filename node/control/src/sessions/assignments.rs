@@ -1,0 +1,329 @@
+//! Derives the assignments of a worker from the state.
+
+mod job;
+mod links;
+pub(crate) mod resource;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use fleet_images::ImageConfig;
+use fleet_model::{
+    State,
+    build::Build,
+    build::image::Image,
+    cluster::node::{Node, Role},
+    data::resource::Process,
+    ids::{Digest, FrontendId, LoadedKey, NodeId, ServiceName},
+    manifest::{Manifest, Service, Timings, Variables},
+    process::assignment::{
+        Artefact, AssignedImage, Assignment, CheckKind, Desired, HealthCheck, RepeatedCheck,
+    },
+    process::frontend::{self, Frontend},
+    process::job::Job,
+    route,
+    rules::{link, mounts},
+    state::dependencies::Dependencies,
+};
+use fleet_proto::internal::{AssignmentDelta, FullAssignments, worker_order::Order};
+use fleet_wire::Wire as _;
+use imbl::OrdSet;
+
+use self::links::SentLinks;
+
+/// What was last sent to a worker for each of its assignments. An assignment is sent again only
+/// when its instruction or its links change.
+#[derive(Debug, Default)]
+pub(crate) struct SentAssignments {
+    instructions: BTreeMap<FrontendId, Instruction>,
+    links: SentLinks,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Instruction {
+    /// Sends a job to the worker without permission to start it.
+    Prepare,
+    Run,
+    Stop,
+}
+
+impl Instruction {
+    fn for_frontend(frontend: &Frontend) -> Self {
+        match frontend.desired {
+            frontend::Desired::Stop => Self::Stop,
+            // `Withdrawn` only removes a frontend from the route table, so the frontend keeps
+            // running.
+            frontend::Desired::Run | frontend::Desired::Withdrawn { .. } => Self::Run,
+        }
+    }
+
+    fn for_job(job: &Job) -> Self {
+        match (&job.stop_reason, job.started) {
+            (Some(_), _) => Self::Stop,
+            (None, Some(_)) => Self::Run,
+            (None, None) => Self::Prepare,
+        }
+    }
+
+    fn for_resource(process: &Process) -> Self {
+        match process.stop_reason {
+            Some(_) => Self::Stop,
+            None => Self::Run,
+        }
+    }
+
+    fn desired(self) -> Desired {
+        match self {
+            Self::Prepare | Self::Run => Desired::Run,
+            Self::Stop => Desired::Stop,
+        }
+    }
+}
+
+impl SentAssignments {
+    /// Returns all assignments of `node`, for the first message after its worker has connected.
+    pub(crate) fn full(state: &State, node: NodeId) -> (Self, Order) {
+        let mut sent = Self::default();
+        let assignments = sent.update(state, node).upserts;
+        (sent, Order::Full(FullAssignments { assignments }))
+    }
+
+    /// Returns the changes since the last message to the worker, if there are any.
+    pub(crate) fn delta(&mut self, state: &State, node: NodeId) -> Option<Order> {
+        let delta = self.update(state, node);
+        let has_changes = !delta.upserts.is_empty() || !delta.removals.is_empty();
+        has_changes.then_some(Order::Delta(delta))
+    }
+
+    fn update(&mut self, state: &State, node: NodeId) -> AssignmentDelta {
+        let before = std::mem::replace(&mut self.instructions, instructions(state, node));
+        let (current, changed_links) = (&self.instructions, self.links.update(state, node));
+        let is_changed =
+            |id: &&FrontendId| before.get(id) != current.get(id) || changed_links.contains(id);
+        let encode = |id: &FrontendId| {
+            let mut assignment = assignment(state, *id)?;
+            assignment.links.extend(self.links.of(state, *id));
+            Some(Bytes::from(assignment.encode()))
+        };
+        let removed = before.keys().filter(|id| !current.contains_key(*id));
+        AssignmentDelta {
+            upserts: current
+                .keys()
+                .filter(is_changed)
+                .filter_map(encode)
+                .collect(),
+            removals: removed.map(|id| id.0).collect(),
+        }
+    }
+}
+
+fn instructions(state: &State, node: NodeId) -> BTreeMap<FrontendId, Instruction> {
+    let frontends = state.frontends_on(node);
+    let frontends = frontends.map(|f| (f.id, Instruction::for_frontend(f)));
+    let jobs = state.jobs.active_on(node);
+    let jobs = jobs.map(|job| (job.id, Instruction::for_job(job)));
+    let resources = state.resources_on(node);
+    let resources = resources.map(|(_, process)| (process.id, Instruction::for_resource(process)));
+    frontends.chain(jobs).chain(resources).collect()
+}
+
+fn assignment(state: &State, id: FrontendId) -> Option<Assignment> {
+    if let Some((resource, process)) = state.resource_process(id) {
+        return resource::assignment(state, resource, process);
+    }
+    let Some(frontend) = state.frontends.get(&id) else {
+        return job::assignment(state, state.jobs.get(id)?);
+    };
+    let (key, service) = (&frontend.loaded, &frontend.service);
+    let loaded = state.loaded.get(key)?;
+    let build = state.builds.get(&loaded.build)?;
+    let mut base = service_assignment(
+        state,
+        key,
+        build,
+        &loaded.manifest,
+        &loaded.variables,
+        service,
+    )?;
+    let (manifest, node) = (&loaded.manifest, frontend.node);
+    base.mounts = mounts::resolve(state, &key.environment, manifest, service, node);
+    if let Some(environment) = state.environments.get(&key.environment) {
+        base.limits = loaded.limits(service, &environment.settings).into();
+    }
+    Some(Assignment {
+        id,
+        release_name: loaded.name.clone(),
+        // The number of the frontend within its service. `incarnation` counts the frontends that
+        // have had that number.
+        slot: frontend.slot,
+        incarnation: u32::try_from(frontend.incarnation).unwrap_or(u32::MAX),
+        desired: Instruction::for_frontend(frontend).desired(),
+        ..base
+    })
+}
+
+/// Returns the part of an assignment that all frontends of a service share. The caller sets the id.
+fn service_assignment(
+    state: &State,
+    key: &LoadedKey,
+    build: &Build,
+    manifest: &Manifest,
+    variables: &Variables,
+    name: &ServiceName,
+) -> Option<Assignment> {
+    let service = manifest.services.get(name)?;
+    let image = build.image_of(name);
+    let artefact = artefact(state, &build.digest, build.size, &build.replicas);
+    let assigned = |image| assigned_image(state, build, image);
+    let environment = state.environments.get(&key.environment);
+    let mut process_variables = manifest.variables_of(name, variables);
+    process_variables.extend(link::variables(build, manifest, name, variables));
+    let resources = Dependencies {
+        environment: &key.environment,
+        manifest,
+        variables,
+    };
+    process_variables.extend(resources.variables(state, name, build.has_own_network(name)));
+    Some(Assignment {
+        app: key.environment.app.to_string(),
+        environment: key.environment.name.to_string(),
+        environment_created_unix_ms: environment.map_or(0, |environment| environment.created.0),
+        release_id: key.release.to_string(),
+        service: name.to_string(),
+        command: service.command.clone(),
+        variables: process_variables,
+        wants_port: service.port.is_some(),
+        health: image
+            .and_then(|image| image_health_check(service, image))
+            .unwrap_or_else(|| health_check(service)),
+        termination_grace: service.termination_grace.into(),
+        limits: service.limits.into(),
+        gpus: service.requests.gpus.unwrap_or(0),
+        build_id: build.id.to_string(),
+        build_description: build.message.clone(),
+        init_step: service.init_step.clone(),
+        post_start: service.lifecycle.post_start.clone(),
+        pre_stop: service.lifecycle.pre_stop.clone(),
+        liveness: service.liveness.as_ref().map(|check| RepeatedCheck {
+            port: service.extra_port_number(check.port.as_ref()),
+            tls: service.checks_with_tls(check.port.as_ref()),
+            ..repeated_check(Some(&check.path), check.timings)
+        }),
+        startup: service.startup.as_ref().map(|check| RepeatedCheck {
+            port: service.extra_port_number(check.port.as_ref()),
+            tls: service.checks_with_tls(check.port.as_ref()),
+            ..repeated_check(check.path.as_ref(), check.timings)
+        }),
+        agent: service.agent,
+        singleton: service.singleton,
+        image: image.map(assigned),
+        init_image: build.init_image_of(name).map(assigned),
+        manifest_port: service.port.as_ref().map(|port| port.number),
+        ports: service.extra_ports(),
+        directory: service
+            .runtime
+            .directory
+            .clone()
+            .filter(|_| image.is_none())
+            .unwrap_or_default(),
+        init: service.init,
+        check_host: environment
+            .filter(|_| service.public())
+            .map(|environment| route::public_host(state, environment, name, service))
+            .unwrap_or_default(),
+        security: service.runtime.security.clone(),
+        privileged: service.runtime.privileged,
+        ..Assignment::new(FrontendId(0), artefact)
+    })
+}
+
+/// Describes an artefact and where to download it: all control nodes, starting with `replicas`,
+/// which are known to have it. The others may have copied it by the time the worker asks.
+pub(crate) fn artefact(
+    state: &State,
+    digest: &Digest,
+    size: u64,
+    replicas: &OrdSet<NodeId>,
+) -> Artefact {
+    let mut nodes: Vec<&Node> = state.nodes_with(Role::Control).collect();
+    nodes.sort_by_key(|node| !replicas.contains(&node.id));
+    Artefact {
+        digest: digest.clone(),
+        size_bytes: size,
+        replicas: nodes.iter().map(|node| node.address.clone()).collect(),
+    }
+}
+
+fn assigned_image(state: &State, build: &Build, image: &Image) -> AssignedImage {
+    let layers = image.layers.iter().filter_map(|layer| build.layer(layer));
+    AssignedImage {
+        config: image.config.clone(),
+        layers: layers
+            .map(|layer| artefact(state, &layer.digest, layer.size, &layer.replicas))
+            .collect(),
+    }
+}
+
+/// Returns the HEALTHCHECK of the image, unless the manifest has its own check.
+fn image_health_check(service: &Service, image: &Image) -> Option<HealthCheck> {
+    if service.runtime.overrides_healthcheck {
+        return None;
+    }
+    let check = ImageConfig::parse(image.config.as_bytes())
+        .ok()?
+        .healthcheck?;
+    // Docker marks a container unhealthy after this time without a successful check.
+    let unhealthy_after = check
+        .interval
+        .saturating_mul(check.retries)
+        .saturating_add(check.start_period);
+    Some(HealthCheck {
+        kind: CheckKind::Command,
+        path: String::new(),
+        port: None,
+        tls: false,
+        interval: check.interval,
+        timeout: check.timeout,
+        start_deadline: unhealthy_after.max(service.health.start_deadline.into()),
+        argv: check.argv,
+        retries: check.retries,
+    })
+}
+
+fn health_check(service: &Service) -> HealthCheck {
+    let health = &service.health;
+    let (kind, path) = match (health.port.as_ref().or(service.port.as_ref()), &health.path) {
+        // Without a port, the process counts as healthy after it has run for a moment.
+        (None, _) => (CheckKind::Uptime, None),
+        (Some(_), _) if health.grpc => (CheckKind::Grpc, None),
+        (Some(_), Some(path)) => (CheckKind::Http, Some(path)),
+        (Some(_), None) => (CheckKind::Tcp, None),
+    };
+    HealthCheck {
+        kind,
+        path: path.cloned().unwrap_or_default(),
+        port: service.extra_port_number(health.port.as_ref()),
+        tls: service.checks_with_tls(health.port.as_ref()),
+        interval: health.interval.into(),
+        timeout: health.timeout.into(),
+        start_deadline: health.start_deadline.into(),
+        ..HealthCheck::default()
+    }
+}
+
+fn repeated_check(path: Option<&String>, timings: Timings) -> RepeatedCheck {
+    RepeatedCheck {
+        kind: path.map_or(CheckKind::Tcp, |_| CheckKind::Http),
+        path: path.cloned().unwrap_or_default(),
+        port: None,
+        tls: false,
+        grace: timings.grace.into(),
+        interval: timings.interval.into(),
+        timeout: timings.timeout.into(),
+        success_threshold: timings.success_threshold,
+        failure_threshold: timings.failure_threshold,
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -1,0 +1,245 @@
+//! Derives the route table of the ingress from the state.
+//!
+//! The wire format calls the version of the table its `generation`.
+
+use bytes::Bytes;
+use fleet_model::{
+    State,
+    ids::{EnvironmentKey, FrontendId},
+    network::Network,
+    port::{Protocol, TransportPort},
+    route,
+    traffic::access::Limit,
+};
+use fleet_proto::internal::{
+    Admitted, Backend, BalancerRoute, EnvironmentName, EnvironmentRoutes, HostRoute, ReleasePool,
+    RouteDelta, RouteLimit, RouteSettings, RouteTable, backend, ingress_order::Routes,
+};
+use prost::Message as _;
+use ring::hmac;
+use sha2::{Digest as _, Sha256};
+
+use crate::{certificates::KeyDecryptor, context::route_failures::listen_port};
+
+pub(crate) fn full(state: &State, decryptor: &KeyDecryptor) -> RouteTable {
+    let environments = state.environments.keys();
+    RouteTable {
+        generation: state.route_version,
+        environments: environments.filter_map(|key| routes(state, key)).collect(),
+        tls: Some(decryptor.full(state)),
+    }
+}
+
+/// Returns whether the route version and digest that an ingress reports are those of `table`.
+pub(crate) fn is_current(table: &RouteTable, version: u64, digest: &[u8]) -> bool {
+    version == table.generation && Sha256::digest(table.encode_to_vec()).as_slice() == digest
+}
+
+/// Returns the changes since version `base` of the route table, if there are any.
+pub(crate) fn delta(state: &State, base: u64, decryptor: &KeyDecryptor) -> Option<Routes> {
+    if state.route_version == base {
+        return None;
+    }
+    let changed = state
+        .route_changes
+        .iter()
+        .filter(|(_, version)| **version > base)
+        .map(|(key, _)| key);
+    let (mut upsert, mut remove) = (Vec::new(), Vec::new());
+    for key in changed {
+        match routes(state, key) {
+            Some(routes) => upsert.push(routes),
+            None => remove.push(name(key)),
+        }
+    }
+    Some(Routes::Delta(RouteDelta {
+        base_generation: base,
+        generation: state.route_version,
+        upsert,
+        remove,
+        tls: decryptor.delta(state, base),
+    }))
+}
+
+/// Returns the release that a host routes to, or an empty string if it routes to both the old and
+/// the new release during a promotion.
+fn release_of(target: &route::Target) -> String {
+    target
+        .release
+        .as_ref()
+        .map(ToString::to_string)
+        .unwrap_or_default()
+}
+
+fn routes(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
+    let environment = state.environments.get(key)?;
+    let route::EnvironmentRoutes {
+        environment: _,
+        maintenance,
+        allowed_networks,
+        request_limits,
+        certificate,
+        redirect,
+        hosts,
+        backends,
+        options,
+        balancers,
+    } = route::environment(state, key)?;
+    let hosts = hosts.into_iter().map(|(host, target)| HostRoute {
+        host,
+        release: release_of(&target),
+        service: target.service.to_string(),
+    });
+    let pools = backends.into_iter().map(|(target, backends)| {
+        let options = options.get(&target).cloned().unwrap_or_default();
+        ReleasePool {
+            release: release_of(&target),
+            service: target.service.to_string(),
+            backends: backends.into_iter().map(backend).collect(),
+            response_timeout_ms: options
+                .timeout
+                .map_or(0, |timeout| u32::try_from(timeout.0).unwrap_or(u32::MAX)),
+            drain_ms: Some(u32::try_from(options.drain.0).unwrap_or(u32::MAX)),
+            streams_requests: options.streams_requests,
+            sticky_key: match options.sticky {
+                true => sticky_key(state, key, &target),
+                false => Bytes::new(),
+            },
+            // The client networks that each whitelist allows.
+            admitted: options.whitelists.iter().map(|one| networks(one)).collect(),
+        }
+    });
+    let active = environment.active.as_ref();
+    Some(EnvironmentRoutes {
+        app: key.app.to_string(),
+        environment: key.name.to_string(),
+        active_release: active.map(ToString::to_string).unwrap_or_default(),
+        maintenance,
+        hosts: hosts.collect(),
+        pools: pools.collect(),
+        settings: Some(RouteSettings::default()),
+        certificate,
+        redirect,
+        admitted: allowed_networks.as_deref().map(networks),
+        requests: limit(request_limits.all),
+        address_requests: limit(request_limits.per_address),
+        body_bytes: request_limits.max_body_bytes.unwrap_or_default(),
+        balancers: balancers.into_iter().map(balancer).collect(),
+    })
+}
+
+fn balancer((port, route): (TransportPort, route::BalancerRoute)) -> BalancerRoute {
+    let protocol = match port.protocol {
+        Protocol::Tcp => backend::Protocol::Tcp,
+        Protocol::Udp => backend::Protocol::Udp,
+    };
+    let backend = |(id, address): (FrontendId, String)| Backend {
+        frontend_id: id.0,
+        address,
+        protocol: protocol.into(),
+    };
+    BalancerRoute {
+        name: route.name.to_string(),
+        port: Some(listen_port(port)),
+        pool: Some(ReleasePool {
+            backends: route.backends.into_iter().map(backend).collect(),
+            drain_ms: Some(u32::try_from(route.drain.0).unwrap_or(u32::MAX)),
+            admitted: route.whitelists.iter().map(|one| networks(one)).collect(),
+            ..ReleasePool::default()
+        }),
+    }
+}
+
+/// Adapts routes to an ingress of version 0.1.0, which would reject all routes if one backend had a
+/// protocol that it does not know. That version ignores balancers, so they need no change.
+pub(crate) fn without_tls_backends(mut routes: Routes) -> Routes {
+    let environments = match &mut routes {
+        Routes::Full(table) => &mut table.environments,
+        Routes::Delta(delta) => &mut delta.upsert,
+    };
+    for pool in environments.iter_mut().flat_map(|routes| &mut routes.pools) {
+        let plain = [backend::Protocol::Http1, backend::Protocol::Http2];
+        pool.backends
+            .retain(|backend| plain.contains(&backend.protocol()));
+    }
+    routes
+}
+
+fn networks(networks: &[Network]) -> Admitted {
+    Admitted {
+        networks: networks.iter().map(ToString::to_string).collect(),
+    }
+}
+
+/// Returns `None` if no limit is set.
+fn limit(limit: Limit) -> Option<RouteLimit> {
+    (limit != Limit::default()).then(|| RouteLimit {
+        in_flight: limit.in_flight.unwrap_or_default(),
+        per_second: limit.rate.map_or(0, |rate| rate.per_second),
+        burst: limit.rate.map_or(0, |rate| rate.burst),
+    })
+}
+
+fn backend((id, backend): (FrontendId, route::Backend)) -> Backend {
+    let protocol = match (backend.http2, backend.tls) {
+        (false, false) => backend::Protocol::Http1,
+        (false, true) => backend::Protocol::Http1Tls,
+        (true, false) => backend::Protocol::Http2,
+        (true, true) => backend::Protocol::Http2Tls,
+    };
+    Backend {
+        frontend_id: id.0,
+        address: backend.address,
+        protocol: protocol.into(),
+    }
+}
+
+/// Derives the key that signs the sticky cookies of a service. It comes from the hash of the
+/// operator's API token, has no other use, and is the same on every leader and across promotions.
+fn sticky_key(state: &State, key: &EnvironmentKey, target: &route::Target) -> Bytes {
+    // Only clusters in tests have no operator token. They use the cluster id instead.
+    let secret = state.trust.operator.as_ref();
+    let secret = secret.map_or(state.cluster.id.as_str(), |digest| digest.as_str());
+    let secret = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
+    let EnvironmentKey { app, name } = key;
+    let purpose = format!("ingress: sticky cookie of {app}/{name}/{}", target.service);
+    Bytes::copy_from_slice(hmac::sign(&secret, purpose.as_bytes()).as_ref())
+}
+
+fn name(key: &EnvironmentKey) -> EnvironmentName {
+    EnvironmentName {
+        app: key.app.to_string(),
+        environment: key.name.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use backend::Protocol::{Http1, Http1Tls, Http2, Http2Tls};
+
+    use super::*;
+
+    fn table(protocols: &[backend::Protocol]) -> Routes {
+        let backend = |protocol: &backend::Protocol| Backend {
+            protocol: (*protocol).into(),
+            ..Backend::default()
+        };
+        let pool = ReleasePool {
+            backends: protocols.iter().map(backend).collect(),
+            ..ReleasePool::default()
+        };
+        Routes::Full(RouteTable {
+            environments: vec![EnvironmentRoutes {
+                pools: vec![pool],
+                ..EnvironmentRoutes::default()
+            }],
+            ..RouteTable::default()
+        })
+    }
+
+    #[test]
+    fn an_old_ingress_gets_only_the_protocols_that_it_knows() {
+        let all = table(&[Http1Tls, Http1, Http2Tls, Http2]);
+        assert_eq!(without_tls_backends(all), table(&[Http1, Http2]));
+    }
+}

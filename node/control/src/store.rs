@@ -1,0 +1,5 @@
+//! The replicated state as bytes: in the Raft log, in Raft snapshots and in backups.
+
+pub mod backup;
+pub mod codec;
+pub mod state_machine;

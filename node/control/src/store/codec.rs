@@ -1,0 +1,148 @@
+//! Encodes commands for the Raft log, their results for the proposer, and the state for snapshots.
+//!
+//! The model's types define the fields. This module adds the envelopes with their versions.
+
+mod state;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use fleet_model::{
+    Command, Entry, Outcome, Rejection, Time, cluster::format::FormatLevel, ids::RequestId,
+    state::RequestFingerprint,
+};
+use fleet_wire::Wire;
+
+pub use self::state::{hash, read_state, write_state};
+pub(crate) use self::state::{read_delimited, write_delimited};
+
+const RESULT_VERSION: u32 = 1;
+
+/// The bytes are not in a format that this version of fleet reads.
+#[derive(Debug, thiserror::Error)]
+pub enum DecodeError {
+    #[error(transparent)]
+    Wire(#[from] fleet_wire::Error),
+    #[error("{what} has version {found}, this fleet reads version {known}")]
+    Version {
+        what: &'static str,
+        found: u32,
+        known: u32,
+    },
+    #[error("record {record} of the state is out of order")]
+    Order { record: u64 },
+    #[error("the state is truncated after {records} records")]
+    Truncated { records: u64 },
+    #[error("failed reading the state")]
+    Read(#[from] std::io::Error),
+}
+
+/// The version, which is the first field of every envelope. It is checked before the other fields
+/// are decoded, because those of a newer version may not decode.
+#[derive(Wire)]
+struct Versioned {
+    #[wire(1)]
+    version: u32,
+}
+
+#[derive(Wire)]
+struct CommandEnvelope {
+    /// The lowest format level that has this command.
+    #[wire(1)]
+    version: FormatLevel,
+    /// `None` for a command that the cluster issues itself.
+    #[wire(2)]
+    request: Option<RequestId>,
+    /// Who issued the command, as events show it.
+    #[wire(3)]
+    actor: Arc<str>,
+    /// A hash of the API request, to detect a reused request id. Ignored at format level 1.
+    #[wire(4)]
+    fingerprint: Option<RequestFingerprint>,
+    #[wire(flatten)]
+    command: Command,
+}
+
+#[derive(Wire)]
+struct ResultEnvelope {
+    #[wire(1)]
+    version: u32,
+    #[wire(2)]
+    result: Result<Outcome, Rejection>,
+}
+
+/// Returns the payload of the log entry for a command.
+#[must_use]
+pub fn encode_command(request: Option<&RequestId>, actor: &str, command: &Command) -> Bytes {
+    encode_request(request, None, actor, command)
+}
+
+/// [`encode_command`] with the fingerprint of the API request.
+#[must_use]
+pub fn encode_request(
+    request: Option<&RequestId>,
+    fingerprint: Option<RequestFingerprint>,
+    actor: &str,
+    command: &Command,
+) -> Bytes {
+    let envelope = CommandEnvelope {
+        version: command.format_level(),
+        request: request.cloned(),
+        actor: actor.into(),
+        fingerprint,
+        command: command.clone(),
+    };
+    envelope.encode().into()
+}
+
+/// Decodes the log entry at `index`, which the leader accepted at `time_ms`.
+pub fn decode_command(
+    payload: &[u8],
+    index: u64,
+    time_ms: u64,
+) -> Result<(Entry, Option<RequestFingerprint>), DecodeError> {
+    check_format_level("a command", payload)?;
+    let envelope = CommandEnvelope::decode(payload)?;
+    let entry = Entry {
+        index,
+        time: Time(time_ms),
+        request: envelope.request,
+        actor: envelope.actor,
+        command: envelope.command,
+    };
+    Ok((entry, envelope.fingerprint))
+}
+
+/// Encodes the result of a command.
+#[must_use]
+pub fn encode_result(result: &Result<Outcome, Rejection>) -> Bytes {
+    let envelope = ResultEnvelope {
+        version: RESULT_VERSION,
+        result: result.clone(),
+    };
+    envelope.encode().into()
+}
+
+/// Decodes the result of a command.
+pub fn decode_result(bytes: &[u8]) -> Result<Result<Outcome, Rejection>, DecodeError> {
+    match Versioned::decode(bytes)?.version {
+        RESULT_VERSION => Ok(ResultEnvelope::decode(bytes)?.result),
+        found => Err(DecodeError::Version {
+            what: "a result",
+            found,
+            known: RESULT_VERSION,
+        }),
+    }
+}
+
+/// Fails unless this build supports the format level in the first field of `message`.
+fn check_format_level(what: &'static str, message: &[u8]) -> Result<(), DecodeError> {
+    let found = Versioned::decode(message)?.version;
+    if FormatLevel(found).is_supported() {
+        return Ok(());
+    }
+    let known = FormatLevel::LATEST.0;
+    Err(DecodeError::Version { what, found, known })
+}

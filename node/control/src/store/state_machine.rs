@@ -1,0 +1,119 @@
+//! Implements Raft's [`StateMachine`] with `fleet_model`: decodes entries, applies them and encodes
+//! the results.
+//!
+//! A batch of committed entries is applied to a working copy and published once, so readers never
+//! see a partly applied entry.
+
+mod publisher;
+
+use std::io::{self, Read, Write};
+
+use bytes::Bytes;
+use fleet_model::{Rejection, State, Time, command::Code};
+use fleet_raft::{ApplyError, Committed, RestoreError, SnapshotView, StateMachine};
+use tokio::sync::watch;
+
+use crate::store::codec::{self, DecodeError};
+
+#[derive(Debug)]
+pub struct ReplicatedState {
+    /// The working copy. Readers get clones, which cost O(1).
+    state: State,
+    publisher: publisher::Publisher,
+}
+
+impl ReplicatedState {
+    /// Returns an empty state machine and a receiver of its latest state. A clone of that state is
+    /// a consistent snapshot.
+    #[must_use]
+    pub fn new() -> (Self, watch::Receiver<State>) {
+        Self::from_state(State::genesis())
+    }
+
+    /// Returns a state machine that continues from `state`.
+    #[must_use]
+    pub fn from_state(state: State) -> (Self, watch::Receiver<State>) {
+        let (publisher, receiver) = publisher::Publisher::new(state.clone());
+        (Self { state, publisher }, receiver)
+    }
+
+    /// From now on, a burst of commits wakes the tasks that watch the state only once. Must be
+    /// called in a Tokio runtime.
+    pub fn limit_wakeups(&mut self) {
+        self.publisher.limit_wakeups();
+    }
+
+    fn publish(&self) {
+        self.publisher.publish(self.state.clone());
+    }
+
+    fn apply_one(&mut self, committed: &Committed<'_>) -> Result<Bytes, ApplyError> {
+        let Committed {
+            index,
+            term: _,
+            time_ms,
+            payload,
+        } = *committed;
+        let result = match codec::decode_command(payload, index, time_ms) {
+            Ok((entry, fingerprint)) => self.state.apply_request(entry, fingerprint),
+            // A known command with an invalid value is rejected in the same way by every node.
+            // Stopping here would let one bad request stop the whole cluster.
+            Err(DecodeError::Wire(error)) if error.is_invalid_value() => {
+                tracing::error!(
+                    index,
+                    error = &error as &dyn std::error::Error,
+                    "a committed command cannot be read and has no effect"
+                );
+                self.state.index = index;
+                self.state.now = self.state.now.max(Time(time_ms));
+                Err(unreadable(&error))
+            }
+            Err(error) => {
+                let reason = error.to_string();
+                return Err(ApplyError { index, reason });
+            }
+        };
+        Ok(codec::encode_result(&result))
+    }
+}
+
+fn unreadable(error: &fleet_wire::Error) -> Rejection {
+    Rejection::new(
+        Code::InvalidValue,
+        format!("the version of fleet on the control nodes cannot read this command: {error}"),
+    )
+    .hint("use a fleet of the same version as the cluster: fleet version")
+}
+
+impl StateMachine for ReplicatedState {
+    fn apply(&mut self, entries: &[Committed<'_>]) -> Result<Vec<Bytes>, ApplyError> {
+        let results = entries.iter().map(|entry| self.apply_one(entry)).collect();
+        self.publish();
+        results
+    }
+
+    fn view(&self) -> Box<dyn SnapshotView> {
+        Box::new(View(self.state.clone()))
+    }
+
+    fn restore(&mut self, body: &mut dyn Read) -> Result<(), RestoreError> {
+        self.state = codec::read_state(body).map_err(|error| match error {
+            DecodeError::Read(error) => RestoreError::Read(error),
+            error => RestoreError::Invalid(error.to_string()),
+        })?;
+        self.publish();
+        Ok(())
+    }
+}
+
+/// An immutable snapshot.
+struct View(State);
+
+impl SnapshotView for View {
+    fn write(&self, out: &mut dyn Write) -> io::Result<()> {
+        codec::write_state(&self.0, out)
+    }
+}
+
+#[cfg(test)]
+mod tests;

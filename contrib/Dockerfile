@@ -1,4 +1,4 @@
-# A node in a container. Build it from the packages; docs/reference/operating.md shows how to run it.
+# A node in a container. Build it from the packages; docs/reference/install.md shows how to run it.
 #
 #     ./dev package && docker build -t fleetd -f contrib/Dockerfile .
 ARG BASE=debian:12-slim

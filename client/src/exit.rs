@@ -1,6 +1,6 @@
 //! Exit codes.
 
-/// The result of a command. Scripts rely on the numbers (docs/reference/deploying.md).
+/// The result of a command. Scripts rely on the numbers (docs/reference/client.md).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
     Done,

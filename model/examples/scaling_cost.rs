@@ -7,8 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use fleet_model::{
     Command, Entry, State, Time,
-    app::autoscaling::Limits,
-    app::environment::LoadedStatus,
+    app::{autoscaling::Limits, environment::LoadedStatus},
     cluster::node::Role,
     command::{NewBuild, Registration},
     ids::{

@@ -181,11 +181,12 @@ pub enum BuildStatus {
     Running,
     #[wire(2)]
     Complete,
-    #[wire(3)]
+    #[wire(3, unhashed)]
     Failed { reason: String },
 }
 
 /// The failure reason of a build whose artefact has no replica. The next upload restores the build.
+/// Stored reasons are compared with this text, so it cannot be reworded.
 pub const LOST_ARTEFACT: &str = "no copy of its artefact is left: upload the same content again";
 
 /// The number of replicas that a build needs to become AVAILABLE, so that it survives the loss of

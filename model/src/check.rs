@@ -8,15 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     State,
-    app::environment::LoadedStatus,
-    app::rollout::Phase,
-    app::timer::KEPT_SKIPPED,
-    build::git::MAX_BRANCHES,
-    build::{BuildStatus, STEP_ATTEMPTS, STEPS_PER_NODE},
+    app::{environment::LoadedStatus, rollout::Phase, timer::KEPT_SKIPPED},
+    build::{BuildStatus, STEP_ATTEMPTS, STEPS_PER_NODE, git::MAX_BRANCHES},
     builtin::{ALLOW_ALL, SELF_SIGNED},
     ids::{FrontendId, LoadedKey, NodeId},
-    process::frontend::Desired,
-    process::job,
+    process::{frontend::Desired, job},
     rules::timers,
     traffic::access::{MAX_RULES, MAX_WHITELISTS, Whitelist},
     traffic::certificate::acme::{MAX_ACCOUNTS, MAX_CONCURRENT_ORDERS, ORDERS_PER_WINDOW},

@@ -26,13 +26,9 @@ use imbl::{OrdMap, OrdSet};
 pub use self::group::Group;
 use crate::{
     Outcome, Rejection, Time,
-    app::App,
     app::environment::{Environment, Loaded},
-    app::release::Release,
-    app::rollout::Rollout,
-    app::timer::Timers,
-    build::Build,
-    build::git::Repository,
+    app::{App, release::Release, rollout::Rollout, timer::Timers},
+    build::{Build, git::Repository},
     builtin::{ALLOW_ALL, SELF_SIGNED},
     cluster::backup::Backups,
     cluster::balance::Balance,
@@ -43,18 +39,16 @@ use crate::{
     cluster::ssh::SshKey,
     cluster::trust::Trust,
     data::resource::{Resource, ResourceKey},
-    data::restore::Restore,
     data::snapshot::{self, Snapshot},
-    data::volume::Volume,
+    data::{restore::Restore, volume::Volume},
     ids::{
         AppName, BuildId, EnvironmentKey, FrontendId, LoadedKey, NodeId, ReleaseId, RequestId,
         RestoreId, ServiceName, SnapshotId, VolumeId,
     },
     process::frontend::{Desired, Frontend},
     process::job::Jobs,
-    traffic::access::Whitelist,
-    traffic::certificate::acme::Account,
     traffic::certificate::{Certificate, Tls},
+    traffic::{access::Whitelist, certificate::acme::Account},
 };
 
 /// The replicated state. All maps are ordered and persistent: iteration order is the same on every

@@ -5,6 +5,7 @@
 use fleet_model::{
     Command, Detail, Rejection,
     app::release::{Outcome, Status},
+    cluster::format::FormatLevel,
     command::{Code, VariableChange},
     ids::ReleaseId,
     rules::reference,
@@ -257,6 +258,18 @@ fn a_release_that_failed_at_format_level_1_is_not_the_base_after_an_upgrade() {
     shop.0.checked.raise_format_level(shop.0.now);
     assert_eq!(shop.status(&bad), Status::Ended(Outcome::Failed));
     assert_eq!(shop.next_release_content(), "aaaa111 Z=1");
+}
+
+#[test]
+fn raising_the_level_from_2_to_3_changes_no_release() {
+    let mut shop = Shop(Fleet::at_format_level_1(2, &[("web", web())]));
+    shop.deploy("bbbb222");
+    shop.fail_rollout();
+    // Only the step from level 1 may record this failure.
+    shop.0.checked.state.format = FormatLevel::V2;
+    let before = shop.0.checked.state.releases.clone();
+    shop.0.checked.raise_format_level(shop.0.now);
+    assert_eq!(shop.0.checked.state.releases, before);
 }
 
 #[test]

@@ -3,9 +3,8 @@
 
 use fleet_model::{
     Command, Time,
-    cluster::backup::Schedule,
-    cluster::format::FormatLevel,
     cluster::node::{Lease, Role},
+    cluster::{backup::Schedule, format::FormatLevel},
     command::{BackupResult, NewToken, TrustChange},
     plan::clock::{Adjustment, TOLERANCE, adjustment, follower_time, needs_level_2},
     process::frontend::Phase,

@@ -11,8 +11,7 @@ use fleet_model::{
     command::NewBuild,
     ids::{BuildId, NodeId},
     plan::plan,
-    rules::copies,
-    rules::retention::Retention,
+    rules::{copies, retention::Retention},
 };
 
 use crate::{

@@ -1,8 +1,15 @@
-//! Which app an event belongs to. Format level 1 does not record it.
+//! What an event records at each format level.
 
-use fleet_model::{Command, Time, cluster::format::FormatLevel, ids::AppName};
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::common::CheckedState;
+use fleet_model::{
+    Command, Time,
+    cluster::event::{Event, TYPES},
+    cluster::format::FormatLevel,
+    ids::AppName,
+};
+
+use crate::common::{CheckedState, Fleet, prod, web};
 
 #[test]
 fn events_record_their_app_from_format_level_2() {
@@ -30,4 +37,58 @@ fn events_record_their_app_from_format_level_2() {
             assert_eq!(event.app_name(), expected, "{event:?}");
         }
     }
+}
+
+/// Returns the event of a deploy whose frontends do not start, and the ids of the two releases.
+fn failed_deploy(level: FormatLevel) -> (Event, [String; 2]) {
+    let services = [("web", web())];
+    let mut fleet = Fleet::at_format_level_1(2, &services);
+    fleet.checked.state.format = level;
+    fleet.promote("bbbb222", &services);
+    fleet.fail_to_start();
+    let state = &fleet.checked.state;
+    let mut events = state.events.values();
+    let event = events.find(|event| event.message.starts_with("Rolled back"));
+    let rollout = &state.rollouts[&prod()];
+    let releases =
+        [&rollout.incoming, &rollout.outgoing].map(|id| id.as_ref().unwrap().to_string());
+    (event.unwrap().clone(), releases)
+}
+
+#[test]
+fn events_have_a_type_and_fields_from_format_level_3() {
+    let (event, [new, old]) = failed_deploy(FormatLevel::V3);
+    assert_eq!(event.type_name, "deploy.rolled_back");
+    assert_eq!(
+        (&event.fields["release"], &event.fields["to"]),
+        (&new, &old)
+    );
+    assert!(
+        event
+            .message
+            .ends_with(&format!(": {}", event.fields["reason"]))
+    );
+
+    // Fleet 0.2.0 would drop them, and then refuse a backup because of its hash.
+    let (event, _) = failed_deploy(FormatLevel::V2);
+    assert!(event.type_name.is_empty() && event.fields.is_empty());
+}
+
+#[test]
+fn the_manual_lists_every_type_with_its_kind_and_fields() {
+    let mut listed = BTreeMap::new();
+    for row in include_str!("../../docs/reference/events.md").lines() {
+        let cells: Vec<_> = row.split('|').map(str::trim).collect();
+        if let ["", name, kind, fields, _, ""] = cells[..]
+            && name.starts_with('`')
+        {
+            let fields = BTreeSet::from_iter(fields.split('`').skip(1).step_by(2));
+            listed.insert(name.trim_matches('`'), (kind, fields));
+        }
+    }
+    for (name, kind, fields) in TYPES {
+        let expected = (kind.as_str(), fields.iter().copied().collect());
+        assert_eq!(listed.remove(name), Some(expected), "{name}");
+    }
+    assert_eq!(listed, BTreeMap::new(), "types that no longer exist");
 }

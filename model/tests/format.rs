@@ -2,9 +2,8 @@
 
 use fleet_model::{
     Command, Rejection, Time,
-    cluster::format::{self, FormatLevel},
-    command::Code,
-    command::format::{check_join, raise},
+    cluster::format::FormatLevel,
+    command::{Code, format},
     ids::NodeId,
 };
 
@@ -25,7 +24,7 @@ fn two_nodes() -> CheckedState {
 fn raise(cluster: &CheckedState, reported: &[u32]) -> Result<Command, Rejection> {
     let levels = reported.iter().copied().map(FormatLevel::reported);
     let supported = (1..).map(NodeId).zip(levels).collect();
-    raise(&cluster.state, FormatLevel::V2, &supported)
+    format::raise(&cluster.state, FormatLevel::V2, &supported)
 }
 
 #[test]
@@ -55,7 +54,7 @@ fn a_node_that_joins_after_the_check_prevents_the_change() {
 #[test]
 fn the_level_never_decreases_and_excludes_older_nodes() {
     let mut cluster = two_nodes();
-    assert!(check_join(&cluster.state, FormatLevel::V1).is_ok());
+    assert!(format::check_join(&cluster.state, FormatLevel::V1).is_ok());
     for level in [FormatLevel::V2, FormatLevel::V2, FormatLevel::V1] {
         let confirmed = [1, 2].map(NodeId).into();
         let command = Command::RaiseFormatLevel { level, confirmed };
@@ -64,6 +63,6 @@ fn the_level_never_decreases_and_excludes_older_nodes() {
         // The log index of the first of these commands.
         assert_eq!(cluster.state.format_since, 3);
     }
-    assert!(check_join(&cluster.state, FormatLevel::V1).is_err());
-    assert!(check_join(&cluster.state, FormatLevel::V2).is_ok());
+    assert!(format::check_join(&cluster.state, FormatLevel::V1).is_err());
+    assert!(format::check_join(&cluster.state, FormatLevel::V2).is_ok());
 }

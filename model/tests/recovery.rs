@@ -3,8 +3,7 @@
 use fleet_model::{
     Command, Time,
     build::BuildStatus,
-    cluster::backup::Schedule,
-    cluster::node::Role,
+    cluster::{backup::Schedule, node::Role},
     command::{BackupResult, ClusterRecovery, ClusterRestore, Code, RECOVERY_ID_GAP, Report},
     ids::{FrontendId, NodeId},
     plan::{Observations, plan},

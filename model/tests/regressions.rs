@@ -4,8 +4,7 @@
 
 use fleet_model::{
     Command, Time,
-    app::environment::LoadedStatus,
-    app::rollout,
+    app::{environment::LoadedStatus, rollout},
     cluster::node::Lease,
     command::{Advance, EnvironmentOptions, Report},
     ids::{FrontendId, NodeId},

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use fleet_model::{
     Command, Detail, Rejection,
     app::rollout,
-    build::image::{self, CONTAINERS_CAPABILITY, Image},
+    build::image::{CONTAINERS_CAPABILITY, Image},
     cluster::node::{Capability, Facts},
     command::{Code, JobCommand, NewBuild, Report, ResourceCommand, VariableChange},
     data::resource::{Resource, ResourceKey, ResourceName},
@@ -20,9 +20,8 @@ use fleet_model::{
     process::assignment::{PORTS_CAPABILITY, VOLUMES_CAPABILITY},
     process::frontend::{Exit, Phase},
     process::job::{JOBS_CAPABILITY, JobOptions, JobSpec, Origin},
-    rules::images::{BuildInput, BuildOptions, Selection, SourceTree},
-    state::dependencies::Dependencies,
-    state::resource_status::Status,
+    rules::images::{self, BuildInput, BuildOptions, Selection, SourceTree},
+    state::{dependencies::Dependencies, resource_status::Status},
 };
 
 use crate::common::{Fleet, app, build_of, count, digest, environment, manifest, prod, service};
@@ -131,7 +130,7 @@ impl Shop {
             tree: &NoFiles,
             options: &BuildOptions::default(),
         };
-        fleet_model::rules::images::select(&self.fleet.checked.state, &input)
+        images::select(&self.fleet.checked.state, &input)
     }
 
     /// Creates a build whose images are already pulled, and a release of it.

@@ -21,7 +21,7 @@ pub enum ClusterVerb {
     /// Create a cluster on this machine from a backup
     #[command(
         after_help = "The cluster gets a new id and this machine a new node id; the old \
-                            nodes are not members. See docs/reference/operating.md."
+                            nodes are not members. See docs/reference/backups.md."
     )]
     Restore {
         file: PathBuf,
@@ -32,7 +32,7 @@ pub enum ClusterVerb {
     /// Recover the cluster from this node after losing the majority
     #[command(
         after_help = "Refused while a quorum responds. Changes that only the lost nodes had received \
-                            are lost. See docs/reference/operating.md."
+                            are lost. See docs/reference/backups.md."
     )]
     Recover {
         /// The node whose data is kept

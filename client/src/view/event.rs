@@ -1,3 +1,5 @@
+use std::collections::BTreeMap;
+
 use fleet_proto::v1::Event;
 use serde::Serialize;
 
@@ -12,6 +14,9 @@ pub(crate) struct EventView {
     ordinal: u32,
     at: Time,
     kind: String,
+    r#type: String,
+    subject: String,
+    fields: BTreeMap<String, String>,
     actor: String,
     text: String,
     app: String,
@@ -28,6 +33,9 @@ impl From<&Event> for EventView {
             ordinal: event.ordinal,
             at: Time(event.at),
             kind: event.kind.clone(),
+            r#type: event.r#type.clone(),
+            subject: event.subject.clone(),
+            fields: event.fields.clone().into_iter().collect(),
             actor: event.actor.clone(),
             text: event.text.clone(),
             app: event.app.clone(),

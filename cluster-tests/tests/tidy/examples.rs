@@ -92,8 +92,23 @@ fn cycles_between_subjects_are_reported() {
 fn style_violations_are_reported() {
     expect(
         style::long_files,
-        &[("x/src/a.rs", &"fn f() {}\n".repeat(501))],
-        &[("x/src/b.rs", &"fn f() {}\n".repeat(500))],
+        &[
+            ("x/src/a.rs", &"fn f() {}\n".repeat(501)),
+            (
+                "x/src/c.rs",
+                &format!(
+                    "const A: u8 = 1;\nfn f() {{\n{}}}",
+                    "    g();\n".repeat(500)
+                ),
+            ),
+        ],
+        &[
+            ("x/src/b.rs", &"fn f() {}\n".repeat(500)),
+            (
+                "x/src/d.rs",
+                &format!("pub enum E {{\n{}}}", "    V,\n".repeat(600)),
+            ),
+        ],
     );
     expect(style::mod_rs_files, &[("x/src/a/mod.rs", "")], &[]);
     expect(

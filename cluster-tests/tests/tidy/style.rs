@@ -18,10 +18,25 @@ const HARNESS: &str = "/harness.rs";
 pub(crate) fn long_files(workspace: &Workspace) -> Vec<Violation> {
     let files = workspace.files.iter();
     files
-        .map(|file| (file, file.text.lines().count()))
+        .map(|file| (file, lines_outside_tables(&file.text)))
         .filter(|(_, lines)| *lines > MAX_LINES)
         .map(|(file, lines)| Violation::new(&file.path, format!("has {lines} lines")))
         .collect()
+}
+
+/// Leaves out the enums and constants at the top level of a formatted file, because a table is
+/// easier to read in one piece.
+fn lines_outside_tables(text: &str) -> usize {
+    let mut in_table = false;
+    let counts = |line: &&str| {
+        if !line.is_empty() && !line.starts_with(' ') {
+            let mut words = line.split(' ').skip_while(|word| word.starts_with("pub"));
+            let is_function = line.contains("const fn ");
+            in_table = matches!(words.next(), Some("enum" | "const" | "static")) && !is_function;
+        }
+        !(in_table && line.starts_with(' '))
+    };
+    text.lines().filter(counts).count()
 }
 
 pub(crate) fn mod_rs_files(workspace: &Workspace) -> Vec<Violation> {

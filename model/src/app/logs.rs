@@ -1,4 +1,4 @@
-//! Log settings of an environment (docs/reference/deploying.md).
+//! Log settings of an environment (docs/reference/logs.md).
 
 use std::{ops::RangeInclusive, sync::Arc};
 

@@ -150,11 +150,11 @@ pub enum Phase {
         until: Time,
     },
     /// The outgoing release is being restored.
-    #[wire(8)]
+    #[wire(8, unhashed)]
     Reverting { reason: String },
     #[wire(4)]
     Complete { route_version: u64 },
-    #[wire(5)]
+    #[wire(5, unhashed)]
     Failed { reason: String },
 }
 

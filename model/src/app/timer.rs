@@ -1,4 +1,4 @@
-//! Timers: commands of the active release that run on a schedule (docs/reference/deploying.md).
+//! Timers: commands of the active release that run on a schedule (docs/reference/jobs.md).
 //!
 //! One log entry both advances the [cursor](TimerState::cursor) of a timer and creates its jobs, so
 //! a scheduled time runs once regardless of leader changes.
@@ -30,6 +30,6 @@ pub struct TimerState {
 pub struct Skipped {
     #[wire(1)]
     pub scheduled: Time,
-    #[wire(2)]
+    #[wire(2, unhashed)]
     pub reason: String,
 }

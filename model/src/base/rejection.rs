@@ -15,13 +15,13 @@ pub struct Rejection {
     #[wire(1)]
     pub code: Code,
     /// One sentence without a full stop.
-    #[wire(2)]
+    #[wire(2, unhashed)]
     pub message: String,
     /// The remedy, usually a command to type.
-    #[wire(3)]
+    #[wire(3, unhashed)]
     pub hint: Option<String>,
     /// Similar names, or all matches of an ambiguous reference.
-    #[wire(4)]
+    #[wire(4, unhashed)]
     pub candidates: Vec<String>,
 }
 

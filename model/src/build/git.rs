@@ -1,4 +1,5 @@
-//! Push to deploy: the branches of an app and the environments that track them (docs/reference/deploying.md).
+//! Push to deploy: the branches of an app and the environments that track them
+//! (docs/reference/git.md).
 //!
 //! Nothing here refers to a node or a time, so neither a restore from a backup nor a correction of
 //! the clock needs to adjust this state.
@@ -140,7 +141,7 @@ pub enum Attempt {
     Loading(ReleaseId),
     #[wire(3)]
     Deploying(RolloutId),
-    #[wire(4)]
+    #[wire(4, unhashed)]
     Refused(String),
 }
 

@@ -1,9 +1,12 @@
 //! Events: the history of changes, with their actors and reasons.
 
-use std::sync::Arc;
+mod types;
+
+use std::{collections::BTreeMap, fmt::Display, sync::Arc};
 
 use fleet_wire::Wire;
 
+pub use self::types::*;
 use crate::{
     Time,
     ids::{AppName, EnvironmentKey},
@@ -35,8 +38,31 @@ pub struct Event {
     /// The affected object, such as a release, frontend or node.
     #[wire(7)]
     pub subject: String,
-    #[wire(8)]
+    #[wire(8, unhashed)]
     pub message: String,
+    /// One of [`TYPES`], or a type of a newer version. Empty below format level 3.
+    #[wire(10)]
+    pub type_name: String,
+    /// Not hashed, so that a type can get another field without a new format level.
+    #[wire(11, unhashed)]
+    pub fields: BTreeMap<String, String>,
+}
+
+/// What happened. Each type of event has a function that returns one.
+#[derive(Clone, Debug)]
+pub(crate) struct Description {
+    pub(crate) kind: Kind,
+    pub(crate) type_name: &'static str,
+    pub(crate) fields: Vec<(&'static str, String)>,
+    pub(crate) message: String,
+}
+
+impl Description {
+    /// Puts `subject` in front of the message.
+    pub(crate) fn after(self, subject: impl Display) -> Self {
+        let message = format!("{subject} {}", self.message);
+        Self { message, ..self }
+    }
 }
 
 impl Event {

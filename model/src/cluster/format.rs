@@ -3,12 +3,10 @@
 //!
 //! A replica that skips a command or drops a field diverges. So a command is proposed only when the
 //! cluster has reached its level, and the level is raised only when every control node supports it
-//! (docs/guides/upgrading.md).
+//! (docs/formats.md).
 //!
 //! Level 1 is the format of fleet 0.1.0. At that level, commands must have exactly the same results
 //! as in that version.
-
-pub(crate) mod v1_messages;
 
 use std::fmt;
 
@@ -23,8 +21,10 @@ impl FormatLevel {
     pub const V1: Self = Self(1);
     /// fleet 0.2.0.
     pub const V2: Self = Self(2);
+    /// fleet 0.3.0.
+    pub const V3: Self = Self(3);
     /// The highest level that this build supports.
-    pub const LATEST: Self = Self::V2;
+    pub const LATEST: Self = Self::V3;
 
     /// The level that a node reported. Version 0.1.0 reports none, which arrives as 0.
     #[must_use]

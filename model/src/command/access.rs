@@ -7,7 +7,7 @@ use fleet_wire::{Wire, with};
 use super::{Code, Detail, Rejection, settings};
 use crate::{
     State,
-    cluster::event::Kind,
+    cluster::{event, event::Description},
     ids::EnvironmentKey,
     network::Network,
     rules::reference,
@@ -120,7 +120,7 @@ fn create(state: &mut State, name: &Arc<str>, actor: &Arc<str>) -> Result<Detail
     };
     state.whitelists.insert(name.clone(), whitelist);
     let message = format!("whitelist {name} created");
-    state.record(Kind::Whitelist, actor, None, &**name, message);
+    state.record(actor, None, &**name, event::whitelist::created(message));
     Ok(Detail::Done)
 }
 
@@ -140,7 +140,7 @@ fn destroy(state: &mut State, name: &str, actor: &Arc<str>) -> Result<Detail, Re
     }
     state.whitelists.remove(name);
     let message = format!("whitelist {name} destroyed");
-    state.record(Kind::Whitelist, actor, None, name, message);
+    state.record(actor, None, name, event::whitelist::destroyed(message));
     Ok(Detail::Done)
 }
 
@@ -168,12 +168,9 @@ fn allow(
         )));
     }
     whitelist.rules.insert(network);
-    publish_change(
-        state,
-        name,
-        format!("whitelist {name} allows {network}"),
-        actor,
-    );
+    let message = format!("whitelist {name} allows {network}");
+    let event = event::whitelist::allowed(network, message);
+    publish_change(state, name, event, actor);
     Ok(Detail::Done)
 }
 
@@ -201,7 +198,8 @@ fn revoke(
         Some(rule) => format!("whitelist {name} has no rule {network} any more; {rule} allows it"),
         None => format!("whitelist {name} does not allow {network} any more"),
     };
-    publish_change(state, name, message, actor);
+    let event = event::whitelist::revoked(network, message);
+    publish_change(state, name, event, actor);
     Ok(Detail::Done)
 }
 
@@ -234,13 +232,13 @@ fn check_exists(state: &State, name: &str) -> Result<(), Rejection> {
 }
 
 /// Updates the routes of the environments that use a whitelist, and records the event.
-fn publish_change(state: &mut State, name: &str, message: String, actor: &Arc<str>) {
+fn publish_change(state: &mut State, name: &str, event: Description, actor: &Arc<str>) {
     let environments: Vec<EnvironmentKey> =
         state.environments_with_whitelist(name).cloned().collect();
     for key in &environments {
         state.reroute(key);
     }
-    state.record(Kind::Whitelist, actor, None, name, message);
+    state.record(actor, None, name, event);
 }
 
 pub(super) fn choose(
@@ -277,7 +275,8 @@ fn limit(
     if let Some(bytes) = limits.max_body_bytes {
         parts += &format!(", bodies up to {bytes} bytes");
     }
-    settings::record(state, key, parts, actor);
+    let event = event::environment::setting_changed("request limits", parts);
+    settings::record(state, key, event, actor);
     Ok(Detail::Done)
 }
 

@@ -7,8 +7,7 @@ use super::{
 };
 use crate::{
     State,
-    app::release::Outcome,
-    app::rollout::Phase,
+    app::{release::Outcome, rollout::Phase},
     ids::{EnvironmentKey, RolloutId},
     rollout::warm_up,
 };

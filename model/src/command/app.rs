@@ -16,7 +16,7 @@ use crate::{
     State,
     app::App,
     builtin::DEFAULT_ENVIRONMENT,
-    cluster::event::Kind,
+    cluster::event,
     ids::{AppName, EnvironmentKey, EnvironmentName},
     rules::reference::{self, unknown_app},
 };
@@ -45,13 +45,8 @@ pub(super) fn create(state: &mut State, name: &str, actor: &Arc<str>) -> Result<
         name: default_environment,
     };
     new_environment(state, key);
-    state.record_for_app(
-        Kind::App,
-        actor,
-        &name,
-        name.as_str(),
-        format!("app {name} created"),
-    );
+    let event = event::app::created(format!("app {name} created"));
+    state.record_for_app(actor, &name, name.as_str(), event);
     Ok(Detail::Done)
 }
 
@@ -105,7 +100,7 @@ pub(super) fn delete(
         environment::unload_all(state, key, actor);
     }
     let message = format!("app {name} is being deleted");
-    state.record_for_app(Kind::App, actor, name, name.as_str(), message);
+    state.record_for_app(actor, name, name.as_str(), event::app::deleting(message));
     Ok(Detail::Done)
 }
 
@@ -117,13 +112,8 @@ fn remove(state: &mut State, name: &AppName, actor: &Arc<str>) {
     state.repositories.remove(name);
     state.remove_builds_of(name);
     state.apps.remove(name);
-    state.record_for_app(
-        Kind::App,
-        actor,
-        name,
-        name.as_str(),
-        format!("app {name} deleted"),
-    );
+    let event = event::app::deleted(format!("app {name} deleted"));
+    state.record_for_app(actor, name, name.as_str(), event);
 }
 
 /// Sets or clears the protection of an app against deletion.
@@ -141,7 +131,8 @@ pub(super) fn lock(
     app.locked = on;
     app.revision = index;
     let message = format!("app {name} {}", if on { "locked" } else { "unlocked" });
-    state.record_for_app(Kind::App, actor, name, name.as_str(), message);
+    let event = event::app::lock_changed(on, message);
+    state.record_for_app(actor, name, name.as_str(), event);
     Ok(Detail::Done)
 }
 
@@ -158,7 +149,8 @@ pub(super) fn set_default_environment(
         app.revision = index;
     }
     let message = format!("{name} is the default environment of {app}");
-    state.record_for_app(Kind::App, actor, app, app.as_str(), message);
+    let event = event::app::default_environment_changed(name, message);
+    state.record_for_app(actor, app, app.as_str(), event);
     Ok(Detail::Done)
 }
 
@@ -183,11 +175,8 @@ pub(super) fn remove_environment(
         return Ok(Detail::Done);
     }
     environment::forget(state, key);
-    settings::record(
-        state,
-        key,
-        format!("environment {} is gone", key.name),
-        &system_actor(),
-    );
+    let message = format!("environment {} is gone", key.name);
+    let event = event::environment::destroyed(message);
+    settings::record(state, key, event, &system_actor());
     Ok(Detail::Done)
 }

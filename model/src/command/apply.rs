@@ -54,9 +54,6 @@ impl State {
             drop(before);
         }
         self.prepend_events(earlier_events);
-        // Rejections are cached in the replicated state, so their wording must match the cluster's
-        // stored format, which may be that of an older version.
-        let response = response.map_err(|rejection| self.stored_rejection(rejection));
         if let Some(request) = request {
             self.cache_response(request, fingerprint, &response);
         }

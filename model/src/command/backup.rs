@@ -8,8 +8,7 @@ use super::{Code, Detail, Rejection, checks::find_node, system_actor};
 use crate::{
     State, Time,
     cluster::backup::{Attempt, BackupFile, MAX_INTERVAL, MAX_KEPT, MIN_INTERVAL, Schedule},
-    cluster::event::Kind,
-    cluster::format::FormatLevel,
+    cluster::{event, format::FormatLevel},
     ids::NodeId,
 };
 
@@ -56,7 +55,8 @@ pub(super) fn schedule(
     // The first backup runs immediately, so that the operator sees whether it works.
     state.backups.last = None;
     trim(state);
-    state.record(Kind::Cluster, actor, None, "backup", message);
+    let event = event::backup::schedule_changed(message);
+    state.record(actor, None, "backup", event);
     Ok(Detail::Done)
 }
 
@@ -105,14 +105,18 @@ pub(super) fn record(
         return Err(Rejection::stale("the schedule of backups"));
     }
     let name = find_node(state, node)?.name.clone();
-    let (message, failure) = match result {
+    let (event, failure) = match result {
         BackupResult::Taken {
             index,
             path,
             bytes,
             hash,
         } => {
-            let message = format!("backup of index {index} taken on node {name}: {path}");
+            let event = event::backup::taken(
+                &name,
+                &path,
+                format!("backup of index {index} taken on node {name}: {path}"),
+            );
             state.backups.retained.push(BackupFile {
                 index,
                 at,
@@ -121,16 +125,20 @@ pub(super) fn record(
                 bytes,
                 hash,
             });
-            (message, None)
+            (event, None)
         }
         BackupResult::Failed { reason } => (
-            format!("backup failed on node {name}: {reason}"),
+            event::backup::failed(
+                &name,
+                &reason,
+                format!("backup failed on node {name}: {reason}"),
+            ),
             Some(reason),
         ),
     };
     state.backups.last = Some(Attempt { at, node, failure });
     trim(state);
-    state.record(Kind::Cluster, &system_actor(), None, "backup", message);
+    state.record(&system_actor(), None, "backup", event);
     Ok(Detail::Done)
 }
 

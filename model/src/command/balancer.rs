@@ -13,7 +13,7 @@ use fleet_wire::Wire;
 use super::{Code, Detail, Rejection, settings, status::touch};
 use crate::{
     State,
-    cluster::event::Kind,
+    cluster::event,
     ids::EnvironmentKey,
     port::{Protocol, TransportPort},
     rules::reference,
@@ -65,7 +65,8 @@ pub(super) fn assign_ports(state: &mut State, key: &EnvironmentKey) -> Result<()
             number = substitute(state, port, &requested)?;
             let message =
                 format!("port {port} is used by {user}; its balancer listens on {number}");
-            state.record_system(Kind::Environment, key, "balancers", message);
+            let event = event::balancer::port_substituted(port, number, message);
+            state.record_system(key, "balancers", event);
         }
         set_port(state, key, port, number);
     }
@@ -130,7 +131,8 @@ pub(super) fn move_port(
     touch(state, &key);
     state.reroute(&key);
     let message = format!("the balancer on port {from} moved to {to}");
-    settings::record(state, &key, message, actor);
+    let event = event::balancer::port_moved(from, to, message);
+    settings::record(state, &key, event, actor);
     Ok(Detail::Done)
 }
 

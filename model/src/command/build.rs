@@ -12,9 +12,8 @@ use super::{
 use crate::{
     State, Time,
     app::environment::{LoadedStatus, MAX_FRONTENDS},
-    build::image::BuildImage,
-    build::{Blob, Build, BuildStatus, BuildStep, LOST_ARTEFACT},
-    cluster::event::Kind,
+    build::{Blob, Build, BuildStatus, BuildStep, LOST_ARTEFACT, image::BuildImage},
+    cluster::{event, event::Description},
     ids::{AppName, BuildId, Digest, EnvironmentKey, EnvironmentName, NodeId},
     manifest::{Manifest, Scale},
     rules::{copies, reference},
@@ -98,7 +97,8 @@ pub(super) fn create(
         revision: state.index,
     };
     let message = format!("release {} created from {} bytes", build.name, build.size);
-    state.record_for_app(Kind::Build, actor, &build.app, new.name.clone(), message);
+    let event = event::build::created(&build.id, message);
+    state.record_for_app(actor, &build.app, new.name.clone(), event);
     let digest = build.digest.clone();
     state.builds.insert(id.clone(), build);
     complete(state, &id);
@@ -185,19 +185,19 @@ pub(super) fn complete(state: &mut State, id: &BuildId) {
         && build.step.is_none()
         && build.copies() >= copies::required_replicas(state)
     {
-        let message = format!("release {} is available", build.name);
-        change(state, id, message, |build, _| {
+        let event = event::build::available(id, format!("release {} is available", build.name));
+        change(state, id, event, |build, _| {
             build.status = BuildStatus::Complete;
         });
     }
 }
 
 /// Applies `edit`, which also gets the current time, updates the build's revision, and records
-/// `message` as an event.
+/// `event`.
 pub(super) fn change(
     state: &mut State,
     id: &BuildId,
-    message: String,
+    event: Description,
     edit: impl FnOnce(&mut Build, Time),
 ) {
     let Some(build) = state.builds.get_mut(id) else {
@@ -207,7 +207,7 @@ pub(super) fn change(
     build.updated = state.now;
     build.revision = state.index;
     let (app, name) = (build.app.clone(), build.name.clone());
-    state.record_for_app(Kind::Build, &system_actor(), &app, name, message);
+    state.record_for_app(&system_actor(), &app, name, event);
 }
 
 pub(super) fn mark_failed(build: &mut Build, reason: &str) {
@@ -321,13 +321,9 @@ pub(super) fn destroy(
     for release in unloadable {
         state.releases.remove(&release);
     }
-    state.record_for_app(
-        Kind::Build,
-        actor,
-        &build.app,
-        build.name.clone(),
-        format!("release {} destroyed", build.name),
-    );
+    let message = format!("release {} destroyed", build.name);
+    let event = event::build::destroyed(&build.id, message);
+    state.record_for_app(actor, &build.app, build.name.clone(), event);
     Ok(Detail::Build {
         id: build.id,
         name: build.name,
@@ -337,28 +333,29 @@ pub(super) fn destroy(
 
 fn refuse_if_loaded(state: &State, build: &Build) -> Result<(), Rejection> {
     let mut users = state.loaded.iter().filter(|(_, l)| l.build == build.id);
-    let mut active = users.clone().filter(|_| state.has_format_level_2());
-    let active = active.find(|(_, loaded)| loaded.status == LoadedStatus::Active);
+    let active = users
+        .clone()
+        .find(|(_, loaded)| loaded.status == LoadedStatus::Active);
     let Some((key, loaded)) = active.or_else(|| users.next()) else {
         return Ok(());
     };
     let (app, name) = (&build.app, &key.environment.name);
     let (what, hint) = match loaded.status {
-        LoadedStatus::Active if state.has_format_level_2() => (
+        LoadedStatus::Active => (
             "active",
             format!("deploy or activate another release first: fleet deploy -e {name} -a {app}"),
         ),
-        LoadedStatus::Unloading if state.has_format_level_2() => (
+        LoadedStatus::Unloading => (
             "being unloaded",
             "try again when its frontends have stopped".to_owned(),
         ),
         _ => {
-            let release = reference::unambiguous_reference(state, loaded);
+            let release = &loaded.release;
             let unload = format!("fleet env {name} unload {release} -a {app}");
             ("loaded", format!("unload it first: {unload}"))
         }
     };
-    let label = state.stored_label(&key.release, &build.name);
+    let label = state.release_label(&key.release);
     let message = format!("release {label} is {what} in environment {name}");
     Err(Rejection::new(Code::InUse, message).hint(hint))
 }

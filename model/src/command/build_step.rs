@@ -11,6 +11,7 @@ use crate::{
     State,
     build::image::{BUILDER_CAPABILITY, BuildImage, Image},
     build::{Blob, Build, BuildStep, STEP_ATTEMPTS, STEPS_PER_NODE},
+    cluster::event,
     cluster::node::{Lease, Role},
     ids::{BuildId, Digest, NodeId},
 };
@@ -97,7 +98,8 @@ pub(super) fn assign(
         "build step of {} runs on {}{retry_reason}",
         build.name, worker.name
     );
-    change(state, id, message, |build, now| {
+    let event = event::build::started(id, &worker.name, message);
+    change(state, id, event, |build, now| {
         build.builder = build.needs(BUILDER_CAPABILITY).then_some(node);
         build.step = Some(BuildStep {
             node: Some(node),
@@ -119,7 +121,8 @@ pub(super) fn fail(
         return Err(stale(build));
     }
     let message = format!("build of {} failed: {reason}", build.name);
-    change(state, id, message, |build, _| mark_failed(build, reason));
+    let event = event::build::failed(id, reason, message);
+    change(state, id, event, |build, _| mark_failed(build, reason));
     super::base::discard_build(state, id);
     Ok(Detail::Done)
 }
@@ -150,28 +153,34 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
             }
         }
     }
-    let message = match &end {
+    let event = match &end {
         BuildStepResult::Images => {
             let bytes = layers
                 .iter()
                 .fold(0_u64, |sum, (_, size)| sum.saturating_add(*size));
-            format!(
-                "images of {} are ready (new layers: {}, {bytes} bytes)",
-                build.name,
-                layers.len()
+            event::build::finished(
+                &id,
+                format!(
+                    "images of {} are ready (new layers: {}, {bytes} bytes)",
+                    build.name,
+                    layers.len()
+                ),
             )
         }
-        BuildStepResult::Artefact { size, .. } => {
-            format!("build step of {} ended, with {size} bytes", build.name)
-        }
-        BuildStepResult::Failed { reason, .. } => {
-            format!("build of {} failed: {reason}", build.name)
-        }
+        BuildStepResult::Artefact { size, .. } => event::build::finished(
+            &id,
+            format!("build step of {} ended, with {size} bytes", build.name),
+        ),
+        BuildStepResult::Failed { reason, .. } => event::build::failed(
+            &id,
+            reason,
+            format!("build of {} failed: {reason}", build.name),
+        ),
     };
     if matches!(end, BuildStepResult::Failed { .. }) {
         super::base::discard_build(state, &id);
     }
-    change(state, &id, message, |build, _| {
+    change(state, &id, event, |build, _| {
         build.log = log.map(|(digest, size)| Blob {
             digest,
             size,

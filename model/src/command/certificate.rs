@@ -13,7 +13,7 @@ use super::{AcmeChange, Code, Detail, Rejection, settings, system_actor};
 use crate::{
     State, Time,
     builtin::SELF_SIGNED,
-    cluster::event::Kind,
+    cluster::event,
     ids::EnvironmentKey,
     rules::reference,
     traffic::certificate::{
@@ -143,7 +143,8 @@ fn add(state: &mut State, new: NewCertificate, actor: &Arc<str>) -> Result<Detai
     if is_first_issue {
         reroute_environments_using(state, &name);
     }
-    state.record(Kind::Certificate, actor, None, &*name, message);
+    let event = event::certificate::added(days, message);
+    state.record(actor, None, &*name, event);
     Ok(Detail::Done)
 }
 
@@ -311,7 +312,7 @@ fn remove(state: &mut State, name: &str, actor: &Arc<str>) -> Result<Detail, Rej
     state.certificates.remove(name);
     bump_route_version(state);
     let message = format!("certificate {name} removed");
-    state.record(Kind::Certificate, actor, None, name, message);
+    state.record(actor, None, name, event::certificate::removed(message));
     Ok(Detail::Done)
 }
 
@@ -402,7 +403,8 @@ fn warn(
             environments.join(", ")
         ),
     };
-    state.record(Kind::Certificate, &system_actor(), None, name, message);
+    let event = event::certificate::expiring(message);
+    state.record(&system_actor(), None, name, event);
     Ok(Detail::Done)
 }
 

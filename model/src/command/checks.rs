@@ -3,9 +3,7 @@
 use super::{Code, Rejection};
 use crate::{
     State,
-    app::App,
-    app::environment::Environment,
-    app::rollout::Phase,
+    app::{App, environment::Environment, rollout::Phase},
     cluster::node::Node,
     ids::{AppName, EnvironmentKey, NodeId},
     process::job::Job,
@@ -80,7 +78,7 @@ pub(super) fn refuse_if_rolling(state: &State, key: &EnvironmentKey) -> Result<(
             format!("the promotion of {} ({})", loaded.release, loaded.name)
         }
         Some(loaded) => {
-            let label = state.stored_label(&loaded.release, &loaded.name);
+            let label = state.release_label(&loaded.release);
             format!("the activation of {label}")
         }
         None => "the deactivation".to_owned(),
@@ -89,9 +87,6 @@ pub(super) fn refuse_if_rolling(state: &State, key: &EnvironmentKey) -> Result<(
     let cancel = format!("fleet apps cancel -e {name} -a {app}");
     let describe = format!("fleet env describe {name} -a {app}");
     let (progress, hint) = match rollout.phase {
-        _ if !state.has_format_level_2() => {
-            (rollout.phase.as_str(), format!("watch it: {describe}"))
-        }
         Phase::Guarding { until, .. } if until > state.now => (
             "being checked",
             format!(

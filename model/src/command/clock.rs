@@ -11,9 +11,8 @@ use std::{
 use super::{Detail, system_actor, update::update};
 use crate::{
     State, Time,
-    app::environment::Loaded,
-    app::rollout::Phase,
-    cluster::event::Kind,
+    app::{environment::Loaded, rollout::Phase},
+    cluster::event,
     data::{restore, snapshot},
     time::Millis,
 };
@@ -34,7 +33,8 @@ pub(super) fn set(state: &mut State, to: Time) -> Detail {
     };
     let size = from.distance(to).rounded();
     let message = format!("cluster time set {direction} by {size} to match the leader's clock");
-    state.record(Kind::Cluster, &system_actor(), None, "clock", message);
+    let event = event::cluster::clock_set(direction, size, message);
+    state.record(&system_actor(), None, "clock", event);
     Detail::Done
 }
 

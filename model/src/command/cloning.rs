@@ -16,6 +16,7 @@ use super::{
 use crate::{
     State,
     app::environment::Environment,
+    cluster::event,
     data::cloning::{ClonePhase, Cloning},
     data::restore::{Item, Purpose},
     data::snapshot::{Filter, Snapshot, SourceKind, Status},
@@ -82,12 +83,9 @@ fn inherit(
             actor,
         );
     }
-    settings::record(
-        state,
-        key,
-        format!("settings and variables copied from {name}"),
-        actor,
-    );
+    let message = format!("settings and variables copied from {name}");
+    let event = event::environment::settings_copied(name, message);
+    settings::record(state, key, event, actor);
     Ok(())
 }
 
@@ -180,18 +178,16 @@ pub(super) fn advance(state: &mut State, key: &EnvironmentKey) -> Result<Detail,
             // A restore record implies that the writes since the snapshot were lost, but a new
             // clone has had none.
             snapshot::lifecycle::history(state, key).restored.clear();
-            settings::record(
-                state,
-                key,
-                format!("environment {name} has its data"),
-                &actor,
-            );
+            let event = event::environment::cloned(format!("environment {name} has its data"));
+            settings::record(state, key, event, &actor);
         }
         Transition::Fail(reason) => {
             restore::delete_clone_snapshot(state, key);
             // A failed clone has no data, so the user must be able to destroy it.
             settings::change(state, key, |settings| settings.protected = false)?;
-            settings::record(state, key, format!("environment {name} is FAILED"), &actor);
+            let message = format!("environment {name} is FAILED");
+            let event = event::environment::clone_failed(&reason, message);
+            settings::record(state, key, event, &actor);
             let failed = Cloning {
                 own_snapshot: None,
                 phase: ClonePhase::Failed { reason },

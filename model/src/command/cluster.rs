@@ -6,7 +6,9 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{Code, Detail, Rejection, system_actor};
 use crate::{
-    State, cluster::event::Kind, cluster::format::FormatLevel, cluster::node::Role, ids::NodeId,
+    State,
+    cluster::{event, format::FormatLevel, node::Role},
+    ids::NodeId,
     state::Cluster,
 };
 
@@ -22,13 +24,8 @@ pub(super) fn init(
             format!("this is already cluster {}", state.cluster.id),
         ));
     }
-    state.record(
-        Kind::Cluster,
-        &system_actor(),
-        None,
-        name.clone(),
-        format!("cluster {name} made"),
-    );
+    let event = event::cluster::created(format!("cluster {name} made"));
+    state.record(&system_actor(), None, name.clone(), event);
     state.cluster = Cluster {
         id,
         name,
@@ -60,16 +57,19 @@ pub(super) fn raise_format_level(
     {
         return Err(Rejection::stale("the set of control nodes"));
     }
-    state.format = level;
+    let before = std::mem::replace(&mut state.format, level);
     state.format_since = state.index;
-    super::base::discard_known_failures(state);
+    if before == FormatLevel::V1 {
+        super::base::discard_known_failures(state);
+    }
     // Record no upgrade event for a new cluster, whose level is set before its first node
     // registers.
     if !state.nodes.is_empty() {
         let message = format!(
             "format level raised to {level}; older versions can no longer run control nodes"
         );
-        state.record(Kind::Cluster, actor, None, "format level", message);
+        let event = event::cluster::format_raised(level, message);
+        state.record(actor, None, "format level", event);
     }
     Ok(Detail::Done)
 }
@@ -96,6 +96,7 @@ pub(super) fn set_rebalance_rate(
         moves => format!("rebalancing moves at most {moves} frontends per minute"),
     };
     let name = state.cluster.name.clone();
-    state.record(Kind::Cluster, actor, None, name, message);
+    let event = event::cluster::rebalancing_changed(per_minute, message);
+    state.record(actor, None, name, event);
     Ok(Detail::Done)
 }

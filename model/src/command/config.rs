@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{Code, Detail, Rejection, settings};
 use crate::{
     State,
+    cluster::event,
     ids::EnvironmentKey,
     manifest::{MAX_CONFIG_BYTES, is_storage_id},
     rules::reference,
@@ -50,6 +51,7 @@ pub(super) fn set(
         return Err(Rejection::new(Code::LimitReached, message).hint(hint));
     }
     settings::change(state, key, |settings| settings.configs = configs)?;
-    settings::record(state, key, message, actor);
+    let event = event::environment::config_changed(id, message);
+    settings::record(state, key, event, actor);
     Ok(Detail::Done)
 }

@@ -14,9 +14,8 @@ use super::{
 use crate::{
     Time,
     app::autoscaling::Limits,
-    cluster::backup::Schedule,
-    cluster::format::FormatLevel,
     cluster::node::{Facts, Lease},
+    cluster::{backup::Schedule, format::FormatLevel},
     data::resource::ResourceKey,
     ids::{
         AppName, BuildId, Digest, EnvironmentKey, FrontendId, LoadedKey, NodeId, RequestId,

@@ -13,6 +13,7 @@ use super::{
 use crate::{
     State,
     app::environment::{Environment, LoadedStatus, Previous, Settings, check_name},
+    cluster::event,
     ids::{AppName, EnvironmentKey, EnvironmentName},
     rules::reference,
 };
@@ -65,7 +66,8 @@ pub(super) fn add(
         forget(state, &key);
     }
     new_environment(state, key.clone());
-    settings::record(state, &key, format!("environment {name} created"), actor);
+    let event = event::environment::created(format!("environment {name} created"));
+    settings::record(state, &key, event, actor);
     Ok(key)
 }
 
@@ -122,10 +124,10 @@ pub(super) fn destroy(
     if app.is_some_and(|app| app.default_environment == key.name) {
         let app = &key.app;
         let hint = match state.environments_of(app).nth(1) {
-            None if state.has_format_level_2() => {
+            None => {
                 format!("delete the whole app: fleet apps delete {app}")
             }
-            _ => format!("choose another first: fleet config default-env NAME -a {app}"),
+            Some(_) => format!("choose another first: fleet config default-env NAME -a {app}"),
         };
         let message = format!("{} is the default environment of {app}", key.name);
         return Err(Rejection::new(Code::InUse, message).hint(hint));
@@ -150,12 +152,9 @@ pub(super) fn unload_all(state: &mut State, key: &EnvironmentKey, actor: &Arc<st
         set_status(state, key, LoadedStatus::Unloading);
     }
     state.reroute(key);
-    settings::record(
-        state,
-        key,
-        format!("environment {} is being destroyed", key.name),
-        actor,
-    );
+    let message = format!("environment {} is being destroyed", key.name);
+    let event = event::environment::destroying(message);
+    settings::record(state, key, event, actor);
     super::job::stop_all(state, key, "its environment is being destroyed");
     super::restore::cancel(state, key, "its environment is being destroyed");
     super::restore::delete_clone_snapshot(state, key);

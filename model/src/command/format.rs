@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use crate::{
     Command, Rejection, State,
-    cluster::format::FormatLevel,
-    cluster::node::Role,
-    command::{AcmeChange, BuildStepResult, CertificateChange, NodeChange},
+    cluster::{format::FormatLevel, node::Role},
+    command::BuildStepResult,
     ids::NodeId,
     manifest::{Manifest, RuntimeOptions, Service},
     rejection::Code,
@@ -14,55 +13,91 @@ use crate::{
 
 impl Command {
     /// Returns the lowest level that can encode this command with all its fields.
+    ///
+    /// The match names every variant, also of nested enums, so that a new one does not compile
+    /// without a level. A node stops at an entry that it cannot decode.
     #[must_use]
+    #[deny(clippy::wildcard_enum_match_arm)]
+    #[rustfmt::skip]
     pub fn format_level(&self) -> FormatLevel {
+        use super::{
+            AccessChange as A, AcmeChange as Acme, CertificateChange as C, GitChange as G,
+            JobCommand as J, KeyChange as K, NodeChange as N, ResourceCommand as R,
+            SnapshotCommand as S, SqlScriptChange as Sql, TimerCommand as Timer, TrustChange as T,
+            VolumeCommand as V,
+        };
+        const V1: FormatLevel = FormatLevel::V1;
+        const V2: FormatLevel = FormatLevel::V2;
         match self {
             Self::RaiseFormatLevel { level, .. } => *level,
             Self::Set(setting) => setting.format_level(),
-            Self::CreateBuild(build) if build.images.is_empty() && build.layers.is_empty() => {
-                build.manifest.format_level()
-            }
-            Self::Certificate(change)
-                if matches!(
-                    **change,
-                    CertificateChange::Acme(AcmeChange::SetRenewalWindow { .. })
-                ) =>
-            {
-                FormatLevel::V2
-            }
-            Self::Observe { reports, .. } if reports.iter().any(|r| !r.ports.is_empty()) => {
-                FormatLevel::V2
-            }
-            Self::ReportBuild(report)
-                if report.end == BuildStepResult::Images
-                    || !report.images.is_empty()
-                    || !report.layers.is_empty() =>
-            {
-                FormatLevel::V2
-            }
-            Self::ChangeNode {
-                change: NodeChange::Address(_),
-                ..
-            }
-            | Self::CreateBuild(_)
-            | Self::Logs(_)
-            | Self::SetRegistry(_)
-            | Self::RemoveRegistry { .. }
-            | Self::Resource(..)
-            | Self::Job(_)
-            | Self::Volume(_)
-            | Self::SetConfig { .. }
-            | Self::Snapshot(_)
-            | Self::Key(_)
-            | Self::MoveBalancerPort(_)
-            | Self::Timer(_)
-            | Self::RecordSession(_)
-            | Self::Git(..)
-            | Self::SqlScript(..)
-            | Self::CloneEnvironment { .. }
-            | Self::AdvanceClone(_)
-            | Self::SetClock { .. } => FormatLevel::V2,
-            _ => FormatLevel::V1,
+            Self::CreateBuild(build) if !build.images.is_empty() || !build.layers.is_empty() => V2,
+            Self::CreateBuild(build) => build.manifest.format_level(),
+            Self::ReportBuild(report) if !report.images.is_empty() || !report.layers.is_empty() => V2,
+            Self::ReportBuild(report) => match report.end {
+                BuildStepResult::Artefact { .. } | BuildStepResult::Failed { .. } => V1,
+                BuildStepResult::Images => V2,
+            },
+            Self::Observe { reports, .. } if reports.iter().any(|r| !r.ports.is_empty()) => V2,
+            Self::ChangeNode { change, .. } => match change {
+                N::Drain { .. } | N::Undrain | N::Vote(_) | N::SetLabels { .. } | N::Leave
+                | N::Remove { .. } | N::Duplicate { .. } | N::Unreachable(_) => V1,
+                N::Address(_) => V2,
+            },
+            Self::Trust(change) => match **change {
+                T::Init { .. } | T::CreateToken(_) | T::RevokeToken { .. } | T::Join { .. }
+                | T::Issue { .. } | T::Confirm { .. } | T::Rotate { .. } | T::Advance { .. } => V1,
+            },
+            Self::Access(change) => match **change {
+                A::Create { .. } | A::Destroy { .. } | A::Allow { .. } | A::Revoke { .. }
+                | A::Choose { .. } | A::Limit { .. } => V1,
+            },
+            Self::Certificate(change) => match **change {
+                C::Add(_) | C::Remove { .. } | C::Choose { .. } | C::Redirect { .. }
+                | C::SelfSigned { .. } | C::Ticket { .. } | C::Warn { .. }
+                | C::Acme(
+                    Acme::Manage(_) | Acme::Register { .. } | Acme::Begin { .. } | Acme::Place { .. }
+                    | Acme::MarkReady { .. } | Acme::Issue { .. } | Acme::Fail(_)
+                ) => V1,
+                C::Acme(Acme::SetRenewalWindow { .. }) => V2,
+            },
+            Self::Git(_, change) => match **change {
+                G::Track(..) | G::Untrack(..) | G::SetRemote(_) | G::UnsetRemote | G::PinHostKey(_)
+                | G::RotateKey | G::RotateSecret | G::Update { .. } | G::RequestFetch(..)
+                | G::Fetched { .. } | G::UpdateBranch(..) | G::Start(..) => V2,
+            },
+            Self::Job(command) => match **command {
+                J::Run { .. } | J::Stop(..) | J::Place(..) | J::Expire(..) => V2,
+            },
+            Self::Snapshot(command) => match **command {
+                S::Create { .. } | S::Destroy { .. } | S::SetSchedule(..) | S::Restore(..)
+                | S::CancelRestore(..) | S::DestroyEnvironment(..) | S::DeleteApp(..)
+                | S::BeginDue(..) | S::Publish(..) | S::Expire(..) | S::Transfer { .. } => V2,
+            },
+            Self::InitCluster { .. } | Self::RestoreCluster(_) | Self::RecoverCluster(_)
+            | Self::SetBackupSchedule { .. } | Self::RecordBackup { .. } | Self::RegisterNode(_)
+            | Self::MarkNode { .. } | Self::RecordFacts { .. } | Self::SetRebalanceRate { .. }
+            | Self::CreateApp { .. } | Self::DeleteApp { .. } | Self::SetLocked { .. }
+            | Self::SetDefaultEnvironment { .. } | Self::RecordCopy { .. } | Self::AssignBuild { .. }
+            | Self::FailBuild { .. } | Self::DestroyBuild { .. } | Self::CreateEnvironment { .. }
+            | Self::DestroyEnvironment { .. } | Self::RemoveEnvironment { .. } | Self::Scale(_)
+            | Self::SetLimits { .. } | Self::SetAutoscaling { .. } | Self::SetDesired { .. }
+            | Self::SetVariables { .. } | Self::SetMasked { .. } | Self::Restart { .. }
+            | Self::Load { .. } | Self::SettleLoaded { .. } | Self::Unload { .. }
+            | Self::Activate { .. } | Self::Deactivate { .. } | Self::Promote { .. }
+            | Self::Rollback { .. } | Self::CreateFrom { .. } | Self::CancelRollout { .. }
+            | Self::AdvanceRollout { .. } | Self::Place(_) | Self::Step(_) | Self::Move { .. }
+            | Self::Recount { .. } | Self::Rescale(_) | Self::Observe { .. } => V1,
+            Self::SetClock { .. } | Self::Logs(_) | Self::SetRegistry(_) | Self::RemoveRegistry { .. }
+            | Self::SetConfig { .. } | Self::MoveBalancerPort(_) | Self::RecordSession(_)
+            | Self::CloneEnvironment { .. } | Self::AdvanceClone(_)
+            | Self::Key(K::Add(_) | K::Remove { .. })
+            | Self::Timer(Timer::Fire { .. } | Timer::Run { .. })
+            | Self::Volume(V::Destroy { .. } | V::Deleted { .. })
+            | Self::SqlScript(_, Sql::Save(_) | Sql::Remove { .. })
+            | Self::Resource(
+                _, R::SetPassword(_) | R::Place { .. } | R::Evict { .. } | R::Restart | R::Destroy { .. }
+            ) => V2,
         }
     }
 }

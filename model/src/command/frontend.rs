@@ -6,7 +6,7 @@ use super::{Detail, Rejection, system_actor};
 use crate::{
     State,
     app::environment::Loaded,
-    cluster::event::Kind,
+    cluster::{event, event::Description},
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, ServiceName},
     placement,
     port::NodePorts,
@@ -100,14 +100,14 @@ pub(super) fn place(state: &mut State, placements: Vec<Placement>) -> Result<Det
                 .nodes
                 .get(&frontend.node)
                 .map(|node| node.name.clone());
+            let node = node.unwrap_or_default();
             let message = format!(
-                "{} placed on {} (slot {}, incarnation {})",
+                "{} placed on {node} (slot {}, incarnation {})",
                 frontend.name(),
-                node.unwrap_or_default(),
                 frontend.slot,
                 frontend.incarnation
             );
-            record(state, &frontend, message);
+            record(state, &frontend, event::frontend::placed(node, message));
             state.put_frontend(frontend);
         }
     }
@@ -193,7 +193,7 @@ pub(super) fn relocate(
         node.unwrap_or_default(),
         frontend.service
     );
-    record(state, &frontend, message);
+    record(state, &frontend, event::frontend::moving(message));
     Ok(Detail::Done)
 }
 
@@ -225,22 +225,16 @@ pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Reject
                 withdrawn.push(frontend);
                 // Events are replicated state, so the wording of fleet 0.1.0 stays until the
                 // cluster's stored format is upgraded.
-                let message = match state.has_format_level_2() {
-                    true => format!("{} no longer gets requests ({why})", current.name()),
-                    false => format!("{} leaves routing: {why}", current.name()),
-                };
-                record(state, &current, message);
+                let message = format!("{} no longer gets requests ({why})", current.name());
+                record(state, &current, event::frontend::withdrawn(&why, message));
                 true
             }
             Action::Stop { why } if current.desired < Desired::Stop => {
                 if current.routable() {
                     rerouted.push(current.loaded.environment.clone());
                 }
-                let message = match state.has_format_level_2() {
-                    true => format!("{} is stopping ({why})", current.name()),
-                    false => format!("{} is being stopped: {why}", current.name()),
-                };
-                record(state, &current, message);
+                let message = format!("{} is stopping ({why})", current.name());
+                record(state, &current, event::frontend::stopping(&why, message));
                 set_desired(state, frontend, Desired::Stop);
                 true
             }
@@ -283,7 +277,7 @@ pub(super) fn record_if_drained(state: &mut State, node: NodeId) {
             None => format!("node {name} is drained: nothing is left on it"),
             Some(_) => format!("node {name} is drained: only resources are left on it"),
         };
-        state.record(Kind::Node, &system_actor(), None, name, message);
+        state.record(&system_actor(), None, name, event::node::drained(message));
     }
 }
 
@@ -299,9 +293,9 @@ fn set_desired(state: &mut State, id: FrontendId, desired: Desired) {
     }
 }
 
-pub(super) fn record(state: &mut State, frontend: &Frontend, message: String) {
+pub(super) fn record(state: &mut State, frontend: &Frontend, event: Description) {
     let environment = &frontend.loaded.environment;
-    state.record_system(Kind::Frontend, environment, frontend.name(), message);
+    state.record_system(environment, frontend.name(), event);
 }
 
 /// Marks a frontend as lost, because its node has stopped sending heartbeats. If it was healthy, it

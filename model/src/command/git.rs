@@ -18,7 +18,7 @@ use crate::{
         Action, BranchName, CommitId, MAX_ANCESTORS, MAX_BRANCHES, MAX_PENDING, Push, Remote,
         Repository, Tracker,
     },
-    cluster::event::Kind,
+    cluster::{event, event::Description},
     ids::{AppName, EnvironmentKey, EnvironmentName},
 };
 
@@ -132,11 +132,14 @@ pub(super) fn change(
             // The key is derived from its version, so a new version is a new key. The same holds
             // for the secret.
             edit.repository.key_version = index;
-            edit.record(format!("deploy key of {app} replaced"));
+            let event = event::git::key_rotated(format!("deploy key of {app} replaced"));
+            edit.record(event);
         }
         GitChange::RotateSecret => {
             edit.repository.secret_version = index;
-            edit.record(format!("webhook secret of {app} replaced"));
+            let message = format!("webhook secret of {app} replaced");
+            let event = event::git::secret_rotated(message);
+            edit.record(event);
         }
         GitChange::Update {
             branch,
@@ -186,13 +189,13 @@ impl Edit<'_> {
         EnvironmentKey { app, name }
     }
 
-    fn record(&mut self, message: String) {
+    fn record(&mut self, event: Description) {
         self.state
-            .record_for_app(Kind::App, self.actor, self.app, self.app.as_str(), message);
+            .record_for_app(self.actor, self.app, self.app.as_str(), event);
     }
 
-    fn record_in(&mut self, key: &EnvironmentKey, message: String) {
-        settings::record(self.state, key, message, self.actor);
+    fn record_in(&mut self, key: &EnvironmentKey, event: Description) {
+        settings::record(self.state, key, event, self.actor);
     }
 
     fn track(
@@ -219,7 +222,10 @@ impl Edit<'_> {
             .remove(&name)
             .and_then(|t| t.loaded);
         let Some((branch, action)) = target else {
-            self.record_in(&key, format!("{name} no longer tracks a branch"));
+            self.record_in(
+                &key,
+                event::tracking::stopped(format!("{name} no longer tracks a branch")),
+            );
             return Ok(());
         };
         let verb = match action {
@@ -227,10 +233,8 @@ impl Edit<'_> {
             Action::Load => "loads",
             Action::Deploy => "deploys",
         };
-        self.record_in(
-            &key,
-            format!("{name} {verb} new commits of branch {branch}"),
-        );
+        let message = format!("{name} {verb} new commits of branch {branch}");
+        self.record_in(&key, event::tracking::started(&branch, message));
         let tracker = Tracker {
             branch,
             action,
@@ -243,10 +247,11 @@ impl Edit<'_> {
     }
 
     fn set_remote(&mut self, remote: Option<Remote>) {
-        self.record(match &remote {
+        let message = match &remote {
             Some(remote) => format!("remote repository of {} set to {}", self.app, remote.url),
             None => format!("remote repository of {} unset", self.app),
-        });
+        };
+        self.record(event::git::remote_changed(message));
         self.repository.remote = remote;
     }
 
@@ -257,7 +262,9 @@ impl Edit<'_> {
         {
             return Err(Rejection::stale("the remote repository"));
         }
-        self.record(format!("host key of {} stored", fetched_remote.url));
+        let message = format!("host key of {} stored", fetched_remote.url);
+        let event = event::git::host_key_stored(message);
+        self.record(event);
         self.repository.remote = Some(fetched_remote);
         Ok(())
     }
@@ -275,13 +282,14 @@ impl Edit<'_> {
         let app = self.app;
         let Some(mut push) = push else {
             self.repository.branches.remove(name);
-            self.record(format!("branch {name} of {app} deleted"));
+            let message = format!("branch {name} of {app} deleted");
+            let event = event::git::branch_deleted(name, message);
+            self.record(event);
             return Ok(());
         };
-        self.record(format!(
-            "{:.7} pushed to branch {name} of {app}",
-            push.commit.id
-        ));
+        let message = format!("{:.7} pushed to branch {name} of {app}", push.commit.id);
+        let event = event::git::pushed(name, &push.commit.id, message);
+        self.record(event);
         push.commit.ancestors.truncate(MAX_ANCESTORS);
         let branch = self.repository.branches.entry(name.clone()).or_default();
         if branch.pending.len() == MAX_PENDING {
@@ -311,12 +319,20 @@ impl Edit<'_> {
             branch.fetch_request.take_if(|last| *last == request);
             branch.fetched = result.clone().ok().or(branch.fetched.take());
         }
-        let message = match result {
-            Err(error) => format!("cannot fetch or build branch {name}: {error:.MAX_ERROR$}"),
-            Ok(commit) => format!("fetched branch {name} at {commit:.7}"),
+        let event = match result {
+            Err(error) => event::tracking::fetch_failed(
+                name,
+                format!("{error:.MAX_ERROR$}"),
+                format!("cannot fetch or build branch {name}: {error:.MAX_ERROR$}"),
+            ),
+            Ok(commit) => event::tracking::fetched(
+                name,
+                &commit,
+                format!("fetched branch {name} at {commit:.7}"),
+            ),
         };
         for key in self.state.environments_tracking(self.app, name) {
-            self.record_in(&key, message.clone());
+            self.record_in(&key, event.clone());
         }
     }
 

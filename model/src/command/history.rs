@@ -2,17 +2,18 @@
 //!
 //! At format level 1, the state must be exactly what fleet 0.1.0 would store.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use imbl::OrdMap;
 
 use crate::{
     State,
     builtin::system_actor,
-    cluster::event::{Event, KEPT, Kind},
-    cluster::format::v1_messages,
+    cluster::event::{Description, Event, KEPT},
+    cluster::format::FormatLevel,
     command::{Code, Outcome, Rejection},
     ids::{AppName, EnvironmentKey, RequestId},
+    process::health::Failure,
     state::{CachedResponse, MAX_CACHED_RESPONSES, RequestFingerprint},
 };
 
@@ -63,49 +64,56 @@ impl State {
     /// Records an event in `environment` that was caused by the cluster and not by a user.
     pub(crate) fn record_system(
         &mut self,
-        kind: Kind,
         environment: &EnvironmentKey,
         subject: impl Into<String>,
-        message: impl Into<String>,
+        event: Description,
     ) {
-        self.record(kind, &system_actor(), Some(environment), subject, message);
+        self.record(&system_actor(), Some(environment), subject, event);
     }
 
     /// Records an event. `actor` is who caused it, and `subject` names what it is about.
     pub(crate) fn record(
         &mut self,
-        kind: Kind,
         actor: &Arc<str>,
         environment: Option<&EnvironmentKey>,
         subject: impl Into<String>,
-        message: impl Into<String>,
+        event: Description,
     ) {
-        let event = Event {
+        let mut stored = Event {
             sequence: self.next_event,
             index: self.index,
             at: self.now,
             actor: actor.clone(),
-            kind,
+            kind: event.kind,
             environment: environment.cloned(),
             app: None,
             subject: subject.into(),
-            message: self.stored_message(message.into()),
+            message: event.message,
+            type_name: String::new(),
+            fields: BTreeMap::new(),
         };
-        self.events.insert(self.next_event, event);
+        if self.format >= FormatLevel::V3 {
+            // The last output of a process stands only once, in the message.
+            let field = |(name, value): &(&str, String)| {
+                (name.to_string(), Failure::summary(value).to_owned())
+            };
+            stored.type_name = event.type_name.to_owned();
+            stored.fields = event.fields.iter().map(field).collect();
+        }
+        self.events.insert(self.next_event, stored);
         self.next_event += 1;
     }
 
     /// Records an event about an app, outside any environment.
     pub(crate) fn record_for_app(
         &mut self,
-        kind: Kind,
         actor: &Arc<str>,
         app: &AppName,
         subject: impl Into<String>,
-        message: impl Into<String>,
+        event: Description,
     ) {
         let sequence = self.next_event;
-        self.record(kind, actor, None, subject, message);
+        self.record(actor, None, subject, event);
         if self.has_format_level_2()
             && let Some(event) = self.events.get_mut(&sequence)
         {
@@ -113,25 +121,7 @@ impl State {
         }
     }
 
-    /// Returns a message in the wording of the cluster's format level.
-    fn stored_message(&self, message: String) -> String {
-        match self.has_format_level_2() {
-            true => message,
-            false => v1_messages::translate(&message),
-        }
-    }
-
-    /// Returns a rejection in the wording of the cluster's format level.
-    pub(super) fn stored_rejection(&self, rejection: Rejection) -> Rejection {
-        Rejection {
-            message: self.stored_message(rejection.message),
-            hint: rejection.hint.map(|hint| self.stored_message(hint)),
-            ..rejection
-        }
-    }
-
-    /// Returns the user to store in a release or rollout. It is empty at format level 1, because
-    /// fleet 0.1.0 has no such field.
+    /// Returns the user to store in a release or rollout. Format level 1 has no such field.
     pub(super) fn stored_user(&self, actor: &Arc<str>) -> Arc<str> {
         match self.has_format_level_2() {
             true => actor.clone(),

@@ -13,7 +13,7 @@ use super::{
 use crate::{
     State,
     app::environment::{Previous, ReleaseStep},
-    cluster::event::Kind,
+    cluster::{event, event::Description},
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, ReleaseId},
     placement,
     process::frontend::{Desired, Exit, Phase},
@@ -144,12 +144,9 @@ pub(super) fn create(
     state.next_id += 1;
     if job.timer().is_none() {
         // The event omits the command, which can contain secrets.
-        record(
-            state,
-            &job,
-            actor,
-            &format!("created from release {release}"),
-        );
+        let message = format!("created from release {release}");
+        let event = event::job::created(release, message);
+        record(state, &job, actor, event);
     }
     state.jobs.put(job);
     Ok(id)
@@ -303,7 +300,11 @@ fn end(state: &mut State, mut job: Job, exit: Option<Exit>, reason: String) {
     let end = End { at, exit, reason };
     // Successful timer runs get no event, because they would displace all other events.
     if job.timer().is_none() || !end.is_success() {
-        record(state, &job, &system_actor(), &end.to_string());
+        let event = match end.is_success() {
+            true => event::job::succeeded(end.to_string()),
+            false => event::job::failed(&end, end.to_string()),
+        };
+        record(state, &job, &system_actor(), event);
     }
     if let Some(loaded) = state.loaded.get_mut(&job.release_key())
         && loaded.release_step == Some(ReleaseStep::Running(job.id))
@@ -321,17 +322,11 @@ fn end(state: &mut State, mut job: Job, exit: Option<Exit>, reason: String) {
     }
 }
 
-fn record(state: &mut State, job: &Job, actor: &Arc<str>, what: &str) {
+fn record(state: &mut State, job: &Job, actor: &Arc<str>, event: Description) {
     let name = job.name();
-    let message = match job.timer() {
-        Some(timer) => format!("job {name} of timer {timer} {what}"),
-        None => format!("job {name} {what}"),
-    };
-    state.record(
-        Kind::Frontend,
-        actor,
-        Some(&job.spec.environment),
-        name,
-        message,
-    );
+    let event = event.after(match job.timer() {
+        Some(timer) => format!("job {name} of timer {timer}"),
+        None => format!("job {name}"),
+    });
+    state.record(actor, Some(&job.spec.environment), name, event);
 }

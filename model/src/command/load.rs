@@ -18,7 +18,7 @@ use crate::{
     State,
     app::environment::{Loaded, LoadedStatus, Previous},
     app::release::Outcome,
-    cluster::event::Kind,
+    cluster::event,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     rules::reference,
 };
@@ -74,15 +74,16 @@ pub(super) fn load(
     balancer::assign_ports(state, key)?;
     touch(state, key);
     state.reroute(key);
-    let label = state.stored_label(&release, &name);
+    let label = state.release_label(&release);
     let message = format!("release {label} is being loaded into {}", key.name);
-    state.record(Kind::Release, actor, Some(key), name.clone(), message);
+    let event = event::release::loading(&release, message);
+    state.record(actor, Some(key), name.clone(), event);
     Ok(Detail::Loaded { release, name })
 }
 
 /// A release can be loaded again only if it failed or, from format level 2, is being unloaded.
 fn reload(state: &State, loaded: &Loaded, key: &EnvironmentKey) -> Result<Loaded, Rejection> {
-    let label = state.stored_label(&loaded.release, &loaded.name);
+    let label = state.release_label(&loaded.release);
     let already_loaded = Rejection::new(
         Code::AlreadyLoaded,
         format!("release {label} is already loaded in {}", key.name),
@@ -95,11 +96,10 @@ fn reload(state: &State, loaded: &Loaded, key: &EnvironmentKey) -> Result<Loaded
             format!("release {label} is just being unloaded from {}", key.name),
         )
         .hint("load it when it is gone: fleet env describe shows it")),
-        LoadedStatus::Active if state.has_format_level_2() => Err(already_loaded),
+        LoadedStatus::Active => Err(already_loaded),
         _ => Err(already_loaded.hint(format!(
             "activate it: fleet env {} activate {}",
-            key.name,
-            reference::unambiguous_reference(state, loaded)
+            key.name, loaded.release
         ))),
     }
 }
@@ -126,7 +126,8 @@ pub(super) fn recount(
     };
     let before = std::mem::replace(current, count);
     let message = format!("{service} runs on {count} nodes, {before} before");
-    state.record_system(Kind::Scaling, &key.environment, service.as_str(), message);
+    let event = event::scaling::agent_recounted(before, count, message);
+    state.record_system(&key.environment, service.as_str(), event);
     Ok(Detail::Done)
 }
 
@@ -178,9 +179,10 @@ pub(super) fn unload(
     // Stop basing new releases on this build. Otherwise the next change of a variable would deploy
     // code that the user loaded only to test it.
     base::remove_build(state, key, &build);
-    let label = state.stored_label(&loaded_key.release, &name);
+    let label = state.release_label(&loaded_key.release);
     let message = format!("release {label} is being unloaded from {}", key.name);
-    state.record(Kind::Release, actor, Some(key), name.clone(), message);
+    let event = event::release::unloading(&loaded_key.release, message);
+    state.record(actor, Some(key), name.clone(), event);
     Ok(Detail::Loaded {
         release: loaded_key.release,
         name,
@@ -210,31 +212,41 @@ pub(super) fn settle(
     if !is_expected {
         return Err(Rejection::stale(format_args!("release {name}")));
     }
-    let label = state.stored_label(&key.release, &name);
-    let message = match verdict {
+    let label = state.release_label(&key.release);
+    let event = match verdict {
         LoadResult::Gone => {
             state.loaded.remove(key);
             balancer::assign_ports(state, environment)?;
             state.reroute(environment);
-            format!("release {label} is unloaded from {}", environment.name)
+            event::release::unloaded(
+                &key.release,
+                format!("release {label} is unloaded from {}", environment.name),
+            )
         }
         LoadResult::Running => {
             change_status(state, key, LoadedStatus::Running)?;
             base::clear_failure(state, &key.release);
-            format!("release {label} is RUNNING in {}", environment.name)
+            event::release::loaded(
+                &key.release,
+                format!("release {label} is RUNNING in {}", environment.name),
+            )
         }
         LoadResult::Failed { reason } => {
-            let message = format!(
-                "release {label} FAILED to load into {}: {reason}",
-                environment.name
+            let event = event::release::load_failed(
+                &key.release,
+                &reason,
+                format!(
+                    "release {label} FAILED to load into {}: {reason}",
+                    environment.name
+                ),
             );
             change_status(state, key, LoadedStatus::Failed { reason })?;
             base::discard(state, &key.release, Outcome::Failed);
-            message
+            event
         }
     };
     touch(state, environment);
-    state.record_system(Kind::Release, environment, name, message);
+    state.record_system(environment, name, event);
     rollout::loading_ended(state, key)?;
     Ok(Detail::Done)
 }

@@ -8,6 +8,7 @@ use super::{Code, Detail, Rejection, settings};
 use crate::{
     State, Time,
     app::logs::{Collector, LogSettings, MAX_DELETED_RELEASES},
+    cluster::event,
     ids::{EnvironmentKey, ReleaseId},
     rules::reference,
     time::Millis,
@@ -41,14 +42,14 @@ pub(super) fn change(
 ) -> Result<Detail, Rejection> {
     let key = &change.environment;
     let mut logs = reference::environment(state, key)?.settings.logs.clone();
-    let mut events = Vec::new();
+    let mut messages = Vec::new();
     if let Some(keep) = change.keep {
         logs.keep = keep;
-        events.push(format!("logs are kept for {}", duration(keep)));
+        messages.push(format!("logs are kept for {}", duration(keep)));
     }
     if let Some(size) = change.size {
         logs.size = size;
-        events.push(format!("logs are limited to {} MiB per node", size >> 20));
+        messages.push(format!("logs are limited to {} MiB per node", size >> 20));
     }
     for (protocol, current, new) in [
         ("syslog", &mut logs.syslog, change.syslog),
@@ -64,18 +65,18 @@ pub(super) fn change(
         } else {
             "turned off"
         };
-        events.push(format!("log forwarding to {protocol} {status}"));
+        messages.push(format!("log forwarding to {protocol} {status}"));
     }
     if let Some(release) = change.delete_release {
-        events.push(format!("logs of release {release} deleted"));
+        messages.push(format!("logs of release {release} deleted"));
         delete(&mut logs, release, state.now);
     }
     if let Some(violation) = logs.violation() {
         return Err(Rejection::new(Code::InvalidValue, violation));
     }
     settings::change(state, key, |settings| settings.logs = logs)?;
-    for event in events {
-        settings::record(state, key, event, actor);
+    for message in messages {
+        settings::record(state, key, event::environment::logs_changed(message), actor);
     }
     Ok(Detail::Done)
 }

@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 use super::{Code, Rejection};
 use crate::{
     State,
-    cluster::event,
-    cluster::node::Node,
+    cluster::{event, node::Node},
     data::volume::{Kind, MAX_VOLUMES, NFS_SERVER_CAPABILITY, SHARED_DIRECTORY, Volume},
     ids::{EnvironmentKey, NodeId, ServiceName, VolumeId},
     manifest::{Manifest, Service},
@@ -78,8 +77,7 @@ fn refuse_if_volumes_on_different_nodes(
     let describe = |volume: &Volume| format!("{} on node {}", volume.name, volume.node_name);
     let (first, other) = (describe(first), describe(other));
     let message = format!("service {name} cannot use both volume {first} and volume {other}");
-    let hint =
-        "volumes stay on their node; to move one, restore a snapshot (docs/reference/data.md)";
+    let hint = "volumes stay on their node; to move one, follow docs/guides/data.md";
     Err(Rejection::new(Code::InvalidValue, message).hint(hint))
 }
 
@@ -128,6 +126,6 @@ fn create(
     state.bind_volume(id, node);
     let node = state.nodes.get(&node).map_or("", |node| &node.name);
     let message = format!("volume {name} created on node {node}");
-    state.record_system(event::Kind::Environment, key, name, message);
+    state.record_system(key, name, event::volume::created(node, message));
     id
 }

@@ -16,7 +16,7 @@ pub(super) use self::{change::change, forget::forget};
 use super::{Code, Detail, Rejection, checks::find_node, system_actor};
 use crate::{
     State, Time,
-    cluster::event::Kind,
+    cluster::event,
     cluster::node::{FLAP_RESET_AFTER, Facts, Lease, Node, Role, Vote},
     ids::NodeId,
     rules::mass_failure::MassFailure,
@@ -82,16 +82,12 @@ pub(super) fn register(
         Some(_) => return Err(Rejection::stale("the cluster")),
         None => NodeId(state.index),
     };
-    state.record(
-        Kind::Node,
-        actor,
-        None,
-        requested.name.clone(),
-        format!(
-            "node {} joined as {id} at {}",
-            requested.name, requested.address
-        ),
+    let message = format!(
+        "node {} joined as {id} at {}",
+        requested.name, requested.address
     );
+    let event = event::node::joined(&requested.address, message);
+    state.record(actor, None, requested.name.clone(), event);
     let node = Node {
         id,
         name: requested.name,
@@ -168,30 +164,27 @@ pub(super) fn mark(
         }
     }
     let quarantine = state.nodes.get(&id).and_then(Node::quarantined_until);
-    let message = match (to, quarantine.filter(|until| *until > now)) {
-        (Lease::New, _) => format!("node {name} is new"),
-        (Lease::Ready, Some(until)) if from == Lease::Lost => format!(
+    let event = match (to, quarantine.filter(|until| *until > now)) {
+        (Lease::New, _) => event::node::new(format!("node {name} is new")),
+        (Lease::Ready, Some(until)) if from == Lease::Lost => event::node::ready(format!(
             "node {name} is ready; it was lost repeatedly, and gets no new \
              frontends for {}",
             until.since(now)
-        ),
-        (Lease::Ready, _) => format!("node {name} is ready"),
-        (Lease::Suspect, _) => {
-            format!("node {name} is not responding; its frontends are not replaced yet")
-        }
-        (Lease::Lost, _) => format!("node {name} is lost; its frontends are replaced elsewhere"),
+        )),
+        (Lease::Ready, _) => event::node::ready(format!("node {name} is ready")),
+        (Lease::Suspect, _) => event::node::suspect(format!(
+            "node {name} is not responding; its frontends are not replaced yet"
+        )),
+        (Lease::Lost, _) => event::node::lost(format!(
+            "node {name} is lost; its frontends are replaced elsewhere"
+        )),
     };
-    state.record(Kind::Node, &system_actor(), None, name, message);
+    state.record(&system_actor(), None, name, event);
     // Record an event if this change starts a mass failure: more than a third of the workers are
     // lost together.
     if let (None, Some(failure)) = (failure, MassFailure::of(state, now)) {
-        state.record(
-            Kind::Cluster,
-            &system_actor(),
-            None,
-            "workers",
-            failure.to_string(),
-        );
+        let event = event::cluster::mass_failure(failure.to_string());
+        state.record(&system_actor(), None, "workers", event);
     }
     Ok(Detail::Done)
 }

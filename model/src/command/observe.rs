@@ -13,6 +13,7 @@ use super::{
 use crate::{
     State,
     app::rollout,
+    cluster::event,
     ids::{EnvironmentKey, NodeId},
     process::frontend::{Desired, Frontend, Observed, Phase},
     process::health::{Failure, STABLE_AFTER},
@@ -119,25 +120,34 @@ fn record_phase_change(state: &mut State, before: &Frontend, after: &Frontend) {
     }
     let name = after.name();
     let reason = &after.observed.reason;
-    let message = match (after.observed.phase, after.desired) {
-        (Phase::Healthy, _) => format!("{name} is healthy"),
-        (Phase::Unhealthy, _) => format!("{name} is unhealthy and leaves routing: {reason}"),
+    let event = match (after.observed.phase, after.desired) {
+        (Phase::Healthy, _) => event::frontend::healthy(format!("{name} is healthy")),
+        (Phase::Unhealthy, _) => event::frontend::unhealthy(
+            reason,
+            format!("{name} is unhealthy and leaves routing: {reason}"),
+        ),
         (Phase::Starting, _)
             if matches!(before.observed.phase, Phase::Healthy | Phase::Unhealthy) =>
         {
-            format!("{name} is started again and leaves routing until it is healthy: {reason}")
+            event::frontend::restarted(
+                reason,
+                format!("{name} is started again and leaves routing until it is healthy: {reason}"),
+            )
         }
-        (Phase::Failed, Desired::Stop) => format!("{name} ended while being stopped"),
-        (Phase::Failed, _) => format!("{name} failed: {reason}"),
+        (Phase::Failed, Desired::Stop) => {
+            event::frontend::stopped(format!("{name} ended while being stopped"))
+        }
+        (Phase::Failed, _) => event::frontend::failed(reason, format!("{name} failed: {reason}")),
         // For example, a worker stops a singleton when the leader no longer confirms its
         // heartbeats.
-        (Phase::Stopped, Desired::Run) if !reason.is_empty() => {
-            format!("{name} was stopped by its worker: {reason}")
-        }
-        (Phase::Stopped, _) => format!("{name} stopped"),
+        (Phase::Stopped, Desired::Run) if !reason.is_empty() => event::frontend::evicted(
+            reason,
+            format!("{name} was stopped by its worker: {reason}"),
+        ),
+        (Phase::Stopped, _) => event::frontend::stopped(format!("{name} stopped")),
         _ => return,
     };
-    record(state, after, message);
+    record(state, after, event);
     if after.desired != Desired::Run {
         return;
     }

@@ -8,8 +8,7 @@ use crate::{
     app::environment::{Environment, Loaded, LoadedStatus, Slot},
     app::release::Release,
     build::Build,
-    cluster::format::FormatLevel,
-    cluster::node::Node,
+    cluster::{format::FormatLevel, node::Node},
     ids::{EnvironmentKey, ReleaseId, ServiceName},
     manifest::{Manifest, Service},
     placement,
@@ -77,7 +76,7 @@ pub(super) fn prepare(
             ))
         })?;
     reference::check_available(build)?;
-    let label = state.stored_label(id, id);
+    let label = state.release_label(id);
     let mut manifest = manifest_of(build, release, &label, state.format_level())?;
     // `fleet env nfs` mounts one shared directory into the environment's services.
     if environment.settings.nfs {

@@ -26,7 +26,7 @@ use crate::{
     app::autoscaling::ScalingHistory,
     app::environment::{Environment, Loaded, LoadedStatus, Settings},
     app::rollout::{AutoscaledCounts, Phase, RollingUpdate, Strategy},
-    cluster::event::{Kind, ROLLOUT_STATUS},
+    cluster::event::{self, ROLLOUT_STATUS},
     ids::{EnvironmentKey, LoadedKey, ReleaseId, ServiceName},
     rollout::rolling::{bounds, targets},
     rollout::standby,
@@ -124,18 +124,13 @@ fn promote_active(
     if force {
         return super::scale::restart(state, key, None, actor);
     }
-    let label = state.stored_label(release, release);
-    let again = if state.has_format_level_2() {
-        "again"
-    } else {
-        "anew"
-    };
+    let label = state.release_label(release);
     Err(Rejection::new(
         Code::AlreadyActive,
         format!("release {label} is already active in {}", key.name),
     )
     .hint(format!(
-        "start its frontends {again}: fleet restart -a {} -e {}",
+        "start its frontends again: fleet restart -a {} -e {}",
         key.app, key.name
     )))
 }
@@ -159,8 +154,8 @@ fn start(
             (loaded.clone(), None)
         }
         Some((LoadedStatus::Running, loaded)) => (loaded.clone(), Some(loaded.desired.clone())),
-        Some((status, loaded)) => {
-            let label = state.stored_label(release, &loaded.name);
+        Some((status, _)) => {
+            let label = state.release_label(release);
             return Err(not_ready(&label, status, key));
         }
     };
@@ -230,7 +225,8 @@ fn start(
         "release {release} ({name}) is being promoted in {}",
         key.name
     );
-    state.record(Kind::Rollout, actor, Some(key), release.as_str(), message);
+    let event = event::deploy::started(release, message);
+    state.record(actor, Some(key), release.as_str(), event);
     record_app_status(state, key, "Running", "Pending");
     Ok(Detail::Rollout {
         id,
@@ -346,5 +342,6 @@ fn recent_failures(state: &State, loaded: &Loaded, environment: &Environment) ->
 /// Records a status change of the app, in the format of Convox, whose commands fleet accepts.
 fn record_app_status(state: &mut State, key: &EnvironmentKey, from: &str, to: &str) {
     let message = format!("Status: {from} => {to}");
-    state.record_system(Kind::Rollout, key, ROLLOUT_STATUS, message);
+    let event = event::deploy::status_changed(from, to, message);
+    state.record_system(key, ROLLOUT_STATUS, event);
 }

@@ -15,9 +15,7 @@ use super::{
 use crate::{
     State,
     build::{BuildStatus, LOST_ARTEFACT},
-    cluster::event::Kind,
-    cluster::node::Role,
-    cluster::trust::Trust,
+    cluster::{event, node::Role, trust::Trust},
     ids::{Digest, NodeId},
     state::Origin,
 };
@@ -100,16 +98,12 @@ pub(super) fn restore(state: &mut State, restored: ClusterRestore) -> Result<Det
     };
     state.cluster.log_epoch = log_epoch;
     super::timer::skip_to_now(state);
-    state.record(
-        Kind::Cluster,
-        &system_actor(),
-        None,
-        state.cluster.id.clone(),
-        format!(
-            "cluster {} restored from a backup of cluster {}",
-            state.cluster.name, origin.cluster
-        ),
+    let message = format!(
+        "cluster {} restored from a backup of cluster {}",
+        state.cluster.name, origin.cluster
     );
+    let event = event::cluster::restored(&origin.cluster, message);
+    state.record(&system_actor(), None, state.cluster.id.clone(), event);
     state.cluster.origin = Some(origin);
     // The first node creates a new certificate authority. The old certificates are not trusted.
     state.trust = Trust::default();
@@ -153,21 +147,17 @@ pub(super) fn recover(
     state.cluster.log_epoch = log_epoch;
     super::timer::skip_to_now(state);
     advance_counters(state);
-    state.record(
-        Kind::Cluster,
-        actor,
-        None,
-        state.cluster.id.clone(),
-        format!(
-            "the cluster was recovered from node {name} after losing its \
+    let message = format!(
+        "the cluster was recovered from node {name} after losing its \
              quorum; removed: {}",
-            if names.is_empty() {
-                "no nodes".to_owned()
-            } else {
-                names.join(", ")
-            }
-        ),
+        if names.is_empty() {
+            "no nodes".to_owned()
+        } else {
+            names.join(", ")
+        }
     );
+    let event = event::cluster::recovered(&name, message);
+    state.record(actor, None, state.cluster.id.clone(), event);
     super::job::cancel_pending(state);
     node::forget(state, &others);
     fail_builds_without_replicas(state);
@@ -221,6 +211,7 @@ fn fail_builds_without_replicas(state: &mut State) {
     }
     if !lost.is_empty() {
         let message = format!("no copy is left of the artefacts of {} builds", lost.len());
-        state.record(Kind::Build, &system_actor(), None, "artefacts", message);
+        let event = event::build::artefacts_lost(lost.len(), message);
+        state.record(&system_actor(), None, "artefacts", event);
     }
 }

@@ -7,7 +7,7 @@ use fleet_wire::Wire;
 use super::{Code, Detail, Rejection};
 use crate::{
     State,
-    cluster::event::Kind,
+    cluster::event,
     cluster::registry::{self, Login, MAX_LOGIN_BYTES, MAX_MIRRORS, MAX_REGISTRIES, Registry},
 };
 
@@ -63,7 +63,7 @@ pub(super) fn set(
     };
     state.registries.insert(server.clone(), registry);
     let message = format!("registry {server} {verb}");
-    state.record(Kind::Cluster, actor, None, server, message);
+    state.record(actor, None, server, event::registry::saved(message));
     Ok(Detail::Done)
 }
 
@@ -83,6 +83,6 @@ pub(super) fn remove(
         ));
     }
     let message = format!("registry {server} removed");
-    state.record(Kind::Cluster, actor, None, server, message);
+    state.record(actor, None, server, event::registry::removed(message));
     Ok(Detail::Done)
 }

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use super::{Code, Detail, Rejection, checks::writable_environment};
 use crate::{
     State,
-    app::environment::Previous,
-    app::release::Release,
-    cluster::event::Kind,
+    app::{environment::Previous, release::Release},
+    cluster::event,
     ids::{BuildId, EnvironmentKey, ReleaseId},
     manifest::Variables,
     rules::reference,
@@ -85,13 +84,8 @@ pub(super) fn create_from(
     let variables = find_release(state, &variables)?.variables;
     let description = "created-from".to_owned();
     let release = create(state, key, build, variables, description.clone(), actor);
-    state.record(
-        Kind::Release,
-        actor,
-        Some(key),
-        release.as_str(),
-        description.clone(),
-    );
+    let event = event::release::created(description.clone());
+    state.record(actor, Some(key), release.as_str(), event);
     Ok(Detail::Release {
         release,
         description,
@@ -106,7 +100,7 @@ pub(super) fn copy(
     actor: &Arc<str>,
 ) -> Result<ReleaseId, Rejection> {
     let original = find_release(state, source)?;
-    let label = state.stored_label(source, source);
+    let label = state.release_label(source);
     let description = match state.has_format_level_2() {
         true => format!("rollback to {label}"),
         false => original.description,
@@ -128,7 +122,8 @@ pub(super) fn copy(
     }
     delete_old(state, key);
     let message = format!("release {copy} is a copy of {label}");
-    state.record(Kind::Release, actor, Some(key), copy.as_str(), message);
+    let event = event::release::copied(source, message);
+    state.record(actor, Some(key), copy.as_str(), event);
     Ok(copy)
 }
 

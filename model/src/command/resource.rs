@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     State,
-    cluster::event::Kind,
+    cluster::{event, event::Description},
     data::resource::{Definition, Password, Resource, ResourceKey},
     data::volume,
     ids::{EnvironmentKey, NodeId, VolumeId},
@@ -169,7 +169,12 @@ fn restart(state: &mut State, key: &ResourceKey, actor: &Arc<str>) -> Result<(),
         return Err(Rejection::new(Code::NotReady, message)
             .hint("bring the node back, or restore a snapshot: fleet snapshot list"));
     }
-    record_as(state, &resource, actor, "is being restarted");
+    record_as(
+        state,
+        &resource,
+        actor,
+        event::resource::restarting("is being restarted"),
+    );
     stop(state, key, &format!("restarted by {actor}"));
     Ok(())
 }
@@ -186,11 +191,21 @@ fn destroy(
     let name = &key.name;
     match state.user_of_resource(key) {
         None => {
-            record_as(state, &resource, actor, "is destroyed with its data");
+            record_as(
+                state,
+                &resource,
+                actor,
+                event::resource::destroyed("is destroyed with its data"),
+            );
             remove(state, key);
         }
         Some(_) if force => {
-            record_as(state, &resource, actor, "is replaced by an empty instance");
+            record_as(
+                state,
+                &resource,
+                actor,
+                event::resource::emptied("is replaced by an empty instance"),
+            );
             restart_without_data(state, key);
         }
         Some(user) => {
@@ -209,14 +224,14 @@ fn put(state: &mut State, mut resource: Resource) {
     state.resources.insert(resource.key.clone(), resource);
 }
 
-fn record(state: &mut State, resource: &Resource, what: &str) {
-    record_as(state, resource, &system_actor(), what);
+fn record(state: &mut State, resource: &Resource, event: Description) {
+    record_as(state, resource, &system_actor(), event);
 }
 
-fn record_as(state: &mut State, resource: &Resource, actor: &Arc<str>, what: &str) {
+fn record_as(state: &mut State, resource: &Resource, actor: &Arc<str>, event: Description) {
     if !resource.temporary {
         let (name, environment) = (resource.service_name(), &resource.key.environment);
-        let message = format!("{name} {what}");
-        state.record(Kind::Resource, actor, Some(environment), name, message);
+        let event = event.after(&name);
+        state.record(actor, Some(environment), name, event);
     }
 }

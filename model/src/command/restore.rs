@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::{Code, Rejection, checks::writable_environment, snapshot::lifecycle, system_actor};
 use crate::{
     State,
-    cluster::event::Kind,
+    cluster::event,
     data::restore::{Item, Purpose, Restore, Script, Stage, Status},
     data::snapshot::{Filter, Snapshot, Transfer},
     ids::{EnvironmentKey, RestoreId},
@@ -39,7 +39,8 @@ pub(super) fn begin(
             let snapshot = state.snapshots.get(&item.snapshot);
             let name = snapshot.map(|s| s.name.to_string()).unwrap_or_default();
             let message = format!("restoring {} from snapshot {name}", item.source);
-            state.record(Kind::Snapshot, actor, Some(key), name, message);
+            let event = event::restore::started(&item.source, message);
+            state.record(actor, Some(key), name, event);
         }
     }
     let id = RestoreId(state.next_id);
@@ -172,7 +173,8 @@ pub(super) fn end(state: &mut State, id: RestoreId, failure: Option<String>) {
     }
     if let Some(reason) = &failure {
         let message = format!("the restore failed and has changed nothing: {reason}");
-        state.record_system(Kind::Snapshot, &key, key.name.as_str(), message);
+        let event = event::restore::failed(reason, message);
+        state.record_system(&key, key.name.as_str(), event);
     }
     restore.scripts.clear();
     restore.status = failure.map_or(Status::Complete, |reason| Status::Failed { reason });

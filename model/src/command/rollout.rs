@@ -16,7 +16,7 @@ use crate::{
     app::environment::{Loaded, LoadedStatus, Previous},
     app::release::Outcome,
     app::rollout::{DEADLINE, Phase, Rollout, Strategy},
-    cluster::event::Kind,
+    cluster::event,
     ids::{EnvironmentKey, LoadedKey, ReleaseId, RolloutId},
     rollout::warm_up,
     rules::reference,
@@ -90,9 +90,10 @@ pub(super) fn activate(
         },
         actor,
     );
-    let label = state.stored_label(&incoming.release, &name);
+    let label = state.release_label(&incoming.release);
     let message = format!("release {label} is being activated in {}", key.name);
-    state.record(Kind::Rollout, actor, Some(key), name.clone(), message);
+    let event = event::activation::started(&incoming.release, message);
+    state.record(actor, Some(key), name.clone(), event);
     // If all frontends of the release are healthy, traffic switches in this log entry. If it is
     // still loading, the activation continues in `loading_ended`.
     if !loading && (skip_warm_up || warm_up::of(state, &incoming).is_warm()) {
@@ -174,12 +175,10 @@ fn refuse_unless_ready(
     loaded: &Loaded,
     key: &EnvironmentKey,
 ) -> Result<(), Rejection> {
-    let name = state.stored_label(&loaded.release, &loaded.name);
+    let name = state.release_label(&loaded.release);
     let load = format!(
         "fleet env {} load {} -a {}",
-        key.name,
-        reference::unambiguous_reference(state, loaded),
-        key.app
+        key.name, loaded.release, key.app
     );
     let describe = format!("fleet env describe {} -a {}", key.name, key.app);
     match &loaded.status {
@@ -203,10 +202,7 @@ fn refuse_unless_ready(
             Code::NotLoaded,
             format!("release {name} is being unloaded from {}", key.name),
         )
-        .hint(match state.has_format_level_2() {
-            true => format!("load it again: {load}"),
-            false => format!("load it again when it is gone: {describe}"),
-        })),
+        .hint(format!("load it again: {load}"))),
     }
 }
 
@@ -266,7 +262,7 @@ pub(super) fn deactivate(
         .get(&outgoing)
         .map(|l| l.name.clone())
         .unwrap_or_default();
-    let label = state.stored_label(&outgoing.release, &name);
+    let label = state.release_label(&outgoing.release);
     let id = begin(
         state,
         key,
@@ -278,7 +274,8 @@ pub(super) fn deactivate(
         actor,
     );
     let message = format!("release {label} is being deactivated in {}", key.name);
-    state.record(Kind::Rollout, actor, Some(key), name.clone(), message);
+    let event = event::activation::deactivating(message);
+    state.record(actor, Some(key), name.clone(), event);
     switch(state, key)?;
     Ok(Detail::Rollout {
         id,
@@ -300,7 +297,8 @@ pub(super) fn switch(state: &mut State, key: &EnvironmentKey) -> Result<(), Reje
         "traffic of {} switches with route table {route_version}",
         key.name
     );
-    state.record_system(Kind::Rollout, key, rollout.id.to_string(), message);
+    let event = event::activation::switched(message);
+    state.record_system(key, rollout.id.to_string(), event);
     Ok(())
 }
 
@@ -340,7 +338,7 @@ pub(super) fn complete(state: &mut State, key: &EnvironmentKey, rollout: &Rollou
     let incoming = rollout.incoming_key();
     let name = incoming
         .and_then(|key| state.loaded.get(&key))
-        .map(|loaded| state.stored_label(&loaded.release, &loaded.name));
+        .map(|loaded| state.release_label(&loaded.release));
     if let Some(outgoing) = rollout.outgoing_key() {
         let outgoing_status = state.loaded.get(&outgoing).map(|loaded| &loaded.status);
         if outgoing_status == Some(&LoadedStatus::Deactivating) {
@@ -353,7 +351,8 @@ pub(super) fn complete(state: &mut State, key: &EnvironmentKey, rollout: &Rollou
         None => format!("no release is active in {}", key.name),
     };
     touch(state, key);
-    state.record_system(Kind::Rollout, key, rollout.id.to_string(), message);
+    let event = event::activation::succeeded(message);
+    state.record_system(key, rollout.id.to_string(), event);
 }
 
 /// Fails an activation before the switch, and restores the counts of the incoming release.
@@ -386,6 +385,7 @@ pub(super) fn fail(
     }
     touch(state, key);
     let message = format!("activation in {} failed: {reason}", key.name);
-    state.record_system(Kind::Rollout, key, rollout.id.to_string(), message);
+    let event = event::activation::failed(reason, message);
+    state.record_system(key, rollout.id.to_string(), event);
     Ok(())
 }

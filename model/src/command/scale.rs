@@ -12,7 +12,7 @@ use crate::{
     State,
     app::autoscaling::Limits,
     app::environment::{Loaded, MAX_FRONTENDS, Scaling},
-    cluster::event::Kind,
+    cluster::event,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     rules::reference,
 };
@@ -92,13 +92,8 @@ pub(super) fn scale(
             loaded.restarts.insert(service.clone(), now);
         }
     }
-    state.record(
-        Kind::Scaling,
-        actor,
-        Some(key),
-        service.as_str(),
-        event_message(&service, &scale),
-    );
+    let event = event::scaling::service_changed(event_message(&service, &scale));
+    state.record(actor, Some(key), service.as_str(), event);
     Ok(Detail::Done)
 }
 
@@ -226,7 +221,8 @@ pub(super) fn restart(
     loaded.revision = index;
     for service in services {
         let message = format!("frontends of {service} are being replaced, one at a time");
-        state.record(Kind::Scaling, actor, Some(key), service.as_str(), message);
+        let event = event::scaling::restarting(message);
+        state.record(actor, Some(key), service.as_str(), event);
     }
     Ok(Detail::Done)
 }

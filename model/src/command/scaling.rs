@@ -9,7 +9,7 @@ use crate::{
     State,
     app::autoscaling::{Autoscaling, Decision, MAX_COOLDOWN, MIN_GRACE, PolicyKind, Step, Target},
     app::rollout::{Phase, Strategy},
-    cluster::event::Kind,
+    cluster::event,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     rules::reference,
     time::Millis,
@@ -85,7 +85,8 @@ pub(super) fn set(
         message.push_str(&format!(", and the policy {before} -> {}", next.policy));
     }
     change(state, key, |settings| settings.autoscaling = next)?;
-    state.record(Kind::Scaling, actor, Some(key), key.name.as_str(), message);
+    let event = event::scaling::policy_changed(message);
+    state.record(actor, Some(key), key.name.as_str(), event);
     Ok(Detail::Done)
 }
 
@@ -307,10 +308,11 @@ fn rescale_one(state: &mut State, item: Rescale) -> Option<()> {
         loaded.revision = index;
     }
     let message = format!("{service} {}", decision.line());
+    let event = event::scaling::decided(&service, decision.from, decision.to, message);
     let history = state.loaded.get_mut(&key)?.scaling.entry(service);
     history.or_default().record(decision);
     let environment = key.environment;
-    state.record_system(Kind::Scaling, &environment, name, message);
+    state.record_system(&environment, name, event);
     Some(())
 }
 

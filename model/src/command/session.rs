@@ -5,7 +5,7 @@ use std::sync::Arc;
 use fleet_wire::Wire;
 
 use super::{Detail, Rejection};
-use crate::{State, cluster::event::Kind, ids::FrontendId, rules::session::Process};
+use crate::{State, cluster::event, ids::FrontendId, rules::session::Process};
 
 const MAX_ACTION_CHARS: usize = 200;
 
@@ -35,6 +35,7 @@ pub(super) fn record(
         .map(|c| if c.is_control() { '?' } else { c })
         .collect();
     let message = format!("session opened in {name}: {action}");
-    state.record(Kind::Frontend, actor, Some(&environment), name, message);
+    let event = event::frontend::session_opened(action, message);
+    state.record(actor, Some(&environment), name, event);
     Ok(Detail::Session(session.process))
 }

@@ -11,11 +11,9 @@ use super::{
 };
 use crate::{
     State,
-    app::autoscaling::Limits,
     app::environment::{Loaded, MAX_FRONTENDS, Settings},
-    app::rollout::Strategy,
-    cluster::event::Kind,
-    cluster::format::FormatLevel,
+    app::{autoscaling::Limits, rollout::Strategy},
+    cluster::{event, event::Description, format::FormatLevel},
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     rules::reference,
     time::Millis,
@@ -111,16 +109,12 @@ pub(super) fn limits(
         clamp_desired(state, &loaded_key);
     }
     clamp_promotion_counts(state, key);
-    state.record(
-        Kind::Scaling,
-        actor,
-        Some(key),
-        key.name.as_str(),
-        format!(
-            "autoscaling limits {}/{} -> {min}/{max}",
-            before.min, before.max
-        ),
+    let message = format!(
+        "autoscaling limits {}/{} -> {min}/{max}",
+        before.min, before.max
     );
+    let event = event::scaling::limits_changed(min, max, message);
+    state.record(actor, Some(key), key.name.as_str(), event);
     Ok(Detail::Done)
 }
 
@@ -253,13 +247,9 @@ pub(super) fn desired(
     loaded.updated = now;
     loaded.revision = index;
     let name = loaded.name.clone();
-    state.record(
-        Kind::Scaling,
-        actor,
-        Some(key),
-        name.clone(),
-        format!("count of {name} set to {count} manually"),
-    );
+    let message = format!("count of {name} set to {count} manually");
+    let event = event::scaling::count_set(count, message);
+    state.record(actor, Some(key), name.clone(), event);
     Ok(Detail::Loaded {
         release: loaded_key.release,
         name,
@@ -288,7 +278,8 @@ fn guard(
     }
     change(state, key, |settings| settings.guard = guard)?;
     let message = format!("new releases are checked for {guard} after a deploy");
-    record(state, key, message, actor);
+    let event = event::environment::setting_changed("guard", message);
+    record(state, key, event, actor);
     Ok(Detail::Done)
 }
 
@@ -308,7 +299,9 @@ fn drain(
     change(state, key, |settings| settings.drain = time)?;
     // Send new routes, because ingresses need the drain time to close WebSockets.
     state.reroute(key);
-    record(state, key, format!("drain time set to {time}"), actor);
+    let message = format!("drain time set to {time}");
+    let event = event::environment::setting_changed("drain", message);
+    record(state, key, event, actor);
     Ok(Detail::Done)
 }
 
@@ -323,7 +316,8 @@ pub(super) fn record_toggle(
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let message = format!("{what} {}", if on { "ON" } else { "OFF" });
-    record(state, key, message, actor);
+    let event = event::environment::setting_changed(what, message);
+    record(state, key, event, actor);
     Ok(Detail::Done)
 }
 
@@ -337,14 +331,20 @@ pub(super) fn choose(
 ) -> Result<Detail, Rejection> {
     change(state, key, |settings| set(settings, name.to_owned()))?;
     state.reroute(key);
-    record(state, key, format!("{what} {name}"), actor);
+    let event = event::environment::setting_changed(what, format!("{what} {name}"));
+    record(state, key, event, actor);
     Ok(Detail::Done)
 }
 
 /// Records an event about an environment.
-pub(super) fn record(state: &mut State, key: &EnvironmentKey, message: String, actor: &Arc<str>) {
+pub(super) fn record(
+    state: &mut State,
+    key: &EnvironmentKey,
+    event: Description,
+    actor: &Arc<str>,
+) {
     let about = key.name.as_str();
-    state.record(Kind::Environment, actor, Some(key), about, message);
+    state.record(actor, Some(key), about, event);
 }
 
 /// Changes the settings and returns the previous ones.

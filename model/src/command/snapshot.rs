@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     State,
+    cluster::event,
     data::restore::Purpose,
     data::snapshot::{
         Filter, FinalSnapshot, MAX_IN_PROGRESS, MAX_KEPT, MAX_MANUAL, Snapshot, SourceKind, Status,
@@ -22,8 +23,7 @@ use crate::{
     },
     ids::{AppName, EnvironmentKey, SnapshotId, SnapshotName},
     rules::restores::{self, Selection},
-    rules::snapshots::due,
-    rules::{copies, reference},
+    rules::{copies, reference, snapshots::due},
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -251,7 +251,8 @@ fn set_schedule(
         (history.failure, history.retry_at) = (None, None);
         "daily snapshots are off".to_owned()
     };
-    settings::record(state, key, message, actor);
+    let event = event::environment::setting_changed("snapshots", message);
+    settings::record(state, key, event, actor);
     lifecycle::prune(state, key);
     Ok(())
 }
@@ -270,7 +271,8 @@ fn publish(state: &mut State, id: SnapshotId) -> Result<(), Rejection> {
     };
     snapshot.status = Status::Available(Verification::Pending);
     let (snapshot, actor) = (snapshot.clone(), system_actor());
-    lifecycle::record(state, &snapshot, "is available", &actor);
+    let event = event::snapshot::available("is available");
+    lifecycle::record(state, &snapshot, event, &actor);
     // A clone restores the snapshot anyway, which replaces the verification.
     if state.is_taken_for_clone(id) {
         return Ok(());

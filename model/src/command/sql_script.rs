@@ -7,7 +7,7 @@ use fleet_wire::Wire;
 use super::{Code, Detail, Rejection, checks::find_app};
 use crate::{
     State,
-    cluster::event::Kind,
+    cluster::event,
     data::sql_script::{MAX_SCRIPTS, SqlScript},
     ids::AppName,
     rules::reference,
@@ -30,17 +30,17 @@ pub(super) fn change(
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let mut app = find_app(state, name)?.clone();
-    let (script, verb) = match change {
+    let (script, event) = match change {
         SqlScriptChange::Save(script) => {
             script.check()?;
             let name = script.name.clone();
             app.sql_scripts.insert(name.clone(), script);
-            (name, "saved")
+            (name, event::sql_script::saved("saved"))
         }
         SqlScriptChange::Remove { name } => {
             reference::sql_script(state, &app.name, &name)?;
             app.sql_scripts.remove(&name);
-            (name, "removed")
+            (name, event::sql_script::removed("removed"))
         }
     };
     if app.sql_scripts.len() > MAX_SCRIPTS {
@@ -51,7 +51,7 @@ pub(super) fn change(
     }
     app.revision = state.index;
     state.apps.insert(name.clone(), app);
-    let message = format!("SQL script {script} {verb}");
-    state.record_for_app(Kind::App, actor, name, script, message);
+    let event = event.after(format!("SQL script {script}"));
+    state.record_for_app(actor, name, script, event);
     Ok(Detail::Done)
 }

@@ -7,7 +7,7 @@ use fleet_wire::Wire;
 use super::{Code, Detail, Rejection};
 use crate::{
     State,
-    cluster::event::Kind,
+    cluster::event,
     cluster::ssh::{MAX_ENVIRONMENTS, MAX_KEYS, SshKey},
     ids::EnvironmentKey,
     rules::reference,
@@ -29,21 +29,22 @@ pub(super) fn apply(
     change: KeyChange,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let (key, verb) = match change {
+    let (event, key) = match change {
         KeyChange::Add(mut key) => {
             validate(state, &key)?;
             key.created = state.now;
             state.ssh_keys.insert(key.fingerprint.clone(), key.clone());
-            (key, "added")
+            let message = format!("key {} added ({})", key.name, key.fingerprint);
+            (event::key::added(&key.fingerprint, message), key)
         }
         KeyChange::Remove { name } => {
             let key = state.ssh_key_named(&name)?.clone();
             state.ssh_keys.remove(&key.fingerprint);
-            (key, "removed")
+            let message = format!("key {} removed ({})", key.name, key.fingerprint);
+            (event::key::removed(&key.fingerprint, message), key)
         }
     };
-    let message = format!("key {} {verb} ({})", key.name, key.fingerprint);
-    state.record(Kind::Cluster, actor, None, key.name, message);
+    state.record(actor, None, key.name, event);
     Ok(Detail::Done)
 }
 

@@ -3,8 +3,7 @@
 use super::Rejection;
 use crate::{
     State,
-    app::environment::LoadedStatus,
-    app::rollout::Phase,
+    app::{environment::LoadedStatus, rollout::Phase},
     ids::{EnvironmentKey, LoadedKey},
 };
 

@@ -8,12 +8,11 @@ use super::{Code, Detail, Rejection, job, system_actor, update::update};
 use crate::{
     State, Time,
     app::timer::{KEPT_SKIPPED, Skipped, Timers},
-    cluster::event::Kind,
+    cluster::{event, event::Description},
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, TimerName},
     manifest::{Concurrency, Parallelism},
     process::job::{JobOptions, JobSpec, MAX_ACTIVE_PER_ENVIRONMENT, Origin},
-    rules::timers,
-    rules::timers::ActiveTimer,
+    rules::{timers, timers::ActiveTimer},
     time::Millis,
 };
 
@@ -82,7 +81,8 @@ pub(super) fn apply(
         } => fire(state, &environment, &name, first, last),
         TimerCommand::Run { environment, name } => {
             let jobs = start(state, &environment, &name, None, actor)?;
-            record(state, &environment, &name, "started manually", actor);
+            let event = event::timer::started_manually("started manually");
+            record(state, &environment, &name, event, actor);
             Ok(Detail::Placed(jobs))
         }
     }
@@ -102,7 +102,13 @@ fn fire(
     if first < last {
         let span = last.since(first).rounded();
         let reason = format!("missed its runs for {span} (outage or clock step)");
-        record(state, key, name, &reason, &system_actor());
+        record(
+            state,
+            key,
+            name,
+            event::timer::missed(&reason),
+            &system_actor(),
+        );
         timer.skipped.push(Skipped {
             scheduled: first,
             reason,
@@ -115,13 +121,8 @@ fn fire(
         // Record no event for a run that `Concurrency::Forbid` skips. That is routine, and would
         // displace other events.
         if rejection.code != Code::InUse {
-            record(
-                state,
-                key,
-                name,
-                &format!("did not run: {reason}"),
-                &system_actor(),
-            );
+            let event = event::timer::failed(&reason, format!("did not run: {reason}"));
+            record(state, key, name, event, &system_actor());
         }
         timer.skipped.push(Skipped {
             scheduled: last,
@@ -232,15 +233,15 @@ fn nodes(
     Ok(nodes.into_iter().map(Some).collect())
 }
 
-fn record(state: &mut State, key: &EnvironmentKey, name: &TimerName, what: &str, actor: &Arc<str>) {
-    let message = format!("timer {name} {what}");
-    state.record(
-        Kind::Environment,
-        actor,
-        Some(key),
-        name.to_string(),
-        message,
-    );
+fn record(
+    state: &mut State,
+    key: &EnvironmentKey,
+    name: &TimerName,
+    event: Description,
+    actor: &Arc<str>,
+) {
+    let event = event.after(format!("timer {name}"));
+    state.record(actor, Some(key), name.to_string(), event);
 }
 
 /// Updates the timers just before `incoming` becomes the active release. A timer with the same name

@@ -9,12 +9,11 @@ use imbl::OrdMap;
 use super::{Code, Detail, Registration, Rejection, checks::find_node, node, system_actor};
 use crate::{
     State, Time,
-    cluster::event::Kind,
-    cluster::node::Role,
     cluster::trust::{
         Authority, MAX_TOKEN_TTL, MAX_TOKEN_USES, MAX_TOKENS, NodeCertificate, Rotation, Stage,
         TOKEN_RETENTION, Token,
     },
+    cluster::{event, node::Role},
     ids::{Digest, NodeId},
     time::Millis,
 };
@@ -234,7 +233,8 @@ fn create_token(
         requested.id,
         roles.join(", ")
     );
-    state.record(Kind::Node, actor, None, &*requested.id, message);
+    let event = event::join_token::created(message);
+    state.record(actor, None, &*requested.id, event);
     let token = Token {
         digest: requested.digest,
         roles: requested.roles,
@@ -271,7 +271,7 @@ fn revoke_token(state: &mut State, id: &str, actor: &Arc<str>) -> Result<Detail,
         ));
     }
     let message = format!("join token {id} revoked");
-    state.record(Kind::Node, actor, None, id, message);
+    state.record(actor, None, id, event::join_token::revoked(message));
     Ok(Detail::Done)
 }
 
@@ -380,7 +380,7 @@ fn rotate(
         since: state.now,
     });
     let message = "a new certificate authority was created and is distributed to the nodes";
-    state.record(Kind::Cluster, actor, None, "authority", message);
+    state.record(actor, None, "authority", event::authority::created(message));
     Ok(Detail::Done)
 }
 
@@ -390,22 +390,24 @@ fn advance(state: &mut State, from: Stage) -> Result<Detail, Rejection> {
     if stage != Some(from) || !state.nodes_blocking_rotation().is_empty() {
         return Err(Rejection::stale("the rotation of the authority"));
     }
-    let message = match from {
+    let event = match from {
         Stage::Dual => {
             state.trust.rotation = Some(Rotation {
                 stage: Stage::Reissue,
                 since: state.now,
             });
-            "the new certificate authority issues new node certificates"
+            event::authority::issuing("the new certificate authority issues new node certificates")
         }
         Stage::Reissue => {
             state.trust.rotation = None;
             if let Some((number, newest)) = state.trust.authorities.get_max().cloned() {
                 state.trust.authorities = OrdMap::unit(number, newest);
             }
-            "the certificate authority is replaced; the old one is no longer trusted"
+            event::authority::replaced(
+                "the certificate authority is replaced; the old one is no longer trusted",
+            )
         }
     };
-    state.record(Kind::Cluster, &system_actor(), None, "authority", message);
+    state.record(&system_actor(), None, "authority", event);
     Ok(Detail::Done)
 }

@@ -12,7 +12,7 @@ use super::{Code, Detail, Rejection, checks::writable_environment, release};
 use crate::{
     State,
     builtin::SYSTEM_VARIABLES,
-    cluster::event::Kind,
+    cluster::event,
     ids::{EnvironmentKey, ReleaseId},
     manifest::Variables,
     rules::reference,
@@ -71,13 +71,8 @@ pub(super) fn set(
     let inactive_base = base.filter(|id| active.as_ref() != Some(id));
     let release = release::create(state, key, build, after, description.clone(), actor);
     // The event has only the names, because the values may be secrets.
-    state.record(
-        Kind::Release,
-        actor,
-        Some(key),
-        release.as_str(),
-        description.clone(),
-    );
+    let event = event::release::variables_changed(description.clone());
+    state.record(actor, Some(key), release.as_str(), event);
     Ok(Detail::Variables {
         release,
         description,

@@ -89,7 +89,7 @@ fn destroy(
     stop_users(state, key, name, "was destroyed");
     ids.into_iter().for_each(|id| state.discard_volume(id));
     let message = format!("volume {name} destroyed");
-    state.record(event::Kind::Environment, actor, Some(key), name, message);
+    state.record(actor, Some(key), name, event::volume::destroyed(message));
     Ok(())
 }
 
@@ -169,7 +169,7 @@ pub fn refuse_if_node_has_volumes(state: &State, node: NodeId) -> Result<(), Rej
     let (node, name, key) = (&first.node_name, &first.name, &first.environment);
     let message = format!("node {node} has the only copy of volume {name} of {key}{others}");
     Err(Rejection::new(Code::InUse, message).hint(format!(
-        "move the data with a snapshot (docs/reference/data.md); to lose it: fleet node remove {node} --force"
+        "move the data as docs/guides/data.md shows; to lose it: fleet node remove {node} --force"
     )))
 }
 

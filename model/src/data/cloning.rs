@@ -33,6 +33,6 @@ pub enum ClonePhase {
     #[wire(3)]
     Restoring,
     /// The environment has no data. It can only be destroyed or created again.
-    #[wire(4)]
+    #[wire(4, unhashed)]
     Failed { reason: String },
 }

@@ -125,7 +125,7 @@ pub struct Process {
     #[wire(5)]
     pub placed_at: Time,
     /// Why it is being stopped. The next process starts when it has ended.
-    #[wire(3)]
+    #[wire(3, unhashed)]
     pub stop_reason: Option<String>,
     /// Its phase is never [`Phase::Lost`]; the liveness status of the node shows whether the node
     /// is lost.

@@ -1,4 +1,4 @@
-//! Restores: loading snapshots into new volumes (docs/reference/data.md).
+//! Restores: loading snapshots into new volumes (docs/reference/snapshots.md).
 //!
 //! Each part of a snapshot is loaded into a temporary instance of the resource, or a temporary
 //! volume, that no service sees. A restore with [`Purpose::Verify`] then discards it. Any other
@@ -55,7 +55,7 @@ pub enum Status {
     Running(Transfer),
     #[wire(2)]
     Complete,
-    #[wire(3)]
+    #[wire(3, unhashed)]
     Failed { reason: String },
 }
 

@@ -1,4 +1,4 @@
-//! Snapshots of the resources and volumes of an environment (docs/reference/data.md). They are
+//! Snapshots of the resources and volumes of an environment (docs/reference/snapshots.md). They are
 //! unrelated to Raft's snapshots, which contain the replicated state.
 //!
 //! A snapshot has one part for each resource or volume. The leader copies the parts one after the
@@ -87,7 +87,7 @@ pub enum Status {
     #[wire(2)]
     Available(Verification),
     /// It has no data.
-    #[wire(3)]
+    #[wire(3, unhashed)]
     Failed { reason: String },
 }
 
@@ -99,7 +99,7 @@ pub enum Verification {
     #[wire(2)]
     Passed,
     /// The cause can also be outside the snapshot, such as a full disk, so the data is kept.
-    #[wire(3)]
+    #[wire(3, unhashed)]
     Failed { reason: String },
 }
 
@@ -223,7 +223,7 @@ pub struct History {
     #[wire(4)]
     pub retry_at: Option<Time>,
     /// Why the last automated or final snapshot failed, until a later one has been verified.
-    #[wire(5)]
+    #[wire(5, unhashed)]
     pub failure: Option<String>,
 }
 

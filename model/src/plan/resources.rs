@@ -13,8 +13,7 @@ use crate::{
     placement::Placer,
     process::health::back_off,
     rules::report::{Reason, Waiting},
-    state::dependencies::Dependencies,
-    state::resource_status::Status,
+    state::{dependencies::Dependencies, resource_status::Status},
 };
 
 /// Returns the commands that give new resources their passwords. They are not part of the plan,

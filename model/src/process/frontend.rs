@@ -72,7 +72,7 @@ pub struct Observed {
     #[wire(4)]
     pub pid: Option<u32>,
     /// The reason for the phase, or empty.
-    #[wire(5)]
+    #[wire(5, unhashed)]
     pub reason: String,
     #[wire(6)]
     pub exit: Option<Exit>,

@@ -30,7 +30,7 @@ pub fn back_off(failures: u32) -> Millis {
 pub struct Failure {
     #[wire(1)]
     pub at: Time,
-    #[wire(2)]
+    #[wire(2, unhashed)]
     pub reason: String,
     /// The last lines it wrote.
     #[wire(3)]
@@ -38,6 +38,13 @@ pub struct Failure {
 }
 
 impl Failure {
+    /// Returns the first line of a text, without the output that [`Self::explain`] has added.
+    #[must_use]
+    pub fn summary(text: &str) -> &str {
+        let line = text.lines().next().unwrap_or_default();
+        line.trim_end_matches("; last output:")
+    }
+
     /// Appends to `what` how the process ended, and its last output.
     pub(crate) fn explain(&self, what: &str) -> String {
         let mut text = format!("{what}: {}", self.reason);

@@ -1,4 +1,4 @@
-//! Jobs: processes that run one command of a release to completion (docs/reference/deploying.md).
+//! Jobs: processes that run one command of a release to completion (docs/reference/jobs.md).
 //!
 //! A job starts at most once. Its worker first fetches the code and reports that it is ready, and
 //! starts the process only after that report is committed. Until then the job can move to another
@@ -150,7 +150,7 @@ pub struct Job {
     #[wire(9)]
     pub pid: Option<u32>,
     /// Why it is being stopped.
-    #[wire(10)]
+    #[wire(10, unhashed)]
     pub stop_reason: Option<String>,
     #[wire(11)]
     pub end: Option<End>,
@@ -167,7 +167,7 @@ pub struct End {
     #[wire(2)]
     pub exit: Option<Exit>,
     /// Empty if the command exited by itself.
-    #[wire(3)]
+    #[wire(3, unhashed)]
     pub reason: String,
 }
 

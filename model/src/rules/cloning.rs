@@ -1,4 +1,5 @@
-//! Clones: new environments with the settings and data of another one (docs/reference/data.md).
+//! Clones: new environments with the settings and data of another one
+//! (docs/reference/snapshots.md).
 //!
 //! The data is loaded by a [`crate::data::restore::Restore`], which also runs the app's saved SQL scripts
 //! on it and gives the data to the environment only if all succeed. Until then, the environment can
@@ -12,9 +13,8 @@ pub use self::inheritance::Inheritance;
 use crate::{
     Rejection, State,
     app::environment::Environment,
-    data::cloning::ClonePhase,
     data::restore::{self, Item, Script},
-    data::snapshot,
+    data::{cloning::ClonePhase, snapshot},
     ids::{AppName, EnvironmentKey, EnvironmentName},
     rules::reference,
 };

@@ -11,8 +11,7 @@ use crate::{
     build::Build,
     ids::{LoadedKey, NodeId, ServiceName},
     manifest::{Manifest, Variables, check},
-    process::assignment::Link,
-    process::frontend::Frontend,
+    process::{assignment::Link, frontend::Frontend},
     rejection::{Code, Rejection},
 };
 

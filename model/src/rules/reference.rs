@@ -131,18 +131,9 @@ pub fn loaded(
             reference,
             several
                 .iter()
-                .map(|(k, l)| state.stored_label(&k.release, format!("{} ({})", l.name, k.release)))
+                .map(|(loaded_key, _)| state.release_label(&loaded_key.release))
                 .collect(),
         )),
-    }
-}
-
-/// Returns a reference to a loaded release, for commands in hints: its id, or at format level 1 its
-/// name, which can be ambiguous.
-pub(crate) fn unambiguous_reference<'a>(state: &State, loaded: &'a Loaded) -> &'a str {
-    match state.has_format_level_2() {
-        true => loaded.release.as_str(),
-        false => &loaded.name,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Selects the process for `exec`, `cp`, `proxy`, `attach` and SSH (docs/reference/deploying.md).
+//! Selects the process for `exec`, `cp`, `proxy`, `attach` and SSH (docs/reference/exec.md).
 
 use std::{collections::BTreeSet, net::SocketAddr};
 

@@ -2,8 +2,7 @@
 
 use crate::{
     Rejection, State, Time,
-    app::environment::Loaded,
-    app::timer::TimerState,
+    app::{environment::Loaded, timer::TimerState},
     ids::{EnvironmentKey, LoadedKey, TimerName},
     manifest::Timer,
     process::job::Job,

@@ -59,13 +59,4 @@ impl State {
             None => id.to_string(),
         }
     }
-
-    /// Returns [`State::release_label`] for text that is stored in the replicated state. At format
-    /// level 1 it returns the argument `v1` instead, the name that fleet 0.1.0 stores.
-    pub(crate) fn stored_label(&self, id: &ReleaseId, v1: impl ToString) -> String {
-        match self.has_format_level_2() {
-            true => self.release_label(id),
-            false => v1.to_string(),
-        }
-    }
 }

@@ -3,12 +3,12 @@
 //! Images need format level 2. An "old" build or worker is one of fleet 0.1.0.
 
 use fleet_model::{
-    build::image::{self, BUILDER_CAPABILITY, CONTAINERS_CAPABILITY, Image, ImageSource},
+    build::image::{BUILDER_CAPABILITY, CONTAINERS_CAPABILITY, Image, ImageSource},
     cluster::format::FormatLevel,
     cluster::node::{Capability, Facts},
     cluster::registry::{self, Login},
     command::{RegistryChange, VariableChange},
-    rules::images::{BuildInput, BuildOptions, Selection, SourceTree},
+    rules::images::{self, BuildInput, BuildOptions, Selection, SourceTree},
 };
 
 use super::*;
@@ -66,7 +66,7 @@ impl Shop {
             tree: &Files(files),
             options: &BuildOptions::default(),
         };
-        fleet_model::rules::images::select(&self.checked.state, &input)
+        images::select(&self.checked.state, &input)
     }
 
     fn start_build(&mut self, name: &str, service: Service) {

@@ -6,11 +6,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use fleet_model::{
     Command, Entry, Outcome, Rejection, State, Time,
-    app::environment::LoadedStatus,
-    app::rollout::Rollout,
+    app::{environment::LoadedStatus, rollout::Rollout},
     check,
-    cluster::format::FormatLevel,
-    cluster::node::Lease,
+    cluster::{format::FormatLevel, node::Lease},
     ids::{FrontendId, LoadedKey, NodeId, RequestId, ServiceName},
     placement,
     plan::{Observations, Plan, plan},

@@ -4,8 +4,7 @@
 
 use fleet_model::{
     Command, Time,
-    app::autoscaling::Limits,
-    app::rollout,
+    app::{autoscaling::Limits, rollout},
     command::{Code, NewBuild},
     ids::{EnvironmentKey, NodeId},
     manifest::{Deployment, Scale, Service},

@@ -5,8 +5,7 @@
 use fleet_model::{
     Command,
     app::autoscaling::{Cause, Hold},
-    app::environment::LoadedStatus,
-    app::rollout::Phase,
+    app::{environment::LoadedStatus, rollout::Phase},
     command::{AutoscalingChange, Scale, Setting, TargetsChange},
     manifest::Service,
     time::Millis,

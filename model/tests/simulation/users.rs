@@ -2,8 +2,7 @@
 
 use fleet_model::{
     Command, Detail,
-    app::autoscaling::Limits,
-    app::environment::LoadedStatus,
+    app::{autoscaling::Limits, environment::LoadedStatus},
     cluster::node::Lease,
     command::{self, EnvironmentOptions, NewBuild, Setting, VariableChange},
     ids::{EnvironmentKey, LoadedKey, NodeId, ServiceName},

@@ -6,7 +6,7 @@ use fleet_local::{
     config::{Endpoint, FirstStart, Identity, Node, Peers, Roles, write_atomic},
     trust::{self, CertificateWithKey},
 };
-use fleet_model::{cluster::format::FormatLevel, cluster::node::Role};
+use fleet_model::cluster::{format::FormatLevel, node::Role};
 use fleet_proto::{internal as wire, internal::membership_client::MembershipClient, v1};
 use fleet_trust::{CertificateDer, ExpectedPeer, JoinToken, connector, pinned_client_config};
 use tonic::{

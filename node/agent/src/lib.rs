@@ -40,7 +40,11 @@ use tokio::sync::{Mutex, watch};
 
 use self::{lock::Lock, processes::ManagedProcesses, upgrade::Upgrades};
 
-pub use self::{running_nodes::running_nodes, stop::stop, upgrade::upgrade};
+pub use self::{
+    running_nodes::running_nodes,
+    stop::stop,
+    upgrade::{check_format_level, upgrade},
+};
 
 /// Why the agent has ended.
 #[derive(Debug, PartialEq, Eq)]

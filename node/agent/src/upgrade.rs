@@ -2,9 +2,10 @@
 //! agent then replaces the supervisor, the control process and the ingress.
 
 mod command;
+mod format;
 mod installed;
 mod service;
 mod supervisor;
 
-pub use self::command::upgrade;
+pub use self::{command::upgrade, format::check_format_level};
 pub(super) use self::{installed::Upgrades, service::service, supervisor::replace_supervisor};

@@ -33,12 +33,11 @@ use fleet_raft::ProposeError;
 use fleet_trust::ClusterKey;
 use tokio::sync::{Mutex, watch};
 
+use self::{
+    git_locks::CacheLocks, observations::ObservationStore, status_reports::Monitor,
+    tunnels::Workers,
+};
 use crate::{
-    context::fingerprint,
-    context::git_locks::CacheLocks,
-    context::observations::ObservationStore,
-    context::status_reports::Monitor,
-    context::tunnels::Workers,
     errors::{CommandError, NoQuorum},
     store::codec,
 };

@@ -1,6 +1,6 @@
-//! Push to deploy (docs/reference/deploying.md). A commit arrives through `push`, or through `fetch` after a
-//! `webhook`. `build` turns it into builds. Each environment that tracks the branch then loads or
-//! deploys its build, if it is configured to.
+//! Push to deploy (docs/reference/git.md). A commit arrives through `push`, or through `fetch`
+//! after a `webhook`. `build` turns it into builds. Each environment that tracks the branch then
+//! loads or deploys its build, if it is configured to.
 
 mod build;
 mod cache;

@@ -14,8 +14,7 @@ use fleet_model::{
     time::Millis,
 };
 
-use self::reports::now;
-use crate::context::Context;
+use crate::context::{Context, status_reports::now};
 
 pub(super) use self::service::service;
 

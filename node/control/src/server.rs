@@ -17,12 +17,8 @@ use tonic_health::{
 };
 
 use crate::{
-    api,
-    auth::access_control::AccessControlLayer,
-    cluster::replica,
-    context::{Context, tunnels},
-    limits::MAX_ANONYMOUS_MESSAGE_BYTES,
-    monitor, sessions,
+    api, auth::access_control::AccessControlLayer, cluster::replica, context::Context,
+    limits::MAX_ANONYMOUS_MESSAGE_BYTES, monitor, sessions, workers,
 };
 
 /// Binds the API port.

@@ -74,12 +74,18 @@ fn running_nodes() -> anyhow::Result<Vec<Paths>> {
     Ok(nodes)
 }
 
-/// Reports that the settings have been read. An agent of an earlier version parses this line.
-pub(crate) fn check() {
+/// Reports that this version can run the node. An agent of an earlier version parses the line.
+pub(crate) fn check(settings: Settings) -> anyhow::Result<()> {
+    // A node that has not joined a cluster has no identity to load.
+    if let Ok(node) = Node::load(settings) {
+        with_runtime(async move { fleet_agent::check_format_level(&node).await })?;
+    }
+    let version = version::get();
     print(&format!(
-        "fleetd {}: the settings are valid\n",
-        version::get()
+        "fleetd {version}: the settings are valid
+"
     ));
+    Ok(())
 }
 
 /// Prints `text` and ignores errors, because a closed output must not interrupt an upgrade.

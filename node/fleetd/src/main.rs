@@ -71,10 +71,7 @@ fn dispatch(run: Cli) -> anyhow::Result<()> {
         Some(Process::Ingress) => entry::ingress(settings),
         Some(Process::Stop { all }) => entry::stop(&settings, all),
         Some(Process::Upgrade) => entry::upgrade(),
-        Some(Process::Check) => {
-            entry::check();
-            Ok(())
-        }
+        Some(Process::Check) => entry::check(settings),
         Some(Process::Moved) => fleet_agent::accept_moved_data_dir(&settings),
         None => entry::agent(settings),
     }

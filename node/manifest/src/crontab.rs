@@ -1,4 +1,4 @@
-//! Turns `.crontab-admin` and `.crontab-fe` into timers (docs/reference/deploying.md). An entry of
+//! Turns `.crontab-admin` and `.crontab-fe` into timers (docs/reference/jobs.md). An entry of
 //! the first file runs as one process of the service `admin`. An entry of the second runs on each
 //! node that has the service `fe`. See [`service`] for apps without these services.
 

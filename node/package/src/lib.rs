@@ -1,5 +1,5 @@
 //! Turns a commit, a directory or an archive into the artefact: the tar of the source that is
-//! uploaded to the cluster (docs/reference/deploying.md).
+//! uploaded to the cluster (docs/reference/builds.md).
 //!
 //! The same source gives the same bytes, so it is uploaded once. The checks here only report
 //! problems earlier: the cluster checks every archive again.

@@ -8,7 +8,6 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
-use sha2::{Digest, Sha256};
 
 use super::machine::SnapshotView;
 
@@ -30,14 +29,10 @@ pub(super) struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// SHA-256 of the state, computed on first use.
+    /// The hash of the state, computed on first use.
     pub(super) async fn hash(self: Arc<Self>) -> Option<Bytes> {
         let task = tokio::task::spawn_blocking(move || {
-            let compute = || {
-                let mut hasher = Sha256::new();
-                self.view.write(&mut hasher).ok()?;
-                Some(Bytes::copy_from_slice(&hasher.finalize()))
-            };
+            let compute = || Some(Bytes::copy_from_slice(&self.view.hash().ok()?));
             self.hash.get_or_init(compute).clone()
         });
         task.await.ok()?

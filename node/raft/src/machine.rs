@@ -1,6 +1,7 @@
 //! The interface of the replicated state machine.
 
 use bytes::Bytes;
+use sha2::{Digest as _, Sha256};
 
 /// A committed proposal, as it is passed to the state machine.
 #[derive(Debug, Clone, Copy)]
@@ -43,8 +44,15 @@ pub trait StateMachine: Send + Sync + 'static {
 /// An immutable state that can be serialised.
 pub trait SnapshotView: Send + Sync {
     /// Writes everything that `restore` needs. This crate frames, checksums and compresses the
-    /// bytes. Equal states must write equal bytes, because replicas compare their hashes.
+    /// bytes.
     fn write(&self, out: &mut dyn std::io::Write) -> std::io::Result<()>;
+
+    /// Returns the hash that replicas compare. It must be equal for equal states.
+    fn hash(&self) -> std::io::Result<[u8; 32]> {
+        let mut hasher = Sha256::new();
+        self.write(&mut hasher)?;
+        Ok(hasher.finalize().into())
+    }
 }
 
 /// A committed entry that this version cannot decode.

@@ -41,6 +41,7 @@
 //! | `#[wire(flatten)]` | The fields or variants of the value are part of the enclosing message. |
 //! | `#[wire(flatten, with = m)]` | Uses `m::write` and `m::read`, which have the signatures of [`Wire`]. |
 //! | `#[wire(skip)]` | Not encoded. Decodes as the default. |
+//! | `#[wire(3, unhashed)]` | [`Wire::encode_for_hash`] leaves out this field, or the content of this variant. |
 //! | `#[wire(finish = f)]` on a type | Calls `f(value) -> Result<Self>` after decoding, to validate the value or to compute skipped fields. |
 
 mod error;

@@ -17,6 +17,15 @@ pub trait Wire: Sized {
         out.finish()
     }
 
+    /// Encodes the value without its `#[wire(unhashed)]` parts. The result cannot be decoded.
+    #[must_use]
+    fn encode_for_hash(&self) -> Vec<u8> {
+        let mut out = Writer::default();
+        out.is_for_hash = true;
+        self.write_fields(&mut out);
+        out.finish()
+    }
+
     fn decode(bytes: &[u8]) -> Result<Self> {
         Self::read_fields(&Fields::parse(bytes)?)
     }

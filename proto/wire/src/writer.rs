@@ -15,9 +15,16 @@ pub struct Writer {
     bytes: Vec<u8>,
     /// The number and offset of each field of the messages that are not finished yet.
     fields: Vec<(u32, usize)>,
+    pub(crate) is_for_hash: bool,
 }
 
 impl Writer {
+    /// Whether `#[wire(unhashed)]` values are left out.
+    #[must_use]
+    pub fn is_for_hash(&self) -> bool {
+        self.is_for_hash
+    }
+
     pub fn varint(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.bytes.push(value as u8 | 0x80);

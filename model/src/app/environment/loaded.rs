@@ -69,7 +69,7 @@ pub enum ReleaseStep {
     /// The id of the job that runs the command. Jobs and frontends share one id type.
     #[wire(1)]
     Running(FrontendId),
-    #[wire(2)]
+    #[wire(2, unhashed)]
     Failed(String),
 }
 
@@ -151,7 +151,7 @@ pub enum LoadedStatus {
     Deactivating,
     #[wire(6)]
     Unloading,
-    #[wire(7)]
+    #[wire(7, unhashed)]
     Failed { reason: String },
 }
 

@@ -11,7 +11,7 @@ pub use self::change::{Change, FailedOrder, NewManaged, PlacedOrder};
 use crate::{
     State, Time,
     builtin::SELF_SIGNED,
-    cluster::event::Kind,
+    cluster::event,
     command::{Code, Detail, Rejection, certificate, system_actor},
     manifest::check,
     time::Millis,
@@ -112,7 +112,8 @@ fn manage(state: &mut State, new: NewManaged, actor: &Arc<str>) -> Result<Detail
         certificate::bump_route_version(state);
     }
     let message = format!("certificate {} comes from {}", new.name, new.directory);
-    state.record(Kind::Certificate, actor, None, &*new.name, message);
+    let event = event::certificate::requested(&new.directory, message);
+    state.record(actor, None, &*new.name, event);
     Ok(Detail::Done)
 }
 
@@ -313,7 +314,8 @@ fn issue(
     if is_first_issue {
         certificate::reroute_environments_using(state, name);
     }
-    state.record(Kind::Certificate, &system_actor(), None, &**name, message);
+    let event = event::certificate::issued(message);
+    state.record(&system_actor(), None, &**name, event);
     Ok(Detail::Done)
 }
 
@@ -339,9 +341,12 @@ fn fail(state: &mut State, failed: FailedOrder) -> Result<Detail, Rejection> {
     let requested = not_before.map_or(now, |at| at.min(now.plus(MAX_RETRY_AFTER)));
     managed.not_before = AcmeState::retry_at(&name, managed.failures, now).max(requested);
     let delay = format_delay(managed.not_before.since(now));
-    let message = format!(
-        "certificate {name} was not issued: {}; the next attempt is in {delay}",
-        managed.problem
+    let event = event::certificate::order_failed(
+        &managed.problem,
+        format!(
+            "certificate {name} was not issued: {}; the next attempt is in {delay}",
+            managed.problem
+        ),
     );
     let directory = managed.directory.clone();
     if placed.is_some() {
@@ -350,7 +355,7 @@ fn fail(state: &mut State, failed: FailedOrder) -> Result<Detail, Rejection> {
     if unknown_account {
         account::reset(state, &directory);
     }
-    state.record(Kind::Certificate, &system_actor(), None, &*name, message);
+    state.record(&system_actor(), None, &*name, event);
     Ok(Detail::Done)
 }
 
@@ -378,7 +383,8 @@ fn set_renewal_window(
         let url = sanitize(explanation);
         let message =
             format!("the ACME server changed the renewal time of certificate {name}: {url}");
-        state.record(Kind::Certificate, &system_actor(), None, name, message);
+        let event = event::certificate::renewal_moved(url, message);
+        state.record(&system_actor(), None, name, event);
     }
     Ok(Detail::Done)
 }

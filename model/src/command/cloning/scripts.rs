@@ -2,14 +2,12 @@
 
 use crate::{
     Rejection, State,
-    data::resource::engine::Engine,
     data::restore::{Item, Script},
-    data::snapshot::Content,
     data::sql_script::{SqlScript, Values},
+    data::{resource::engine::Engine, snapshot::Content},
     ids::ResourceName,
     rejection::Code,
-    rules::cloning::NewClone,
-    rules::reference,
+    rules::{cloning::NewClone, reference},
 };
 
 /// Returns the scripts in the order of their names. `items` are the snapshots of the resources and

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use crate::{
     Detail, Rejection, State,
     build::git::{Action, Attempt, Repository, Tracker},
-    cluster::event::Kind,
+    cluster::event,
     command::{Code, load, promotion},
     ids::{BuildId, EnvironmentKey},
-    rules::pushes::can_start,
-    rules::reference,
+    rules::{pushes::can_start, reference},
 };
 
 /// Loads or deploys the build that a push has queued. If that is refused, the refusal is recorded
@@ -39,7 +38,8 @@ pub(super) fn start(
             "release {name} was not started in {}: {}{hint}",
             key.name, rejection.message
         );
-        state.record(Kind::Release, &user, Some(key), name, message.clone());
+        let event = event::release::not_started(&rejection.message, message.clone());
+        state.record(&user, Some(key), name, event);
         Attempt::Refused(message)
     });
     if let Attempt::Loading(release) = &attempt

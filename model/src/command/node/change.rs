@@ -10,11 +10,10 @@ use fleet_wire::Wire;
 use super::{edit, forget, is_printable_word};
 use crate::{
     State,
-    cluster::event::Kind,
+    cluster::event,
     cluster::node::{Lease, Node, Role, Vote},
     command::checks::{find_node, refuse_if_used_by_jobs},
-    command::volume::refuse_if_node_has_volumes,
-    command::{Code, Detail, Rejection, build},
+    command::{Code, Detail, Rejection, build, volume::refuse_if_node_has_volumes},
     ids::NodeId,
     placement::drain,
     rules::copies,
@@ -70,33 +69,40 @@ pub(in crate::command) fn change(
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let node = find_node(state, id)?.clone();
-    let message = match change {
+    let event = match change {
         NodeChange::Remove { force } => return remove(state, &node, force, actor),
-        NodeChange::Drain { deadline } => drain(state, &node, deadline),
-        NodeChange::Undrain => undrain(state, &node)?,
+        NodeChange::Drain { deadline } => event::node::draining(drain(state, &node, deadline)),
+        NodeChange::Undrain => event::node::undrained(undrain(state, &node)?),
         NodeChange::Vote(vote) => {
             let Some(message) = set_vote(state, &node, vote)? else {
                 return Ok(Detail::Done);
             };
-            message
+            event::node::vote_changed(message)
         }
         NodeChange::SetLabels { set, unset } => {
             let Some(message) = label(state, &node, set, &unset)? else {
                 return Ok(Detail::Done);
             };
-            message
+            event::node::labels_changed(message)
         }
         NodeChange::Address(address) if address == node.address => return Ok(Detail::Done),
-        NodeChange::Address(address) => set_address(state, &node, address)?,
-        NodeChange::Leave => leave(state, &node)?,
-        NodeChange::Unreachable(unresponsive) => set_unreachable(state, &node, unresponsive)?,
-        NodeChange::Duplicate { boot } => format!(
+        NodeChange::Address(address) => {
+            event::node::address_changed(address.clone(), set_address(state, &node, address)?)
+        }
+        NodeChange::Leave => event::node::leaving(leave(state, &node)?),
+        NodeChange::Unreachable(true) => {
+            event::node::unreachable(set_unreachable(state, &node, true)?)
+        }
+        NodeChange::Unreachable(false) => {
+            event::node::reachable(set_unreachable(state, &node, false)?)
+        }
+        NodeChange::Duplicate { boot } => event::node::duplicated(format!(
             "another machine (boot {boot}) uses the identity of node {} and is refused, \
              because its disk is a copy; on that machine, run: fleet node leave --force, then fleet node join",
             node.name
-        ),
+        )),
     };
-    state.record(Kind::Node, actor, None, node.name, message);
+    state.record(actor, None, node.name, event);
     Ok(Detail::Done)
 }
 
@@ -313,7 +319,8 @@ fn remove(
         true => format!("node {} left", node.name),
         false => format!("node {} was removed", node.name),
     };
-    state.record(Kind::Node, actor, None, node.name.clone(), message);
+    let event = event::node::removed(message);
+    state.record(actor, None, node.name.clone(), event);
     Ok(Detail::Done)
 }
 

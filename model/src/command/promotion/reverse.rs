@@ -99,10 +99,7 @@ fn last_good(state: &State, environment: &Environment) -> Result<ReleaseId, Reje
         .max()
         .map(|(_, _, id)| id.clone())
         .ok_or_else(|| {
-            let message = match state.has_format_level_2() {
-                true => format!("{key} has no earlier release that ran well"),
-                false => format!("no other release of {key} was ever active and healthy"),
-            };
+            let message = format!("{key} has no earlier release that ran well");
             Rejection::new(Code::UnknownRelease, message).hint(format!(
                 "choose one: fleet releases -a {} lists them",
                 key.app

@@ -6,14 +6,13 @@ use imbl::OrdMap;
 use super::{max_stop_time, record_app_status};
 use crate::{
     State,
-    app::environment::LoadedStatus,
-    app::release::Outcome,
     app::rollout::{DEADLINE, Phase, Rollout},
-    cluster::event::{Kind, ROLLOUT_STATUS},
-    command::rollout::set_active_release,
+    app::{environment::LoadedStatus, release::Outcome},
+    cluster::event::{self, ROLLOUT_STATUS},
     command::status::{change_status, set_phase, set_status, touch},
-    command::{Advance, Rejection, base, release},
+    command::{Advance, Rejection, base, release, rollout::set_active_release},
     ids::{EnvironmentKey, LoadedKey, ServiceName},
+    process::health::Failure,
     rollout::{rolling, standby},
     state::Group,
     time::Millis,
@@ -68,7 +67,8 @@ fn roll(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<()
             "Scaled {direction} {} of {} to {}",
             change.service, change.loaded.release, change.count
         );
-        state.record_system(Kind::Scaling, key, change.service.as_str(), message);
+        let event = event::scaling::deploy_step(&change.loaded.release, change.count, message);
+        state.record_system(key, change.service.as_str(), event);
     }
     if let Some(rollout) = state.rollouts.get_mut(key) {
         rollout.revision = index;
@@ -91,11 +91,8 @@ fn settle(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<
     record_app_status(state, key, "Updating", "Running");
     let guard = state.guard_period(rollout);
     if guard.0 > 0 {
-        let message = match state.has_format_level_2() {
-            true => format!("Checking the new release for {guard}"),
-            false => format!("the new release is watched for {guard}"),
-        };
-        state.record_system(Kind::Rollout, key, ROLLOUT_STATUS, message);
+        let message = format!("Checking the new release for {guard}");
+        state.record_system(key, ROLLOUT_STATUS, event::deploy::checking(message));
     }
     let until = state.now.plus(guard);
     set_phase(
@@ -108,7 +105,7 @@ fn settle(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<
     )?;
     let warnings = state.rollouts.get(key).map(|r| standby::warnings(state, r));
     for warning in warnings.into_iter().flatten() {
-        state.record_system(Kind::Rollout, key, ROLLOUT_STATUS, warning);
+        state.record_system(key, ROLLOUT_STATUS, event::deploy::standby_reduced(warning));
     }
     Ok(())
 }
@@ -130,9 +127,9 @@ fn complete(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Resul
     touch(state, key);
     state.reroute(key);
     if let Some(id) = &rollout.incoming {
-        let label = state.stored_label(id, id);
+        let label = state.release_label(id);
         let message = format!("release {label} is active in {}", key.name);
-        state.record_system(Kind::Rollout, key, id.as_str(), message);
+        state.record_system(key, id.as_str(), event::deploy::succeeded(id, message));
     }
     Ok(())
 }
@@ -195,16 +192,20 @@ fn record_rollback_event(state: &mut State, rollout: &Rollout, reason: &str) {
     let Some(incoming) = &rollout.incoming else {
         return;
     };
-    // The event has only the first line. The frontend's last output stays in the rollout.
-    let cause = reason.lines().next().unwrap_or_default();
-    let cause = cause.trim_end_matches("; last output:");
-    let message = match &rollout.outgoing {
-        _ if !state.has_format_level_2() => format!("promotion of {incoming} is reversed: {cause}"),
-        Some(outgoing) => format!("Rolled back to {}: {cause}", state.release_label(outgoing)),
-        None => format!("Release {} failed: {cause}", state.release_label(incoming)),
+    // The frontend's last output stays in the rollout.
+    let cause = Failure::summary(reason);
+    let event = match &rollout.outgoing {
+        Some(to) => {
+            let message = format!("Rolled back to {}: {cause}", state.release_label(to));
+            event::deploy::rolled_back(incoming, to, cause, message)
+        }
+        None => {
+            let message = format!("Release {} failed: {cause}", state.release_label(incoming));
+            event::deploy::failed(incoming, cause, message)
+        }
     };
     let key = &rollout.environment;
-    state.record_system(Kind::Rollout, key, incoming.as_str(), message);
+    state.record_system(key, incoming.as_str(), event);
 }
 
 /// Returns how long a rollback may wait for frontends to stop: those of the incoming release, and

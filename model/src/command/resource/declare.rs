@@ -8,6 +8,7 @@ use crate::{
     State,
     app::environment::Loaded,
     build::Build,
+    cluster::event,
     command::{Code, Rejection},
     data::resource::{Definition, MAX_PER_ENVIRONMENT, Resource, ResourceKey},
     ids::EnvironmentKey,
@@ -48,9 +49,9 @@ fn add(state: &mut State, key: ResourceKey, definition: Definition) -> Result<()
         return Err(Rejection::new(Code::LimitReached, message)
             .hint("remove those that are no longer used: fleet resources destroy NAME"));
     }
-    let what = format!("is created from {}", definition.software());
+    let event = event::resource::created(format!("is created from {}", definition.software()));
     let resource = create(state, key, definition).clone();
-    record(state, &resource, &what);
+    record(state, &resource, event);
     Ok(())
 }
 
@@ -78,7 +79,8 @@ fn update(
         return Err(incompatible(&resource, &new));
     }
     if !unchanged {
-        record(state, &resource, &format!("changes to {}", new.software()));
+        let event = event::resource::changed(format!("changes to {}", new.software()));
+        record(state, &resource, event);
         if resource.has_served && compatible {
             // The last working definition applies again if the new one fails to start.
             resource.fallback.get_or_insert(old);

@@ -3,7 +3,7 @@
 use super::{put, record};
 use crate::{
     State,
-    cluster::node::Lease,
+    cluster::{event, node::Lease},
     command::Report,
     data::resource::{Process, Resource, ResourceKey},
     ids::{FrontendId, NodeId},
@@ -21,8 +21,11 @@ pub(super) fn place(state: &mut State, mut resource: Resource, node: NodeId) -> 
     if resource.failures >= START_ATTEMPTS
         && let Some(fallback) = resource.fallback.take()
     {
-        let what = format!("returns to its last definition, {}", fallback.software());
-        record(state, &resource, &what);
+        let event = event::resource::reverted(format!(
+            "returns to its last definition, {}",
+            fallback.software()
+        ));
+        record(state, &resource, event);
         resource.declared_by = fallback.build.clone();
         resource.definition = fallback;
     }
@@ -40,8 +43,9 @@ pub(super) fn place(state: &mut State, mut resource: Resource, node: NodeId) -> 
         observed: Observed::assigned(state.now),
     });
     state.next_id += 1;
-    let what = format!("is starting on node {}", state.nodes.get(&node)?.name);
-    record(state, &resource, &what);
+    let node = &state.nodes.get(&node)?.name;
+    let event = event::resource::starting(node, format!("is starting on node {node}"));
+    record(state, &resource, event);
     put(state, resource);
     Some(())
 }
@@ -54,8 +58,11 @@ pub(super) fn evict(state: &mut State, resource: &Resource) -> Option<()> {
         return None;
     }
     if node.lease == Lease::Lost {
-        let what = format!("is lost with node {}, and starts again", node.name);
-        record(state, resource, &what);
+        let event = event::resource::lost(
+            &node.name,
+            format!("is lost with node {}, and starts again", node.name),
+        );
+        record(state, resource, event);
         let mut resource = resource.clone();
         (resource.process, resource.failures) = (None, 0);
         put(state, resource);
@@ -123,16 +130,22 @@ pub(in crate::command) fn observe(state: &mut State, mut resource: Resource, rep
         resource.failures = 0;
     }
     let stop_requested = process.stop_reason.is_some();
-    let what = match report.phase {
+    let reason = &report.reason;
+    let event = match report.phase {
         phase if phase == before.phase => None,
-        Phase::Failed if !stop_requested => Some(format!("failed: {}", report.reason)),
-        Phase::Failed | Phase::Stopped => Some("stopped".to_owned()),
-        Phase::Healthy => Some("is ready".to_owned()),
-        Phase::Unhealthy => Some(format!("is unhealthy: {}", report.reason)),
+        Phase::Failed if !stop_requested => {
+            Some(event::resource::failed(reason, format!("failed: {reason}")))
+        }
+        Phase::Failed | Phase::Stopped => Some(event::resource::stopped("stopped")),
+        Phase::Healthy => Some(event::resource::ready("is ready")),
+        Phase::Unhealthy => Some(event::resource::unhealthy(
+            reason,
+            format!("is unhealthy: {reason}"),
+        )),
         _ => None,
     };
-    if let Some(what) = what {
-        record(state, &resource, &what);
+    if let Some(event) = event {
+        record(state, &resource, event);
     }
     if report.phase == Phase::Failed && !stop_requested {
         resource.failures = resource.failures.saturating_add(1);

@@ -6,12 +6,10 @@ use super::node;
 use crate::{
     State,
     cluster::event,
-    command::snapshot::lifecycle,
-    command::{resource, volume},
-    data::resource::ResourceKey,
+    command::{resource, snapshot::lifecycle, volume},
     data::restore::{Item, Purpose, Restore, Stage},
     data::snapshot::{Content, RestoreRecord},
-    data::volume::Kind,
+    data::{resource::ResourceKey, volume::Kind},
     ids::{EnvironmentKey, ResourceName},
 };
 
@@ -143,7 +141,8 @@ pub(super) fn adopt(state: &mut State, key: &EnvironmentKey, item: &Item, purpos
     }
     let name = &snapshot.name;
     let message = format!("{} is restored from snapshot {name}", item.source);
-    state.record_system(event::Kind::Snapshot, key, name.as_str(), message);
+    let event = event::restore::succeeded(&item.source, message);
+    state.record_system(key, name.as_str(), event);
     // The record below tells the user which writes the restore has lost. A clone has had no writes.
     if purpose == Purpose::Clone {
         return;

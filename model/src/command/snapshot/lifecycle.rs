@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::{
     Rejection, State,
     builtin::system_actor,
-    cluster::event::Kind,
+    cluster::{event, event::Description},
     data::snapshot::{
         Filter, FinalSnapshot, History, Part, RETRY_AFTER, Snapshot, Status, Transfer, Trigger,
         Verification,
@@ -71,9 +71,11 @@ pub(in crate::command) fn begin(
         status: Status::Creating(Transfer::new(now, state.index)),
         orphaned: None,
     };
-    record(state, &snapshot, "is being created", actor);
+    let event = event::snapshot::started("is being created");
+    record(state, &snapshot, event, actor);
     for outage in outages {
-        record(state, &snapshot, &format!("is partial: {outage}"), actor);
+        let event = event::snapshot::partial(&outage, format!("is partial: {outage}"));
+        record(state, &snapshot, event, actor);
     }
     state.snapshots.insert(id, snapshot);
     Ok(id)
@@ -109,10 +111,10 @@ pub(in crate::command) fn history<'a>(
     state.snapshot_histories.entry(key.clone()).or_default()
 }
 
-pub(super) fn record(state: &mut State, snapshot: &Snapshot, what: &str, actor: &Arc<str>) {
+pub(super) fn record(state: &mut State, snapshot: &Snapshot, event: Description, actor: &Arc<str>) {
     let (name, key) = (&snapshot.name, &snapshot.environment);
-    let message = format!("snapshot {name} {what}");
-    state.record(Kind::Snapshot, actor, Some(key), name.as_str(), message);
+    let event = event.after(format!("snapshot {name}"));
+    state.record(actor, Some(key), name.as_str(), event);
 }
 
 /// Marks a snapshot that is being created as failed. Its blobs are later garbage collected.
@@ -142,8 +144,16 @@ fn end(state: &mut State, id: SnapshotId, status: Status) {
     let key = &snapshot.environment;
     let failure = snapshot.failure();
     match &failure {
-        Some(message) => state.record_system(Kind::Snapshot, key, snapshot.name.as_str(), message),
-        None => record(state, &snapshot, "is verified", &system_actor()),
+        Some(reason) => {
+            let event = event::snapshot::failed(reason, reason);
+            state.record_system(key, snapshot.name.as_str(), event);
+        }
+        None => record(
+            state,
+            &snapshot,
+            event::snapshot::verified("is verified"),
+            &system_actor(),
+        ),
     }
     let sources = state.snapshot_sources(key);
     let is_complete = sources.iter().all(|s| snapshot.part(&s.name).is_some());
@@ -177,7 +187,7 @@ pub(in crate::command) fn remove(state: &mut State, id: SnapshotId, why: &str, a
     let Some(snapshot) = state.snapshots.remove(&id) else {
         return;
     };
-    record(state, &snapshot, why, actor);
+    record(state, &snapshot, event::snapshot::removed(why), actor);
     let app = &snapshot.environment.app;
     // A deleted app keeps builds only while a snapshot needs their images.
     if !state.apps.contains_key(app) {

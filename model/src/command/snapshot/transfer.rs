@@ -7,7 +7,7 @@ use super::lifecycle;
 use crate::{
     Rejection, State,
     build::Blob,
-    cluster::event::Kind,
+    cluster::event,
     command::restore,
     data::snapshot::{self, ATTEMPTS, Data, Transfer, TransferId},
     ids::{Digest, NodeId, SnapshotId},
@@ -83,7 +83,8 @@ pub(super) fn apply(
             next.failures = before.failures + 1;
             set(state, work, next);
             let message = format!("trying again: {reason}");
-            state.record_system(Kind::Snapshot, &key, subject(state, work), message);
+            let event = event::snapshot::retrying(&reason, message);
+            state.record_system(&key, subject(state, work), event);
             if let TransferId::Restore(id) = work {
                 restore::restart_item(state, id);
             }

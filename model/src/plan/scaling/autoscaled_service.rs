@@ -8,8 +8,7 @@ use crate::{
     app::environment::{Loaded, LoadedStatus, Settings},
     app::rollout::Rollout,
     ids::{LoadedKey, NodeId, ServiceName},
-    plan::Observations,
-    plan::ingress::Ingresses,
+    plan::{Observations, ingress::Ingresses},
     scaling::{
         Blockers, Coverage, DecisionInput, MAX_SAMPLE_AGE, ScaleDownBlocker, ServiceSignals, decide,
     },

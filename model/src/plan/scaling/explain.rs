@@ -5,8 +5,7 @@ use crate::{
     State, Time,
     app::autoscaling::{Decision, Limits, Policy, Signal, Size, Target},
     ids::{LoadedKey, ServiceName},
-    plan::Observations,
-    plan::ingress::Ingresses,
+    plan::{Observations, ingress::Ingresses},
     scaling::{Coverage, ServiceSignals, Totals},
     time::Millis,
 };

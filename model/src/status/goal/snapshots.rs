@@ -3,9 +3,8 @@
 use super::Progress;
 use crate::{
     State,
-    data::cloning::ClonePhase,
     data::restore::{self, Restore},
-    data::snapshot::FinalSnapshot,
+    data::{cloning::ClonePhase, snapshot::FinalSnapshot},
     ids::{EnvironmentKey, RestoreId, SnapshotId},
 };
 

@@ -7,8 +7,7 @@
 use fleet_model::{
     Command, Detail,
     command::{Code, Setting, SnapshotCommand},
-    data::restore::Restore,
-    data::snapshot::SourceKind,
+    data::{restore::Restore, snapshot::SourceKind},
     ids::{NodeId, VolumeId},
     manifest::ResourceSpec,
     rules::restores::{self, Selection},

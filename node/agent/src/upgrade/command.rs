@@ -38,7 +38,10 @@ pub async fn upgrade(paths: &Paths) -> anyhow::Result<bool> {
                 waiting_for = response.problems.join("; ");
             }
             Err(status) if status.code() == Code::Unimplemented => {
-                bail!("its agent is of version 0.1.0; restart it: systemctl restart fleetd")
+                bail!(
+                    "its agent is of version 0.1.0. Upgrade a cluster to 0.2.0 first; restart a \
+                     single node: systemctl restart fleetd"
+                )
             }
             Err(status) if status.code() == Code::FailedPrecondition => {
                 bail!("{}", status.message())

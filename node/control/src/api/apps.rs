@@ -1,8 +1,10 @@
 //! `fleet.v1.Apps`.
 
 use fleet_model::{
-    Command, State, app::App, app::environment::LoadedStatus, app::rollout::Phase,
-    command::SnapshotCommand, ids::AppName,
+    Command, State,
+    app::{App, environment::LoadedStatus, rollout::Phase},
+    command::SnapshotCommand,
+    ids::AppName,
 };
 use fleet_proto::v1::{self, AppStatus, WaitGoal, apps_server::Apps};
 use tonic::Request;

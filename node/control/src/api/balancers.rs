@@ -10,7 +10,10 @@ use fleet_proto::v1::{
 use tonic::Request;
 
 use super::{Api, Reply, message, receipt, reply, request_id, resolve, services::current_release};
-use crate::{context::forward, context::route_failures::RouteFailures, errors::invalid_field};
+use crate::{
+    context::{forward, route_failures::RouteFailures},
+    errors::invalid_field,
+};
 
 #[tonic::async_trait]
 impl Balancers for Api {

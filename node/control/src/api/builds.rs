@@ -13,8 +13,7 @@ use fleet_model::{
     command::NewBuild,
     ids::Digest,
     manifest::Manifest,
-    rules::images::BuildInput,
-    rules::reference,
+    rules::{images::BuildInput, reference},
 };
 use fleet_proto::v1::{self, WaitGoal, builds_server::Builds};
 use tonic::{Request, Response, Status};

@@ -2,7 +2,10 @@
 
 mod backup;
 
-use fleet_model::{Command, State, cluster::format::FormatLevel, cluster::node::Role};
+use fleet_model::{
+    Command, State,
+    cluster::{format::FormatLevel, node::Role},
+};
 use fleet_proto::v1::{self, cluster_server::Cluster};
 use tonic::{Code, Request, Status};
 
@@ -10,8 +13,11 @@ use super::{
     Api, Reply, message, or_empty, problems, receipt, reply, request_id, resolve, strings,
 };
 use crate::{
-    auth::authority::fingerprints, auth::user::actor, cluster::membership, context::format,
-    errors::with_reason, store::backup::hex, store::codec,
+    auth::{authority::fingerprints, user::actor},
+    cluster::membership,
+    context::format,
+    errors::with_reason,
+    store::{backup::hex, codec},
 };
 
 #[tonic::async_trait]

@@ -8,8 +8,7 @@ use fleet_model::{
     command::{
         AccessChange, CertificateChange, EnvironmentOptions, LimitChange, Setting, SnapshotCommand,
     },
-    data::snapshot::KEPT_AFTER_DESTRUCTION,
-    data::volume::NFS_SERVER_CAPABILITY,
+    data::{snapshot::KEPT_AFTER_DESTRUCTION, volume::NFS_SERVER_CAPABILITY},
     ids::EnvironmentKey,
     rules::reference,
     time::Millis,

@@ -129,6 +129,9 @@ fn event(state: &State, event: &Event) -> v1::Event {
         release: of_kind(Kind::Release),
         node_id: node.map_or(0, |node| node.id.0),
         frontend: of_kind(Kind::Frontend),
+        r#type: event.type_name.clone(),
+        fields: event.fields.clone().into_iter().collect(),
+        subject: event.subject.clone(),
     }
 }
 

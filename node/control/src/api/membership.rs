@@ -13,9 +13,8 @@ use bytes::Bytes;
 use fleet_local::trust::read_operator_token;
 use fleet_model::{
     Command, Detail, State,
-    cluster::format::{self, FormatLevel},
-    cluster::node::Role,
-    command::{PresentedToken, Registration, TrustChange},
+    cluster::{format::FormatLevel, node::Role},
+    command::{PresentedToken, Registration, TrustChange, format},
     ids::{NodeId, RequestId},
     plan::membership::address_change,
 };

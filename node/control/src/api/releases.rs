@@ -2,9 +2,8 @@
 
 use fleet_model::{
     Command, Detail, State,
-    app::environment::Environment,
     app::release::{self, Outcome, Release},
-    app::rollout::Rollout,
+    app::{environment::Environment, rollout::Rollout},
     ids::{EnvironmentKey, ReleaseId, RolloutId},
     rules::reference,
 };

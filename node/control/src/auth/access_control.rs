@@ -25,8 +25,7 @@ use tonic::{Status, body::Body};
 use tower::{Layer, Service};
 
 use crate::{
-    auth::authority::digest,
-    auth::user,
+    auth::{authority::digest, user},
     cluster::membership,
     context::{Context, fingerprint},
 };

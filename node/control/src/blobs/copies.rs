@@ -18,10 +18,7 @@ use fleet_proto::internal::{HasRequest, blobs_client::BlobsClient};
 use fleet_trust::ExpectedPeer;
 use tokio::sync::watch;
 
-use crate::{
-    context::periodic::RETRY_DELAY,
-    context::{Context, forward},
-};
+use crate::context::{Context, forward, periodic::RETRY_DELAY};
 
 /// The delay before a failed fetch is repeated.
 const FETCH_RETRY_DELAY: Duration = Duration::from_secs(1);

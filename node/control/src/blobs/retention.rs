@@ -9,10 +9,14 @@ use std::{
 };
 
 use fleet_blobs::receive::blocking;
-use fleet_model::{Command, State, ids::Digest, rules::copies, rules::retention::Retention};
+use fleet_model::{
+    Command, State,
+    ids::Digest,
+    rules::{copies, retention::Retention},
+};
 use tokio::{sync::watch, time::sleep};
 
-use crate::{context::Context, context::periodic::RETRY_DELAY};
+use crate::context::{Context, periodic::RETRY_DELAY};
 
 /// The shortest time between two cleanups. Each cleanup reads all builds and releases.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);

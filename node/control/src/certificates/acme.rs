@@ -24,7 +24,10 @@ use tokio::{
 };
 
 use self::error::AcmeError;
-use crate::{context::Context, context::periodic::RETRY_DELAY, errors::CommandError};
+use crate::{
+    context::{Context, periodic::RETRY_DELAY},
+    errors::CommandError,
+};
 
 /// The state that all ACME orders of one Raft term share.
 struct AcmeClient {

@@ -13,7 +13,10 @@ use fleet_model::{
     plan::clock::{self as rules, Adjustment},
 };
 
-use crate::{context::Context, context::format::raise, errors::CommandError};
+use crate::{
+    context::{Context, format::raise},
+    errors::CommandError,
+};
 
 /// The interval of comparisons with the wall clock, and of retries.
 const INTERVAL: Duration = Duration::from_secs(1);

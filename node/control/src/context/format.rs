@@ -5,8 +5,9 @@ use std::{sync::Arc, time::Duration};
 
 use fleet_model::{
     Command, Entry, State,
-    cluster::format::{self, FormatLevel},
+    cluster::format::FormatLevel,
     cluster::node::{Node, Role},
+    command::format,
     ids::NodeId,
 };
 use fleet_proto::v1::{ClusterStatusRequest, cluster_client::ClusterClient};

@@ -1,5 +1,5 @@
-//! Calls to workers, through the tunnels that they keep open to this node. A worker has no
-//! listening port, so it opens a tunnel: a stream that carries gRPC calls to the worker.
+//! The tunnels that workers keep open to this node. A worker has no listening port, so it opens a
+//! stream that carries gRPC calls to it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -39,7 +39,7 @@ impl Workers {
 
     /// Keeps `channel` registered for `node` until the future is dropped. A newer tunnel of the
     /// node takes its place, and this one is registered again when the newer one closes.
-    async fn register(&self, node: NodeId, channel: &Arc<Channel>) {
+    pub(crate) async fn register(&self, node: NodeId, channel: &Arc<Channel>) {
         let mut connected = self.connected();
         loop {
             self.0
@@ -53,7 +53,7 @@ impl Workers {
     }
 
     /// Unregisters `channel`, unless another tunnel of the node has taken its place.
-    fn remove(&self, node: NodeId, channel: &Arc<Channel>) {
+    pub(crate) fn remove(&self, node: NodeId, channel: &Arc<Channel>) {
         self.0.send_if_modified(|tunnels| {
             let current = tunnels.get(&node).is_some_and(|c| Arc::ptr_eq(c, channel));
             current && tunnels.remove(&node).is_some()

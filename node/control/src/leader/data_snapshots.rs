@@ -16,7 +16,10 @@ use fleet_model::{
 use futures::FutureExt as _;
 use tokio::{task::JoinSet, time::sleep};
 
-use crate::{context::Context, context::periodic::RETRY_DELAY, errors::CommandError};
+use crate::{
+    context::{Context, periodic::RETRY_DELAY},
+    errors::CommandError,
+};
 
 pub(crate) async fn run(context: Arc<Context>) {
     context.while_leader(|| run_transfers(&context)).await;

@@ -5,7 +5,10 @@
 
 use std::{error::Error as _, sync::Arc, time::Duration};
 
-use fleet_model::{State, app::environment::Environment, app::logs::Collector};
+use fleet_model::{
+    State,
+    app::{environment::Environment, logs::Collector},
+};
 use fleet_proto::internal::{
     LogEnvironment, LogForwarder, LogForwarders, LogRetention,
     log_forwarding_client::LogForwardingClient, node_logs_client::NodeLogsClient,
@@ -14,7 +17,7 @@ use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 use tonic::{Response, Status, transport::Channel};
 
-use crate::{context::Context, context::periodic::RETRY_DELAY, context::tunnels::Connected};
+use crate::context::{Context, periodic::RETRY_DELAY, tunnels::Connected};
 
 /// A label, not a key. Decryption fails if it differs from the one used for encryption.
 const ENCRYPTION_PURPOSE: &str = "fleet log collector headers";

@@ -10,8 +10,7 @@ use bytes::Bytes;
 use fleet_images::ImageConfig;
 use fleet_model::{
     State,
-    build::Build,
-    build::image::Image,
+    build::{Build, image::Image},
     cluster::node::{Node, Role},
     data::resource::Process,
     ids::{Digest, FrontendId, LoadedKey, NodeId, ServiceName},

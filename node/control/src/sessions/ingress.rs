@@ -24,8 +24,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{AcceptedSession, QUEUE_CAPACITY, open, wait_until_deposed, wait_until_removed};
 use crate::{
     certificates::KeyDecryptor,
-    context::route_failures::IngressSupport,
-    context::{Context, control_addresses},
+    context::{Context, control_addresses, route_failures::IngressSupport},
     sessions::routes,
 };
 

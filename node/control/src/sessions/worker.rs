@@ -30,12 +30,10 @@ use super::{
 };
 use crate::{
     Context,
-    context::build_output::Output,
-    context::control_addresses,
     context::observations::{DuplicateNode, Incarnation},
-    sessions::assignments::SentAssignments,
-    sessions::builds::orders::SentBuilds,
+    context::{build_output::Output, control_addresses},
     sessions::builds::{awaits_attempt, ended, is_running},
+    sessions::{assignments::SentAssignments, builds::orders::SentBuilds},
 };
 
 pub(crate) struct Sessions(pub(super) Arc<Context>);

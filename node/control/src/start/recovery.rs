@@ -16,8 +16,7 @@ use fleet_raft::{Damage, OpenError, Options, Position, StateMachine as _};
 use crate::{
     start,
     store::backup::{Backup, hex},
-    store::codec,
-    store::state_machine::ReplicatedState,
+    store::{codec, state_machine::ReplicatedState},
 };
 
 /// The Raft store of a new log epoch.

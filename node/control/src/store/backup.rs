@@ -1,5 +1,5 @@
 //! Backup files: the state at one log index and, optionally, the artefacts. See
-//! docs/reference/operating.md.
+//! docs/reference/backups.md.
 //!
 //! A backup is read twice before it is used: first to verify its checksums, then to decode the
 //! state and compare its hash with the header. Secrets that are encrypted in the state stay
@@ -37,7 +37,7 @@ pub struct BackupHeader {
     /// When the backup was taken, in milliseconds since 1970.
     #[prost(uint64, tag = "6")]
     pub taken_ms: u64,
-    /// The SHA-256 of the records of the state.
+    /// The result of [`codec::hash`].
     #[prost(bytes = "bytes", tag = "7")]
     pub state_hash: bytes::Bytes,
     /// The version of fleet that wrote the backup.

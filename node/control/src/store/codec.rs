@@ -16,7 +16,7 @@ use fleet_model::{
 use fleet_wire::Wire;
 
 pub use self::state::{hash, read_state, write_state};
-pub(crate) use self::state::{read_delimited, write_delimited};
+pub(crate) use self::state::{hash_without_text, read_delimited, write_delimited};
 
 const RESULT_VERSION: u32 = 1;
 

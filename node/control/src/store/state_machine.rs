@@ -113,6 +113,10 @@ impl SnapshotView for View {
     fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         codec::write_state(&self.0, out)
     }
+
+    fn hash(&self) -> io::Result<[u8; 32]> {
+        Ok(codec::hash_without_text(&self.0))
+    }
 }
 
 #[cfg(test)]

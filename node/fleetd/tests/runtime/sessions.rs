@@ -11,7 +11,7 @@ use std::{fs, os::unix::fs::MetadataExt as _};
 
 use bytes::{Bytes, BytesMut};
 use fleet_exec::frame;
-use fleet_model::{process::assignment::AssignedJob, process::job::Terminal};
+use fleet_model::process::{assignment::AssignedJob, job::Terminal};
 use fleet_proto::v1::{
     SessionCommand, SessionInput, SessionMarker, SessionOpen, SessionRequest, SessionResponse,
     TerminalSize, session_open::Mode, session_request::Kind as Request,

@@ -42,7 +42,7 @@ pub enum Process {
     },
     /// Replace the processes of the nodes on this machine with this program; frontends keep running
     Upgrade,
-    /// Check the settings and exit
+    /// Check that this program can run the node, and exit
     Check,
     /// Confirm that the data directory was moved here and that its node runs nowhere else
     Moved,

@@ -37,7 +37,7 @@ pub(crate) const SERVICE: &[Key] = &[
         "build",
         Kind::ShortOrSection(&Kind::Text, BUILD),
         "{command: make}",
-        "the source directory, with its Dockerfile if it has one, or the build options (docs/reference/deploying.md)",
+        "the source directory, with its Dockerfile if it has one, or the build options (docs/reference/builds.md)",
     )
     .defaults_to("`.`"),
     key("certificate", Kind::Anything, "{duration: 2160h}", "the certificate of `domain`").ignored(),
@@ -239,7 +239,7 @@ const BUILD: &[Key] = &[
         "command",
         Kind::Command,
         "make",
-        "a command that a worker runs in the source directory; the resulting directory is the artefact (docs/reference/deploying.md)",
+        "a command that a worker runs in the source directory; the resulting directory is the artefact (docs/reference/builds.md)",
     )
     .defaults_to("none: the source is the artefact"),
     key("context", Kind::Text, "web", "alias of `path`"),

@@ -84,7 +84,7 @@ pub(crate) const TOP: &[Key] = &[
         "timers",
         Kind::NamedSections(TIMER),
         "{nightly: {command: ./clean, schedule: '0 3 * * *', service: www}}",
-        "commands that run on a schedule; see [deploying.md](deploying.md)",
+        "commands that run on a schedule; see [jobs.md](jobs.md)",
     ),
 ];
 

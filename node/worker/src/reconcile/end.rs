@@ -1,6 +1,6 @@
 //! How a frontend ended.
 
-use fleet_model::{process::assignment::Assignment, process::frontend::Exit};
+use fleet_model::process::{assignment::Assignment, frontend::Exit};
 use fleet_supervisor::ProcessExit;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -16,6 +16,8 @@ pub(crate) struct Attributes {
     pub(crate) flatten: bool,
     /// The field is not encoded, and decodes as its default.
     pub(crate) skip: bool,
+    /// The value is left out by `Wire::encode_for_hash`.
+    pub(crate) unhashed: bool,
     /// A module with custom `write` and `read` functions.
     pub(crate) with: Option<Path>,
     /// On a type: a function that validates or completes the value after decoding.
@@ -67,6 +69,7 @@ impl Attributes {
                 match key.to_string().as_str() {
                     "flatten" => self.flatten = true,
                     "skip" => self.skip = true,
+                    "unhashed" => self.unhashed = true,
                     "with" => self.with = Some(path()?),
                     "finish" => self.finish = Some(path()?),
                     _ => return Err(Error::new_spanned(key, "unknown wire attribute")),

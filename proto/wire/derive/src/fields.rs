@@ -40,7 +40,11 @@ impl Message {
             let argument = number.map(|number| quote!(#number,));
             let label = quote!(#member).to_string();
             let order = number.unwrap_or(u32::MAX);
-            writes.push((order, quote!(#write(#binding, #argument out);)));
+            let mut write = quote!(#write(#binding, #argument out););
+            if attributes.unhashed {
+                write = quote!(if !out.is_for_hash() { #write });
+            }
+            writes.push((order, write));
             reads.push(quote! {
                 #member: #read(#argument fields).map_err(|error| error.in_field(#label))?
             });

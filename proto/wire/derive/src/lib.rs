@@ -91,6 +91,11 @@ fn one_of(name: &Ident, data: &DataEnum, finish: &TokenStream) -> Result<TokenSt
             continue;
         }
         let number = attributes.required_number(variant)?;
+        if attributes.unhashed {
+            writes.push(
+                quote!(Self::#ident { .. } if out.is_for_hash() => out.message(#number, |_| {})),
+            );
+        }
         let read = if let Some(member) = fields::only_plain_field(&variant.fields) {
             writes.push(quote! {
                 Self::#ident { #member: value } => ::fleet_wire::Value::write_present(value, #number, out)

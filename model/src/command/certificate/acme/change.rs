@@ -12,9 +12,8 @@ use fleet_wire::{Wire, with};
 
 use crate::{
     Time,
-    traffic::certificate::IssuedCertificate,
-    traffic::certificate::acme::renewal_info::RenewalWindow,
     traffic::certificate::acme::{ChallengeResponse, Method},
+    traffic::{certificate::IssuedCertificate, certificate::acme::renewal_info::RenewalWindow},
 };
 
 /// A change of an ACME certificate, account or order.

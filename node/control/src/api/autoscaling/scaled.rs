@@ -5,8 +5,8 @@ use fleet_model::{
     app::autoscaling::{Cause, Decision, PolicyKind, Reading, Signal, Step, Target},
     app::environment::Loaded,
     ids::{LoadedKey, ServiceName},
-    plan::scaling::{Explanation, Point},
-    scaling::{self, Coverage},
+    plan::scaling::{Explanation, Point, explain},
+    scaling::Coverage,
     time::Millis,
 };
 use fleet_proto::v1::{self, SignalAim};
@@ -38,7 +38,7 @@ impl View<'_> {
         loaded: &Loaded,
         name: &ServiceName,
     ) -> Option<v1::ScaledService> {
-        let explanation = scaling::explain(self.state, self.observations, key, name, self.now)?;
+        let explanation = explain(self.state, self.observations, key, name, self.now)?;
         let targets = loaded.manifest.services.get(name).map(|s| s.targets);
         let settings = service_settings(explanation.policy, &self.environment.settings.autoscaling);
         Some(v1::ScaledService {

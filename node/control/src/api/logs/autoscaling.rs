@@ -174,6 +174,8 @@ mod tests {
             environment: Some(environment),
             subject: subject.to_owned(),
             message: sequence.to_string(),
+            type_name: String::new(),
+            fields: [].into(),
         };
         state.events.insert(sequence, event);
     }

@@ -4,9 +4,8 @@
 use fleet_local::config::Settings;
 use fleet_model::{
     State,
-    app::environment::Environment,
-    app::release::differing,
     app::rollout::{Phase, Rollout},
+    app::{environment::Environment, release::differing},
     ids::ServiceName,
     manifest::Service,
     plan::ingress::Ingresses,

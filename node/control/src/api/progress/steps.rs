@@ -12,6 +12,7 @@ use fleet_model::{
     cluster::event::{Event, Kind, ROLLOUT_STATUS},
     ids::{EnvironmentKey, FrontendId},
     process::frontend::{Frontend, Phase},
+    process::health::Failure,
     status::goal::Progress,
 };
 use fleet_proto::v1::ProgressLine;
@@ -127,8 +128,7 @@ pub(super) fn source(event: &Event) -> String {
 /// healthy` becomes `Healthy`.
 pub(super) fn text(event: &Event) -> String {
     // The last output of a failed frontend is shown in the final line instead.
-    let message = event.message.lines().next().unwrap_or_default();
-    let message = message.strip_suffix("; last output:").unwrap_or(message);
+    let message = Failure::summary(&event.message);
     let rest = message
         .strip_prefix(event.subject.as_str())
         .and_then(|rest| rest.strip_prefix(' '))
@@ -157,6 +157,8 @@ mod tests {
             environment: None,
             subject: subject.to_owned(),
             message: message.to_owned(),
+            type_name: String::new(),
+            fields: [].into(),
         }
     }
 

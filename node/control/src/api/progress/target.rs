@@ -8,8 +8,7 @@ use fleet_model::{
         AppName, BuildId, EnvironmentKey, EnvironmentName, LoadedKey, ReleaseId, RestoreId,
         RolloutId,
     },
-    rules::reference,
-    rules::report::Waiting,
+    rules::{reference, report::Waiting},
     status::goal::{Goal, Progress},
 };
 use fleet_proto::v1::{self, WaitGoal};

@@ -9,9 +9,8 @@ use std::{collections::BTreeMap, time::Duration};
 use fleet_model::{
     Time,
     command::AcmeChange,
-    traffic::certificate::Certificate,
-    traffic::certificate::acme::AcmeState,
     traffic::certificate::acme::renewal_info::{RenewalWindow, query_interval},
+    traffic::{certificate::Certificate, certificate::acme::AcmeState},
 };
 use instant_acme::{CertificateIdentifier, Error};
 use serde::Deserialize;

@@ -7,9 +7,7 @@ use bytes::Bytes;
 use fleet_blobs::{compressed, store};
 use fleet_model::{
     command::TransferStep,
-    data::resource::engine::Tool,
-    data::restore::Script,
-    data::snapshot::MAX_PART_BYTES,
+    data::{resource::engine::Tool, restore::Script, snapshot::MAX_PART_BYTES},
     ids::Digest,
     plan::transfers::{Direction, Endpoint, Task},
 };

@@ -9,8 +9,7 @@ use fleet_model::{
     build::{Build, BuildStatus},
     ids::{AppName, BuildId, Digest, EnvironmentKey, EnvironmentName, LoadedKey, ReleaseId},
     manifest::Run,
-    process::assignment::Limits,
-    process::frontend::Observed,
+    process::{assignment::Limits, frontend::Observed},
 };
 
 use super::*;

@@ -9,7 +9,7 @@ pub(super) mod record;
 
 use std::io::{self, Read, Write};
 
-use fleet_model::State;
+use fleet_model::{State, cluster::format::FormatLevel};
 use fleet_wire::Wire;
 use sha2::{Digest as _, Sha256};
 
@@ -29,31 +29,56 @@ struct EncodedHeader {
     header: Option<Vec<u8>>,
 }
 
-/// Returns a hash that is equal on all nodes at the same log index.
+/// Returns the hash that `cluster status` shows and that a backup records. Below level 3 it covers
+/// the text of messages too, because fleet 0.2.0 and 0.1.0 verify their backups with it.
 #[must_use]
 pub fn hash(state: &State) -> [u8; 32] {
+    match state.format_level() >= FormatLevel::V3 {
+        true => hash_without_text(state),
+        false => digest(state, Record::encode),
+    }
+}
+
+/// Returns a hash that is equal on all replicas at the same log index, however each of them words
+/// its events, rejections and reasons.
+pub(crate) fn hash_without_text(state: &State) -> [u8; 32] {
+    digest(state, Record::encode_for_hash)
+}
+
+fn digest(state: &State, encode: fn(&Record) -> Vec<u8>) -> [u8; 32] {
     let mut digest = Sha256::new();
-    if write_state(state, &mut digest).is_err() {
+    if write_records(state, encode, &mut digest).is_err() {
         unreachable!("writing to a digest cannot fail");
     }
     digest.finalize().into()
 }
 
 pub fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
+    write_records(state, Record::encode, out)
+}
+
+fn write_records(
+    state: &State,
+    encode: fn(&Record) -> Vec<u8>,
+    out: &mut dyn Write,
+) -> io::Result<()> {
     let mut records = 0;
     for record in record::split(state) {
-        write_delimited(&record, out)?;
+        write_bytes(&encode(&record), out)?;
         records += 1;
     }
     write_delimited(&Record::End { records }, out)
 }
 
 pub(crate) fn write_delimited(message: &impl Wire, out: &mut dyn Write) -> io::Result<()> {
-    let bytes = message.encode();
+    write_bytes(&message.encode(), out)
+}
+
+fn write_bytes(bytes: &[u8], out: &mut dyn Write) -> io::Result<()> {
     let mut prefix = Vec::with_capacity(MAX_PREFIX);
     prost::encode_length_delimiter(bytes.len(), &mut prefix)?;
     out.write_all(&prefix)?;
-    out.write_all(&bytes)
+    out.write_all(bytes)
 }
 
 /// Reads a state that [`write_state`] wrote. Reads nothing after the end marker.

@@ -3,6 +3,7 @@
 mod arbitrary;
 mod cluster;
 mod fixtures;
+mod hashes;
 
 use fleet_model::{State, ids::Digest, plan::plan, time::Millis};
 use proptest::prelude::*;
@@ -33,8 +34,12 @@ proptest! {
     }
 
     #[test]
-    fn states_round_trip(commands in proptest::collection::vec(arbitrary::command(), 0..60)) {
-        let state = state_after(commands);
+    fn states_round_trip(
+        with_data in any::<bool>(),
+        commands in proptest::collection::vec(arbitrary::command(), 0..60),
+    ) {
+        let data = cluster::data_commands().into_iter().filter(|_| with_data);
+        let state = state_after(data.chain(commands).collect());
         let bytes = encode_state(&state);
         let mut input = bytes.as_slice();
         let read = read_state(&mut input).unwrap();
@@ -123,6 +128,12 @@ fn the_sample_state_has_entries_in_its_maps() {
     assert!(!state.route_changes.is_empty());
     assert_eq!(state.jobs.all().count(), 1);
     assert!(state.loaded.values().any(|loaded| !loaded.slots.is_empty()));
+
+    let state = state_after(cluster::data_commands());
+    assert!(state.volumes.values().any(|volume| volume.node.is_some()));
+    assert!(!state.snapshots.is_empty());
+    assert!(state.environments.values().any(|e| e.cloning.is_some()));
+    assert!(state.events.values().any(|event| !event.fields.is_empty()));
 }
 
 #[test]
@@ -180,7 +191,7 @@ fn a_state_needs_a_known_version_ordered_records_and_an_end() {
         ),
         (
             vec![header(9), end(1)],
-            "a state has version 9, this fleet reads version 2".to_owned(),
+            "a state has version 9, this fleet reads version 3".to_owned(),
         ),
         (vec![end(0)], out_of_order(0)),
         (vec![header(1), end(2)], out_of_order(1)),
@@ -221,7 +232,7 @@ fn decoding_errors_name_the_field() {
     let cases: [(&[u8], &str); 5] = [
         (
             b"\x08\x09",
-            "a command has version 9, this fleet reads version 2",
+            "a command has version 9, this fleet reads version 3",
         ),
         (b"\x08\x01", "command is missing"),
         (

@@ -4,13 +4,9 @@ use std::sync::Arc;
 
 use fleet_model::{
     State, Time,
-    app::App,
     app::environment::{Environment, Loaded},
-    app::release::Release,
-    app::rollout::Rollout,
-    app::timer::Timers,
-    build::Build,
-    build::git::Repository,
+    app::{App, release::Release, rollout::Rollout, timer::Timers},
+    build::{Build, git::Repository},
     cluster::backup::Backups,
     cluster::balance::Balance,
     cluster::event::Event,
@@ -19,17 +15,13 @@ use fleet_model::{
     cluster::registry::Registry,
     cluster::ssh::SshKey,
     cluster::trust::Trust,
-    data::resource::Resource,
-    data::restore::Restore,
     data::snapshot::{History, Snapshot},
-    data::volume::Volume,
+    data::{resource::Resource, restore::Restore, volume::Volume},
     ids::{AppName, EnvironmentKey, LoadedKey, NodeId, RequestId, VolumeId},
-    process::frontend::Frontend,
-    process::job::Job,
+    process::{frontend::Frontend, job::Job},
     state::{CachedResponse, Cluster},
-    traffic::access::Whitelist,
-    traffic::certificate::acme::Account,
     traffic::certificate::{Certificate, Tls},
+    traffic::{access::Whitelist, certificate::acme::Account},
 };
 use fleet_wire::{Wire, with};
 use imbl::OrdMap;

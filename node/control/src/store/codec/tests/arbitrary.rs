@@ -17,6 +17,7 @@ mod scaling;
 mod sessions;
 mod snapshots;
 mod trust;
+mod volumes;
 
 use std::sync::Arc;
 
@@ -30,7 +31,7 @@ use fleet_model::{
     },
     ids::{
         AppName, BuildId, EnvironmentKey, EnvironmentName, FrontendId, LoadedKey, NodeId,
-        ReleaseId, RolloutId, ServiceName,
+        ReleaseId, RestoreId, RolloutId, ServiceName, SnapshotId,
     },
     process::frontend::{Exit, Phase},
     time::Millis,
@@ -47,6 +48,7 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
         3 => app_command().boxed(),
         4 => environment_command().boxed(),
         2 => prop_oneof![builds::command(), jobs::command(), resources::command(), snapshots::command()].boxed(),
+        2 => volumes::command(),
         2 => trust::command().boxed(),
         2 => certificates::command().boxed(),
         3 => prop_oneof![access::command(), logs::command()].boxed(),
@@ -298,6 +300,9 @@ pub(super) fn command_result() -> impl Strategy<Value = Result<Outcome, Rejectio
             }
         ),
         vec(frontend(), 0..4).prop_map(Detail::Placed),
+        frontend().prop_map(Detail::Session),
+        any::<u64>().prop_map(|id| Detail::Snapshot(SnapshotId(id))),
+        any::<u64>().prop_map(|id| Detail::Restore(RestoreId(id))),
         (any::<u32>(), any::<u32>()).prop_map(|(applied, stale)| Detail::Batch { applied, stale }),
     ];
     let outcome = (any::<u64>(), detail).prop_map(|(index, detail)| Outcome { index, detail });

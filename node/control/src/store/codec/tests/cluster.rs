@@ -4,13 +4,16 @@ use std::sync::Arc;
 
 use fleet_model::{
     Command, State,
-    cluster::node::Role,
-    command::{JobCommand, NewBuild, Registration, Report, Setting},
+    cluster::format::FormatLevel,
+    cluster::node::{Capability, Facts, Role},
+    command::{EnvironmentOptions, JobCommand, NewBuild, Registration, Report, Setting},
     ids::NodeId,
-    manifest::{Manifest, Port, Run, Scheme, Service},
+    manifest::{Manifest, Port, Run, Scheme, Service, ServiceMount, Storage},
     plan::{IngressObservation, Observations},
+    process::assignment::VOLUMES_CAPABILITY,
     process::frontend::{Desired, Phase},
     process::job::{JobOptions, JobSpec, Origin},
+    rules::cloning::{self, NewClone},
 };
 
 use super::arbitrary::{app, digest, environment, service};
@@ -39,23 +42,7 @@ pub(super) fn setup_commands() -> Vec<Command> {
     commands.push(Command::CreateApp {
         name: "shop".to_owned(),
     });
-    commands.push(Command::CreateBuild(NewBuild {
-        app: app("shop"),
-        name: "037205f".to_owned(),
-        message: "first".to_owned(),
-        digest: digest(1),
-        size: 10,
-        manifest: Arc::new(Manifest {
-            text: "services: {}".to_owned(),
-            services: [(service("web"), web())].into(),
-            ..Manifest::default()
-        }),
-        stored_on: NodeId(1),
-        environment: None,
-        description: None,
-        images: Vec::new(),
-        layers: Vec::new(),
-    }));
+    commands.push(create_build("shop", web()));
     commands.push(Command::Load {
         environment: environment.clone(),
         reference: "037205f".to_owned(),
@@ -81,6 +68,80 @@ pub(super) fn setup_commands() -> Vec<Command> {
         now: false,
     });
     commands
+}
+
+/// Returns the commands that start an app with a volume, and begin to clone its environment.
+pub(super) fn data_commands() -> Vec<Command> {
+    let facts = Facts {
+        version: "0.3.0".to_owned(),
+        boot: "b1".to_owned(),
+        cpu_millicores: 8_000,
+        memory_bytes: 8 << 30,
+        capabilities: vec![Capability {
+            name: VOLUMES_CAPABILITY.to_owned(),
+            enforced: true,
+            detail: String::new(),
+        }],
+    };
+    let mut web = web();
+    web.runtime.mounts.push(ServiceMount {
+        storage: Storage::Volume("uploads".to_owned()),
+        path: "/uploads".to_owned(),
+        read_only: false,
+    });
+    let prod = environment("blog", "prod");
+    let clone = NewClone {
+        app: app("blog"),
+        name: "staging".to_owned(),
+        origin: cloning::Origin {
+            environment: Some(prod.name.clone()),
+            ..cloning::Origin::default()
+        },
+        scripts: None,
+        base_url: String::new(),
+    };
+    vec![
+        Command::RaiseFormatLevel {
+            level: FormatLevel::LATEST,
+            confirmed: [NodeId(1)].into(),
+        },
+        Command::RecordFacts {
+            node: NodeId(2),
+            facts,
+        },
+        Command::CreateApp {
+            name: "blog".to_owned(),
+        },
+        create_build("blog", web),
+        Command::Load {
+            environment: prod,
+            reference: "037205f".to_owned(),
+        },
+        Command::CloneEnvironment {
+            clone: Box::new(clone),
+            options: EnvironmentOptions::default(),
+        },
+    ]
+}
+
+fn create_build(app_name: &str, web: Service) -> Command {
+    Command::CreateBuild(NewBuild {
+        app: app(app_name),
+        name: "037205f".to_owned(),
+        message: "first".to_owned(),
+        digest: digest(1),
+        size: 10,
+        manifest: Arc::new(Manifest {
+            text: "services: {}".to_owned(),
+            services: [(service("web"), web)].into(),
+            ..Manifest::default()
+        }),
+        stored_on: NodeId(1),
+        environment: None,
+        description: None,
+        images: Vec::new(),
+        layers: Vec::new(),
+    })
 }
 
 /// Returns observations in which every node is alive and has applied the latest route table.

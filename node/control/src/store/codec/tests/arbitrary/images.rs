@@ -93,14 +93,15 @@ pub(super) fn runtime() -> BoxedStrategy<RuntimeOptions> {
         any::<[Option<u32>; 2]>(),
         names(),
         names(),
+        super::volumes::mounts(),
     )
-        .prop_map(|(texts, flags, ids, add, drop)| RuntimeOptions {
+        .prop_map(|(texts, flags, ids, add, drop, mounts)| RuntimeOptions {
             directory: texts[0].clone(),
             init_image: texts[1].clone(),
             security_error: texts[2].clone(),
             overrides_healthcheck: flags[0],
             streams_requests: flags[5],
-            mounts: Vec::new(),
+            mounts,
             privileged: flags[6],
             tls: flags[4],
             security: SecurityContext {

@@ -2,8 +2,7 @@
 
 use fleet_model::{
     Command, Time,
-    cluster::format::FormatLevel,
-    cluster::node::Vote,
+    cluster::{format::FormatLevel, node::Vote},
     command::{MoveBalancerPort, NodeChange},
     ids::NodeId,
     port::TransportPort,

@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use fleet_model::{
     Command, Time,
-    cluster::node::Role,
-    cluster::trust::Stage,
+    cluster::{node::Role, trust::Stage},
     command::{NewAuthority, NewToken, PresentedToken, TrustChange},
     time::Millis,
 };

@@ -1,0 +1,105 @@
+//! The types of events, with their fields. Programs rely on these names: add new ones, but rename
+//! none. docs/reference/events.md describes each.
+
+use super::{Description, Kind};
+
+/// For `deploy: Rollout { failed(reason) }`, defines the type `deploy.failed` of [`Kind::Rollout`],
+/// and the function `deploy::failed(reason, message)` that describes such an event.
+macro_rules! types {
+    ($($group:ident: $kind:ident { $($name:ident($($field:ident),*)),+ $(,)? })+) => {
+        /// Every type, with its kind and the names of its fields.
+        pub const TYPES: &[(&str, Kind, &[&str])] = &[$($((
+            concat!(stringify!($group), ".", stringify!($name)),
+            Kind::$kind,
+            &[$(stringify!($field)),*],
+        ),)+)+];
+
+        $(pub(crate) mod $group {
+            use super::{Description, Kind};
+
+            $(pub(crate) fn $name($($field: impl ToString,)* message: impl Into<String>) -> Description {
+                Description {
+                    kind: Kind::$kind,
+                    type_name: concat!(stringify!($group), ".", stringify!($name)),
+                    fields: vec![$((stringify!($field), $field.to_string())),*],
+                    message: message.into(),
+                }
+            })+
+        })+
+    };
+}
+
+types! {
+    cluster: Cluster {
+        created(), restored(from), recovered(node), format_raised(level), clock_set(direction, by),
+        rebalancing_changed(per_minute), mass_failure(),
+    }
+    backup: Cluster { schedule_changed(), taken(node, path), failed(node, reason) }
+    authority: Cluster { created(), issuing(), replaced() }
+    registry: Cluster { saved(), removed() }
+    key: Cluster { added(fingerprint), removed(fingerprint) }
+    node: Node {
+        joined(address), new(), ready(), suspect(), lost(), draining(), drained(), undrained(),
+        vote_changed(), labels_changed(), address_changed(address), unreachable(), reachable(),
+        duplicated(), leaving(), removed(),
+    }
+    join_token: Node { created(), revoked() }
+    certificate: Certificate {
+        added(days_left), requested(directory), issued(), order_failed(reason), renewal_moved(url),
+        expiring(), removed(),
+    }
+    whitelist: Whitelist { created(), allowed(network), revoked(network), destroyed() }
+    app: App {
+        created(), lock_changed(locked), default_environment_changed(environment), deleting(),
+        deleted(),
+    }
+    git: App {
+        pushed(branch, commit), branch_deleted(branch), remote_changed(), host_key_stored(),
+        key_rotated(), secret_rotated(),
+    }
+    sql_script: App { saved(), removed() }
+    build: Build {
+        created(build), started(build, node), finished(build), available(build),
+        failed(build, reason), destroyed(build), artefacts_lost(builds),
+    }
+    environment: Environment {
+        created(), settings_copied(from), cloned(), clone_failed(reason), setting_changed(setting),
+        config_changed(config), logs_changed(), destroying(), destroyed(),
+    }
+    tracking: Environment {
+        started(branch), fetched(branch, commit), fetch_failed(branch, reason), stopped(),
+    }
+    balancer: Environment { port_substituted(port, to), port_moved(port, to) }
+    volume: Environment { created(node), destroyed() }
+    timer: Environment { started_manually(), missed(), failed(reason) }
+    release: Release {
+        created(), variables_changed(), copied(from), not_started(reason), loading(release),
+        loaded(release), load_failed(release, reason), unloading(release), unloaded(release),
+    }
+    deploy: Rollout {
+        started(release), status_changed(from, to), checking(), standby_reduced(),
+        succeeded(release), rolled_back(release, to, reason), failed(release, reason),
+    }
+    activation: Rollout {
+        started(release), deactivating(), switched(), succeeded(), failed(reason),
+    }
+    scaling: Scaling {
+        decided(service, from, to), deploy_step(release, to), agent_recounted(from, to),
+        count_set(count), service_changed(), limits_changed(min, max), policy_changed(),
+        restarting(),
+    }
+    frontend: Frontend {
+        placed(node), healthy(), unhealthy(reason), restarted(reason), moving(), withdrawn(reason),
+        stopping(reason), stopped(), evicted(reason), failed(reason), session_opened(action),
+    }
+    job: Frontend { created(release), succeeded(), failed(reason) }
+    resource: Resource {
+        created(), changed(), reverted(), starting(node), ready(), unhealthy(reason), restarting(),
+        stopped(), failed(reason), lost(node), emptied(), destroyed(),
+    }
+    snapshot: Snapshot {
+        started(), partial(reason), retrying(reason), available(), verified(), failed(reason),
+        removed(),
+    }
+    restore: Snapshot { started(source), succeeded(source), failed(reason) }
+}

@@ -1,0 +1,111 @@
+//! Generates the mounts of services, and the commands for volumes, configs and clones.
+
+use fleet_model::{
+    Command,
+    command::{EnvironmentOptions, SqlScriptChange, VolumeCommand},
+    data::sql_script::SqlScript,
+    ids::VolumeId,
+    manifest::{ServiceMount, Storage},
+    rules::cloning::{NewClone, Origin},
+};
+use proptest::{collection::vec, option, prelude::*};
+
+use super::{app_name, key, node, resources, text};
+
+pub(super) fn mounts() -> BoxedStrategy<Vec<ServiceMount>> {
+    let storage = prop_oneof![
+        text().prop_map(Storage::Volume),
+        text().prop_map(Storage::Shared),
+        (text(), any::<(bool, Option<u64>)>()).prop_map(|(name, (memory, size_limit))| {
+            Storage::Empty {
+                name,
+                memory,
+                size_limit,
+            }
+        }),
+        text().prop_map(Storage::Config),
+        text().prop_map(Storage::Host),
+    ];
+    let mount =
+        (storage, text(), any::<bool>()).prop_map(|(storage, path, read_only)| ServiceMount {
+            storage,
+            path,
+            read_only,
+        });
+    vec(mount, 0..3).boxed()
+}
+
+pub(super) fn command() -> BoxedStrategy<Command> {
+    let destroy = (key(), text())
+        .prop_map(|(environment, name)| VolumeCommand::Destroy { environment, name });
+    let deleted = (node(), vec((0..9_u64).prop_map(VolumeId), 0..3))
+        .prop_map(|(node, volumes)| VolumeCommand::Deleted { node, volumes });
+    let config = (key(), text(), option::of(text())).prop_map(|(environment, id, content)| {
+        let content = content.map(Into::into);
+        Command::SetConfig {
+            environment,
+            id,
+            content,
+        }
+    });
+    prop_oneof![
+        prop_oneof![destroy, deleted].prop_map(Command::Volume),
+        config,
+        clone(),
+        key().prop_map(Command::AdvanceClone),
+        (app_name(), script()).prop_map(|(app, change)| Command::SqlScript(app, change)),
+    ]
+    .boxed()
+}
+
+fn clone() -> BoxedStrategy<Command> {
+    let snapshots = (option::of(text()), option::of(text()));
+    let origin = (option::of(key()), snapshots, any::<[bool; 3]>()).prop_map(
+        |(key, (snapshot, volume_snapshot), [no_settings, no_snapshot, no_volumes])| Origin {
+            environment: key.map(|key| key.name),
+            no_settings,
+            snapshot,
+            no_snapshot,
+            volume_snapshot,
+            no_volumes,
+        },
+    );
+    let scripts = option::of(vec(text(), 0..2));
+    let clone = (app_name(), text(), origin, scripts, text()).prop_map(
+        |(app, name, origin, scripts, base_url)| NewClone {
+            app,
+            name,
+            origin,
+            scripts,
+            base_url,
+        },
+    );
+    let options =
+        (any::<bool>(), text(), text()).prop_map(|(protected, certificate, whitelist)| {
+            EnvironmentOptions {
+                protected,
+                certificate,
+                whitelist,
+            }
+        });
+    (clone.prop_map(Box::new), options)
+        .prop_map(|(clone, options)| Command::CloneEnvironment { clone, options })
+        .boxed()
+}
+
+fn script() -> BoxedStrategy<SqlScriptChange> {
+    let save =
+        (text(), option::of(resources::name()), text()).prop_map(|(name, resource, text)| {
+            let text = text.into();
+            SqlScriptChange::Save(SqlScript {
+                name,
+                resource,
+                text,
+            })
+        });
+    prop_oneof![
+        save,
+        text().prop_map(|name| SqlScriptChange::Remove { name })
+    ]
+    .boxed()
+}

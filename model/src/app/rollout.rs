@@ -159,20 +159,6 @@ pub enum Phase {
 }
 
 impl Phase {
-    #[must_use]
-    pub fn as_str(&self) -> &'static str {
-        match self {
-            Self::Warming => "Warming",
-            Self::Switching { .. } => "Switching",
-            Self::Draining { .. } => "Draining",
-            Self::Rolling => "Rolling",
-            Self::Guarding { .. } => "Guarding",
-            Self::Reverting { .. } => "Reverting",
-            Self::Complete { .. } => "Complete",
-            Self::Failed { .. } => "Failed",
-        }
-    }
-
     /// The transition table. An activation can fail only before the switch. A promotion can be
     /// rolled back until it is complete.
     #[must_use]

@@ -5,8 +5,8 @@
 //! cluster has reached its level, and the level is raised only when every control node supports it
 //! (docs/formats.md).
 //!
-//! Level 1 is the format of fleet 0.1.0. At that level, commands must have exactly the same results
-//! as in that version.
+//! At a released level, commands must have the same results as in that release, apart from the
+//! wording of messages, because a new version replays the log of an old one.
 
 use std::fmt;
 

@@ -7,7 +7,7 @@ use fleet_wire::{Wire, with};
 use super::{Code, Detail, Rejection, settings};
 use crate::{
     State,
-    cluster::{event, event::Description},
+    cluster::event::{self, Description},
     ids::EnvironmentKey,
     network::Network,
     rules::reference,

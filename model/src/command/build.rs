@@ -13,7 +13,7 @@ use crate::{
     State, Time,
     app::environment::{LoadedStatus, MAX_FRONTENDS},
     build::{Blob, Build, BuildStatus, BuildStep, LOST_ARTEFACT, image::BuildImage},
-    cluster::{event, event::Description},
+    cluster::event::{self, Description},
     ids::{AppName, BuildId, Digest, EnvironmentKey, EnvironmentName, NodeId},
     manifest::{Manifest, Scale},
     rules::{copies, reference},

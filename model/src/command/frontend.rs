@@ -6,7 +6,7 @@ use super::{Detail, Rejection, system_actor};
 use crate::{
     State,
     app::environment::Loaded,
-    cluster::{event, event::Description},
+    cluster::event::{self, Description},
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, ServiceName},
     placement,
     port::NodePorts,
@@ -223,8 +223,6 @@ pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Reject
                     rerouted.push(current.loaded.environment.clone());
                 }
                 withdrawn.push(frontend);
-                // Events are replicated state, so the wording of fleet 0.1.0 stays until the
-                // cluster's stored format is upgraded.
                 let message = format!("{} no longer gets requests ({why})", current.name());
                 record(state, &current, event::frontend::withdrawn(&why, message));
                 true

@@ -18,7 +18,7 @@ use crate::{
         Action, BranchName, CommitId, MAX_ANCESTORS, MAX_BRANCHES, MAX_PENDING, Push, Remote,
         Repository, Tracker,
     },
-    cluster::{event, event::Description},
+    cluster::event::{self, Description},
     ids::{AppName, EnvironmentKey, EnvironmentName},
 };
 

@@ -1,6 +1,4 @@
 //! The bookkeeping of commands: cached responses, events and route versions.
-//!
-//! At format level 1, the state must be exactly what fleet 0.1.0 would store.
 
 use std::{collections::BTreeMap, sync::Arc};
 

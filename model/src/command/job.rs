@@ -13,7 +13,7 @@ use super::{
 use crate::{
     State,
     app::environment::{Previous, ReleaseStep},
-    cluster::{event, event::Description},
+    cluster::event::{self, Description},
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, ReleaseId},
     placement,
     process::frontend::{Desired, Exit, Phase},

@@ -8,7 +8,7 @@ use crate::{
     app::environment::{Environment, Loaded, LoadedStatus, Slot},
     app::release::Release,
     build::Build,
-    cluster::{format::FormatLevel, node::Node},
+    cluster::node::Node,
     ids::{EnvironmentKey, ReleaseId, ServiceName},
     manifest::{Manifest, Service},
     placement,
@@ -77,7 +77,7 @@ pub(super) fn prepare(
         })?;
     reference::check_available(build)?;
     let label = state.release_label(id);
-    let mut manifest = manifest_of(build, release, &label, state.format_level())?;
+    let mut manifest = manifest_of(build, release, &label)?;
     // `fleet env nfs` mounts one shared directory into the environment's services.
     if environment.settings.nfs {
         manifest.mount_shared_directory();
@@ -107,18 +107,7 @@ pub(super) fn prepare(
 }
 
 /// Returns the interpolated manifest of a release, or rejects a release that cannot run.
-fn manifest_of(
-    build: &Build,
-    release: &Release,
-    label: &str,
-    level: FormatLevel,
-) -> Result<Manifest, Rejection> {
-    if level == FormatLevel::V1
-        && build.images.is_empty()
-        && let Some(message) = build.manifest.unsupported_service_at_v1()
-    {
-        return Err(Rejection::new(Code::Unsupported, message));
-    }
+fn manifest_of(build: &Build, release: &Release, label: &str) -> Result<Manifest, Rejection> {
     // A build made by fleet 0.1.0 may name an image or a Dockerfile, but contains no images.
     for (name, service) in &build.manifest.services {
         let needs_image = service.image.is_some() || service.command.is_none();
@@ -141,9 +130,7 @@ fn manifest_of(
             services.any(|s| s.checks_with_tls(None) && !s.runtime.tls),
         ),
     ];
-    if level > FormatLevel::V1
-        && let Some((section, _)) = refused_by_v1.iter().find(|(_, present)| *present)
-    {
+    if let Some((section, _)) = refused_by_v1.iter().find(|(_, present)| *present) {
         let message = format!(
             "build {} has {section}, but was made by fleet 0.1.0",
             build.name

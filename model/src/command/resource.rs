@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     State,
-    cluster::{event, event::Description},
+    cluster::event::{self, Description},
     data::resource::{Definition, Password, Resource, ResourceKey},
     data::volume,
     ids::{EnvironmentKey, NodeId, VolumeId},

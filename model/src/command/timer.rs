@@ -8,11 +8,11 @@ use super::{Code, Detail, Rejection, job, system_actor, update::update};
 use crate::{
     State, Time,
     app::timer::{KEPT_SKIPPED, Skipped, Timers},
-    cluster::{event, event::Description},
+    cluster::event::{self, Description},
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, TimerName},
     manifest::{Concurrency, Parallelism},
     process::job::{JobOptions, JobSpec, MAX_ACTIVE_PER_ENVIRONMENT, Origin},
-    rules::{timers, timers::ActiveTimer},
+    rules::timers::{self, ActiveTimer},
     time::Millis,
 };
 

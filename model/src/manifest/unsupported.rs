@@ -1,8 +1,4 @@
 //! Manifest features that this version parses but does not support.
-//!
-//! This also covers manifests that version 0.1.0 stored. Timers, resources, balancers and TLS to
-//! frontends are supported now, but that version stored them incompletely (only names in the `v1_`
-//! fields, and no `runtime.tls`), so such a release is still rejected, with the original messages.
 
 use super::{Manifest, Port, Scale, Service};
 use crate::ids::ServiceName;
@@ -19,35 +15,9 @@ impl Manifest {
     #[must_use]
     pub fn all_unsupported(&self) -> Vec<String> {
         let services = self.services.iter();
-        let mut all: Vec<_> = services
+        services
             .flat_map(|(name, service)| unsupported(name, service))
-            .collect();
-        for (names, kind, verb) in [
-            (&self.v1_timers, "timer", "run"),
-            (&self.v1_resources, "resource", "run"),
-            (&self.v1_balancers, "balancer", "listen"),
-        ] {
-            all.extend(names.iter().map(|name| {
-                format!("{kind} {name:?} cannot {verb} yet: {kind}s come with a later version")
-            }));
-        }
-        all
-    }
-
-    /// Returns why version 0.1.0 refuses a service. Rejections are stored in the state, so while
-    /// the cluster uses that version's format (level 1), the text must be exactly the same.
-    pub(crate) fn unsupported_service_at_v1(&self) -> Option<String> {
-        self.services.iter().find_map(|(name, service)| {
-            let problem = match (&service.image, &service.command) {
-                (Some(image), _) => format!("cannot run image {image:?}"),
-                (None, None) => "has no command, and the one of its Dockerfile is not known".into(),
-                (None, Some(_)) => return unsupported(name, service).into_iter().next(),
-            };
-            let name = name.as_str();
-            Some(format!(
-                "service {name:?} {problem} yet: images come with a later version"
-            ))
-        })
+            .collect()
     }
 }
 
@@ -109,25 +79,7 @@ mod tests {
     #[test]
     fn unsupported_features_are_reported() {
         assert_eq!(manifest(|_| ()).unsupported(), None);
-        let mut timers = manifest(|_| ());
-        timers.v1_timers = ["cleanup".to_owned(), "nightly".to_owned()].into();
-        let mut resources = manifest(|_| ());
-        resources.v1_resources = ["main".to_owned()].into();
-        let mut balancers = manifest(|_| ());
-        balancers.v1_balancers = ["udp".to_owned()].into();
         let cases = [
-            (
-                timers,
-                r#"timer "cleanup" cannot run yet: timers come with a later version"#,
-            ),
-            (
-                resources,
-                r#"resource "main" cannot run yet: resources come with a later version"#,
-            ),
-            (
-                balancers,
-                r#"balancer "udp" cannot listen yet: balancers come with a later version"#,
-            ),
             (
                 manifest(|service| {
                     service.startup = Some(Startup {

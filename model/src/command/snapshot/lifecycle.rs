@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::{
     Rejection, State,
     builtin::system_actor,
-    cluster::{event, event::Description},
+    cluster::event::{self, Description},
     data::snapshot::{
         Filter, FinalSnapshot, History, Part, RETRY_AFTER, Snapshot, Status, Transfer, Trigger,
         Verification,

@@ -6,7 +6,7 @@ use crate::{
     Rejection,
     build::image::{CONTAINERS_CAPABILITY, ImageSource},
     cluster::node::Role,
-    data::{resource::ResourceKey, resource::engine::Engine},
+    data::resource::{ResourceKey, engine::Engine},
     ids::ResourceName,
     manifest::{ResourceSpec, variable_names_in},
 };

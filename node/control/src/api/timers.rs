@@ -6,7 +6,7 @@ use fleet_model::{
     ids::{EnvironmentKey, TimerName},
     manifest::Parallelism,
     process::job::{Job, Origin},
-    rules::{timers, timers::ActiveTimer},
+    rules::timers::{self, ActiveTimer},
 };
 use fleet_proto::v1::{self, ProcessStatus, timers_server::Timers};
 use tonic::{Request, Status};

@@ -98,9 +98,8 @@ async fn supported_level(context: &Context, node: &Node) -> Option<(NodeId, Form
     ))
 }
 
-/// After the level is raised, raises the Raft protocol version and takes a snapshot. Version 0.1.0
-/// would skip entries that it cannot decode, but it refuses a newer protocol version and a newer
-/// snapshot, so it can then neither receive nor replay such entries.
+/// After the level is raised, raises the Raft protocol version and takes a snapshot. An older version
+/// refuses both, so it can then neither receive nor replay entries of that level.
 pub(crate) async fn exclude_older_versions(context: Arc<Context>) {
     let consensus = &context.consensus;
     let mut states = context.state.clone();

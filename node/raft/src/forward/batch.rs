@@ -5,11 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use fleet_proto::internal::raft_propose_response::Outcome;
 use fleet_proto::internal::{
-    RaftApplied, RaftNotLeader, RaftProposeBatchRequest, RaftProposeRequest, RaftProposeResponse,
-    RaftTooLarge, RaftUnknown,
+    RaftApplied, RaftNotLeader, RaftProposeBatchRequest, RaftProposeResponse, RaftTooLarge,
+    RaftUnknown,
 };
 use futures::TryStreamExt as _;
-use futures::future::join_all;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, Fatal};
@@ -153,8 +152,9 @@ impl Handle {
         let timeout_ms = deadline
             .saturating_duration_since(Instant::now())
             .as_millis() as u64;
+        let count = payloads.len();
         let batch = RaftProposeBatchRequest {
-            payloads: payloads.clone(),
+            payloads,
             timeout_ms,
         };
         match client
@@ -167,27 +167,7 @@ impl Handle {
                     .map(|response| decode(response, leader.id))
                     .collect()
             }
-            // A leader of version 0.1.0 takes one proposal per call.
-            Err(status) if status.code() == Code::Unimplemented => {
-                let calls = payloads.into_iter().map(|payload| {
-                    let mut client = client.clone();
-                    let single = RaftProposeRequest {
-                        payload,
-                        timeout_ms,
-                    };
-                    async move {
-                        match client
-                            .propose(core.call_metadata.request(leader.id, single))
-                            .await
-                        {
-                            Ok(response) => decode(response.into_inner(), leader.id),
-                            Err(status) => attempt_from_status(&status),
-                        }
-                    }
-                });
-                join_all(calls).await
-            }
-            Err(status) => vec![attempt_from_status(&status); payloads.len()],
+            Err(status) => vec![attempt_from_status(&status); count],
         }
     }
 

@@ -6,10 +6,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use fleet_proto::internal::raft_server::{Raft as RaftRpc, RaftServer};
 use fleet_proto::internal::{
     RaftAppendRequest, RaftAppendResponse, RaftFetchSnapshotRequest, RaftProposeBatchRequest,
-    RaftProposeBatchResponse, RaftProposeRequest, RaftProposeResponse, RaftReadIndexRequest,
-    RaftReadIndexResponse, RaftSnapshotPart, RaftSnapshotResponse, RaftStateHashRequest,
-    RaftStateHashResponse, RaftTransferRequest, RaftTransferResponse, RaftVoteRequest,
-    RaftVoteResponse,
+    RaftProposeBatchResponse, RaftReadIndexRequest, RaftReadIndexResponse, RaftSnapshotPart,
+    RaftSnapshotResponse, RaftStateHashRequest, RaftStateHashResponse, RaftTransferRequest,
+    RaftTransferResponse, RaftVoteRequest, RaftVoteResponse,
 };
 use futures::{Stream, StreamExt};
 use openraft::raft::AppendEntriesRequest;
@@ -200,16 +199,6 @@ impl RaftRpc for Service {
         let rate = self.handle.core().snapshot_bytes_per_second;
         let parts = super::snapshot::parts(&Vote::new(0, 0), file, rate);
         Ok(Response::new(Box::pin(parts.map(Ok))))
-    }
-
-    async fn propose(
-        &self,
-        request: Request<RaftProposeRequest>,
-    ) -> Result<Response<RaftProposeResponse>, Status> {
-        let request = self.check_caller(request)?;
-        let answer =
-            forward::answer_proposals(&self.handle, vec![request.payload], request.timeout_ms);
-        Ok(Response::new(answer.await.pop().unwrap_or_default()))
     }
 
     async fn propose_batch(

@@ -13,7 +13,7 @@ use fleet_wire::{Wire, with};
 use crate::{
     Time,
     traffic::certificate::acme::{ChallengeResponse, Method},
-    traffic::{certificate::IssuedCertificate, certificate::acme::renewal_info::RenewalWindow},
+    traffic::certificate::{IssuedCertificate, acme::renewal_info::RenewalWindow},
 };
 
 /// A change of an ACME certificate, account or order.

@@ -10,7 +10,7 @@ use fleet_model::{
     Time,
     command::AcmeChange,
     traffic::certificate::acme::renewal_info::{RenewalWindow, query_interval},
-    traffic::{certificate::Certificate, certificate::acme::AcmeState},
+    traffic::certificate::{Certificate, acme::AcmeState},
 };
 use instant_acme::{CertificateIdentifier, Error};
 use serde::Deserialize;

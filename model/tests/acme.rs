@@ -67,7 +67,7 @@ fn validation_begins_when_every_live_ingress_has_the_challenges() {
     fixture.issue("shop", 90).unwrap();
     assert_eq!(
         fixture.last_event(),
-        "certificate shop issued: it ends in 90 days"
+        "certificate shop issued: it expires in 90 days"
     );
     assert_eq!(fixture.checked.state.challenge_responses().count(), 0);
 }
@@ -200,7 +200,7 @@ fn a_host_that_fails_validation_does_not_block_the_others() {
     fixture.complete("shop", 90);
     assert_eq!(
         fixture.last_event(),
-        "certificate shop renewed without www.shop.test: it ends in 90 days"
+        "certificate shop renewed without www.shop.test: it expires in 90 days"
     );
 
     // The failed host is retried with backoff.
@@ -325,7 +325,7 @@ fn a_certificate_for_other_hosts_is_rejected() {
     });
     assert_eq!(
         rejection.unwrap_err().message,
-        "the authority gave a certificate that is not for shop.test"
+        "the ACME server issued a certificate that does not cover shop.test"
     );
 }
 
@@ -404,15 +404,15 @@ fn invalid_acme_settings_are_rejected() {
         ),
         (
             request_with(|new| new.directory = "http://ca.test".into()),
-            "the directory \"http://ca.test\" is no address",
+            "the directory \"http://ca.test\" is not a URL",
         ),
         (
             request_with(|new| new.email = Some("ops".to_owned())),
-            "\"ops\" is no address of a mailbox",
+            "\"ops\" is not an email address",
         ),
         (
             request_with(|new| new.roots = Some(vec![vec![0; 40_000].into()])),
-            "the directory's authorities have 40000 bytes",
+            "the root certificates of the directory have 40000 bytes",
         ),
     ];
     for (new, message) in cases {

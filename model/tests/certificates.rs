@@ -90,7 +90,7 @@ fn a_certificate_outside_its_validity_is_rejected_unless_forced() {
         (issued(50, 100, None), "the certificate block expired today"),
         (
             issued(103, 190, None),
-            "the certificate block is not valid yet, but in 3 days",
+            "the certificate block becomes valid in 3 days",
         ),
         (
             issued(50, 190, Some(90)),
@@ -238,17 +238,17 @@ fn each_expiry_warning_is_recorded_once() {
     let expected = [
         (
             160,
-            "certificate shop: it ends in 30 days; it serves shop/prod",
+            "certificate shop: it expires in 30 days; it serves shop/prod",
         ),
         (
             183,
-            "certificate shop: it ends in 7 days; it serves shop/prod",
+            "certificate shop: it expires in 7 days; it serves shop/prod",
         ),
         (
             189,
-            "certificate shop: it ends in a day; it serves shop/prod",
+            "certificate shop: it expires in a day; it serves shop/prod",
         ),
-        (190, "certificate shop: it has ended; it serves shop/prod"),
+        (190, "certificate shop: it has expired; it serves shop/prod"),
     ];
     assert_eq!(warnings, expected.map(|(day, text)| (day, text.to_owned())));
     // New content resets the warnings.

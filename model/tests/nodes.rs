@@ -253,13 +253,13 @@ fn a_node_that_is_still_needed_cannot_leave() {
         "1 frontends run on node n2"
     );
     fleet.commit(change(NodeId(1), NodeChange::Vote(Vote::Never)));
-    let last = "no control node but n2 may vote, and a cluster needs one that does";
+    let last = "n2 is the only control node that may vote, and a cluster needs a voter";
     for requested in [NodeChange::Vote(Vote::Never), NodeChange::Leave] {
         assert_eq!(rejection_of(&mut fleet, change(second, requested)), last);
     }
     fleet.commit(change(NodeId(1), NodeChange::Vote(Vote::Automatic)));
     fleet.commit(change(second, NodeChange::Leave));
-    let last = "node n1 is the last control node; with it the cluster would end";
+    let last = "node n1 is the last control node; removing it would delete the cluster";
     assert_eq!(
         rejection_of(&mut fleet, change(NodeId(1), NodeChange::Leave)),
         last
@@ -302,7 +302,7 @@ fn a_node_that_joins_gets_its_share_one_move_at_a_time() {
     assert_eq!(peak_count, 7, "one at a time");
     // The first node is alone in its zone; the other two share a zone.
     assert_eq!(fleet.frontends_per_node("web"), [3, 2, 1]);
-    assert_eq!(fleet.events_with("to spread web better"), 1);
+    assert_eq!(fleet.events_with("to rebalance web"), 1);
 }
 
 #[test]
@@ -319,14 +319,14 @@ fn a_returning_zone_is_refilled_at_the_configured_rate() {
     assert_eq!(fleet.frontends_per_node("web"), [4, 0, 4], "switched off");
     fleet.commit(Command::SetRebalanceRate { per_minute: 2 });
     fleet.advance(61);
-    let moved = fleet.events_with("to spread web better");
+    let moved = fleet.events_with("to rebalance web");
     assert!((2..=3).contains(&moved), "{moved} moves in a minute");
     fleet.advance(120);
     assert_eq!(fleet.frontends_per_node("web"), before);
-    let moved = fleet.events_with("to spread web better");
+    let moved = fleet.events_with("to rebalance web");
     fleet.advance(120);
     assert_eq!(
-        fleet.events_with("to spread web better"),
+        fleet.events_with("to rebalance web"),
         moved,
         "rebalancing ends"
     );

@@ -264,12 +264,8 @@ fn only_an_image_or_a_subdirectory_makes_a_build_need_format_level_2() {
 
 #[test]
 fn loading_an_old_build_that_names_an_image_is_refused_at_both_format_levels() {
-    let v1 = r#"service "web" cannot run image "nginx" yet: images come with a later version"#;
-    let v2 = "build aaaa111 has no image for service web";
-    for (mut shop, expected) in [
-        (Shop::new(), v1),
-        (Shop::with_capabilities([ALL_CAPABILITIES; 3]), v2),
-    ] {
+    let expected = "build aaaa111 has no image for service web";
+    for mut shop in [Shop::new(), Shop::with_capabilities([ALL_CAPABILITIES; 3])] {
         let Command::CreateBuild(new) = build_of("aaaa111", 1) else {
             unreachable!()
         };

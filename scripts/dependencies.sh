@@ -20,6 +20,26 @@ have_libclang() {
         compgen -G '/usr/lib/*/libclang*.so*' >/dev/null
 }
 
+ensure_all_test_tools() {
+    ensure_python
+    ensure_lint_tools
+    ensure_network_tools
+    ensure_test_tools
+    ensure_ingress_peers
+    ensure_acme_server
+    ensure_api_client_tools
+    ensure_container_tools
+    ensure_stored_database
+}
+
+ensure_lint_tools() {
+    local missing=()
+    command -v shellcheck >/dev/null || missing+=(shellcheck)
+    /usr/bin/python3 -c 'import pyflakes' 2>/dev/null || missing+=(python3-pyflakes)
+    /usr/bin/python3 -c 'import mypy' 2>/dev/null || missing+=(python3-mypy)
+    install_packages ${missing[@]+"${missing[@]}"}
+}
+
 # The sample app and one test need the system's Python: frontends cannot read home directories.
 ensure_python() {
     [ -x /usr/bin/python3 ] && /usr/bin/python3 -c 'import venv, ensurepip' 2>/dev/null && return
@@ -103,6 +123,15 @@ ensure_container_tools() {
     if ! program=$(command -v busybox) || ldd "$program" >/dev/null 2>&1; then missing+=(busybox-static); fi
     install_packages ${missing[@]+"${missing[@]}"}
     ensure_program docker-registry docker-registry
+}
+
+# The node in cluster-tests/compat/v2 runs its database from the machine's packages. The check needs root.
+ensure_stored_database() {
+    is_root || return 0
+    local missing=()
+    [ -x /usr/lib/postgresql/15/bin/postgres ] || missing+=(postgresql-15)
+    compgen -G '/usr/lib/*/libnss_wrapper.so' >/dev/null || missing+=(libnss-wrapper)
+    install_packages ${missing[@]+"${missing[@]}"} || say "the check of stored format 2 will fail without: ${missing[*]}"
 }
 
 # ensure_program PROGRAM PACKAGE. Installing the package would start a server, so only the program is extracted.

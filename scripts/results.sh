@@ -1,27 +1,30 @@
 # shellcheck shell=bash
 # The steps of `./dev test` and `./dev lint`, and the summary of their results.
 
-PASSED=0
-FAILED=0
-FAILURES=()
-SKIPPED=()
+# Jobs add results too, so they are kept in a file: lines of "count PASSED FAILED", "skipped: ..." and "failed: ...".
+record() { echo "$*" >>"$RESULTS"; }
 
 # step NAME COMMAND...: runs a command and counts it as one test.
 step() {
     local name="$1" began=$SECONDS
     shift
     if "$@"; then
-        PASSED=$((PASSED + 1))
+        record count 1 0
         say "ok    $name ($((SECONDS - began)) s)"
     else
-        FAILED=$((FAILED + 1))
-        FAILURES+=("$name")
-        say "FAIL  $name ($((SECONDS - began)) s)"
+        fail "$name" "$((SECONDS - began)) s"
         return 1
     fi
 }
 
-# cargo_step NAME COMMAND...: runs cargo test and adds its results to the totals.
+# fail NAME DETAIL
+fail() {
+    record count 0 1
+    record "failed: $1"
+    say "FAIL  $1 ($2)"
+}
+
+# cargo_step NAME COMMAND...: runs Rust tests and adds their results to the totals.
 cargo_step() {
     local name="$1" log="$LOG_DIR/cargo" began=$SECONDS status=0 passed failed
     shift
@@ -32,10 +35,9 @@ cargo_step() {
     failed=$(sum_of failed "$log")
     # A crate that does not compile, or a test binary that dies, prints no result line.
     if [ "$status" -ne 0 ] && [ "$failed" -eq 0 ]; then failed=1; fi
-    PASSED=$((PASSED + passed))
-    FAILED=$((FAILED + failed))
+    record count "$passed" "$failed"
     if [ "$status" -ne 0 ]; then
-        FAILURES+=("$name")
+        record "failed: $name"
         say "FAIL  $name: $passed passed, $failed failed ($((SECONDS - began)) s)"
     else
         say "ok    $name: $passed passed ($((SECONDS - began)) s)"
@@ -63,16 +65,15 @@ failure_output() {
 }
 
 skip() {
-    SKIPPED+=("$1: $2")
+    record "skipped: $1: $2"
     say "skip  $1: $2"
 }
 
 summary() {
-    local note
     echo
     [ ! -s "$LOG_DIR/failures" ] || cat "$LOG_DIR/failures"
-    for note in ${SKIPPED[@]+"${SKIPPED[@]}"}; do say "skipped: $note"; done
-    for note in ${FAILURES[@]+"${FAILURES[@]}"}; do say "failed: $note"; done
-    echo "$PASSED passed, $FAILED failed"
-    [ "$FAILED" -eq 0 ]
+    sed -n 's/^skipped: /dev: &/p' "$RESULTS"
+    sed -n 's/^failed: /dev: &/p' "$RESULTS"
+    awk '$1 == "count" { passed += $2; failed += $3 }
+        END { printf "%d passed, %d failed\n", passed, failed; exit failed > 0 }' "$RESULTS"
 }

@@ -8,7 +8,7 @@
 The last two exit 1 if they list anything. Needs the module google.protobuf, and curl for `reflect`.
 """
 import os, re, subprocess, sys, tempfile
-from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
+from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet  # type: ignore
 
 HOST = "control.fleet.internal"  # what every control node is called in its certificate (docs/reference/security.md)
 # Typed by people and scripts, and listed by no help (docs/reference/cli.md).

@@ -1,5 +1,5 @@
 #!/bin/sh
-# make.sh BIN DIR: creates stored data like that in v1/, for the fixtures of a new release. Half of the state is in a
+# make.sh BIN DIR: creates stored data like that in this directory. Half of the state is in a
 # snapshot and half in the log. DIR must not exist. The node in DIR/data is left running.
 # FILL: a command that makes 10,000 entries of the log faster than `fleet` does one by one.
 set -eu

@@ -1,0 +1,4 @@
+FROM scratch
+COPY server version /
+USER 1000
+CMD ["/server"]

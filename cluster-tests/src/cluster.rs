@@ -109,7 +109,17 @@ impl Cluster {
 
     /// Restores a backup on one new node. Also returns the output of the command.
     pub async fn restore(backup: &Path, flags: &[&str]) -> Result<(Cluster, Output)> {
+        Self::restore_with_daemon(backup, flags, &binaries()?.fleetd).await
+    }
+
+    /// Like [`Cluster::restore`], with the given `fleetd` instead of the one under test.
+    pub async fn restore_with_daemon(
+        backup: &Path,
+        flags: &[&str],
+        fleetd: &Path,
+    ) -> Result<(Cluster, Output)> {
         let mut cluster = Self::empty(None)?;
+        cluster.binaries.fleetd = fleetd.to_owned();
         let file = backup.to_string_lossy();
         let command = [&["cluster", "restore", &file, "-o", "json"], flags].concat();
         let output = cluster.create_first_node(&command).await?;

@@ -185,8 +185,6 @@ impl Node {
             .args(["--metrics-listen", &self.metrics().to_string()])
             .args(["--frontend-ports", &range(&self.frontend_ports)])
             .args(["--frontend-uids", &range(&self.frontend_uids)])
-            // This is a variable instead of a flag, because the upgrade tests also start the last
-            // released `fleetd`, which rejects the flag.
             .env("FLEETD_SSH_LISTEN", self.ssh().to_string())
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)

@@ -1,5 +1,6 @@
 //! Waits for conditions of the whole cluster: readiness, a leader, equal states.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
@@ -92,14 +93,15 @@ impl Cluster {
         Ok(index)
     }
 
-    /// Waits until all responding control processes have the same applied index and state hash, and
-    /// returns the hash. At least `minimum` of them must respond.
+    /// Waits until all responding control processes have the same applied index, and those of one
+    /// version have the same state hash. Returns the hash of the first. At least `minimum` of them
+    /// must respond.
     pub async fn wait_for_equal_states(&self, minimum: usize) -> Result<String> {
         wait::until("equal states on all nodes", async || {
             let mut states = Vec::new();
             for index in 0..self.nodes.len() {
                 if let Ok(status) = self.api(index)?.status().await {
-                    states.push((status.applied_index, status.state_hash));
+                    states.push((status.version, status.applied_index, status.state_hash));
                 }
             }
             ensure!(
@@ -107,11 +109,17 @@ impl Cluster {
                 "only {} nodes respond",
                 states.len()
             );
-            states.dedup();
-            match states.as_slice() {
-                [(_, hash)] if !hash.is_empty() => Ok(hash.clone()),
-                other => Err(anyhow!("applied index and hash differ: {other:?}")),
+            let (_, first_index, first_hash) = states.first().context("no node responds")?;
+            // Versions may differ in what the hash covers.
+            let mut hashes = BTreeMap::new();
+            for (version, index, hash) in &states {
+                let expected = *hashes.entry(version).or_insert(hash);
+                ensure!(
+                    index == first_index && hash == expected && !hash.is_empty(),
+                    "applied index or hash differ: {states:?}"
+                );
             }
+            Ok(first_hash.clone())
         })
         .await
     }

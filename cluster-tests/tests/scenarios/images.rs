@@ -18,6 +18,7 @@ mod sessions;
 mod snapshots;
 mod ssh;
 mod stalling_proxy;
+mod upgrade;
 
 use anyhow::{Context as _, Result};
 use fleet_cluster_tests::cluster::Cluster;

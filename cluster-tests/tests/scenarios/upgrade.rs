@@ -1,20 +1,19 @@
-//! Installing another `fleetd` and restarting the agent (a node's main process) replaces the
-//! control process, the ingress and their parent, the supervisor. Frontends keep running.
-//! `FLEET_RELEASED_BIN_DIR` holds the binaries of fleet's last release; `./dev test` builds them.
+//! Installing another `fleetd` and restarting the agent replaces the supervisor, the control
+//! process and the ingress. Frontends keep running. `FLEET_RELEASED_BIN_DIR` holds the `fleetd` of
+//! the last release; `./dev test` builds it.
 //!
-//! The format level is the version of the replicated data that a cluster uses. The last release
-//! supports only level 1. The first command that needs level 2 raises it, which rules out a
-//! downgrade.
+//! The last release supports format level 2. No command needs level 3, so only
+//! `fleet cluster upgrade --finish` raises it, which rules out a downgrade.
 
-use std::fs::{self, File};
-use std::io::Write as _;
-use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+pub(crate) mod installed;
+
+use std::fs;
+use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
-use fleet_cluster_tests::binaries::binaries;
+use fleet_cluster_tests::binaries::{binaries, source_root};
 use fleet_cluster_tests::cli::Cli;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::faults::print_recovery;
@@ -23,13 +22,14 @@ use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::writes::Writes;
 use fleet_cluster_tests::{faults, process_tracker, wait};
 use rustix::process::Signal;
-use tempfile::TempDir;
 
-const DAEMONS: [Role; 3] = [Role::Supervisor, Role::Control, Role::Ingress];
+use self::installed::{DAEMONS, InstalledDaemon, released};
 
 /// A command that needs format level 2. It only stores the address, so no registry has to run
 /// there.
 const ADD_REGISTRY: [&str; 4] = ["registries", "add", "localhost:5000", "--insecure"];
+
+const FINISH: [&str; 3] = ["cluster", "upgrade", "--finish"];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_upgrade_restarts_one_node_after_the_other_under_load() -> Result<()> {
@@ -44,29 +44,13 @@ async fn cluster_upgrade_restarts_one_node_after_the_other_under_load() -> Resul
     let is_refused = output.code == 1 && output.stderr.contains("fleetd cannot run");
     ensure!(is_refused, "{output:?}");
 
-    // Appending a byte gives the binary another hash, so it counts as another build.
-    let next = installed.0.path().join("next");
-    fs::copy(&binaries()?.fleetd, &next)?;
-    File::options().append(true).open(&next)?.write_all(b"2")?;
-    installed.replace(&next)?;
+    installed.replace_with_other_build(&binaries()?.fleetd)?;
     let leader = &cluster.nodes[cluster.leader().await?];
-    // Uses `run` with the default timeout, to check that the command survives an election. The long
-    // timeout that `Cli::json` adds would hide a command that gives up too early.
-    let output = cluster
-        .cli
-        .run(&["cluster", "upgrade", "-o", "json"])
-        .await?;
-    ensure!(output.code == 0, "{output}");
-    let result = output.json()?;
+    let result = installed.upgrade_cluster(&cluster).await?;
     ensure!(result["upgraded"][2]["name"] == *leader.name, "{result}");
-    for node in &cluster.nodes {
-        installed.wait_until_running(node, &DAEMONS).await?;
-    }
 
-    // The Debian package runs `fleetd upgrade` after its installation.
     installed.replace(&binaries()?.fleetd)?;
-    let mut upgrade = tokio::process::Command::new(installed.path());
-    let output = upgrade.arg("upgrade").output().await?;
+    let output = installed.upgrade().await?;
     let upgraded = String::from_utf8_lossy(&output.stdout)
         .matches("OK")
         .count();
@@ -93,15 +77,14 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
     let mut writes = Writes::default();
 
     installed.replace(&binaries()?.fleetd)?;
-    // The supervisor of the newer version stays after a downgrade.
-    for (direction, replaced) in [("upgrade", &DAEMONS[..]), ("downgrade", &DAEMONS[1..])] {
+    for direction in ["upgrade", "downgrade"] {
         for index in 0..3 {
             load.wait_for_requests(100).await?;
             let (cli, began) = (cluster.cli.clone(), Instant::now());
             let restart = async {
                 restart_agent(&mut cluster.nodes[index]).await?;
                 installed
-                    .wait_until_running(&cluster.nodes[index], replaced)
+                    .wait_until_running(&cluster.nodes[index], &DAEMONS)
                     .await?;
                 cluster.wait_until_ready().await
             };
@@ -117,13 +100,7 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
             let commit = shop.commit_version(&format!("{direction}-{index}"))?;
             app::create_release(&cli, &commit).await?;
             if direction == "upgrade" && index == 0 {
-                expect_refusal(&cli, &ADD_REGISTRY, "supports only level 1").await?;
-                expect_refusal(
-                    &cli,
-                    &["cluster", "upgrade", "--finish"],
-                    "supports only level 1",
-                )
-                .await?;
+                expect_refusal(&cli, &FINISH, "supports only level 2").await?;
             }
             cluster.wait_for_equal_states(3).await?;
         }
@@ -133,6 +110,7 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
         }
     }
 
+    expect_format_level(&cluster, 2).await?;
     process_tracker::ensure_unchanged(&frontends, &cluster.frontends())?;
     app::go_live(&cluster.cli, &mut shop, "two").await?;
     load.stop_without_failures().await?;
@@ -141,33 +119,19 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_released_version_is_refused_once_format_level_2_is_in_use() -> Result<()> {
+async fn the_released_version_is_refused_once_format_level_3_is_in_use() -> Result<()> {
     let Some(released) = released() else {
         return Ok(());
     };
     let installed = InstalledDaemon::new(&released)?;
-    let mut cluster = two_upgraded_nodes(&installed).await?;
-    let cli = cluster.cli.clone();
-    let is_level_raised =
-        async || anyhow::Ok(cli.ok(&["events"]).await?.stdout.contains("level raised"));
-    expect_refusal(
-        &cli,
-        &["registries", "remove", "localhost:5000"],
-        "localhost:5000",
-    )
-    .await?;
-    ensure!(
-        !is_level_raised().await?,
-        "a rejected command raised the level"
-    );
-    cli.retry(&ADD_REGISTRY).await?;
-    ensure!(is_level_raised().await?, "the level was not raised");
-    ensure!(
-        cli.ok(&["cluster", "upgrade", "--finish"])
-            .await?
-            .stdout
-            .contains("format level 2")
-    );
+    let mut cluster = Cluster::start_with_daemon(2, &installed.path()).await?;
+    installed.replace(&binaries()?.fleetd)?;
+    installed.upgrade_cluster(&cluster).await?;
+    cluster.cli.retry(&ADD_REGISTRY).await?;
+    expect_format_level(&cluster, 2).await?;
+    let finished = cluster.cli.retry(&FINISH).await?;
+    ensure!(finished.stdout.contains("format level 3"), "{finished}");
+    expect_format_level(&cluster, 3).await?;
     let dir = cluster.nodes[1].dir.clone();
     wait::until_true("a snapshot", async || {
         let mut files = fs::read_dir(dir.join("snapshots"))
@@ -185,13 +149,13 @@ async fn the_released_version_is_refused_once_format_level_2_is_in_use() -> Resu
     );
     let mut late_node = cluster.start_unjoined_named("late").await?;
     let join = ["node", "join", &address, "--token", &token];
-    let refused = expect_refusal(&cluster.cli_on(&late_node), &join, "format level 2").await;
+    let refused = expect_refusal(&cluster.cli_on(&late_node), &join, "format level 3").await;
     late_node.stop().await.and(refused)?;
 
     restart_agent(&mut cluster.nodes[1]).await?;
     wait::until("control to refuse its data", async || {
         let log = fs::read_to_string(dir.join("logs/control/current"))?;
-        ensure!(log.contains("a state has version 2"), "{log}");
+        ensure!(log.contains("a state has version 3"), "{log}");
         Ok(())
     })
     .await?;
@@ -210,11 +174,7 @@ async fn another_build_with_the_same_version_is_an_upgrade() -> Result<()> {
     let frontends = cluster.frontends();
     let load = app::traffic(cluster.ingresses(), 200).start();
     load.wait_for_requests(100).await?;
-    installed.replace(&fleetd)?;
-    File::options()
-        .append(true)
-        .open(installed.path())?
-        .write_all(b"another build")?;
+    installed.replace_with_other_build(&fleetd)?;
 
     // The supervisor keeps a record on disk for each of its processes. A new supervisor would kill
     // a process whose record is missing, so in that case the old supervisor must stay.
@@ -236,12 +196,56 @@ async fn another_build_with_the_same_version_is_an_upgrade() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_changed_address_is_recorded_in_a_cluster_at_format_level_1() -> Result<()> {
+async fn an_upgrade_at_format_level_1_is_refused_before_a_node_is_touched() -> Result<()> {
+    const ADVICE: &str = "fleet cluster upgrade --finish";
     let Some(released) = released() else {
         return Ok(());
     };
     let installed = InstalledDaemon::new(&released)?;
-    let mut cluster = two_upgraded_nodes(&installed).await?;
+    let cluster = two_nodes_at_format_level_1(&installed.path()).await?;
+    let roles = [&DAEMONS[..], &[Role::Agent]].concat();
+    let before = cluster.processes(&roles);
+
+    installed.replace(&binaries()?.fleetd)?;
+    expect_refusal(&cluster.cli, &["cluster", "upgrade"], ADVICE).await?;
+    let output = installed.upgrade().await?;
+    let has_advice = String::from_utf8_lossy(&output.stderr).contains(ADVICE);
+    ensure!(!output.status.success() && has_advice, "{output:?}");
+    // An agent runs its check of the installed program as a short-lived child.
+    wait::until("the same processes", async || {
+        process_tracker::ensure_unchanged(&before, &cluster.processes(&roles))
+    })
+    .await?;
+    for node in &cluster.nodes {
+        // An upgraded agent would have kept its pid.
+        let agent = wait::until("one agent", async || node.process(Role::Agent)).await?;
+        ensure!(!installed.is_run_by(&agent)?, "{} was upgraded", node.name);
+    }
+
+    cluster.cli.retry(&FINISH).await?;
+    expect_format_level(&cluster, 2).await?;
+    installed.upgrade_cluster(&cluster).await?;
+    cluster.wait_for_equal_states(2).await?;
+    cluster.end()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_command_that_needs_format_level_2_raises_it() -> Result<()> {
+    let cluster = two_nodes_at_format_level_1(&binaries()?.fleetd).await?;
+    let remove = ["registries", "remove", "localhost:5000"];
+    expect_refusal(&cluster.cli, &remove, "localhost:5000").await?;
+    cluster.wait_for_equal_states(2).await?;
+    expect_format_level(&cluster, 1).await?;
+    cluster.cli.retry(&ADD_REGISTRY).await?;
+    expect_format_level(&cluster, 2).await?;
+    let events = cluster.cli.ok(&["events"]).await?;
+    ensure!(events.stdout.contains("level raised"), "{events}");
+    cluster.end()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_changed_address_is_recorded_in_a_cluster_at_format_level_1() -> Result<()> {
+    let mut cluster = two_nodes_at_format_level_1(&binaries()?.fleetd).await?;
     cluster.nodes[1].move_api(2);
     restart_agent(&mut cluster.nodes[1]).await?;
     let address = cluster.nodes[1].api().to_string();
@@ -259,11 +263,7 @@ async fn a_changed_address_is_recorded_in_a_cluster_at_format_level_1() -> Resul
 /// Checks that the logs from before the upgrade are kept. Each frontend printed one line when the
 /// released version started it.
 async fn earlier_output_is_kept(cli: &Cli, frontends: usize) -> Result<()> {
-    // Skipped without root, because the old supervisor may then not have been replaced.
-    if !rustix::process::geteuid().is_root() {
-        return Ok(());
-    }
-    wait::until("the imported logs", async || {
+    wait::until("the earlier logs", async || {
         let output = cli.ok(&["logs", "-a", app::APP, "--since", "1h"]).await?;
         // Allows more lines, because a frontend that was replaced may have printed one too.
         ensure!(
@@ -275,68 +275,26 @@ async fn earlier_output_is_kept(cli: &Cli, frontends: usize) -> Result<()> {
     .await
 }
 
-async fn two_upgraded_nodes(installed: &InstalledDaemon) -> Result<Cluster> {
-    let mut cluster = Cluster::start_with_daemon(2, &installed.path()).await?;
-    installed.replace(&binaries()?.fleetd)?;
-    for node in &mut cluster.nodes {
-        restart_agent(node).await?;
-        installed.wait_until_running(node, &DAEMONS).await?;
-    }
+/// Restores a backup of version 0.1.0, whose format level the cluster keeps.
+async fn two_nodes_at_format_level_1(fleetd: &Path) -> Result<Cluster> {
+    let backup = source_root().join("cluster-tests/compat/v1/backup-v1");
+    let (mut cluster, _) = Cluster::restore_with_daemon(&backup, &[], fleetd).await?;
+    cluster.join_one().await?;
     cluster.wait_until_ready().await?;
+    expect_format_level(&cluster, 1).await?;
     Ok(cluster)
 }
 
-/// Returns the `fleetd` of the last release.
-#[allow(clippy::print_stderr, reason = "a skipped test reports why")]
-fn released() -> Option<PathBuf> {
-    let dir = std::env::var_os("FLEET_RELEASED_BIN_DIR");
-    if dir.is_none() {
-        eprintln!("SKIPPED: FLEET_RELEASED_BIN_DIR is not set");
-    }
-    Some(Path::new(&dir?).join("fleetd"))
-}
-
-/// The `fleetd` that the nodes start, at a path that stays the same.
-struct InstalledDaemon(TempDir);
-
-impl InstalledDaemon {
-    fn new(fleetd: &Path) -> Result<Self> {
-        let installed = Self(tempfile::tempdir()?);
-        installed.replace(fleetd)?;
-        Ok(installed)
-    }
-
-    fn path(&self) -> PathBuf {
-        self.0.path().join("fleetd")
-    }
-
-    fn replace(&self, fleetd: &Path) -> Result<()> {
-        let copy = self.path().with_extension("new");
-        fs::copy(fleetd, &copy)?;
-        Ok(fs::rename(copy, self.path())?)
-    }
-
-    /// Waits until each role has one process, which runs this file.
-    async fn wait_until_running(&self, node: &Node, roles: &[Role]) -> Result<()> {
-        let inode = fs::metadata(self.path())?.ino();
-        // Without root, the kernel may not allow a new supervisor to take over the sockets.
-        let root = rustix::process::geteuid().is_root();
-        wait::until("the installed build to run", async || {
-            for role in roles
-                .iter()
-                .filter(|role| root || **role != Role::Supervisor)
-            {
-                let running = fs::metadata(format!("/proc/{}/exe", node.process(*role)?.pid))?;
-                ensure!(
-                    running.ino() == inode,
-                    "{role:?} runs another build; {}",
-                    node.last_log_lines()
-                );
-            }
-            Ok(())
-        })
-        .await
-    }
+/// Waits until every node reports this level.
+pub(crate) async fn expect_format_level(cluster: &Cluster, level: u32) -> Result<()> {
+    wait::until(&format!("format level {level}"), async || {
+        for api in cluster.apis()? {
+            let status = api.status().await?;
+            ensure!(status.format_level == level, "{status:?}");
+        }
+        Ok(())
+    })
+    .await
 }
 
 /// Restarts the agent as `systemctl restart fleetd` does.

@@ -2,11 +2,13 @@
 //! requests regardless of their duration. WebSockets stay open for the drain time, and no
 //! connection is refused.
 
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
-use fleet_cluster_tests::process::{self, Role};
+use fleet_cluster_tests::node::Node;
+use fleet_cluster_tests::process::{self, Process, Role};
 use fleet_cluster_tests::version_app;
 use fleet_cluster_tests::websocket::{Message, WebSocket};
 use fleet_cluster_tests::websocket_load::SocketRecord;
@@ -30,32 +32,22 @@ async fn no_request_fails() -> Result<()> {
     let clients = Clients::start(&cluster).await?;
     clients.wait_for_requests(100).await?;
     let mut upload = Upload::begin(&cluster).await?;
-    // For each ingress: its address, the time of the command, the old process and a WebSocket to
-    // it.
     let mut replaced = Vec::new();
     for node in &cluster.nodes {
-        let mut socket = WebSocket::open(node.http(), &version_app::host(), "/").await?;
-        expect_reply(&mut socket).await?;
-        let (requested, old_process) = (Instant::now(), node.process(Role::Ingress)?);
-        cluster
-            .cli_on(node)
-            .ok(&["node", "replace-ingress"])
-            .await?;
-        let ingress_processes = process::with_role(&node.processes(), Role::Ingress);
-        ensure!(
-            ingress_processes
-                .iter()
-                .any(|process| process.pid != old_process.pid),
-            "only {ingress_processes:?}"
-        );
+        let mut old = OldIngress::replace(&cluster, node).await?;
         // The new process serves new connections, and the old one still serves this WebSocket.
         clients.wait_for_requests(100).await?;
-        expect_reply(&mut socket).await?;
-        replaced.push((node.http(), requested, old_process, socket));
+        expect_reply(&mut old.socket).await?;
+        replaced.push(old);
     }
-    while replaced[0].1.elapsed() < UPLOAD_DURATION {
+    while replaced[0].requested.elapsed() < UPLOAD_DURATION {
         upload.send_byte().await?;
         clients.wait_for_requests(10).await?;
+        replaced.iter().try_for_each(OldIngress::check_draining)?;
+        ensure!(
+            replaced[0].process.is_alive(),
+            "the old process exited during the upload"
+        );
     }
     upload.end().await?;
     let (histories, records) = clients.stop().await?;
@@ -64,20 +56,61 @@ async fn no_request_fails() -> Result<()> {
         ensure!(history.failed() == 0, "{name}: {history}");
     }
     for record in &records {
-        let replacement = replaced.iter().find(|(at, ..)| *at == record.ingress);
-        check_lifetime(record, replacement.map(|(_, requested, ..)| *requested))?;
+        let old = replaced.iter().find(|old| old.address == record.ingress);
+        check_lifetime(record, old.map(|old| old.requested))?;
     }
-    for (_, requested, old_process, socket) in replaced {
-        // Within the drain time, the open `socket` must keep the old process alive.
-        let alive = old_process.is_alive();
-        ensure!(
-            alive || requested.elapsed() >= DRAIN,
-            "the old process exited before its last client"
-        );
-        drop(socket);
-        faults::wait_for_exit(&old_process).await?;
+    for old in replaced {
+        old.expect_exit().await?;
     }
     cluster.end()
+}
+
+/// A replaced ingress process, and a WebSocket to it that the client never closes.
+struct OldIngress {
+    address: SocketAddr,
+    /// The time before the command that replaced it.
+    requested: Instant,
+    process: Process,
+    socket: WebSocket,
+}
+
+impl OldIngress {
+    async fn replace(cluster: &Cluster, node: &Node) -> Result<Self> {
+        let mut socket = WebSocket::open(node.http(), &version_app::host(), "/").await?;
+        expect_reply(&mut socket).await?;
+        let old = Self {
+            address: node.http(),
+            requested: Instant::now(),
+            process: node.process(Role::Ingress)?,
+            socket,
+        };
+        let cli = cluster.cli_on(node);
+        cli.ok(&["node", "replace-ingress"]).await?;
+        let running = process::with_role(&node.processes(), Role::Ingress);
+        ensure!(
+            running.len() == 2 && running.contains(&old.process),
+            "expected {:?} and a new process: {running:?}",
+            old.process
+        );
+        Ok(old)
+    }
+
+    /// Within the drain time, the WebSocket must keep the process alive.
+    fn check_draining(&self) -> Result<()> {
+        ensure!(
+            self.process.is_alive() || self.requested.elapsed() >= DRAIN,
+            "the old process exited before its last client"
+        );
+        Ok(())
+    }
+
+    /// The process must close the WebSocket and exit without the help of the client.
+    async fn expect_exit(mut self) -> Result<()> {
+        let last = tokio::time::timeout(wait::DEFAULT_DEADLINE, self.socket.receive()).await;
+        let last = last.context("the WebSocket is still open")??;
+        ensure!(last == Message::Closed(Some(1001)), "{last:?}");
+        faults::wait_for_exit(&self.process).await
+    }
 }
 
 /// A request whose body is sent slowly.

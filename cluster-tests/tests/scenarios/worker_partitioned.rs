@@ -2,7 +2,8 @@
 //! service that must never run twice) before a replacement can start elsewhere, and keeps its other
 //! frontends running. After the partition, the frontends that were replaced are drained. No request
 //! through the other ingresses fails, even if it was in flight to the partitioned node, because all
-//! requests are idempotent.
+//! requests are idempotent. Once its ingress has noticed the partition, the partitioned node serves
+//! every request with its own frontends.
 
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,7 @@ use fleet_cluster_tests::lifetimes::{self, LifetimeWatcher};
 use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::netns::{Fault, Lan};
 use fleet_cluster_tests::process::{self, Process};
+use fleet_cluster_tests::workload::RunningLoad;
 use fleet_cluster_tests::{faults, wait};
 use fleet_proto::v1;
 
@@ -70,7 +72,8 @@ async fn a_singleton_never_runs_twice() -> Result<()> {
     let seconds = if long_run() { 60 } else { 24 };
     let frontends_moved = async {
         let victim_name = wait_until_moved(&cluster, &others, "clock", 1, &clock.node).await?;
-        wait_until_moved(&cluster, &others, "www", 3, &victim_name).await
+        wait_until_moved(&cluster, &others, "www", 3, &victim_name).await?;
+        check_serves_alone(&victim_traffic).await
     };
     // The partition lasts until the frontends have moved and at least `seconds` have passed.
     let (moved, waited) = tokio::join!(
@@ -82,7 +85,6 @@ async fn a_singleton_never_runs_twice() -> Result<()> {
         www.iter().all(Process::is_alive),
         "www was stopped on the partitioned node"
     );
-    // The victim's results during the partition are only printed, not checked.
     let during_partition = victim_traffic.so_far();
     let lost_packets = fault.heal(lan).await?;
     let healed_at = Instant::now();
@@ -115,10 +117,21 @@ async fn a_singleton_never_runs_twice() -> Result<()> {
     cluster.end()
 }
 
-async fn wait_for_requests(
-    load: &fleet_cluster_tests::workload::RunningLoad,
-    requests: usize,
-) -> Result<()> {
+/// The ingress of the partitioned node still has its last route table, in which only the local
+/// frontends are reachable. Requests that were in flight when the partition began may have failed.
+async fn check_serves_alone(load: &RunningLoad) -> Result<()> {
+    let began = Instant::now();
+    let finished = wait::until("requests through the partitioned node", async || {
+        let finished = load.since(began);
+        ensure!(finished.sent() >= 5 * RATE as usize, "{finished}");
+        Ok(finished)
+    })
+    .await?;
+    ensure!(finished.failed() == 0, "during the partition: {finished}");
+    Ok(())
+}
+
+async fn wait_for_requests(load: &RunningLoad, requests: usize) -> Result<()> {
     let deadline = Duration::from_secs(requests as u64 / u64::from(RATE)) + wait::DEFAULT_DEADLINE;
     load.wait_for_requests_within(requests, deadline).await
 }

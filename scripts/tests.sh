@@ -1,14 +1,14 @@
 # shellcheck shell=bash
 # `./dev test` and `./dev lint`.
 #
-# Compiling takes most of the CPU time, while tests mostly wait. So the daemons and the scenarios are compiled first,
+# Compiling takes most of the CPU time, while tests often wait. So the daemons and the scenarios are compiled first,
 # and everything else is compiled at low priority while tests run.
 
 # Scenarios that load the machine, or depend on rates and latencies. Nothing else runs beside them.
-readonly ALONE=(a_thousand_frontends agent_frozen:: autoscaling guard:: hogs:: hostile_clients:: ingress_killed::
-    leader_killed:: without_quorum:: worker_partitioned::)
+readonly ALONE=(a_thousand_frontends agent_frozen:: autoscaling guard:: hogs:: hostile_clients:: idle::
+    ingress_killed:: leader_killed:: load_balancers:: without_quorum:: worker_partitioned::)
 readonly UPGRADES=upgrade:: # these need the last release
-readonly SCENARIOS_AT_ONCE=4
+readonly SCENARIOS_AT_ONCE=3 # their daemons and image builds already keep two cores busy
 readonly NORMAL=0 LOW=19 # nice values
 
 run_tests() {

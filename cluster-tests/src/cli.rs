@@ -15,11 +15,12 @@ pub const REFUSED: i32 = 3;
 pub const NOT_FOUND: i32 = 4;
 pub const UNREACHABLE: i32 = 5;
 
-/// The timeout of a command that [`Cli::run`] runs, including one with `--wait`.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
+/// The timeout of a command that [`Cli::run`] runs, including one with `--wait`. It covers an
+/// image build that shares the CPU with other scenarios.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(360);
 /// Added to commands that must succeed, so that they survive a short stall of the machine. By
 /// default, `fleet` reports the cluster as unreachable after two seconds.
-const LONG_TIMEOUT_FLAG: [&str; 2] = ["--timeout", "170s"];
+const LONG_TIMEOUT_FLAG: [&str; 2] = ["--timeout", "350s"];
 
 /// A user's shell: a home directory, a working directory and the variables that select a cluster.
 #[derive(Debug, Clone)]

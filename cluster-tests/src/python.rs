@@ -1,5 +1,6 @@
 //! Python virtual environments with extra packages, cached between runs.
 
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
@@ -50,6 +51,10 @@ impl Environment {
     pub async fn python(&self) -> Result<PathBuf> {
         let dir = cache_dir()?.join(self.name);
         let python = dir.join("bin/python");
+        // Otherwise a concurrent test would clear the environment while it is being created.
+        fs::create_dir_all(cache_dir()?)?;
+        let lock = File::create(dir.with_extension("lock"))?;
+        lock.lock()?;
         if self.works(&python).await {
             return Ok(python);
         }

@@ -1,8 +1,8 @@
 //! Scenarios with clusters of real processes, one topic per file.
 //!
-//! `./dev test` runs two at a time. A scenario that needs the whole machine must be listed in
-//! `alone` in the script `dev`. Each scenario starts its own cluster and checks at the end that no
-//! process remains.
+//! `./dev test` runs several at a time. A scenario that needs the whole machine must be listed in
+//! `ALONE` in `scripts/tests.sh`. Each scenario starts its own cluster and checks at the end that
+//! no process remains.
 
 mod access;
 mod acme;
@@ -70,6 +70,7 @@ mod systemd_unit;
 mod timers;
 mod transcripts;
 mod trust;
+mod tutorial;
 mod upgrade;
 mod volumes;
 mod whole_cluster_killed;

@@ -1,0 +1,48 @@
+//! The commands of docs/tutorial.md work, in order and as printed.
+
+mod machines;
+mod page;
+
+use std::fs;
+
+use anyhow::{Context as _, Result, ensure};
+use fleet_cluster_tests::binaries::source_root;
+use fleet_cluster_tests::images::DEADLINE;
+use fleet_cluster_tests::wait;
+
+use self::machines::Machines;
+use self::page::Step;
+
+/// The only command that is not run, because it compiles for half an hour. The laptop already has
+/// the packages that its last stage makes from the programs under test.
+const NOT_RUN: &str = "./dev package";
+
+#[tokio::test]
+async fn the_commands_work_as_printed() -> Result<()> {
+    let mut steps = read("docs/tutorial.md")?;
+    ensure!(steps.remove(0).command == NOT_RUN, "the first step changed");
+    steps.extend(read("cluster-tests/tutorial/checks.md")?);
+    if let Err(reason) = machines::check_host() {
+        eprintln!("SKIPPED: {reason:#}");
+        return Ok(());
+    }
+    let machines = Machines::start()?;
+    for step in &steps {
+        for machine in &step.machines {
+            eprintln!("{machine}$ {}", step.command);
+            let attempt = || step.check(&machines.run(machine, &step.command)?);
+            let result = if step.is_repeated() {
+                wait::until_within("the output", DEADLINE, async || attempt()).await
+            } else {
+                attempt()
+            };
+            result.with_context(|| format!("{machine}$ {}", step.command))?;
+        }
+    }
+    eprintln!("stopping the machines");
+    machines.end()
+}
+
+fn read(path: &str) -> Result<Vec<Step>> {
+    page::parse(&fs::read_to_string(source_root().join(path))?).context(path.to_owned())
+}

@@ -1,0 +1,175 @@
+#!/usr/bin/env bash
+# usage: machines.sh WORK IMAGE=DIRECTORY...
+#
+# Runs the machines of docs/tutorial.md until standard input is closed. Each is a container with systemd and an overlay
+# of debian-root.sh. Their network has no route to the outside. In it, pebble has the address of Let's Encrypt, and a
+# registry with the images has that of Docker Hub. Prints "ready" when all have booted; WORK/NAME.pid then has the pid
+# of each machine's systemd. Needs root. Run it in the root of the repository.
+set -euo pipefail
+umask 022
+
+readonly MACHINES=(one two three laptop) # the last byte of each address counts from 1
+readonly PUBLIC=203.0.113 PRIVATE=10.0.0
+readonly GATEWAY=$PUBLIC.254
+readonly ACME=acme-v02.api.letsencrypt.org HUB=registry-1.docker.io
+
+main() {
+    WORK=$1
+    ROOT=$("${0%/*}/debian-root.sh")
+    CGROUP=$(findmnt --noheadings --first-only --types cgroup2 --output TARGET)/${WORK##*/}
+    export WORK ROOT CGROUP
+    mkdir "$CGROUP"
+    trap 'find "$CGROUP" -depth -type d -delete' EXIT
+    # All processes, mounts and devices end with the first process of these namespaces. /proc remains that of the
+    # caller, so that the machines can find the pids that the caller sees.
+    unshare --net --mount --pid --fork --kill-child "$0" --call run_all "${@:2}"
+}
+
+run_all() {
+    local number
+    mount -t tmpfs tmpfs /run
+    # Syncing and deleting the many files of the machines would take minutes on a busy disk.
+    truncate --size 30G "$WORK/disk.img"
+    mkfs.ext4 -q -O ^has_journal "$WORK/disk.img"
+    mount --mkdir -o loop,nobarrier,noinit_itable "$WORK/disk.img" "$WORK/disk"
+    ip link set lo up
+    ip link add switch type bridge
+    ip address add "$GATEWAY/24" dev switch
+    ip link set switch up
+    ssh-keygen -q -t ed25519 -N '' -f "$WORK/ssh-key"
+    write_hosts
+    mount --bind "$WORK/hosts" /etc/hosts # for pebble
+    start_services "$@" >&2
+    for number in "${!MACHINES[@]}"; do
+        connect "${MACHINES[number]}" $((number + 1))
+        install_system "${MACHINES[number]}"
+        nsenter --net="/run/netns/${MACHINES[number]}" unshare --mount --uts --ipc --pid --fork \
+            "$0" --call boot "${MACHINES[number]}" >&2 &
+    done
+    for number in "${!MACHINES[@]}"; do
+        retry ssh-keyscan -t ed25519 "$PUBLIC.$((number + 1))"
+    done
+    echo ready
+    cat >/dev/null
+}
+
+# retry COMMAND...: repeats a command for up to a minute, until it succeeds.
+retry() {
+    local end=$((SECONDS + 60))
+    until "$@" >/dev/null 2>&1; do
+        [ "$SECONDS" -lt "$end" ] || { "$@" >&2; return; }
+        sleep 0.1
+    done
+}
+
+# The DNS records that the tutorial asks for.
+write_hosts() {
+    cat >"$WORK/hosts" <<HOSTS
+127.0.0.1 localhost
+$PUBLIC.1 one notes.example.org web.prod.notes.apps.example.org
+$PUBLIC.2 two
+$PUBLIC.3 three
+$GATEWAY $ACME $HUB
+HOSTS
+}
+
+# start_services IMAGE=DIRECTORY...
+start_services() (
+    local image
+    cd "$WORK"
+    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj '/CN=test CA' -keyout ca.key -out ca.pem
+    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj '/CN=test server' \
+        -CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE -addext "subjectAltName=DNS:$ACME,DNS:$HUB" \
+        -keyout server.key -out server.pem
+    echo '{"pebble": {"listenAddress": "127.0.0.1:14000", "managementListenAddress": "127.0.0.1:15000",
+        "certificate": "server.pem", "privateKey": "server.key", "httpPort": 80, "tlsPort": 443}}' >pebble.json
+    PEBBLE_VA_NOSLEEP=1 pebble -config pebble.json >pebble.log 2>&1 &
+    echo '{version: 0.1, http: {addr: "127.0.0.1:5000"},
+        storage: {filesystem: {rootdirectory: registry}}}' >registry.yml
+    docker-registry serve registry.yml >registry.log 2>&1 &
+    # pebble has its directory at another path than Let's Encrypt.
+    cat >nginx.conf <<NGINX
+daemon off; master_process off; pid nginx.pid;
+events {}
+http {
+    access_log off;
+    client_body_temp_path tmp; proxy_temp_path tmp; fastcgi_temp_path tmp; uwsgi_temp_path tmp; scgi_temp_path tmp;
+    server {
+        listen 443 ssl; ssl_certificate server.pem; ssl_certificate_key server.key;
+        proxy_set_header Host \$host; proxy_buffering off;
+        location = /directory { proxy_pass https://127.0.0.1:14000/dir; }
+        location /v2/ { proxy_pass http://127.0.0.1:5000; }
+        location / { proxy_pass https://127.0.0.1:14000; }
+    }
+}
+NGINX
+    nginx -p "$WORK" -e stderr -c nginx.conf &
+    retry curl -fsSk --noproxy '*' -o issuer.pem https://127.0.0.1:15000/roots/0
+    retry curl -fsS --noproxy '*' --cacert ca.pem "https://$HUB/v2/"
+    for image; do
+        skopeo copy --quiet --dest-tls-verify=false "dir:${image#*=}" "docker://127.0.0.1:5000/library/${image%%=*}"
+    done
+)
+
+# connect NAME NUMBER. Both networks share the switch, and the laptop has a route to the private one. Only the firewall
+# of the tutorial can therefore keep it from the private addresses.
+connect() {
+    ip netns add "$1"
+    ip link add "to-$1" type veth peer name eth0 netns "$1"
+    ip link set "to-$1" master switch up
+    ip -n "$1" link set eth0 up
+    ip -n "$1" address add "$PUBLIC.$2/24" dev eth0
+    ip -n "$1" route add default via "$GATEWAY"
+    if [ "$1" = laptop ]; then
+        ip -n "$1" route add "$PRIVATE.0/24" dev eth0
+    else
+        ip -n "$1" address add "$PRIVATE.$2/24" dev eth0
+    fi
+}
+
+# install_system NAME
+install_system() {
+    local disk=$WORK/disk/$1 root=$WORK/disk/$1/root
+    mkdir -p "$disk"/{root,upper,work,data}
+    mount -t overlay overlay -o "lowerdir=$ROOT,upperdir=$disk/upper,workdir=$disk/work" "$root"
+    # Containers need idmapped mounts and overlays of their own, which an overlay does not support.
+    mount --bind --mkdir "$disk/data" "$root/var/lib/fleet"
+    cp "$WORK/hosts" "$root/etc/"
+    cat "$WORK"/{ca,issuer}.pem >"$root/etc/ssl/certs/ca-certificates.crt"
+    echo "$1" >"$root/etc/hostname"
+    mkdir -p "$root/root/.ssh"
+    cp "$WORK/ssh-key.pub" "$root/root/.ssh/authorized_keys"
+    [ "$1" = laptop ] || return 0
+    cp "$WORK/ssh-key" "$root/root/.ssh/id_ed25519"
+    echo "* $(cat "$root/etc/ssh/ssh_host_ed25519_key.pub")" >"$root/root/.ssh/known_hosts"
+    mkdir "$root/root/dist"
+    cp "$WORK"/dist/*.deb "$root/root/dist/"
+}
+
+# boot NAME: runs as the first process of the machine. systemd-nspawn would not allow containers in it.
+boot() {
+    local pid device
+    read -r pid _ </proc/self/stat
+    echo "$pid" >"$WORK/$1.pid"
+    mkdir "$CGROUP/$1"
+    echo 0 >"$CGROUP/$1/cgroup.procs"
+    cd "$WORK/disk/$1/root"
+    mount -t tmpfs -o mode=755 tmpfs dev
+    for device in null zero full random urandom tty; do cp -a "/dev/$device" dev/; done
+    mount -t devpts --mkdir -o newinstance,ptmxmode=666 devpts dev/pts
+    ln -s pts/ptmx dev/ptmx
+    # The machine must not change the settings of the shared kernel, except those of its network.
+    mount -t sysfs -o ro sysfs sys
+    mount -t proc proc proc
+    mount --bind proc/sys/net proc/sys/net
+    mount --rbind proc/sys proc/sys
+    mount -o remount,bind,ro proc/sys
+    # A container can mount /proc only if the machine has one that is completely visible.
+    mount -t proc --mkdir proc srv/proc
+    pivot_root . mnt
+    umount --lazy /mnt
+    exec unshare --cgroup setpriv --bounding-set=-sys_module,-sys_rawio,-sys_time env -i container=tutorial \
+        sh -c 'mount -t cgroup2 cgroup2 /sys/fs/cgroup && exec /sbin/init'
+}
+
+if [ "$1" = --call ]; then "${@:2}"; else main "$@"; fi

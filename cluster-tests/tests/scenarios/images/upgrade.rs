@@ -33,7 +33,10 @@ fn containers_and_a_database_keep_running_under_load() -> Result<()> {
         let app = APP.deploy(&cluster).await?;
         // A snapshot would start further containers.
         app.cli.ok(&["snapshot", "schedule", "OFF"]).await?;
-        app.scale(NODES).await?;
+        let count = NODES.to_string();
+        let limits = ["env", "autoscaling", "limits", "prod", &count, &count];
+        app.cli.ok(&limits).await?;
+        app.wait_for_healthy(CONTAINERS).await?;
         let reads = Load {
             host: app.host("web"),
             path: "/notes".to_owned(),

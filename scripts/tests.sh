@@ -138,11 +138,13 @@ start_released_build() {
 
 build_released() { step "build of the last release (once)" compile_released || true; }
 
-# Its own crates are not optimised, which saves most of the time. `--workspace` selects the features of the copies.
+# Its own crates are not optimised, which saves most of the time, except the two that process image layers.
+# `--workspace` selects the features of the copied dependencies.
 compile_released() (
     local unoptimised
     git archive "$RELEASED" | tar -x -C "$RELEASED_DIR/work" && cd "$RELEASED_DIR/work" || exit
-    mapfile -t unoptimised < <(sed -n 's/^\(fleet-[a-z-]*\) = { path.*/--config=profile.dev.package.\1.opt-level=0/p' Cargo.toml)
+    mapfile -t unoptimised < <(sed -En -e '/^fleet-(blobs|images) /d' \
+        -e 's/^(fleet-[a-z-]+) = \{ path.*/--config=profile.dev.package.\1.opt-level=0/p' Cargo.toml)
     unset FLEET_BUILD_VERSION
     quiet_cargo build --locked --target-dir target --workspace --bin fleetd "${unoptimised[@]}" &&
         mv target/debug/fleetd "$RELEASED_DIR/" && rm -rf -- "$RELEASED_DIR/work"

@@ -54,12 +54,18 @@ impl Framework {
             .try_for_each(|image| base_image(image).map(drop))
     }
 
-    /// Deploys the app with one frontend, and creates its table.
-    pub async fn deploy(self, cluster: &Cluster) -> Result<Project> {
+    /// Starts a mirror with the images that a deploy of the app needs.
+    pub async fn start_mirror(self, cluster: &Cluster) -> Result<Registry> {
         let registry = Registry::start_mirror(cluster, self.base).await?;
         for image in RESOURCE_IMAGES {
             registry.add_base(image)?;
         }
+        Ok(registry)
+    }
+
+    /// Deploys the app with one frontend, and creates its table.
+    pub async fn deploy(self, cluster: &Cluster) -> Result<Project> {
+        let _registry = self.start_mirror(cluster).await?;
         let app = Project::example(cluster, self.name).await?;
         app.cli
             .ok(&["env", "autoscaling", "limits", "prod", "1", "1"])

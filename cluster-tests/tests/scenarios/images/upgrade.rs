@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::binaries::binaries;
 use fleet_cluster_tests::cluster::Cluster;
-use fleet_cluster_tests::images::{Framework, Project, Registry};
+use fleet_cluster_tests::images::{Framework, Project};
 use fleet_cluster_tests::process::{self, Process};
 use fleet_cluster_tests::workload::{Load, RunningLoad};
 use fleet_cluster_tests::{process_tracker, wait};
@@ -79,8 +79,7 @@ async fn upgrade_and_deploy(
     reads.wait_for_requests(30).await?;
     process_tracker::ensure_unchanged(&before, &app_processes(cluster).await?)?;
 
-    // The build may run on a node that has not cached the base image.
-    let _registry = Registry::start_mirror(cluster, APP.base).await?;
+    let _registry = APP.start_mirror(cluster).await?;
     app.replace("notes/views.py", "from django", "after the upgrade")?;
     app.deploy().await?;
     app.expect_page("after the upgrade").await?;

@@ -80,7 +80,7 @@ async fn upgrade_and_deploy(
     process_tracker::ensure_unchanged(&before, &app_processes(cluster).await?)?;
 
     let _registry = APP.start_mirror(cluster).await?;
-    app.replace("notes/views.py", "from django", "after the upgrade")?;
+    app.replace("notes/views.py", "} from django", "} after the upgrade")?;
     app.deploy().await?;
     app.expect_page("after the upgrade").await?;
     reads.wait_for_requests(30).await

@@ -30,6 +30,7 @@ ensure_all_test_tools() {
     ensure_api_client_tools
     ensure_container_tools
     ensure_stored_database
+    ensure_tutorial_tools
 }
 
 ensure_lint_tools() {
@@ -134,6 +135,13 @@ ensure_stored_database() {
     install_packages ${missing[@]+"${missing[@]}"} || say "the check of stored format 2 will fail without: ${missing[*]}"
 }
 
+# The scenario `tutorial` makes the packages and installs them in new Debian systems. It needs root.
+ensure_tutorial_tools() {
+    is_root || return 0
+    hash debootstrap dh lowdown mkfs.ext4 openssl 2>/dev/null ||
+        install_packages debhelper debootstrap e2fsprogs lowdown openssl
+}
+
 # ensure_program PROGRAM PACKAGE. Installing the package would start a server, so only the program is extracted.
 ensure_program() {
     command -v "$1" >/dev/null && return
@@ -186,8 +194,8 @@ ensure_packaging_tools() {
 }
 
 ensure_package_test_tools() {
-    hash debootstrap dh lintian lowdown systemd-nspawn 2>/dev/null ||
-        install_packages debhelper debootstrap lintian lowdown systemd-container
+    ensure_tutorial_tools
+    hash lintian systemd-nspawn 2>/dev/null || install_packages lintian systemd-container
 }
 
 # install_crate NAME VERSION: without optimisation, because compiling takes longer than any use of it.

@@ -4,7 +4,7 @@
 # Compiling takes most of the CPU time, while tests often wait. So the daemons and the scenarios are compiled first,
 # and everything else is compiled at low priority while tests run.
 
-# Scenarios that load the machine, or depend on rates and latencies. Nothing else runs beside them.
+# Scenarios that load the machine, or depend on rates and latencies. No other test runs beside them.
 readonly ALONE=(a_thousand_frontends agent_frozen:: autoscaling guard:: hogs:: hostile_clients:: idle::
     ingress_killed:: leader_killed:: load_balancers:: without_quorum:: worker_partitioned::)
 readonly UPGRADES=upgrade:: # these need the last release
@@ -20,7 +20,8 @@ run_tests() {
     export RUST_BACKTRACE=0 # backtraces of the test harness would hide the failure message
     stages "installing build tools" ensure_build_tools "installing test tools" prepare_tests \
         "base images" base_images "compiling fleet" finish_build "cluster tests" cluster_tests \
-        "upgrade tests" upgrade_tests "unit tests" unit_tests "cluster tests, alone" cluster_tests_alone
+        "upgrade tests" upgrade_tests "unit tests" unit_tests "cluster tests, alone" cluster_tests_alone \
+        "lints" finish_lints
     summary
 }
 
@@ -35,15 +36,19 @@ prepare_tests() {
     start_job "$NORMAL" build_for_scenarios
     ensure_all_test_tools
     quick_lints
-    start_job "$LOW" prepare_deny
 }
 
 base_images() {
     if is_root; then
         step "base images" cluster-tests/base-images || true
+        step "Debian system of the tutorial" tutorial_root || true
     else
         skip "tests of containers" "they need root"
     fi
+}
+
+tutorial_root() {
+    cluster-tests/tutorial/debian-root.sh >"$LOG_DIR/tutorial" 2>&1 || { tail -n 30 "$LOG_DIR/tutorial" && false; }
 }
 
 finish_build() {
@@ -71,10 +76,8 @@ upgrade_tests() {
 
 unit_tests() {
     finish_job build_unit_tests
-    finish_job prepare_deny
     start_job "$LOW" slow_lints
     cargo_step "unit tests" quiet_cargo test --workspace --no-fail-fast
-    finish_job slow_lints
 }
 
 cluster_tests_alone() {
@@ -85,6 +88,8 @@ cluster_tests_alone() {
         step "packages" cluster-tests/packages/check.sh "$(bin_dir)" || true
     fi
 }
+
+finish_lints() { finish_job slow_lints; }
 
 # scenarios NAME ARGUMENT...: without cargo, which would wait for the job that has locked the target directory.
 scenarios() {
@@ -102,9 +107,8 @@ build_for_scenarios() {
 
 list_artifacts() { build_binaries --test scenarios --message-format=json-render-diagnostics >"$LOG_DIR/artifacts"; }
 
-# The unit tests report a failure of this build, and `deny` one of this installation.
+# The unit tests report a failure of this build.
 build_unit_tests() { quiet_cargo test --workspace --no-run >/dev/null 2>&1 || true; }
-prepare_deny() { ensure_cargo_deny || true; }
 
 compatibility() {
     local check
@@ -156,16 +160,16 @@ quick_lints() {
     step "format" cargo fmt --all -- --check || true
     step "shellcheck" shellcheck --external-sources dev scripts/*.sh scripts/build-rocksdb scripts/package \
         contrib/*.sh contrib/debian/fleetd.p* .ci/run cluster-tests/base-images cluster-tests/*/*.sh \
-        cluster-tests/compat/v*/*.sh examples/api/*.sh model/src/resource/engine/*.sh || true
+        cluster-tests/compat/v*/*.sh examples/api/*.sh model/src/data/resource/engine/*.sh || true
     step "pyflakes" /usr/bin/python3 -m pyflakes cluster-tests/compat || true
     step "mypy" /usr/bin/python3 -m mypy --cache-dir=/dev/null cluster-tests/compat/*.py || true
 }
 
 slow_lints() {
-    deny
     # `--all-targets` omits the scenarios, because they are excluded from a plain `cargo test`.
     step "clippy" quiet_cargo clippy --workspace --all-targets -- -D warnings || true
     step "clippy: scenarios" quiet_cargo clippy --workspace --test scenarios -- -D warnings || true
+    deny
 }
 
 # Checks licences, bans and sources. Advisories are reported as skipped if their database is unreachable.

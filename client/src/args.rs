@@ -1,11 +1,6 @@
 //! The clap definitions of all commands. In `fleet apps list`, `apps` is the noun and `list` is the
 //! verb. The `grammar` module has already rewritten the words to the canonical form: noun, verb,
 //! arguments. clap checks options, converts values and writes the help pages.
-//!
-//! In the help texts, a context is a saved connection to a cluster, a job is a process that runs a
-//! command once, and a clone is a copy of an environment. A log group is the output of one service
-//! or of another named source. `configMounts` is the manifest key that mounts stored files into
-//! frontends.
 
 mod autoscaling;
 mod balancer;

@@ -1,7 +1,4 @@
 //! `logs`, `log` and `env logs`.
-//!
-//! A log group is one log of a release: a service's name, `run`, `timer-NAME`, `build` or
-//! `autoscaling-logs`. A job is a process that runs once, as for `fleet run`.
 
 use std::time::Duration;
 

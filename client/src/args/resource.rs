@@ -1,5 +1,4 @@
-//! `resources` and `database`. A resource is a database or cache that fleet runs for an app. Hidden
-//! arguments exist for scripts written for Convox, a platform whose commands fleet accepts.
+//! `resources` and `database`. Hidden arguments exist for scripts written for Convox.
 
 use std::net::IpAddr;
 use std::path::PathBuf;

@@ -106,7 +106,6 @@ pub struct ProcessArgs {
     pub service: Option<String>,
 }
 
-// A job is a one-off process, such as that of `fleet run`.
 #[derive(Debug, Subcommand)]
 pub enum ProcessVerb {
     /// Show one frontend or job

@@ -1,8 +1,4 @@
-//! `snapshot`. Hidden arguments exist for scripts written for Anchor Fleet, a platform whose
-//! commands fleet accepts.
-//!
-//! A resource is a database or cache that fleet runs for an app. fleet verifies a snapshot by
-//! loading it into a temporary instance or volume; a "good" snapshot has passed that test.
+//! `snapshot`. Hidden arguments exist for scripts written for Anchor Fleet.
 
 use clap::{Args, Subcommand, ValueEnum};
 

@@ -117,7 +117,28 @@ async fn each_fault_is_refused_or_rolled_back_with_a_specific_error() -> Result<
         cli.ok(&words).await?;
         expect_rollback(&cluster, &cli, variables[0], expected, &before).await?;
     }
+    expect_typed_rollbacks(&cli, FAULTS.len() + 1 + LATE_FAULTS.len()).await?;
     cluster.end()
+}
+
+/// A program must find each rollback by its type, without reading the text.
+async fn expect_typed_rollbacks(cli: &fleet_cluster_tests::cli::Cli, count: usize) -> Result<()> {
+    let events = cli
+        .ok(&["events", "--limit", "10000", "-o", "json"])
+        .await?
+        .json()?;
+    let events = events.as_array().context("no list")?.iter();
+    let rollbacks = Vec::from_iter(events.filter(|event| event["type"] == "deploy.rolled_back"));
+    ensure!(rollbacks.len() == count, "{rollbacks:?}");
+    for event in rollbacks {
+        let fields = &event["fields"];
+        ensure!(fields["release"] == event["subject"], "{event}");
+        ensure!(
+            fields["to"].is_string() && fields["reason"].is_string(),
+            "{event}"
+        );
+    }
+    Ok(())
 }
 
 async fn expect_rollback(

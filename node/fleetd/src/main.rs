@@ -1,6 +1,5 @@
 //! `fleetd`: the one binary that runs the four processes of a node, and their helpers. The agent
-//! starts and manages the other three. The supervisor is the parent of the apps' processes, the
-//! control process runs Raft and the API, and the ingress is the reverse proxy.
+//! starts and manages the other three.
 
 mod entry;
 

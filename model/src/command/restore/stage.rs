@@ -125,8 +125,8 @@ pub(super) fn adopt(state: &mut State, key: &EnvironmentKey, item: &Item, purpos
             resource::create(state, target.clone(), definition.clone());
         }
         if let Some(resource) = state.resources.get_mut(&target) {
-            // A resource without an engine (a database type that fleet knows) is restored from
-            // files. They need the image that wrote them, so their definition is restored too. With
+            // A resource without an engine is restored from files.
+            // They need the image that wrote them, so their definition is restored too. With
             // a dump, the resource keeps its definition, which a later deploy may have changed.
             if definition.engine().is_none() && resource.definition != *definition {
                 resource.declared_by = definition.build.clone();

@@ -1,8 +1,5 @@
 //! The command line of `fleetd`. An absent flag is `None`, so that the settings file can supply it.
 //! docs/reference/settings.md is generated from the help texts.
-//!
-//! In these texts, a resource is a database or cache that fleet runs for an app, a node's
-//! "packages" are its installed programs, and `RACK` is an environment variable.
 
 use std::num::NonZeroU16;
 use std::path::PathBuf;

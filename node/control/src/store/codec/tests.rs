@@ -130,18 +130,6 @@ fn the_sample_state_has_entries_in_its_maps() {
     assert!(state.loaded.values().any(|loaded| !loaded.slots.is_empty()));
 
     let state = state_after(cluster::data_commands());
-    eprintln!(
-        "{:#?}",
-        state
-            .events
-            .values()
-            .map(|e| &e.message)
-            .collect::<Vec<_>>()
-    );
-    eprintln!(
-        "{:?}",
-        plan(&state, &cluster::observations(&state), state.now).waiting
-    ); //DBG
     assert!(state.volumes.values().any(|volume| volume.node.is_some()));
     assert!(!state.snapshots.is_empty());
     assert!(state.environments.values().any(|e| e.cloning.is_some()));

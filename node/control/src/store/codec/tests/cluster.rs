@@ -106,7 +106,7 @@ pub(super) fn data_commands() -> Vec<Command> {
             confirmed: [NodeId(1)].into(),
         },
         Command::RecordFacts {
-            node: NodeId(2),
+            node: NodeId(1),
             facts,
         },
         Command::CreateApp {

@@ -3,9 +3,11 @@
 use fleet_model::{
     Command, build::BuildStatus, cluster::event::Event, command::Code, state::CachedResponse,
 };
+use fleet_raft::StateMachine as _;
 use sha2::{Digest as _, Sha256};
 
 use super::*;
+use crate::store::state_machine::ReplicatedState;
 
 /// Returns a state with a cached rejection and a failed build, and with `text` in each message.
 fn worded(level: FormatLevel, text: &str) -> State {
@@ -42,11 +44,17 @@ fn cache(state: &mut State, rejection: Rejection) {
         .insert(RequestId("refused".into()), response.into());
 }
 
+/// Returns the hash that Raft compares.
+fn compared(state: &State) -> [u8; 32] {
+    let (machine, _) = ReplicatedState::from_state(state.clone());
+    machine.view().hash().unwrap()
+}
+
 #[test]
 fn replicas_that_word_their_messages_differently_have_one_hash() {
     for level in [FormatLevel::V1, FormatLevel::V2, FormatLevel::V3] {
         let (one, other) = (worded(level, "one"), worded(level, "another"));
-        assert_eq!(hash_without_text(&one), hash_without_text(&other));
+        assert_eq!(compared(&one), compared(&other));
         assert_eq!(hash(&one) == hash(&other), level == FormatLevel::V3);
     }
 }
@@ -66,7 +74,7 @@ fn the_hash_covers_what_happened() {
     for (number, change) in changes.into_iter().enumerate() {
         let mut changed = state.clone();
         change(&mut changed);
-        assert_ne!(hash(&changed), hash(&state), "change {number}");
+        assert_ne!(compared(&changed), compared(&state), "change {number}");
     }
 }
 

@@ -1,5 +1,4 @@
-//! Generates the resources of manifests (databases that fleet runs for an app), and commands for
-//! resources.
+//! Generates the resources of manifests, and commands for resources.
 
 use std::collections::BTreeMap;
 

@@ -10,7 +10,7 @@ use fleet_proto::v1::{
     UpgradeClusterRequest,
 };
 use serde_json::json;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::failure::{Failure, Result};
 use crate::output::escape;
@@ -19,6 +19,9 @@ use crate::session::Session;
 /// How long one node may take, unless `--timeout` is set. It covers 10 s for the control process to
 /// stop, 30 s for a new ingress to become ready, and the time to read a large Raft state.
 const NODE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Nodes report every 2 s.
+const RECHECK: Duration = Duration::from_millis(500);
 
 /// Raises the format level.
 pub(super) async fn finish(session: &mut Session) -> Result {
@@ -101,10 +104,27 @@ async fn wait_for_next(
                 session.console.set_task_wait_reason(Some(condition));
                 continue;
             }
+            Some(Step::Stop(reason))
+                if Instant::now() < deadline && is_outdated(session, &reason).await? =>
+            {
+                sleep(RECHECK).await;
+                continue;
+            }
             Some(Step::Wait(reason) | Step::Stop(reason)) => reason,
         };
         return Err(Failure::failed(format!("the upgrade has stopped: {reason}")).hint(HINT));
     }
+}
+
+/// Whether a node asks for a format level that the cluster has reached. Its agent reports the
+/// previous result until it has checked the installed program again.
+async fn is_outdated(session: &mut Session, refusal: &str) -> Result<bool> {
+    if !refusal.ends_with("fleet cluster upgrade --finish") {
+        return Ok(false);
+    }
+    let status = session.read(ClusterClient::status, ClusterStatusRequest {});
+    let status = status.await?;
+    Ok(status.format_level == status.supported_format_level)
 }
 
 /// Returns the hint on how to continue or undo an upgrade that failed after it had reached `nodes`.

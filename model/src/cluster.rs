@@ -4,6 +4,7 @@ pub mod backup;
 pub mod balance;
 pub mod event;
 pub mod format;
+pub mod network;
 pub mod node;
 pub mod offsite;
 pub mod registry;

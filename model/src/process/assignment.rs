@@ -18,7 +18,7 @@ use fleet_wire::{Wire, with};
 
 pub use self::build::{BuildCommand, BuildOrder, ImageInput, ImageOrder, RegistryAccess};
 pub use self::mount::{Mount, MountSource, PRIVILEGED_CAPABILITY, VOLUMES_CAPABILITY};
-pub use self::network::{FixedPort, Link, PORTS_CAPABILITY};
+pub use self::network::{Destination, FixedPort, Link, LocalVariable, PORTS_CAPABILITY, Target};
 use crate::{
     Time,
     ids::{Digest, FrontendId},
@@ -101,10 +101,23 @@ pub struct Assignment {
     /// The ports besides `manifest_port` that are reachable through a port of the node.
     #[wire(2201)]
     pub ports: BTreeSet<TransportPort>,
-    /// The other services and resources that it reaches by name. Only containers with their own
-    /// network namespace use links, including init steps and jobs.
+    /// The declared ports of `destinations`, for a container on a worker without a gateway. Empty
+    /// in a private cluster.
     #[wire(2202)]
     pub links: Vec<Link>,
+    /// The services and resources that it may connect to. Unlike the rest of an assignment, they
+    /// may change while the frontend runs. Empty if the leader predates gateways.
+    #[wire(3300)]
+    pub destinations: Vec<Destination>,
+    /// For a process in the node's network: the variables that lead to one of `destinations`.
+    #[wire(3301)]
+    pub local_variables: BTreeMap<String, LocalVariable>,
+    /// Further host names under which a container reaches itself.
+    #[wire(3302)]
+    pub aliases: Vec<String>,
+    /// No other machine connects to its ports, and it connects to other nodes only with TLS.
+    #[wire(3303)]
+    pub private: bool,
     /// The environment variables of the release. The worker adds its own, such as `PORT`.
     #[wire(12)]
     pub variables: BTreeMap<String, String>,
@@ -178,6 +191,10 @@ impl Assignment {
             fixed_port: None,
             ports: BTreeSet::new(),
             links: Vec::new(),
+            destinations: Vec::new(),
+            local_variables: BTreeMap::new(),
+            aliases: Vec::new(),
+            private: false,
             variables: BTreeMap::new(),
             wants_port: false,
             health: HealthCheck::default(),

@@ -2,15 +2,78 @@
 //!
 //! Extra ports are those that a service has besides its main `port`.
 
+use std::collections::BTreeSet;
+
 use fleet_wire::Wire;
 
-use crate::port::TransportPort;
+use crate::{
+    ids::{FrontendId, NodeId},
+    port::{NodePorts, TransportPort},
+};
 
 /// The feature name that a worker reports if it supports [`Link`], [`FixedPort`], extra ports and
 /// health checks of extra ports. Older workers would ignore them.
 pub const PORTS_CAPABILITY: &str = "ports and links";
 
-/// Lets a container reach a port of another service or of a resource by name.
+/// A service or resource that a process reaches through the gateway of its node.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Destination {
+    /// Its host names. The first one identifies it within an assignment.
+    #[wire(1)]
+    pub hosts: Vec<String>,
+    /// The ports of its manifest. A container is also reached on any other TCP port.
+    #[wire(2)]
+    pub ports: BTreeSet<TransportPort>,
+    /// Used in turn for new connections. If there is none, connections are reset.
+    #[wire(3)]
+    pub targets: Vec<Target>,
+}
+
+/// A process that serves a [`Destination`].
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Target {
+    #[wire(1)]
+    pub node: NodeId,
+    #[wire(2)]
+    pub frontend: FrontendId,
+    /// The address on the node for each port that its manifest declares, including the main one.
+    #[wire(3)]
+    pub addresses: NodePorts,
+}
+
+/// A variable whose value contains the loopback port that the worker opens for a destination.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct LocalVariable {
+    /// The [name](Destination::name) of the destination.
+    #[wire(1)]
+    pub destination: String,
+    #[wire(2)]
+    pub port: TransportPort,
+    /// The worker joins these with the number of the loopback port.
+    #[wire(3)]
+    pub parts: Vec<String>,
+}
+
+impl Destination {
+    #[must_use]
+    pub fn name(&self) -> &str {
+        self.hosts.first().map_or("", String::as_str)
+    }
+
+    /// Returns a link for each declared port, which leads directly to the nodes of the targets.
+    pub fn links(&self) -> impl Iterator<Item = Link> {
+        self.ports.iter().map(|port| {
+            let addresses = self.targets.iter().filter_map(|it| it.addresses.get(port));
+            Link {
+                hosts: self.hosts.clone(),
+                port: *port,
+                targets: addresses.cloned().collect(),
+            }
+        })
+    }
+}
+
+/// One port of a [`Destination`] that the keeper relays itself.
 ///
 /// The names resolve to a loopback address in the container, where the keeper listens on `port` and
 /// relays to a target. Links with the same first name share one address.

@@ -1,0 +1,105 @@
+//! What the gateways and the control nodes exchange (`fleet/internal/gateway.proto`). These types
+//! are derived from the replicated state but are not part of it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fleet_wire::Wire;
+
+use crate::{cluster::node::Role, ids::NodeId};
+
+/// A worker reports this capability if a gateway serves its frontends.
+pub const GATEWAY_CAPABILITY: &str = "gateway";
+/// A worker reports this capability if its firewall rules close the ports of plain processes.
+pub const PORT_FILTER_CAPABILITY: &str = "port filter";
+
+/// How far a cluster has changed over to the private network. It never goes back.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Wire)]
+pub enum Privacy {
+    /// Nodes without a gateway may exist, so the ports of frontends accept the other nodes.
+    #[default]
+    #[wire(0)]
+    Open,
+    /// Fleet connects only through gateways, but some processes still have the address of a
+    /// resource on another node in their variables.
+    #[wire(1)]
+    Closing,
+    /// The ports of frontends accept no other machine.
+    #[wire(2)]
+    Private,
+}
+
+/// What one gateway must know about the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
+pub struct NodeTable {
+    #[wire(1)]
+    pub privacy: Privacy,
+    /// All members, including the recipient.
+    #[wire(2)]
+    pub nodes: BTreeMap<NodeId, Member>,
+    /// For each `APP/ENVIRONMENT` with a process on the recipient, the nodes that may connect to it.
+    #[wire(3)]
+    pub callers: BTreeMap<String, Callers>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
+pub struct Member {
+    /// Its advertised host, without brackets.
+    #[wire(1)]
+    pub host: String,
+    #[wire(2)]
+    pub roles: BTreeSet<Role>,
+    /// The `host:port` of its gateway. `None` if that is not connected to the sender.
+    #[wire(3)]
+    pub gateway: Option<String>,
+    /// It has the [`GATEWAY_CAPABILITY`], which it loses in a downgrade.
+    #[wire(4)]
+    pub serves_frontends: bool,
+    /// The IP addresses from which it has connected. Behind NAT, they differ from `host`.
+    #[wire(5)]
+    pub sources: Vec<String>,
+}
+
+/// The nodes with a process of an environment, or of an environment that it allows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
+pub struct Callers {
+    #[wire(1)]
+    pub nodes: BTreeSet<NodeId>,
+}
+
+/// How a node reaches the gateway of another. TLS is end to end on every path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
+pub enum Path {
+    #[wire(1)]
+    Direct,
+    /// The other node opens each TCP connection on request.
+    #[wire(2)]
+    CallBack,
+    /// Both nodes connect to this control node, which copies the bytes.
+    #[wire(3)]
+    Relay(NodeId),
+}
+
+/// The latest result of a gateway's attempts to reach a worker.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Probe {
+    /// The `host:port` that it has tried.
+    #[wire(1)]
+    pub address: String,
+    /// `None` if no path works.
+    #[wire(2)]
+    pub path: Option<Path>,
+    /// Why the direct path fails, such as `timed out`. Empty if it works.
+    #[wire(3)]
+    pub error: String,
+}
+
+/// What a gateway sends to every control node, at the start and after each change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
+pub struct GatewayReport {
+    /// Its own `host:port`.
+    #[wire(1)]
+    pub address: String,
+    /// By other worker. A worker is missing until its gateway is known and has been tried.
+    #[wire(2)]
+    pub probes: BTreeMap<NodeId, Probe>,
+}

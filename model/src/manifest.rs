@@ -4,6 +4,7 @@
 //! `${NAME}` references belong to a release: [`Manifest::interpolate`] substitutes them when the
 //! release is loaded.
 
+mod allow;
 mod balancer;
 mod binding;
 pub mod check;
@@ -32,6 +33,7 @@ use std::{
 };
 
 pub use self::{
+    allow::{Endpoint, MAX_ALLOWED, allows},
     balancer::{Balancer, BalancerPort, MAX_BALANCER_PORTS},
     binding::{Binding, Credential, Piece},
     check::{Requirement, domain, health_path, network},

@@ -76,6 +76,8 @@ struct Score {
 struct Candidate<'a> {
     node: &'a Node,
     now: Time,
+    /// Whether the cluster is private.
+    private: bool,
     service: Option<&'a Service>,
     images: &'a [&'a Image],
     /// Whether the node has the requested CPU, memory and GPUs.
@@ -96,6 +98,10 @@ const FILTERS: &[Filter] = &[
     (|c| c.node.lease != Lease::New, "have never connected"),
     (|c| c.node.lease == Lease::Ready, "do not respond"),
     (|c| !c.node.draining, "are being drained"),
+    (
+        |c| !(c.private && c.node.lacks_gateway()),
+        "need a newer fleetd for the private network",
+    ),
     (
         |c| {
             c.node
@@ -188,7 +194,9 @@ pub(crate) fn awaited_count(
         let quarantined = node
             .quarantined_until()
             .is_some_and(|until| until > state.now);
-        matches!(node.lease, Lease::Ready | Lease::Suspect) && !quarantined
+        matches!(node.lease, Lease::Ready | Lease::Suspect)
+            && !quarantined
+            && !(state.is_private() && node.lacks_gateway())
     });
     desired.min(u32::try_from(available.count()).unwrap_or(u32::MAX))
 }
@@ -233,6 +241,7 @@ pub fn admits(state: &State, loaded: &LoadedKey, service: &ServiceName, node: No
     let candidate = Candidate {
         node,
         now: state.now,
+        private: state.is_private(),
         service: spec,
         images: &images(state, loaded, service),
         fits: match capacity::request(state, loaded, service) {
@@ -360,6 +369,7 @@ impl<'a> Placer<'a> {
             let candidate = Candidate {
                 node,
                 now: self.now,
+                private: self.state.is_private(),
                 service: spec,
                 images: &images,
                 fits: self.fits(node, request),

@@ -1,6 +1,7 @@
 //! The route table, derived from the state.
 
 mod balancer;
+pub mod link;
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use crate::{
     build::Build,
     builtin::SELF_SIGNED,
     data::moves::{HOLD_TIMEOUT, Move},
-    ids::{EnvironmentKey, FrontendId, LoadedKey, ReleaseId, ServiceName},
+    ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, ReleaseId, ServiceName},
     manifest::{Service, check},
     network::{Network, whitelist},
     port::TransportPort,
@@ -50,6 +51,7 @@ pub struct EnvironmentRoutes {
 /// A routable frontend.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backend {
+    pub node: NodeId,
     pub address: String,
     /// It uses HTTP/2, as gRPC does.
     pub http2: bool,
@@ -175,6 +177,7 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
             if let (true, Some(address)) = (frontend.routable(), &frontend.observed.address) {
                 let service = loaded.manifest.services.get(&frontend.service);
                 let backend = Backend {
+                    node: frontend.node,
                     address: address.clone(),
                     http2: service.is_some_and(Service::uses_http2),
                     tls: service.is_some_and(|service| service.runtime.tls),

@@ -13,6 +13,7 @@ mod jobs;
 mod kept;
 mod moves;
 mod pause;
+mod privacy;
 mod releases;
 pub mod resource_status;
 mod resources;
@@ -164,6 +165,10 @@ pub struct Cluster {
     /// After a restore from a bucket: the data to load, by its lost volume.
     #[wire(111)]
     pub pending_data: OrdMap<VolumeId, PendingData>,
+    /// The id of the first process that was created in the private network. `None` until the
+    /// cluster is private.
+    #[wire(3300)]
+    pub private_from: Option<FrontendId>,
 }
 
 /// Where a restored cluster comes from.

@@ -4,6 +4,7 @@
 mod definitions;
 mod moves;
 mod nodes;
+mod privacy;
 mod snapshots;
 
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ use fleet_model::{
     ids::{FrontendId, NodeId},
     manifest::{Manifest, ResourceSpec, Run, Service},
     plan::plan,
-    process::assignment::{PORTS_CAPABILITY, VOLUMES_CAPABILITY},
+    process::assignment::{PORTS_CAPABILITY, ProcessVariables, VOLUMES_CAPABILITY},
     process::frontend::{Exit, Phase},
     process::job::{JOBS_CAPABILITY, JobOptions, JobSpec, Origin},
     rules::images::{self, BuildInput, BuildOptions, Selection, SourceTree},
@@ -287,7 +288,14 @@ impl Shop {
             loaded.name == self.fleet.active()
         };
         let (key, loaded) = state.loaded.iter().find(active).unwrap();
-        Dependencies::of_loaded(key, loaded).variables(state, &service("web"), by_name)
+        let mut all = ProcessVariables::default();
+        Dependencies::of_loaded(key, loaded).set_variables(
+            state,
+            &service("web"),
+            by_name,
+            &mut all,
+        );
+        all.with_placeholders()
     }
 
     fn destroy(&mut self, force: bool) -> Result<Detail, Rejection> {

@@ -18,6 +18,11 @@ struct ServiceView {
     name: String,
     domain: String,
     custom_domains: Vec<String>,
+    /// Its host name for the environments in `allow`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    private_host: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    allow: Vec<String>,
     ports: Vec<PortView>,
     desired: u32,
     /// The number of healthy frontends.
@@ -59,6 +64,8 @@ impl From<&Service> for ServiceView {
             name: service.name.clone(),
             domain: service.domain.clone(),
             custom_domains: service.custom_domains.clone(),
+            private_host: service.private_host.clone(),
+            allow: service.allow.clone(),
             ports: service.ports.iter().map(PortView::from).collect(),
             desired: service.desired,
             running: service.running,
@@ -108,6 +115,7 @@ impl ServiceList {
             None if port.udp => format!("{}/udp", port.inside),
             None => port.inside.to_string(),
         };
+        let has_allow = self.services.iter().any(|s| !s.allow.is_empty());
         let ports = |service: &ServiceView| Vec::from_iter(service.ports.iter().map(port));
         Table::plain(&self.services)
             .column("SERVICE", |service| &service.name)
@@ -115,6 +123,10 @@ impl ServiceList {
             .column("PORTS", |service| ports(service).join(" "))
             .column("CUSTOM DOMAINS", |service| service.custom_domains.join(" "))
             .only_if(self.services.iter().any(|s| !s.custom_domains.is_empty()))
+            .column("PRIVATE HOST", |service| &service.private_host)
+            .only_if(has_allow)
+            .column("ALLOW", |service| service.allow.join(" "))
+            .only_if(has_allow)
             .render()
     }
 }

@@ -73,6 +73,7 @@ impl State {
             Command::RaiseFormatLevel { level, confirmed } => {
                 cluster::raise_format_level(self, level, &confirmed, actor)
             }
+            Command::MakePrivate => cluster::make_private(self, actor),
             Command::SetBackupSchedule { schedule } => backup::schedule(self, schedule, actor),
             Command::RecordBackup { node, at, result } => backup::record(self, node, at, result),
             Command::Offsite(command) => super::offsite::apply(self, *command, actor),

@@ -8,8 +8,9 @@ use super::{Code, Detail, Rejection, system_actor};
 use crate::{
     State,
     cluster::{event, format::FormatLevel, node::Role},
-    ids::NodeId,
+    ids::{FrontendId, NodeId},
     state::Cluster,
+    time::Millis,
 };
 
 pub(super) fn init(
@@ -34,11 +35,63 @@ pub(super) fn init(
         ..Cluster::default()
     };
     // Update all routes, because the domain is part of every generated host name.
-    let environments: Vec<_> = state.environments.keys().cloned().collect();
-    for environment in &environments {
+    reroute_all(state);
+    Ok(Detail::Done)
+}
+
+fn reroute_all(state: &mut State) {
+    for environment in state.environments.clone().keys() {
         state.reroute(environment);
     }
+}
+
+pub(super) fn make_private(state: &mut State, actor: &Arc<str>) -> Result<Detail, Rejection> {
+    if state.is_private() {
+        return Ok(Detail::Done);
+    }
+    if let Some(node) = state.nodes_with(Role::Worker).find(|it| it.lacks_gateway()) {
+        let name = &node.name;
+        let message = format!("node {name} has no gateway, which the private network needs");
+        return Err(Rejection::new(Code::Unsupported, message).hint(format!(
+            "upgrade its fleetd, or remove it: fleet node remove {name}"
+        )));
+    }
+    // The services that a pause stops and then waits for must not change while it lasts.
+    if let Some(paused) = state.running_moves().find(|it| it.holds_requests()) {
+        let message = format!("{paused} of {} is being moved", paused.environment);
+        return Err(
+            Rejection::new(Code::NotReady, message).hint("try again when the move has ended")
+        );
+    }
+    state.cluster.private_from = Some(FrontendId(state.next_id));
+    reroute_all(state);
+    restart_address_users(state);
+    // A new cluster becomes private before its first node registers.
+    if !state.nodes.is_empty() {
+        let event =
+            event::cluster::made_private("traffic between nodes now uses only the private network");
+        state.record(actor, None, state.cluster.name.clone(), event);
+    }
     Ok(Detail::Done)
+}
+
+fn restart_address_users(state: &mut State) {
+    let before = state.clone();
+    for (key, loaded) in &before.loaded {
+        for service in before.services_using_addresses(key, loaded) {
+            // A restart replaces only frontends that were placed before its time, and one from
+            // this very millisecond would keep the ports open.
+            let placed = before
+                .frontends_of(key)
+                .map(|f| f.placed_at.plus(Millis(1)));
+            if let Some(loaded) = state.loaded.get_mut(key) {
+                loaded
+                    .restarts
+                    .insert(service.clone(), placed.fold(before.now, Ord::max));
+                loaded.revision = before.index;
+            }
+        }
+    }
 }
 
 /// `confirmed` lists the nodes that support `level`. It must include every current control node.

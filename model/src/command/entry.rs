@@ -76,6 +76,9 @@ pub enum Command {
         #[wire(2)]
         confirmed: BTreeSet<NodeId>,
     },
+    /// Sends all traffic between nodes through their gateways. It cannot be undone.
+    #[wire(3300)]
+    MakePrivate,
     /// `None` disables scheduled backups.
     #[wire(202)]
     SetBackupSchedule {

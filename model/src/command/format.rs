@@ -36,7 +36,7 @@ impl Command {
             Self::Volume(V::Resize { .. } | V::ObserveSize { .. }) => FormatLevel::V3,
             Self::Set(setting) => setting.format_level(),
             Self::RestoreCluster(restore) if restore.from_bucket => FormatLevel::V3,
-            Self::ResumeCluster | Self::AdvancePendingData(_) => FormatLevel::V3,
+            Self::MakePrivate | Self::ResumeCluster | Self::AdvancePendingData(_) => FormatLevel::V3,
             Self::CreateBuild(build) if build.records_origin() => FormatLevel::V3,
             Self::SetRegistry(change) if change.mirrors.iter().any(|m| m.contains('/')) => FormatLevel::V3,
             Self::CreateBuild(build) if build.manifest.format_level() > V2 => FormatLevel::V3,
@@ -182,6 +182,7 @@ impl Manifest {
     fn needs_v3(&self) -> bool {
         let mut bindings = self.services.keys().flat_map(|name| self.bindings(name));
         bindings.any(|(_, binding)| binding.template.is_some())
+            || self.allow_lists().next().is_some()
             || self
                 .services
                 .values()

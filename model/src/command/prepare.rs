@@ -77,7 +77,7 @@ pub(super) fn prepare(
         })?;
     reference::check_available(build)?;
     let label = state.release_label(id);
-    let mut manifest = manifest_of(build, release, &label)?;
+    let mut manifest = manifest_of(state, build, release, &label)?;
     // `fleet env nfs` mounts one shared directory into the environment's services.
     if environment.settings.nfs {
         manifest.mount_shared_directory();
@@ -107,7 +107,12 @@ pub(super) fn prepare(
 }
 
 /// Returns the interpolated manifest of a release, or rejects a release that cannot run.
-fn manifest_of(build: &Build, release: &Release, label: &str) -> Result<Manifest, Rejection> {
+fn manifest_of(
+    state: &State,
+    build: &Build,
+    release: &Release,
+    label: &str,
+) -> Result<Manifest, Rejection> {
     // A build made by fleet 0.1.0 may name an image or a Dockerfile, but contains no images.
     for (name, service) in &build.manifest.services {
         let needs_image = service.image.is_some() || service.command.is_none();
@@ -140,7 +145,7 @@ fn manifest_of(build: &Build, release: &Release, label: &str) -> Result<Manifest
     if let Some(message) = build.manifest.unsupported() {
         return Err(Rejection::new(Code::Unsupported, message));
     }
-    crate::rules::link::check_links(build, &release.variables)?;
+    crate::route::link::check_links(state, build, &release.variables)?;
     let missing = build.manifest.missing_variables(&release.variables);
     if let Some(first) = missing.first() {
         let key = &release.environment;

@@ -1,6 +1,9 @@
 //! Validates paths, host names and networks in a manifest, so that no consumer misinterprets them.
 
-use crate::network::{Network, NetworkError};
+use crate::{
+    ids::{AppName, EnvironmentName},
+    network::{Network, NetworkError},
+};
 
 /// The rule that a value violates, such as `must begin with one /`. An error message puts it
 /// after the key.
@@ -40,6 +43,16 @@ pub fn domain(name: &str) -> Result<(), Requirement> {
         return Err("must be a host name in lowercase, as shop.example.org or *.example.org");
     }
     Ok(())
+}
+
+/// Checks an entry of `allow`.
+pub fn caller(entry: &str) -> Result<(), Requirement> {
+    let (app, environment) = entry.split_once('/').unzip();
+    let is_valid = AppName::parse(app.unwrap_or(entry)).is_ok()
+        && environment.is_none_or(|name| EnvironmentName::parse(name).is_ok());
+    is_valid
+        .then_some(())
+        .ok_or("must name an app or one of its environments, as shop or shop/prod")
 }
 
 /// Validates the domain of a cluster and converts it to lower case without a trailing dot. One

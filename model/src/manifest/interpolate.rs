@@ -6,8 +6,8 @@
 //! process starts.
 
 use super::{
-    DeclaredVariables, Lifecycle, MAX_CONFIG_BYTES, Manifest, MetricSource, Requirement, Run,
-    Service, check, numbers,
+    DeclaredVariables, Lifecycle, MAX_ALLOWED, MAX_CONFIG_BYTES, Manifest, MetricSource,
+    Requirement, Run, Service, check, numbers,
 };
 use crate::manifest::{Schedule, Variables};
 
@@ -23,6 +23,7 @@ impl Manifest {
         defaults(&mut manifest.environment, variables);
         for (name, service) in &mut manifest.services {
             interpolate(service, variables)
+                .and_then(|()| allow(&mut service.allow, variables))
                 .map_err(|problem| format!("{problem} (service {name})"))?;
         }
         for (id, content) in &mut manifest.configs {
@@ -34,6 +35,8 @@ impl Manifest {
             })?;
         }
         for (name, resource) in &mut manifest.resources {
+            allow(&mut resource.allow, variables)
+                .map_err(|problem| format!("{problem} (resource {name})"))?;
             for size in resource.sizes_mut() {
                 *size = substitute(size, variables);
             }
@@ -206,6 +209,16 @@ fn path(key: &str, path: Option<&mut String>, variables: &Variables) -> Result<(
     check::health_path(&text).map_err(|requirement| invalid(key, template, requirement))?;
     *template = text;
     Ok(())
+}
+
+fn allow(entries: &mut Vec<String>, variables: &Variables) -> Result<(), String> {
+    list("allow", entries, variables, check::caller)?;
+    match entries.len() <= MAX_ALLOWED {
+        true => Ok(()),
+        false => Err(format!(
+            "with the variables of this release, allow has more than {MAX_ALLOWED} entries"
+        )),
+    }
 }
 
 /// A variable may expand to a comma-separated list of items, which may be empty.

@@ -50,16 +50,16 @@ impl Service {
         self.health.port.iter().chain(liveness).chain(startup)
     }
 
-    /// Returns the URL of the service in a container that links to it, if it has a port.
+    /// Returns the scheme and the port of the URL that a link to the service has, if it has a port.
     #[must_use]
-    pub fn link_url(&self, name: &ServiceName) -> Option<String> {
+    pub fn link_port(&self) -> Option<(String, TransportPort)> {
         let port = self.declared_ports().next()?;
         let scheme = match self.port.as_ref().map(|port| port.scheme) {
             Some(Scheme::Http | Scheme::Grpc) => "http".to_owned(),
             Some(Scheme::Https | Scheme::SecureGrpc) => "https".to_owned(),
             None => port.protocol.to_string(),
         };
-        Some(format!("{scheme}://{name}:{}", port.number))
+        Some((scheme, port))
     }
 
     /// Returns each service of `links` with the name of its variable, such as `MY_API_URL`.

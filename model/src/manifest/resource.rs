@@ -55,6 +55,9 @@ pub struct ResourceSpec {
     /// `password: false`, which only Redis has.
     #[wire(11)]
     pub no_password: bool,
+    /// The other environments whose containers may connect to it: `APP` or `APP/ENVIRONMENT`.
+    #[wire(3300)]
+    pub allow: Vec<String>,
 }
 
 impl ResourceSpec {

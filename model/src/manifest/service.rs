@@ -32,6 +32,9 @@ pub struct Service {
     /// has a port.
     #[wire(2201)]
     pub links: BTreeSet<ServiceName>,
+    /// The other environments whose containers may connect to it: `APP` or `APP/ENVIRONMENT`.
+    #[wire(3300)]
+    pub allow: Vec<String>,
     /// Not reachable from outside.
     #[wire(5)]
     pub internal: bool,
@@ -352,6 +355,7 @@ impl Default for Service {
             port: None,
             ports: BTreeSet::new(),
             links: BTreeSet::new(),
+            allow: Vec::new(),
             internal: false,
             health: Health::default(),
             liveness: None,

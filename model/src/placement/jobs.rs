@@ -25,6 +25,7 @@ struct Requirements<'a> {
     service: Option<Service>,
     image: Option<&'a Image>,
     needs: VolumeNeeds<'a>,
+    private: bool,
 }
 
 impl<'a> Requirements<'a> {
@@ -42,6 +43,7 @@ impl<'a> Requirements<'a> {
             service,
             image,
             needs,
+            private: state.is_private(),
         }
     }
 
@@ -57,6 +59,7 @@ impl<'a> Requirements<'a> {
         let candidate = Candidate {
             node,
             now,
+            private: self.private,
             service: self.service.as_ref(),
             images: self.image.as_slice(),
             fits,

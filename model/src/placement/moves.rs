@@ -131,6 +131,7 @@ impl<'a> VolumeGroup<'a> {
             let candidate = Candidate {
                 node,
                 now: state.now,
+                private: state.is_private(),
                 service,
                 images,
                 fits,

@@ -54,6 +54,7 @@ fn software_refusal(
     let candidate = Candidate {
         node,
         now,
+        private: state.is_private(),
         service: None,
         images: image.as_slice(),
         fits: match resource.node == Some(node.id) {

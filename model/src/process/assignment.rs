@@ -18,7 +18,10 @@ use fleet_wire::{Wire, with};
 
 pub use self::build::{BuildCommand, BuildOrder, ImageInput, ImageOrder, RegistryAccess};
 pub use self::mount::{Mount, MountSource, PRIVILEGED_CAPABILITY, VOLUMES_CAPABILITY};
-pub use self::network::{Destination, FixedPort, Link, LocalVariable, PORTS_CAPABILITY, Target};
+pub use self::network::{
+    Destination, FixedPort, Link, LocalVariable, MAX_DESTINATIONS, PORTS_CAPABILITY,
+    ProcessVariables, Target,
+};
 use crate::{
     Time,
     ids::{Digest, FrontendId},

@@ -215,7 +215,7 @@ impl fmt::Display for Exit {
 }
 
 impl Frontend {
-    /// Whether it belongs in the route table and in the targets of links.
+    /// Whether it belongs in the route table.
     #[must_use]
     pub fn routable(&self) -> bool {
         let may_respond = match self.observed.phase {

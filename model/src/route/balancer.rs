@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::{
     State,
     app::environment::{Environment, Loaded, LoadedStatus},
-    ids::{BalancerName, FrontendId, LoadedKey},
+    ids::{BalancerName, FrontendId, LoadedKey, NodeId},
     manifest::BalancerPort,
     network::{Network, whitelist},
     port::TransportPort,
@@ -17,8 +17,8 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BalancerRoute {
     pub name: BalancerName,
-    /// The address of the target port of each routable frontend.
-    pub backends: BTreeMap<FrontendId, String>,
+    /// The node of each routable frontend, and the address of its target port.
+    pub backends: BTreeMap<FrontendId, (NodeId, String)>,
     /// How long a connection may continue after its frontend has left `backends`.
     pub drain: Millis,
     /// The whitelists of the balancer and of its service. A client must match each of these and the
@@ -85,7 +85,7 @@ fn backends<'a>(
     key: &LoadedKey,
     loaded: &'a Loaded,
     port: BalancerPort<'a>,
-) -> impl Iterator<Item = (FrontendId, String)> + use<'a> {
+) -> impl Iterator<Item = (FrontendId, (NodeId, String))> + use<'a> {
     let name = &port.balancer.service;
     let service = loaded.manifest.services.get(name);
     let frontends = state.frontends_of(key);
@@ -93,6 +93,6 @@ fn backends<'a>(
         .filter(move |frontend| frontend.service == *name && frontend.routable())
         .filter_map(move |frontend| {
             let address = frontend.address_of(service?, port.target)?;
-            Some((frontend.id, address.to_owned()))
+            Some((frontend.id, (frontend.node, address.to_owned())))
         })
 }

@@ -1,9 +1,9 @@
-//! The resources of a release, and the variables and links that its services receive for them.
+//! The resources of a release, and the variables that its services receive for them.
 //!
 //! An instance is the server that fleet runs for a resource. A resource is external, and needs no
 //! instance, if the user has set its URL in a variable.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::{
     State,
@@ -15,8 +15,11 @@ use crate::{
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     manifest::{Manifest, Service, Variables},
     port::TransportPort,
-    process::assignment::Link,
+    process::assignment::{LocalVariable, ProcessVariables},
 };
+
+/// Marks the places of a loopback port in a value. No template or generated credential contains it.
+const PORT_MARK: &str = "\0";
 
 impl Manifest {
     /// Returns the resources and volumes of a release with these variables, as it names them.
@@ -75,22 +78,32 @@ impl<'a> Dependencies<'a> {
         })
     }
 
-    /// Returns the variables of the resources that a service uses. `by_name` is set for a
-    /// container, which reaches a resource by host name instead of by address.
-    #[must_use]
-    pub fn variables(
+    /// Whether a service receives variables of an instance.
+    pub(crate) fn binds_any(self, service: &ServiceName) -> bool {
+        let mut bindings = self.manifest.bindings(service);
+        bindings.any(|(name, _)| name.external_url(self.variables).is_none())
+    }
+
+    /// Sets the variables of the resources that a service uses. `by_name` is set for a container,
+    /// which reaches a resource by host name instead of by a local port or its address.
+    pub fn set_variables(
         self,
         state: &State,
         service: &ServiceName,
         by_name: bool,
-    ) -> BTreeMap<String, String> {
-        let mut variables = BTreeMap::new();
+        variables: &mut ProcessVariables,
+    ) {
         for (name, binding) in self.manifest.bindings(service) {
             let external = name.external_url(self.variables);
+            let instance = state.declared_resource(self.environment, name);
+            let instance = instance.filter(|_| external.is_none());
             let built_in = || {
-                let resource = state.declared_resource(self.environment, name)?;
+                let resource = instance?;
                 match by_name {
                     true => Some(resource.credentials_as(name)),
+                    false if state.is_private() => {
+                        Some(resource.credentials_on_loopback(PORT_MARK))
+                    }
                     false => resource.credentials_by_address(),
                 }
             };
@@ -104,21 +117,17 @@ impl<'a> Dependencies<'a> {
                     .filter(|_| binding.template.is_none() || variable != name.url_variable());
                 let value =
                     user_value.map_or_else(|| credentials.render(&pieces), ToString::to_string);
-                variables.insert(variable, value);
+                let Some(resource) = instance.filter(|_| value.contains(PORT_MARK)) else {
+                    variables.set(variable, value);
+                    continue;
+                };
+                let local = LocalVariable {
+                    destination: name.host(),
+                    port: TransportPort::tcp(resource.definition.port),
+                    parts: value.split(PORT_MARK).map(str::to_owned).collect(),
+                };
+                variables.set_local(variable, local);
             }
         }
-        variables
-    }
-
-    /// Returns the links of a container to the resources that its service uses.
-    #[must_use]
-    pub fn links(self, state: &State, service: &ServiceName) -> Vec<Link> {
-        let used = |(name, _): &(&ResourceName, _)| self.manifest.binds(service, name);
-        let link = |(name, resource): (&ResourceName, &Resource)| Link {
-            hosts: vec![name.host()],
-            port: TransportPort::tcp(resource.definition.port),
-            targets: resource.address.iter().cloned().collect(),
-        };
-        self.named(state).filter(used).map(link).collect()
     }
 }

@@ -35,25 +35,23 @@ impl State {
         match self.volumes.get(&id).filter(has_data).cloned() {
             Some(volume) if self.keeps_deleted_data() => {
                 self.volumes.remove(&id);
-                self.put_kept(volume, resource, reason);
+                self.put_kept(self.new_kept(volume, resource, reason));
             }
             _ => self.discard_volume(id),
         }
     }
 
     /// Records a kept volume. It must be bound to a node, and not be in [`State::volumes`].
-    pub(crate) fn put_kept(
-        &mut self,
-        volume: Volume,
-        resource: Option<(Definition, Password)>,
-        reason: Reason,
-    ) {
-        let node = volume.node.and_then(|id| self.nodes.get(&id));
-        let kept = self.new_kept(volume, resource, reason);
+    pub(crate) fn put_kept(&mut self, kept: KeptVolume) {
+        let node = kept.volume.node.and_then(|id| self.nodes.get(&id));
         let (volume, source, period) = (&kept.volume, kept.source(), KEPT_FOR.rounded());
         let (id, name) = (volume.id, &volume.node_name);
         let message = match node.map(|node| node.lease) {
             None => format!("the old data of {source} stays on the disk of removed node {name}"),
+            Some(_) if kept.doubt.is_some() => format!(
+                "a copy of {source} is kept on node {name} until it is restored or purged; see \
+                 fleet kept"
+            ),
             Some(Lease::Lost) => format!(
                 "the old data of {source} is kept for {period} after node {name} returns; see \
                  fleet kept"

@@ -126,12 +126,12 @@ impl Move {
     }
 
     /// Whether the frontends of a service stop for the pause: they mount one of the volumes, or have
-    /// the resource's address in their variables. The links of containers follow the resource.
+    /// the resource's address in their variables.
     #[must_use]
     pub fn restarts(&self, state: &State, key: &LoadedKey, service: &ServiceName) -> bool {
         let loaded = state.loaded.get(key);
         loaded.is_some_and(|loaded| self.is_used_by(state, loaded, service))
-            && (self.resource.is_none() || !state.has_own_network(key, service))
+            && (self.resource.is_none() || !state.follows_resources(key, service))
     }
 
     /// Returns the services for which [`Self::restarts`] holds.

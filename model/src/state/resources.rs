@@ -89,6 +89,12 @@ impl State {
         build.is_some_and(|build| build.has_own_network(service))
     }
 
+    /// Whether a service reaches its resources by a name or a local port, which stay the same when
+    /// their addresses change.
+    pub(crate) fn follows_resources(&self, key: &LoadedKey, service: &ServiceName) -> bool {
+        self.is_private() || self.has_own_network(key, service)
+    }
+
     /// Describes a release or job that needs a resource.
     #[must_use]
     pub fn user_of_resource(&self, key: &ResourceKey) -> Option<String> {

@@ -155,6 +155,7 @@ async fn create_cluster(context: &Context) -> anyhow::Result<()> {
         .await
         .context("failed setting the format level")?;
     if !context.local_state().nodes.contains_key(&context.id()) {
+        commit(context, &Command::MakePrivate).await?;
         commit(context, &Command::RegisterNode(registration(&context.node))).await?;
     }
     Ok(())

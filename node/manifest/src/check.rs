@@ -76,6 +76,7 @@ fn entry(key: &Key, node: &Node, label: &str) -> Vec<ManifestError> {
         Kind::Networks => values::networks(node, name).err(),
         Kind::Environment => values::environment(node, name).err(),
         Kind::Texts => values::texts(node, name).err(),
+        Kind::Sizes => node.entries(name).err(),
         Kind::Labels => values::labels(node, name).err(),
         Kind::Section(known) => return section(node, &nested_label(name, label), known, node.at),
         Kind::ShortOrSection(_, known) if matches!(node.value, Value::Mapping(_)) => {

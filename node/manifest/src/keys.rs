@@ -81,6 +81,8 @@ pub(super) enum Kind {
     Texts,
     /// A mapping from names to strings.
     Labels,
+    /// A mapping from paths to sizes. The sizes are checked when they are read.
+    Sizes,
     /// Any value. It is not validated.
     Anything,
     /// A mapping with these keys.

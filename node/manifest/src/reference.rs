@@ -82,7 +82,7 @@ fn value(kind: &Kind) -> String {
         Kind::Networks => "addresses or networks".to_owned(),
         Kind::Environment => "a list of `NAME`, `NAME=default` or `\"*\"`".to_owned(),
         Kind::Texts => "a list of strings".to_owned(),
-        Kind::Labels => "a mapping of names to strings".to_owned(),
+        Kind::Labels | Kind::Sizes => "a mapping of names to strings".to_owned(),
         Kind::Anything => "anything".to_owned(),
         Kind::Section(_) => "a mapping".to_owned(),
         Kind::ShortOrSection(short, _) => format!("{}, or a mapping", value(short)),

@@ -95,7 +95,7 @@ fn value(kind: &Kind) -> Value {
             "items": {"type": ["string", "array"], "pattern": "^(\\*|[A-Za-z_][A-Za-z0-9_]*(=[\\s\\S]*)?)$"},
         }),
         Kind::Texts => texts(),
-        Kind::Labels => json!({"type": "object", "additionalProperties": text()}),
+        Kind::Labels | Kind::Sizes => json!({"type": "object", "additionalProperties": text()}),
         Kind::Anything => json!({}),
         Kind::Section(keys) => mapping(keys),
         Kind::ShortOrSection(short, keys) => json!({"anyOf": [value(short), mapping(keys)]}),

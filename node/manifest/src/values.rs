@@ -225,6 +225,18 @@ pub(super) fn networks(node: &Node, name: &str) -> Result<Vec<String>, ManifestE
     items(node, name, manifest::network)
 }
 
+/// The entries of `allow`.
+pub(super) fn callers(node: &Node, name: &str) -> Result<Vec<String>, ManifestError> {
+    let (callers, limit) = (
+        items(node, name, manifest::check::caller)?,
+        manifest::MAX_ALLOWED,
+    );
+    match callers.len() <= limit {
+        true => Ok(callers),
+        false => Err(node.error(format!("{name} can have at most {limit} entries"))),
+    }
+}
+
 /// Reads a string or a list of strings, and splits each at commas.
 fn items(
     node: &Node,

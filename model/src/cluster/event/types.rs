@@ -32,7 +32,7 @@ macro_rules! types {
 types! {
     cluster: Cluster {
         created(), restored(from), recovered(node), format_raised(level), clock_set(direction, by),
-        rebalancing_changed(per_minute), mass_failure(), resumed(),
+        rebalancing_changed(per_minute), mass_failure(), resumed(), made_private(),
     }
     backup: Cluster {
         schedule_changed(), taken(node, path), failed(node, reason), bucket_set(url),

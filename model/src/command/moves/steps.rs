@@ -232,7 +232,7 @@ pub(super) fn keep_copy(state: &mut State, item: &Item) {
                 index: state.index,
             }),
         );
-        state.put_kept(
+        let mut kept = state.new_kept(
             Volume {
                 kind,
                 attachment,
@@ -241,9 +241,8 @@ pub(super) fn keep_copy(state: &mut State, item: &Item) {
             resource,
             Reason::Found,
         );
-        if let Some(kept) = state.kept_volumes.get_mut(&item.copy) {
-            kept.doubt = Some(Doubt::AbandonedMove);
-        }
+        kept.doubt = Some(Doubt::AbandonedMove);
+        state.put_kept(kept);
     }
 }
 

@@ -178,12 +178,11 @@ fn became_ready(state: &mut State, resource: &mut Resource, process: &Process) {
     resource.port = port.and_then(|(_, port)| port.parse().ok());
     let before = resource.address.replace(address.clone());
     if before.is_some_and(|before| before != *address) {
-        // Containers reach the resource through a link. The leader sends links again when the
-        // routes of their environment change.
+        // Level 2 has a new route version here, although no route changes.
         state.reroute(&resource.key.environment);
-        // The other frontends have the old address in their variables.
+        // These frontends have the old address in their variables.
         restart_users(state, &resource.key, |state, release, service| {
-            !state.has_own_network(release, service)
+            !state.follows_resources(release, service)
         });
     }
 }

@@ -146,6 +146,12 @@ impl Resource {
         Some(self.credentials(self.address.as_ref()?))
     }
 
+    /// Returns the credentials for a port on 127.0.0.1 that leads to the resource.
+    #[must_use]
+    pub fn credentials_on_loopback(&self, port: &str) -> Credentials {
+        self.credentials(&format!("127.0.0.1:{port}"))
+    }
+
     fn credentials(&self, address: &str) -> Credentials {
         let url = |engine: Engine| engine.url(address, self.required_password());
         let custom = || format!("{}://{address}", self.definition.kind);

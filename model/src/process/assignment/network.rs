@@ -2,7 +2,7 @@
 //!
 //! Extra ports are those that a service has besides its main `port`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_wire::Wire;
 
@@ -14,6 +14,9 @@ use crate::{
 /// The feature name that a worker reports if it supports [`Link`], [`FixedPort`], extra ports and
 /// health checks of extra ports. Older workers would ignore them.
 pub const PORTS_CAPABILITY: &str = "ports and links";
+
+/// The maximum number of destinations of one process.
+pub const MAX_DESTINATIONS: usize = 256;
 
 /// A service or resource that a process reaches through the gateway of its node.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -52,6 +55,42 @@ pub struct LocalVariable {
     /// The worker joins these with the number of the loopback port.
     #[wire(3)]
     pub parts: Vec<String>,
+}
+
+impl LocalVariable {
+    /// Returns the text that stands for the loopback port in the entrypoint of an assigned image,
+    /// which the leader expands. The worker replaces it. It needs no quoting in JSON or a shell.
+    #[must_use]
+    pub fn placeholder(&self) -> String {
+        format!("__fleet_port_{}__", self.destination)
+    }
+}
+
+/// The variables of a process. Each name is in only one of the maps.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ProcessVariables {
+    pub text: BTreeMap<String, String>,
+    pub local: BTreeMap<String, LocalVariable>,
+}
+
+impl ProcessVariables {
+    pub(crate) fn set(&mut self, name: String, value: String) {
+        self.local.remove(&name);
+        self.text.insert(name, value);
+    }
+
+    pub(crate) fn set_local(&mut self, name: String, value: LocalVariable) {
+        self.text.remove(&name);
+        self.local.insert(name, value);
+    }
+
+    /// Returns all values, with a [placeholder](LocalVariable::placeholder) for each loopback port.
+    #[must_use]
+    pub fn with_placeholders(&self) -> BTreeMap<String, String> {
+        let local = self.local.iter();
+        let local = local.map(|(name, it)| (name.clone(), it.parts.join(&it.placeholder())));
+        local.chain(self.text.clone()).collect()
+    }
 }
 
 impl Destination {

@@ -13,6 +13,7 @@ use fleet_model::{
     manifest::{Manifest, ResourceSpec, Run, Service, ServiceMount, Storage},
     process::assignment::MountSource,
     process::job::{JobOptions, JobSpec, Origin},
+    route::link,
     rules::images::{self, BuildInput, BuildOptions},
     rules::{mounts, restores::Selection},
     state::dependencies::Dependencies,
@@ -163,8 +164,19 @@ impl Shop {
     fn connection(&self) -> String {
         let (key, loaded) = self.state().loaded.iter().next_back().unwrap();
         let (needs, web) = (Dependencies::of_loaded(key, loaded), service("web"));
-        let variables = needs.variables(self.state(), &web, true);
-        format!("{variables:?} {:?}", needs.links(self.state(), &web))
+        let (state, node) = (self.state(), self.fleet.node(1));
+        let mut build = state.builds[&loaded.build].clone();
+        build.images[0].services.insert(web.clone());
+        let variables = link::variables(state, &build, needs, &web).text;
+        let group = link::LinkGroup {
+            release: key.clone(),
+            service: web,
+            node,
+            are_jobs: false,
+        };
+        let inputs = link::Inputs::of(state, &[], &prod());
+        let links = group.connections(state, &inputs, &build, needs).links;
+        format!("{variables:?} {links:?}")
     }
 
     fn mounted(&self, service: &str) -> VolumeId {

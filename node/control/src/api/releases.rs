@@ -5,7 +5,7 @@ use fleet_model::{
     app::release::{self, Outcome, Release},
     app::{environment::Environment, rollout::Rollout},
     ids::{EnvironmentKey, ReleaseId, RolloutId},
-    rules::reference,
+    rules::{network, reference},
     status::notes,
 };
 use fleet_proto::v1::{self, WaitGoal, releases_server::Releases};
@@ -22,7 +22,14 @@ fn add_deploy_warnings(state: &State, receipt: &mut v1::Receipt) {
     let release = releases.find(|release| release.id.as_str() == receipt.release_id);
     let warnings = release.and_then(|release| {
         let build = state.builds.get(release.build.as_ref()?)?;
-        Some(fleet_manifest::deploy_warnings(build, &release.variables))
+        let mut all = fleet_manifest::deploy_warnings(build, &release.variables);
+        all.extend(network::warnings(
+            state,
+            &release.environment,
+            build,
+            &release.variables,
+        ));
+        Some(all)
     });
     for warning in warnings.unwrap_or_default() {
         receipt::warn(receipt, Some(warning));

@@ -227,6 +227,7 @@ fn reason(state: &State, resource: &Resource) -> Option<String> {
 /// Returns the credentials that the services using a resource receive. They contain the resource's
 /// host name if any of these services has its own network, as a container does, and otherwise its
 /// address. If no service uses it, they contain the host name if the resource runs from an image.
+/// In a private cluster, its port accepts only connections from its own node.
 fn credentials(state: &State, resource: &Resource) -> Option<Credentials> {
     let by_address = resource.credentials_by_address()?;
     let mut services = state.services_using(&resource.key).peekable();
@@ -236,6 +237,7 @@ fn credentials(state: &State, resource: &Resource) -> Option<Credentials> {
     };
     Some(match by_name {
         true => resource.credentials_by_name(),
+        false if state.is_private() => resource.credentials_on_loopback(&by_address.port),
         false => by_address,
     })
 }

@@ -8,6 +8,7 @@ use fleet_model::{
     manifest,
     port::Protocol,
     route,
+    rules::allow,
     status::notes,
 };
 use fleet_proto::v1::{self, ServiceStatus, WaitGoal, services_server::Services};
@@ -147,7 +148,11 @@ fn service(
         (false, false) => ServiceStatus::Running,
     };
     let public = service.public();
+    let endpoint = manifest::Endpoint::Service(name.clone());
+    let private_host = allow::stable_host(state, &environment.key, &endpoint);
     v1::Service {
+        private_host: or_empty(private_host.filter(|_| !service.allow.is_empty())),
+        allow: service.allow.clone(),
         name: name.to_string(),
         domain: if public {
             route::endpoint(state, environment, name)

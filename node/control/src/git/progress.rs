@@ -72,7 +72,15 @@ pub(super) async fn deploys(
                 name: name.clone(),
             };
             let both = state.builds.get(build).zip(state.environments.get(&key));
-            both.map(|(build, it)| fleet_manifest::deploy_warnings(build, &it.variables))
+            both.map(|(build, it)| {
+                let network =
+                    fleet_model::rules::network::warnings(&state, &key, build, &it.variables);
+                [
+                    fleet_manifest::deploy_warnings(build, &it.variables),
+                    network,
+                ]
+                .concat()
+            })
         };
         for warning in warnings.unwrap_or_default() {
             client.print(&format!("warning: {warning}")).await;

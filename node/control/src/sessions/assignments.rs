@@ -22,8 +22,8 @@ use fleet_model::{
     },
     process::frontend::{self, Frontend},
     process::job::Job,
-    route,
-    rules::{link, mounts},
+    route::{self, link},
+    rules::mounts,
     state::dependencies::Dependencies,
 };
 use fleet_proto::internal::{AssignmentDelta, FullAssignments, worker_order::Order};
@@ -33,10 +33,10 @@ use imbl::OrdSet;
 use self::links::SentLinks;
 
 /// What was last sent to a worker for each of its assignments. An assignment is sent again only
-/// when its instruction or its links change.
+/// when its instruction, its field `private` or its destinations change.
 #[derive(Debug, Default)]
 pub(crate) struct SentAssignments {
-    instructions: BTreeMap<FrontendId, Instruction>,
+    instructions: BTreeMap<FrontendId, (Instruction, bool)>,
     links: SentLinks,
 }
 
@@ -102,8 +102,14 @@ impl SentAssignments {
         let is_changed =
             |id: &&FrontendId| before.get(id) != current.get(id) || changed_links.contains(id);
         let encode = |id: &FrontendId| {
-            let mut assignment = assignment(state, *id)?;
-            assignment.links.extend(self.links.of(state, *id));
+            let (connections, (_, private)) = (self.links.of(state, *id), *current.get(id)?);
+            let assignment = Assignment {
+                destinations: connections.destinations,
+                links: connections.links,
+                aliases: connections.aliases,
+                private,
+                ..assignment(state, *id)?
+            };
             Some(Bytes::from(assignment.encode()))
         };
         let removed = before.keys().filter(|id| !current.contains_key(*id));
@@ -118,13 +124,19 @@ impl SentAssignments {
     }
 }
 
-fn instructions(state: &State, node: NodeId) -> BTreeMap<FrontendId, Instruction> {
+/// Returns the instruction for each process on `node`, and whether the process is private.
+fn instructions(state: &State, node: NodeId) -> BTreeMap<FrontendId, (Instruction, bool)> {
+    let private = state.is_private();
     let frontends = state.frontends_on(node);
-    let frontends = frontends.map(|f| (f.id, Instruction::for_frontend(f)));
+    let frontends = frontends.map(|f| (f.id, (Instruction::for_frontend(f), private)));
     let jobs = state.jobs.active_on(node);
-    let jobs = jobs.map(|job| (job.id, Instruction::for_job(job)));
+    let jobs = jobs.map(|job| (job.id, (Instruction::for_job(job), private)));
     let resources = state.resources_on(node);
-    let resources = resources.map(|(_, process)| (process.id, Instruction::for_resource(process)));
+    let resources = resources.map(|(resource, process)| {
+        // A resource that restarts must stay open to the processes that still have its address.
+        let private = private && !state.is_closing(&resource.key.environment);
+        (process.id, (Instruction::for_resource(process), private))
+    });
     frontends.chain(jobs).chain(resources).collect()
 }
 
@@ -176,17 +188,18 @@ fn service_assignment(
     let image = build.image_of(name);
     let assigned = |image| assigned_image(state, build, image);
     let environment = state.environments.get(&key.environment);
-    let mut process_variables = commit_variable(build);
-    process_variables.extend(manifest.variables_of(name, variables));
-    process_variables.extend(link::variables(build, manifest, name, variables));
-    let resources = Dependencies {
+    let release = Dependencies {
         environment: &key.environment,
         manifest,
         variables,
     };
-    process_variables.extend(resources.variables(state, name, build.has_own_network(name)));
+    let mut variables = link::variables(state, build, release, name);
+    variables.text = commit_variable(build)
+        .into_iter()
+        .chain(variables.text)
+        .collect();
     let main_image = image.map(|image| AssignedImage {
-        config: with_entrypoint(image, service, &process_variables),
+        config: with_entrypoint(image, service, &variables.with_placeholders()),
         ..assigned(image)
     });
     Some(Assignment {
@@ -196,7 +209,8 @@ fn service_assignment(
         release_id: key.release.to_string(),
         service: name.to_string(),
         command: service.command.clone(),
-        variables: process_variables,
+        variables: variables.text,
+        local_variables: variables.local,
         wants_port: service.port.is_some(),
         health: image
             .and_then(|image| image_health_check(service, image))

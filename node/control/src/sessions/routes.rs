@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use fleet_model::{
     State,
-    ids::{EnvironmentKey, FrontendId},
+    ids::{EnvironmentKey, FrontendId, NodeId},
     network::Network,
     port::{Protocol, TransportPort},
     route,
@@ -86,6 +86,7 @@ fn routes(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
         options,
         balancers,
     } = route::environment(state, key)?;
+    let private = state.is_private();
     let hosts = hosts.into_iter().map(|(host, target)| HostRoute {
         host,
         release: release_of(&target),
@@ -96,7 +97,10 @@ fn routes(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
         ReleasePool {
             release: release_of(&target),
             service: target.service.to_string(),
-            backends: backends.into_iter().map(backend).collect(),
+            backends: backends
+                .into_iter()
+                .map(|it| backend(it, private))
+                .collect(),
             response_timeout_ms: options
                 .timeout
                 .map_or(0, |timeout| u32::try_from(timeout.0).unwrap_or(u32::MAX)),
@@ -128,16 +132,21 @@ fn routes(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
         requests: limit(request_limits.all),
         address_requests: limit(request_limits.per_address),
         body_bytes: request_limits.max_body_bytes.unwrap_or_default(),
-        balancers: balancers.into_iter().map(balancer).collect(),
+        balancers: balancers
+            .into_iter()
+            .map(|it| balancer(it, private))
+            .collect(),
     })
 }
 
-fn balancer((port, route): (TransportPort, route::BalancerRoute)) -> BalancerRoute {
+fn balancer((port, route): (TransportPort, route::BalancerRoute), private: bool) -> BalancerRoute {
     let protocol = match port.protocol {
         Protocol::Tcp => backend::Protocol::Tcp,
         Protocol::Udp => backend::Protocol::Udp,
     };
-    let backend = |(id, address): (FrontendId, String)| Backend {
+    let backend = |(id, (node, address)): (FrontendId, (NodeId, String))| Backend {
+        node_id: node.0,
+        private,
         frontend_id: id.0,
         address,
         protocol: protocol.into(),
@@ -184,7 +193,7 @@ fn limit(limit: Limit) -> Option<RouteLimit> {
     })
 }
 
-fn backend((id, backend): (FrontendId, route::Backend)) -> Backend {
+fn backend((id, backend): (FrontendId, route::Backend), private: bool) -> Backend {
     let protocol = match (backend.http2, backend.tls) {
         (false, false) => backend::Protocol::Http1,
         (false, true) => backend::Protocol::Http1Tls,
@@ -193,6 +202,8 @@ fn backend((id, backend): (FrontendId, route::Backend)) -> Backend {
     };
     Backend {
         frontend_id: id.0,
+        node_id: backend.node.0,
+        private,
         address: backend.address,
         protocol: protocol.into(),
     }

@@ -7,6 +7,12 @@ use super::{Key, Kind, key};
 
 pub(crate) const RESOURCE: &[Key] = &[
     key(
+        "allow",
+        Kind::Texts,
+        "[shop/prod, admin]",
+        "the apps (`APP`) and environments (`APP/ENV`) whose containers may connect to it as `resource-NAME.ENV.APP.CLUSTER.local`; at most 64",
+    ),
+    key(
         "image",
         Kind::Text,
         "pgvector/pgvector:pg16",

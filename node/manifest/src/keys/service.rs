@@ -24,6 +24,12 @@ pub(crate) const SERVICE: &[Key] = &[
         "run one frontend on each node; other services reach it at `INSTANCE_IP`",
     )
     .defaults_to("false"),
+    key(
+        "allow",
+        Kind::Texts,
+        "[shop/prod, admin]",
+        "the apps (`APP`) and environments (`APP/ENV`) whose containers may connect to it as `SERVICE.ENV.APP.CLUSTER.local`; at most 64",
+    ),
     ANNOTATIONS,
     key(
         "bufferRequests",
@@ -127,7 +133,7 @@ pub(crate) const SERVICE: &[Key] = &[
         "{preStop: ./deregister}",
         "hooks that run when a frontend starts and stops",
     ),
-    key("links", Kind::Texts, "[api]", "services whose addresses a container gets as `NAME_URL` (docs/reference/containers.md)"),
+    key("links", Kind::Texts, "[api]", "services whose addresses it gets as `NAME_URL` (docs/reference/containers.md)"),
     key(
         "liveness",
         Kind::Section(LIVENESS),
@@ -205,7 +211,7 @@ pub(crate) const SERVICE: &[Key] = &[
     VOLUME_OPTIONS,
     key(
         "volumeSizes",
-        Kind::Labels,
+        Kind::Sizes,
         "{/data: 10Gi}",
         "the [sizes](data.md#sizes) of its volumes, by the path at which it mounts them",
     ),

@@ -1,4 +1,4 @@
-//! Reads the `links` of the services. A link names another service, whose address a container then
+//! Reads the `links` of the services. A link names another service, whose address a process then
 //! receives in a variable.
 //!
 //! Convox is a platform whose manifest, `convox.yml`, fleet also accepts.

@@ -86,6 +86,9 @@ fn volume_size(service: &Service, path: &str, node: &Node) -> Result<(String, u6
     let mount = service.runtime.mounts.iter().find(|it| it.path == path);
     let problem = match mount.map(|mount| &mount.storage) {
         Some(Storage::Volume(_)) if service.agent => "a volume of an agent, which has no size",
+        Some(Storage::Volume(_)) if !matches!(node.value, Value::Text(_)) => {
+            return Err(node.must_be(&path, "a size with a unit, such as 10Gi"));
+        }
         Some(Storage::Volume(name)) => {
             let bytes = size::checked(bytes(node).unwrap_or(0));
             let must_be = |rule| node.must_be(&path, &format!("{rule}, such as 10Gi"));

@@ -37,6 +37,10 @@ pub(super) fn read(
         }
         let fields = Fields::of(node);
         if efs::is_efs(&fields) {
+            let problem = "a resource of type efs cannot be shared with other environments";
+            report
+                .errors
+                .extend(fields.get("allow").map(|node| node.error(problem)));
             continue;
         }
         warn_of_unused_options(&key.name, &fields, report);
@@ -119,6 +123,7 @@ fn resource(
         port: port.transpose()?.map(|port| port.number),
         path: custom("path").map(path).transpose()?,
         packages: false,
+        allow: fields.read("allow", values::callers)?.unwrap_or_default(),
     };
     check_type(&name, &spec).map_err(|problem| kind.error(problem))?;
     // Sizes with variables are checked when a release supplies their values.

@@ -108,6 +108,7 @@ pub(super) fn read(
         unsupported_keys: unsupported::keys(node),
         ports: extra_ports(&fields)?,
         links: BTreeSet::new(),
+        allow: fields.read("allow", values::callers)?.unwrap_or_default(),
         port,
     })
 }

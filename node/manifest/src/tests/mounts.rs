@@ -156,7 +156,7 @@ fn a_size_belongs_to_the_volume_at_its_path() {
     let shared = "volumeOptions: [{awsEfs: {id: a, mountPath: /a, accessMode: ReadWriteMany}}], \
                   volumeSizes: {/a: 1Gi}";
     for (keys, problem) in [
-        ("volumes: [/a], volumeSizes: {/a: 10}", "not the number 10"),
+        ("volumes: [/a], volumeSizes: {/a: 10}", "with a unit"),
         ("volumes: [/a], volumeSizes: {/a: '10'}", "such as 10Gi"),
         ("volumes: [/a], volumeSizes: {/a: big}", "such as 10Gi"),
         ("volumes: [/a], volumeSizes: {/b: 1Gi}", "not the path"),

@@ -93,3 +93,20 @@ fn links_to_missing_services_or_services_without_ports_are_warnings() {
     let links = &report.manifest.services[&name("www")].links;
     assert_eq!(*links, [name("my-api")].into());
 }
+
+#[test]
+fn allow_names_apps_and_environments() {
+    assert_eq!(
+        www("allow: [shop/prod, admin]").allow,
+        ["shop/prod", "admin"]
+    );
+    let with = |entries: &str| parse(&format!("services: {{www: {{allow: ['{entries}']}}}}"));
+    for entry in ["*", "shop/", "a/b/c", "10.0.0.0/8"] {
+        let error = with(entry).unwrap_err().to_string();
+        assert!(error.contains("as shop or shop/prod"), "{error}");
+    }
+    assert!(with(&"shop,".repeat(65)).is_err());
+    // An unset variable must not widen the entry to the whole app.
+    let template = with("shop/${STAGE}").unwrap();
+    assert!(template.interpolate(&Variables::new()).is_err());
+}

@@ -39,6 +39,8 @@ pub(super) fn assignment(state: &State, job: &Job) -> Option<Assignment> {
             (false, None)
         }
     };
+    base.local_variables
+        .retain(|name, _| !base.variables.contains_key(name));
     if spec.options.skip_entrypoint
         && let Some(image) = &mut base.image
         && let Ok(mut config) = ImageConfig::parse(image.config.as_bytes())

@@ -1,65 +1,68 @@
-//! Tracks the links that were sent to a worker, so that an assignment is sent again when its links
+//! Tracks the destinations that were sent to a worker, so that an assignment is sent again when they
 //! change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_model::{
     State,
-    ids::{FrontendId, NodeId},
-    process::assignment::Link,
-    rules::link::LinkGroup,
+    ids::{EnvironmentKey, FrontendId, NodeId},
+    route::link::{Connections, Inputs, LinkGroup},
+    rules::allow,
     state::dependencies::Dependencies,
 };
 
-/// The links that were last sent to a worker.
+/// The connections that were last sent to a worker.
 #[derive(Debug, Default)]
-pub(super) struct SentLinks(BTreeMap<LinkGroup, GroupLinks>);
+pub(super) struct SentLinks {
+    /// The connections of a group are computed again only when the inputs of its environment change.
+    inputs: BTreeMap<EnvironmentKey, Tracked<Inputs>>,
+    groups: BTreeMap<LinkGroup, Tracked<Connections>>,
+}
 
 #[derive(Debug)]
-struct GroupLinks {
-    /// The version of the route table in which the environment's routes last changed. The links are
-    /// computed again only when this version changes.
-    route_version: Option<u64>,
-    links: Vec<Link>,
-    /// Whether the last update has changed `links`.
+struct Tracked<T> {
+    value: T,
+    /// Whether the last update has changed `value`.
     changed: bool,
 }
 
 impl SentLinks {
-    /// Returns the frontends and jobs on `node` whose links differ from those of the last call.
+    /// Returns the frontends and jobs on `node` whose connections differ from those of the last call.
     pub(super) fn update(&mut self, state: &State, node: NodeId) -> BTreeSet<FrontendId> {
-        let mut before = std::mem::take(&mut self.0);
+        let mut before = std::mem::take(self);
+        let exports = allow::exports(state);
         let frontends = state.frontends_on(node).map(|frontend| frontend.id);
         let all = frontends.chain(state.jobs.active_on(node).map(|job| job.id));
         all.filter(|id| {
             let Some(group) = link_group(state, *id) else {
                 return false;
             };
-            let sent = self.0.entry(group).or_insert_with_key(|group| {
-                let version = state.route_changes.get(&group.release.environment);
-                let route_version = version.copied();
-                let (changed, links) = match before.remove(group) {
-                    Some(sent) if sent.route_version == route_version => (false, sent.links),
+            let sent = self.groups.entry(group).or_insert_with_key(|group| {
+                let key = &group.release.environment;
+                let inputs = self.inputs.entry(key.clone()).or_insert_with(|| {
+                    let (value, earlier) =
+                        (Inputs::of(state, &exports, key), before.inputs.get(key));
+                    let changed = earlier.is_none_or(|it| !value.is_unchanged_since(&it.value));
+                    Tracked { value, changed }
+                });
+                let (changed, value) = match before.groups.remove(group) {
+                    Some(sent) if !inputs.changed => (false, sent.value),
                     sent => {
-                        let links = links(state, group, *id).unwrap_or_default();
-                        (sent.is_some_and(|sent| sent.links != links), links)
+                        let new = connections(state, &inputs.value, group, *id).unwrap_or_default();
+                        (sent.is_some_and(|sent| sent.value != new), new)
                     }
                 };
-                GroupLinks {
-                    route_version,
-                    links,
-                    changed,
-                }
+                Tracked { value, changed }
             });
             sent.changed
         })
         .collect()
     }
 
-    /// Returns the links of a frontend or job, as of the last update.
-    pub(super) fn of(&self, state: &State, id: FrontendId) -> Vec<Link> {
-        let sent = link_group(state, id).and_then(|group| self.0.get(&group));
-        sent.map(|sent| sent.links.clone()).unwrap_or_default()
+    /// Returns the connections of a frontend or job, as of the last update.
+    pub(super) fn of(&self, state: &State, id: FrontendId) -> Connections {
+        let sent = link_group(state, id).and_then(|group| self.groups.get(&group));
+        sent.map(|sent| sent.value.clone()).unwrap_or_default()
     }
 }
 
@@ -83,8 +86,13 @@ fn link_group(state: &State, id: FrontendId) -> Option<LinkGroup> {
     })
 }
 
-/// Returns the links of `group`, to which the frontend or job `id` belongs.
-fn links(state: &State, group: &LinkGroup, id: FrontendId) -> Option<Vec<Link>> {
+/// Returns the connections of `group`, to which the frontend or job `id` belongs.
+fn connections(
+    state: &State,
+    inputs: &Inputs,
+    group: &LinkGroup,
+    id: FrontendId,
+) -> Option<Connections> {
     let (build, manifest, variables) = match state.loaded.get(&group.release) {
         Some(loaded) => {
             let build = state.builds.get(&loaded.build)?;
@@ -96,17 +104,12 @@ fn links(state: &State, group: &LinkGroup, id: FrontendId) -> Option<Vec<Link>> 
             (job.build(state)?, job.manifest(state)?, variables)
         }
     };
-    let resources = Dependencies {
+    let release = Dependencies {
         environment: &group.release.environment,
         manifest: &manifest,
         variables,
     };
-    let mut links = match build.has_own_network(&group.service) {
-        true => resources.links(state, &group.service),
-        false => Vec::new(),
-    };
-    links.extend(group.links(state, build, &manifest));
-    Some(links)
+    Some(group.connections(state, inputs, build, release))
 }
 
 #[cfg(test)]

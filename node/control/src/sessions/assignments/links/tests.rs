@@ -1,4 +1,4 @@
-//! Tests which links a container gets, and when its assignment is sent to the worker again.
+//! Tests which destinations a process gets, and when its assignment is sent to the worker again.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -7,9 +7,12 @@ use fleet_model::{
     Time,
     app::environment::{Environment, Previous, Settings},
     build::image::{BuildImage, Image, ImageSource},
-    ids::{ReleaseId, ServiceName},
+    data::resource::{Definition, Password, Process, Resource, ResourceKey},
+    ids::{AppName, EnvironmentName, LoadedKey, ReleaseId, ResourceName, ServiceName},
+    manifest::Compute,
     process::assignment::Assignment,
-    process::frontend::{Frontend, Phase},
+    process::frontend::{Frontend, Observed, Phase},
+    rules::network,
 };
 use fleet_wire::Wire as _;
 
@@ -26,9 +29,13 @@ services:
 
 /// A state in which node 1 runs frontend 1, a container of `web`.
 fn state() -> State {
+    state_with(MANIFEST)
+}
+
+fn state_with(manifest: &str) -> State {
     let mut state = super::super::tests::state("web");
     state.cluster.name = "main".to_owned();
-    let manifest = Arc::new(fleet_manifest::parse(MANIFEST).unwrap());
+    let manifest = Arc::new(fleet_manifest::parse(manifest).unwrap());
     let key = state.frontends[&FrontendId(1)].loaded.clone();
     let loaded = state.loaded.get_mut(&key).unwrap();
     loaded.manifest = manifest.clone();
@@ -44,7 +51,7 @@ fn state() -> State {
             port: None,
             architecture: "amd64".into(),
             layers: Vec::new(),
-            config: "{}".into(),
+            config: r#"{"architecture": "amd64", "rootfs": {}}"#.into(),
         }),
     });
     build.manifest = manifest;
@@ -66,15 +73,101 @@ fn put(state: &mut State, (id, node): (u64, u64), service: &str, phase: Phase) -
         "stats" => observed.ports = [("8125/udp".parse().unwrap(), address)].into(),
         _ => observed.address = Some(address),
     }
-    store(state, frontend.clone());
+    state.put_frontend(frontend.clone());
     frontend
 }
 
-fn store(state: &mut State, frontend: Frontend) {
-    state.route_version += 1;
-    let environment = frontend.loaded.environment.clone();
-    state.route_changes.insert(environment, state.route_version);
+fn activate(state: &mut State, release: &LoadedKey) {
+    let key = release.environment.clone();
+    let environment = Environment {
+        active: Some(release.release.clone()),
+        key: key.clone(),
+        created: Time::default(),
+        updated: Time::default(),
+        previous: Previous::Never,
+        variables: imbl::OrdMap::new(),
+        newest_release: None,
+        settings: Settings::initial(&key.name),
+        masked_variables: imbl::OrdSet::new(),
+        balancer_ports: imbl::OrdMap::new(),
+        cloning: None,
+        former_names: Default::default(),
+        destroying: false,
+        revision: 1,
+    };
+    state.environments.insert(key, environment);
+}
+
+/// Activates a release of the app `pay` whose service `api` has a frontend on node `id`.
+fn deploy_pay(state: &mut State, environment: &str, id: u64, allow: &str) {
+    let mut frontend = put(&mut state.clone(), (id, id), "api", Phase::Healthy);
+    let mut loaded = state.loaded[&frontend.loaded].clone();
+    let manifest =
+        format!("services: {{api: {{port: 80, allow: [{allow}]}}, closed: {{port: 80}}}}");
+    loaded.manifest = Arc::new(fleet_manifest::parse(&manifest).unwrap());
+    frontend.loaded.release = ReleaseId::from_index(id);
+    frontend.loaded.environment = EnvironmentKey {
+        app: AppName::parse("pay").unwrap(),
+        name: EnvironmentName::parse(environment).unwrap(),
+    };
+    state.loaded.insert(frontend.loaded.clone(), loaded);
+    activate(state, &frontend.loaded);
     state.put_frontend(frontend);
+}
+
+/// Gives the resource `main` a new process on node 2. It has a `port` if it was ready there before.
+fn place_main(state: &mut State, id: u64, port: Option<u16>) {
+    let (release, loaded) = state.loaded.iter().next().unwrap();
+    let (now, node) = (Time::default(), NodeId(2));
+    let resource = Resource {
+        key: ResourceKey {
+            environment: release.environment.clone(),
+            name: ResourceName::parse("main").unwrap(),
+        },
+        created: now,
+        definition: Definition {
+            kind: "redis".into(),
+            version: None,
+            image: None,
+            build: loaded.build.clone(),
+            storage_bytes: 0,
+            limits: Compute::default(),
+            port: 6379,
+            path: None,
+            settings: BTreeMap::new(),
+            no_password: true,
+        },
+        declared_by: loaded.build.clone(),
+        fallback: None,
+        has_served: true,
+        password: Password::default(),
+        volume: None,
+        node: Some(node),
+        port,
+        address: Some("n2:29000".into()),
+        process: Some(Process {
+            id: FrontendId(id),
+            node,
+            placed_at: now,
+            stop_reason: None,
+            observed: Observed::assigned(now),
+        }),
+        failures: 0,
+        last_failure: None,
+        temporary: false,
+        revision: id,
+    };
+    state.resources.insert(resource.key.clone(), resource);
+}
+
+/// Returns the hosts and the ids of the targets of each destination of frontend 1.
+fn destinations(sent: &mut SentAssignments, state: &State) -> Vec<String> {
+    let all = sent_again(sent, state).unwrap().destinations.into_iter();
+    all.map(|it| {
+        let ids: Vec<_> = it.targets.iter().map(|target| target.frontend.0).collect();
+        format!("{} {ids:?}", it.hosts.join(" "))
+    })
+    .collect()
 }
 
 /// Returns the assignment of frontend 1, if it is sent.
@@ -107,7 +200,7 @@ fn a_container_is_linked_to_the_declared_ports_of_other_services() {
 fn an_assignment_is_sent_again_only_if_its_targets_change() {
     let (mut state, sent) = (state(), &mut SentAssignments::default());
     sent.update(&state, NODE);
-    put(&mut state, (2, 2), "api", Phase::Starting);
+    put(&mut state, (2, 2), "api", Phase::Fetching);
     put(&mut state, (3, 2), "web", Phase::Healthy);
     assert_eq!(sent_again(sent, &state), None);
 
@@ -150,29 +243,139 @@ fn a_release_without_targets_uses_the_targets_of_the_active_release() {
     let loaded = state.loaded[&other.loaded].clone();
     other.loaded.release = ReleaseId::from_index(2);
     state.loaded.insert(other.loaded.clone(), loaded);
-    store(&mut state, other.clone());
+    state.put_frontend(other.clone());
     assert_eq!(targets(sent, &state, 0), [""; 0]);
 
-    let key = other.loaded.environment.clone();
-    let environment = Environment {
-        active: Some(other.loaded.release.clone()),
-        key: key.clone(),
-        created: Time::default(),
-        updated: Time::default(),
-        previous: Previous::Never,
-        variables: imbl::OrdMap::new(),
-        newest_release: None,
-        settings: Settings::initial(&key.name),
-        masked_variables: imbl::OrdSet::new(),
-        balancer_ports: imbl::OrdMap::new(),
-        cloning: None,
-        former_names: Default::default(),
-        destroying: false,
-        revision: 1,
-    };
-    state.environments.insert(key, environment);
-    store(&mut state, other);
+    activate(&mut state, &other.loaded);
+    put(&mut state, (3, 2), "api", Phase::Starting);
     assert_eq!(targets(sent, &state, 0), ["n2:2"]);
     put(&mut state, (3, 2), "api", Phase::Healthy);
     assert_eq!(targets(sent, &state, 0), ["n2:3"]);
+}
+
+#[test]
+fn a_service_without_ports_is_a_destination_as_soon_as_it_runs() {
+    let mut state = state_with("services: {web: {}, db: {}}");
+    let sent = &mut SentAssignments::default();
+    assert_eq!(
+        sent_again(sent, &state).unwrap().aliases,
+        ["web", "web.shop.main.local"]
+    );
+    put(&mut state, (2, 2), "db", Phase::Starting);
+    assert_eq!(destinations(sent, &state), ["db db.shop.main.local [2]"]);
+    put(&mut state, (3, 2), "db", Phase::Healthy);
+    assert_eq!(destinations(sent, &state), ["db db.shop.main.local [3]"]);
+}
+
+#[test]
+fn the_target_of_a_resource_follows_a_restart_but_not_an_unfinished_move() {
+    let mut state = state_with("{services: {web: {}}, resources: {main: {type: redis}}}");
+    let sent = &mut SentAssignments::default();
+    for (id, port, targets) in [
+        (7, Some(29000), "[7]"),
+        (8, Some(29000), "[8]"),
+        (9, None, "[]"),
+    ] {
+        place_main(&mut state, id, port);
+        assert_eq!(
+            destinations(sent, &state),
+            [format!("resource-main {targets}")]
+        );
+    }
+}
+
+#[test]
+fn an_assignment_is_sent_again_without_links_when_the_cluster_becomes_private() {
+    for mut state in [state(), state_with("services: {web: {}}")] {
+        let sent = &mut SentAssignments::default();
+        let before = sent_again(sent, &state).unwrap();
+        state.cluster.private_from = Some(FrontendId(2));
+        let after = sent_again(sent, &state).unwrap();
+        assert!(!before.private && after.private && after.links.is_empty());
+        assert_eq!(after.destinations, before.destinations);
+    }
+}
+
+#[test]
+fn an_agent_gets_local_ports_only_for_what_its_variables_name() {
+    let mut state = state_with("
+resources: {main: {type: redis}}
+services:
+  web: {agent: true, links: [api], resources: ['main:CACHE={host}:{port}/x'], entrypoint: [run, '${CACHE}']}
+  api: {port: 80}
+  other: {port: 80}
+");
+    place_main(&mut state, 7, Some(29000));
+    let sent = &mut SentAssignments::default();
+    let open = sent_again(sent, &state).unwrap();
+    assert!(open.destinations.is_empty() && open.variables["CACHE"] == "n2:29000/x");
+
+    state.cluster.private_from = Some(FrontendId(2));
+    let private = sent_again(sent, &state).unwrap();
+    let names: Vec<_> = private.destinations.iter().map(|it| it.name()).collect();
+    assert_eq!(names, ["resource-main", "api"]);
+    let local = &private.local_variables;
+    assert_eq!(local["API_URL"].parts, ["http://127.0.0.1:", ""]);
+    assert_eq!(local["CACHE"].parts, ["127.0.0.1:", "/x"]);
+    assert!(!private.variables.contains_key("CACHE"));
+    assert!(
+        private
+            .image
+            .unwrap()
+            .config
+            .contains(&local["CACHE"].placeholder())
+    );
+}
+
+#[test]
+fn another_environment_is_reachable_while_its_active_release_allows_it() {
+    let mut state = state_with("services: {web: {}}");
+    let sent = &mut SentAssignments::default();
+    let may_call = |state: &State| {
+        network::callers(state)[&NodeId(3)]["pay/prod"]
+            .nodes
+            .contains(&NODE)
+    };
+    deploy_pay(&mut state, "test", 2, "shop");
+    assert_eq!(
+        destinations(sent, &state),
+        ["api.test.pay.main.local api.pay.main.local [2]"]
+    );
+    deploy_pay(&mut state, "prod", 3, "shop/prod");
+    let test = "api.test.pay.main.local [2]";
+    assert_eq!(
+        destinations(sent, &state),
+        ["api.prod.pay.main.local api.pay.main.local [3]", test]
+    );
+    assert!(may_call(&state));
+    // The short name does not fall back to another environment.
+    deploy_pay(&mut state, "prod", 4, "shop/staging");
+    assert_eq!(destinations(sent, &state), [test]);
+    assert!(!may_call(&state));
+}
+
+#[test]
+fn a_deploy_warns_of_connections_that_will_not_work() {
+    let mut state = state_with("
+environment: [GOOD=http://api.pay.main.local, BAD=closed.prod.pay.main.local:80, OWN=web.shop.main.local]
+services: {web: {allow: [pay, pay/gone]}, stats: {agent: {ports: [8125/udp]}}}
+");
+    deploy_pay(&mut state, "prod", 2, "shop");
+    let key = &state.frontends[&FrontendId(1)].loaded;
+    let loaded = &state.loaded[key];
+    let warnings = network::warnings(
+        &state,
+        &key.environment,
+        &state.builds[&loaded.build],
+        &loaded.variables,
+    );
+    let expected = [
+        "web allows pay/gone",
+        "ports (8125/udp)",
+        "BAD names closed.prod.pay.main.local",
+    ];
+    assert_eq!(warnings.len(), expected.len(), "{warnings:?}");
+    for (warning, part) in warnings.iter().zip(expected) {
+        assert!(warning.contains(part), "{warning}");
+    }
 }

@@ -44,6 +44,7 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
             })
         }),
         Just(Command::ResumeCluster),
+        Just(Command::MakePrivate),
         (0..3_u64).prop_map(|id| Command::AdvancePendingData(VolumeId(id))),
         option::of(schedule()).prop_map(|schedule| Command::SetBackupSchedule { schedule }),
         (node(), 0..9_u64, result()).prop_map(|(node, at, result)| Command::RecordBackup {

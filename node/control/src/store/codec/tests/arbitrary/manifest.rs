@@ -162,6 +162,7 @@ fn service() -> impl Strategy<Value = Service> {
                         .iter()
                         .map(|p| TransportPort::udp(p.number.max(1)))
                         .collect(),
+                    allow: Vec::from_iter(sticky.then(|| "shop/prod".to_owned())),
                     links: ServiceName::parse("api")
                         .into_iter()
                         .filter(|_| agent)

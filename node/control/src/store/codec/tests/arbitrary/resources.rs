@@ -35,6 +35,7 @@ pub(super) fn specs() -> BoxedStrategy<BTreeMap<ResourceName, ResourceSpec>> {
     );
     let spec = (spec, btree_map(text(), text(), 0..2), any::<bool>()).prop_map(
         |(spec, settings, no_password)| ResourceSpec {
+            allow: settings.keys().cloned().collect(),
             settings,
             no_password,
             ..spec

@@ -1,0 +1,394 @@
+//! The destinations of a process, and the variables that name them.
+
+use imbl::OrdMap;
+
+use crate::{
+    State,
+    build::Build,
+    data::resource::{Resource, ResourceKey},
+    ids::{EnvironmentKey, LoadedKey, NodeId, ServiceName},
+    manifest::{Endpoint, MAX_RESOURCES, Service, Variables},
+    port::TransportPort,
+    process::assignment::{
+        Destination, Link, LocalVariable, MAX_DESTINATIONS, ProcessVariables, Target,
+    },
+    process::frontend::{Frontend, Phase},
+    rejection::{Code, Rejection},
+    rollout::standby,
+    rules::allow::{self, Export, Import},
+    state::{Group, dependencies::Dependencies},
+};
+
+/// The maximum number of links of one container. Each is a listening socket of its keeper.
+const MAX_LINKS: usize = MAX_DESTINATIONS + MAX_RESOURCES;
+
+/// The maximum number of frontends of a service to which the processes of one node connect. It
+/// bounds the size of an assignment, and the number of nodes that must be updated when one frontend
+/// of a large service changes.
+const MAX_TARGETS: usize = 100;
+
+/// The conditions for a frontend to be a target. One applies only if no frontend meets an earlier one.
+const TIERS: [fn(&Frontend) -> bool; 3] = [
+    Frontend::healthy,
+    // A frontend on a lost node may still respond.
+    |f| f.observed.phase == Phase::Lost && f.observed.served,
+    // Services may have to reach each other to become healthy.
+    |f| matches!(f.observed.phase, Phase::Starting | Phase::Unhealthy),
+];
+
+/// The parts of the state that can change the destinations of an environment's processes. The cost
+/// of collecting and comparing them does not depend on the number of frontends.
+#[derive(Debug)]
+pub struct Inputs {
+    private: bool,
+    serving: Vec<LoadedKey>,
+    imports: Vec<Import>,
+    /// Of the environments of `imports`.
+    route_versions: Vec<Option<u64>>,
+    resources: OrdMap<ResourceKey, Resource>,
+    groups: Vec<Group>,
+}
+
+impl Inputs {
+    #[must_use]
+    pub fn of(state: &State, exports: &[Export<'_>], environment: &EnvironmentKey) -> Self {
+        let imports = allow::imports(state, exports, environment);
+        let mut groups = Vec::new();
+        for (key, loaded) in state.loaded_in(environment) {
+            let services = loaded.manifest.services.keys();
+            groups.extend(services.filter_map(|name| state.group(key, name)));
+        }
+        for import in &imports {
+            if let Endpoint::Service(name) = &import.endpoint {
+                groups.extend(
+                    import
+                        .releases
+                        .iter()
+                        .filter_map(|key| state.group(key, name)),
+                );
+            }
+        }
+        let version = |import: &Import| state.route_changes.get(&import.environment).copied();
+        Self {
+            private: state.is_private(),
+            serving: allow::serving(state, environment),
+            route_versions: imports.iter().map(version).collect(),
+            imports,
+            resources: state.resources.clone(),
+            groups: groups.into_iter().cloned().collect(),
+        }
+    }
+
+    /// If this holds, the destinations are the same. They may also be the same if it does not.
+    #[must_use]
+    pub fn is_unchanged_since(&self, earlier: &Self) -> bool {
+        let mut groups = self.groups.iter().zip(&earlier.groups);
+        self.private == earlier.private
+            && self.serving == earlier.serving
+            && self.imports == earlier.imports
+            && self.route_versions == earlier.route_versions
+            && self.resources.ptr_eq(&earlier.resources)
+            && self.groups.len() == earlier.groups.len()
+            && groups.all(|(group, earlier)| group.is_unchanged_since(earlier))
+    }
+}
+
+/// The fields of an assignment that describe what its process connects to.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Connections {
+    pub destinations: Vec<Destination>,
+    pub links: Vec<Link>,
+    pub aliases: Vec<String>,
+}
+
+/// The frontends, or the jobs, of one service on one node. They have the same destinations.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LinkGroup {
+    pub release: LoadedKey,
+    pub service: ServiceName,
+    pub node: NodeId,
+    pub are_jobs: bool,
+}
+
+impl LinkGroup {
+    /// A container reaches its whole release and the imports of its environment. A process in the
+    /// node's network reaches what its variables name.
+    #[must_use]
+    pub fn connections(
+        &self,
+        state: &State,
+        inputs: &Inputs,
+        build: &Build,
+        release: Dependencies<'_>,
+    ) -> Connections {
+        let own = |endpoint: &Endpoint| self.own(state, inputs, release, endpoint);
+        let mut endpoints = self.endpoints(release);
+        let mut result = Connections::default();
+        if !build.has_own_network(&self.service) {
+            let local = variables(state, build, release, &self.service).local;
+            endpoints.retain(|endpoint| {
+                let hosts = hosts(state, release.environment, endpoint);
+                local.values().any(|it| hosts.contains(&it.destination))
+            });
+            result.destinations.extend(endpoints.iter().filter_map(own));
+            return result;
+        }
+        let mut imports: Vec<_> = inputs.imports.iter().collect();
+        let itself = Endpoint::Service(self.service.clone());
+        if !endpoints.contains(&itself) {
+            imports.retain(|it| (&it.environment, &it.endpoint) != (release.environment, &itself));
+            result.aliases = hosts(state, release.environment, &itself);
+            result
+                .aliases
+                .extend(allow::stable_host(state, release.environment, &itself));
+        }
+        let imported = imports
+            .into_iter()
+            .filter_map(|it| self.imported(state, it));
+        let all = endpoints.iter().filter_map(own).chain(imported);
+        let named = all.filter(|it| !it.hosts.is_empty());
+        result.destinations.extend(named.take(MAX_DESTINATIONS));
+        if !inputs.private {
+            let links = result.destinations.iter().flat_map(Destination::links);
+            result.links.extend(links.take(MAX_LINKS));
+        }
+        result
+    }
+
+    /// Returns the services and resources of the release. Those that the service names come first,
+    /// so that no limit removes them.
+    ///
+    /// A frontend reaches its own service only if `links` names it. Otherwise each change of a
+    /// frontend would change the assignments of all others, even in an app with one service.
+    fn endpoints(&self, release: Dependencies<'_>) -> Vec<Endpoint> {
+        let manifest = release.manifest;
+        let caller = manifest.services.get(&self.service);
+        let is_linked = |name: &ServiceName| caller.is_some_and(|it| it.links.contains(name));
+        let services = manifest.services.keys();
+        let services = services.filter(|it| **it != self.service || self.are_jobs || is_linked(it));
+        let resources = manifest.built_in_resources(release.variables);
+        let resources = resources.map(|(name, _)| Endpoint::Resource(name.clone()));
+        let mut all: Vec<_> = services
+            .cloned()
+            .map(Endpoint::Service)
+            .chain(resources)
+            .collect();
+        all.sort_by_key(|endpoint| match endpoint {
+            Endpoint::Resource(name) if manifest.binds(&self.service, name) => 0,
+            Endpoint::Service(name) if is_linked(name) => 1,
+            _ => 2,
+        });
+        all
+    }
+
+    fn own(
+        &self,
+        state: &State,
+        inputs: &Inputs,
+        release: Dependencies<'_>,
+        endpoint: &Endpoint,
+    ) -> Option<Destination> {
+        let hosts = hosts(state, release.environment, endpoint);
+        Some(match endpoint {
+            Endpoint::Resource(name) => {
+                of_resource(state.declared_resource(release.environment, name)?, hosts)
+            }
+            Endpoint::Service(name) => {
+                // Its own release may have no targets, because a promotion replaces each service at
+                // its own pace, and the release of a job need not be loaded.
+                let releases = std::iter::once(&self.release).chain(&inputs.serving);
+                let pools: Vec<_> = releases.map(std::slice::from_ref).collect();
+                Destination {
+                    hosts,
+                    ports: release
+                        .manifest
+                        .services
+                        .get(name)?
+                        .declared_ports()
+                        .collect(),
+                    targets: self.targets(state, &pools, name),
+                }
+            }
+        })
+    }
+
+    fn imported(&self, state: &State, import: &Import) -> Option<Destination> {
+        let (key, hosts) = (&import.environment, import.hosts.clone());
+        Some(match &import.endpoint {
+            Endpoint::Resource(name) => of_resource(state.declared_resource(key, name)?, hosts),
+            Endpoint::Service(name) => {
+                // As at the ingress, both releases of a promotion share the connections.
+                let mut sharing = import.releases.clone();
+                sharing.retain(|release| !standby::is_bypassed(state, release, name));
+                let services = import
+                    .releases
+                    .iter()
+                    .filter_map(|key| service_of(state, key, name));
+                Destination {
+                    hosts,
+                    ports: services.flat_map(Service::declared_ports).collect(),
+                    targets: self.targets(state, &[&sharing, &import.releases], name),
+                }
+            }
+        })
+    }
+
+    /// Returns the frontends of a service that this group connects to, from the first pool of
+    /// releases that has any. Of an agent, that is only the one on the same node, if it can be used.
+    fn targets(&self, state: &State, pools: &[&[LoadedKey]], name: &ServiceName) -> Vec<Target> {
+        let mut choices = TIERS.iter().flat_map(|is_target| {
+            pools.iter().map(move |pool| {
+                let all = pool.iter().flat_map(|key| wanted(state, key, name));
+                all.filter(|(f, _)| is_target(f)).collect::<Vec<_>>()
+            })
+        });
+        let mut targets = choices.find(|all| !all.is_empty()).unwrap_or_default();
+        if targets
+            .iter()
+            .any(|(f, it)| it.agent && f.node == self.node)
+        {
+            targets.retain(|(f, _)| f.node == self.node);
+        }
+        if targets.len() > MAX_TARGETS {
+            targets.sort_by_key(|(f, _)| rank(self.node, f));
+            targets.truncate(MAX_TARGETS);
+        }
+        let target = |(frontend, service): (&Frontend, &Service)| {
+            let address = |port| Some((port, frontend.address_of(service, port)?.to_owned()));
+            Target {
+                node: frontend.node,
+                frontend: frontend.id,
+                addresses: service.declared_ports().filter_map(address).collect(),
+            }
+        };
+        targets.into_iter().map(target).collect()
+    }
+}
+
+fn service_of<'a>(state: &'a State, key: &LoadedKey, name: &ServiceName) -> Option<&'a Service> {
+    state.loaded.get(key)?.manifest.services.get(name)
+}
+
+/// Returns the frontends of a service that should run.
+fn wanted<'a>(
+    state: &'a State,
+    key: &LoadedKey,
+    name: &ServiceName,
+) -> impl Iterator<Item = (&'a Frontend, &'a Service)> + use<'a> {
+    let service = service_of(state, key, name);
+    let group = state.group(key, name).into_iter();
+    let ids = group.flat_map(|group| group.ready().chain(group.not_healthy()));
+    ids.filter_map(move |id| state.frontends.get(&id).zip(service))
+}
+
+fn of_resource(resource: &Resource, hosts: Vec<String>) -> Destination {
+    let port = TransportPort::tcp(resource.definition.port);
+    // A resource keeps its port in a restart, and has none on a new node until it is ready there.
+    let address = resource.address.clone().filter(|_| resource.port.is_some());
+    let target = resource
+        .process
+        .as_ref()
+        .zip(address)
+        .map(|(process, address)| Target {
+            node: process.node,
+            frontend: process.id,
+            addresses: [(port, address)].into(),
+        });
+    Destination {
+        hosts,
+        ports: [port].into(),
+        targets: Vec::from_iter(target),
+    }
+}
+
+/// Returns the host names of a service or resource in its own release. They must not change,
+/// because a running keeper of version 0.2.0 identifies a link by the whole list.
+fn hosts(state: &State, environment: &EnvironmentKey, endpoint: &Endpoint) -> Vec<String> {
+    let short = Some(endpoint.label()).filter(|host| host != "localhost");
+    let qualified = allow::app_host(state, &environment.app, endpoint);
+    let qualified = qualified.filter(|_| matches!(endpoint, Endpoint::Service(_)));
+    short.into_iter().chain(qualified).collect()
+}
+
+/// A hash that gives each node its own stable order of frontends (rendezvous hashing).
+fn rank(node: NodeId, frontend: &Frontend) -> u64 {
+    const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
+    let mixed = (node.0.wrapping_mul(ODD) ^ frontend.id.0).wrapping_mul(ODD);
+    (mixed ^ mixed >> 32).wrapping_mul(ODD)
+}
+
+/// Returns the variables of a service: those of the release, those of its resources, and
+/// `<SERVICE>_URL` for each service in its `links`, unless the release sets that variable.
+#[must_use]
+pub fn variables(
+    state: &State,
+    build: &Build,
+    release: Dependencies<'_>,
+    service: &ServiceName,
+) -> ProcessVariables {
+    let (services, by_name) = (&release.manifest.services, build.has_own_network(service));
+    let mut all = ProcessVariables {
+        text: release.manifest.variables_of(service, release.variables),
+        ..ProcessVariables::default()
+    };
+    for (name, variable) in services
+        .get(service)
+        .into_iter()
+        .flat_map(Service::link_variables)
+    {
+        let Some((scheme, port)) = services.get(name).and_then(Service::link_port) else {
+            continue;
+        };
+        // Outside containers, a default in the manifest also counts as set, as in `check_links`.
+        if by_name && !release.variables.contains_key(variable.as_str()) {
+            all.set(variable, format!("{scheme}://{name}:{}", port.number));
+        } else if state.is_private() && !all.text.contains_key(&variable) {
+            let hosts = hosts(state, release.environment, &Endpoint::Service(name.clone()));
+            if let Some(destination) = hosts.into_iter().next() {
+                let parts = vec![format!("{scheme}://127.0.0.1:"), String::new()];
+                all.set_local(
+                    variable,
+                    LocalVariable {
+                        destination,
+                        port,
+                        parts,
+                    },
+                );
+            }
+        }
+    }
+    release.set_variables(state, service, by_name, &mut all);
+    all
+}
+
+/// Until the cluster is private, rejects the manifest key `links` for a service that uses the node's
+/// network, unless `<SERVICE>_URL` is set explicitly for each linked service. The ports of frontends
+/// change, so there is no address that such a process could keep.
+pub(crate) fn check_links(
+    state: &State,
+    build: &Build,
+    release_variables: &Variables,
+) -> Result<(), Rejection> {
+    for (name, service) in &build.manifest.services {
+        if state.is_private() || service.links.is_empty() || build.has_own_network(name) {
+            continue;
+        }
+        let variables = build.manifest.variables_of(name, release_variables);
+        let mut links = service.link_variables();
+        if let Some((target, variable)) = links.find(|(_, v)| !variables.contains_key(v)) {
+            let kind = match service.agent {
+                true => "an agent",
+                false => "a plain process",
+            };
+            let message = format!(
+                "service {name} links to {target}, but {kind} uses the node's network, where \
+                 services have no names"
+            );
+            return Err(Rejection::new(Code::Unsupported, message).hint(format!(
+                "change over to the private network (fleet cluster upgrade --finish), or set the \
+                 public URL of {target} (fleet env set {variable}=URL)"
+            )));
+        }
+    }
+    Ok(())
+}

@@ -24,7 +24,7 @@ use tonic::transport::server::Connected;
 use crate::{Credentials, Fingerprint, NodeName};
 
 /// A handshake needs only two round trips.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The limits per client address. Nodes on one machine share an address.
 #[derive(Clone, Copy)]
@@ -180,18 +180,23 @@ async fn handshake(
 }
 
 /// Counts the permits of each address.
-struct AddressLimiter {
+pub struct AddressLimiter {
     limit: usize,
     counts: Mutex<HashMap<IpAddr, usize>>,
 }
 
 /// Releases its permit when dropped.
-struct Permit {
+pub struct Permit {
     limiter: Arc<AddressLimiter>,
     key: IpAddr,
 }
 
 impl AddressLimiter {
+    #[must_use]
+    pub fn for_handshakes() -> Arc<Self> {
+        Self::new(LIMITS.handshakes)
+    }
+
     fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self {
             limit,
@@ -200,7 +205,7 @@ impl AddressLimiter {
     }
 
     /// Returns `None` if the address has reached the limit.
-    fn take(self: &Arc<Self>, address: IpAddr) -> Option<Permit> {
+    pub fn take(self: &Arc<Self>, address: IpAddr) -> Option<Permit> {
         let key = address_key(address);
         let mut counts = self.counts();
         let count = counts.entry(key).or_default();

@@ -37,23 +37,23 @@ fn config(protocol: &[u8]) -> Result<Arc<ClientConfig>, Error> {
 
 /// A TLS connection to an app.
 #[derive(Debug)]
-pub struct AppStream(TlsStream<TcpStream>);
+pub struct AppStream<S = TcpStream>(TlsStream<S>);
 
-impl AppStream {
+impl<S: AsyncRead + AsyncWrite + Unpin> AppStream<S> {
     /// Performs the handshake, and offers either HTTP/2 or HTTP/1.1. It resumes an earlier session
     /// with the same `address`. The caller must apply a timeout.
-    pub async fn connect(tcp: TcpStream, address: &str, http2: bool) -> io::Result<Self> {
+    pub async fn connect(stream: S, address: &str, http2: bool) -> io::Result<Self> {
         let config = if http2 { &HTTP2 } else { &HTTP1 };
         let config = Result::clone(config).map_err(io::Error::other)?;
         // The name is neither sent nor verified. It is only the key of the session cache.
         let digest = crate::hex(&crate::sha256(address.as_bytes())[..16]);
         let name = ServerName::try_from(format!("{digest}.invalid")).map_err(io::Error::other)?;
-        let handshake = TlsConnector::from(config).connect(name, tcp);
+        let handshake = TlsConnector::from(config).connect(name, stream);
         handshake.await.map(Self)
     }
 
     #[must_use]
-    pub fn tcp(&self) -> &TcpStream {
+    pub fn inner(&self) -> &S {
         self.0.get_ref().0
     }
 
@@ -64,7 +64,7 @@ impl AppStream {
     }
 }
 
-impl AsyncRead for AppStream {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for AppStream<S> {
     /// Treats a close without `close_notify` as the end of the stream, because many servers omit
     /// it. HTTP detects a truncated message by its length.
     fn poll_read(
@@ -79,7 +79,7 @@ impl AsyncRead for AppStream {
     }
 }
 
-impl AsyncWrite for AppStream {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for AppStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

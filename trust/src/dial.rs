@@ -26,7 +26,7 @@ pub enum ExpectedPeer {
 }
 
 impl ExpectedPeer {
-    fn host(self) -> io::Result<ServerName<'static>> {
+    pub(crate) fn host(self) -> io::Result<ServerName<'static>> {
         let host = match self {
             Self::Control => CONTROL_HOST.to_owned(),
             Self::Node(id) => node_host(id),

@@ -13,6 +13,7 @@ mod base32;
 mod credentials;
 mod dial;
 mod fingerprint;
+pub mod gateway;
 mod key;
 mod name;
 mod pem;
@@ -21,7 +22,7 @@ mod seal;
 mod token;
 mod web;
 
-pub use accept::{Caller, Incoming, Peer, TlsIo};
+pub use accept::{AddressLimiter, Caller, HANDSHAKE_TIMEOUT, Incoming, Peer, Permit, TlsIo};
 pub use app::AppStream;
 pub use authority::{Authority, AuthorityError, NODE_CERTIFICATE_LIFETIME, SignedCertificate};
 pub use credentials::{Credentials, CredentialsError};

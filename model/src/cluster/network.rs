@@ -23,7 +23,7 @@ impl Node {
     }
 }
 
-/// How far a cluster has changed over to the private network. It never goes back.
+/// How far a cluster has changed over to the private network. It never returns to `Open`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub enum Privacy {
     /// Nodes without a gateway may exist, so the ports of frontends accept the other nodes.

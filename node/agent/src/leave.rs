@@ -66,6 +66,8 @@ pub(super) async fn leave(
     // Stops sharing volumes over NFS.
     fleet_worker::remove_exports(&node.identity).await;
     stop_frontends(agent).await?;
+    agent.processes.stop_gateways().await?;
+    fleet_worker::remove_port_filter(&node.identity);
     fleet_worker::unmount_volumes(&agent.paths.volumes());
     delete_data(&agent.paths, node.identity.log_epoch)?;
     let volumes = agent.paths.volumes().join(&node.identity.cluster_id);
@@ -185,6 +187,8 @@ fn delete_data(paths: &Paths, log_epoch: u64) -> Result<(), MembershipError> {
     }
     let files = [
         paths.route_table(),
+        paths.node_table(),
+        paths.frontend_table(),
         paths.first_start(),
         paths.peers(),
         paths.identity(),

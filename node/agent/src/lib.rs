@@ -1,7 +1,7 @@
 //! The agent, which is the process that `fleetd` runs without a subcommand.
 //!
-//! It manages the node's identity, keeps the supervisor, the control process and the ingress
-//! running, and contains the worker, which runs the frontends. Until the node is a cluster member,
+//! It manages the node's identity, keeps the supervisor, the control process, the ingress and the
+//! gateway running, and contains the worker, which runs the frontends. Until the node is a cluster member,
 //! the agent waits for `init` or `join` on a local socket. The other processes keep running when
 //! the agent exits, crashes or is upgraded; [`stop`] stops the whole node.
 
@@ -9,6 +9,7 @@ mod bucket_restore;
 mod disk_usage;
 mod emergency_space;
 mod executable;
+mod gateway_port;
 mod init;
 mod join;
 mod last_error;
@@ -18,6 +19,7 @@ mod lock;
 mod membership;
 mod processes;
 mod progress;
+mod proxy;
 mod ready;
 mod reconnect;
 mod recover;

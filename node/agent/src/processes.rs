@@ -1,4 +1,4 @@
-//! Keeps the managed processes (the control process and the ingress) running with the current
+//! Keeps the managed processes (control, the ingress and the gateway) running with the current
 //! settings and binary.
 
 use std::collections::BTreeMap;
@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use fleet_model::{cluster::node::Role, status::ProblemKind};
+use fleet_network::gateway::LISTENER as GATEWAY_LISTENER;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Mutex;
 
-use super::{executable::is_outdated, upgrade::Upgrades};
+use super::{executable::is_outdated, gateway_port, proxy::Proxy, upgrade::Upgrades};
 use fleet_local::config::{Node, write_atomic};
 use fleet_local::status::Alarms;
 use fleet_supervisor::{
@@ -20,17 +21,10 @@ use fleet_supervisor::{
 /// The time for the control process to transfer Raft leadership and close its log.
 const CONTROL_GRACE: Duration = Duration::from_secs(10);
 
-/// The time for an ingress to finish its requests when the node stops or leaves: its 30 s drain
-/// time plus a margin.
-const INGRESS_GRACE: Duration = Duration::from_secs(35);
+/// The time for a new proxy to start serving. An ingress first receives a route table.
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The time for a replaced ingress to finish its requests: its own limit of one hour plus a margin.
-const INGRESS_RETIRE_GRACE: Duration = Duration::from_secs(62 * 60);
-
-/// The time for a new ingress to receive a route table and start serving.
-const INGRESS_READY_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The CPU weight of the ingress and the control process. It is ten times that of a frontend,
+/// The CPU weight of the managed processes. It is ten times that of a frontend,
 /// because all requests pass through the ingress, and a slow Raft leader loses its leadership.
 const CPU_WEIGHT: u32 = 10 * Limits::CPU_WEIGHT;
 
@@ -39,7 +33,6 @@ const HTTP: &str = "http";
 const HTTPS: &str = "https";
 
 const CONTROL_ID: &str = "control";
-const INGRESS_ID_PREFIX: &str = "ingress-";
 
 /// The delay after a failed request to the supervisor.
 const RETRY: Duration = Duration::from_secs(1);
@@ -106,7 +99,7 @@ impl ManagedProcesses {
         }
     }
 
-    /// Starts missing processes and replaces outdated ones: control first, then the ingress.
+    /// Starts missing processes and replaces outdated ones: the gateway, control, the ingress.
     pub(super) async fn ensure(&self, node: &Node) -> anyhow::Result<()> {
         let _lock = self.change_lock.lock().await;
         let settings = node.settings.to_toml();
@@ -116,6 +109,8 @@ impl ManagedProcesses {
             0o600,
         )
         .context("failed writing the settings for the managed processes")?;
+        // The other two are needed even more if this fails.
+        let gateway = self.ensure_gateway(node).await;
         if node.settings.roles.has(Role::Control) {
             self.ensure_control(node)
                 .await
@@ -123,12 +118,12 @@ impl ManagedProcesses {
         }
         if node.settings.roles.has(Role::Ingress) {
             self.listen(node).await?;
-            self.ensure_ingress(node)
+            self.ensure_proxy(Proxy::INGRESS, |number| self.ingress_spec(node, number))
                 .await
                 .context("failed starting the ingress")?;
             self.close_unused_https_port(node).await;
         }
-        Ok(())
+        gateway.context("failed starting the gateway")
     }
 
     /// Starts a new ingress on the same sockets and lets the old one finish its requests. Returns
@@ -137,10 +132,10 @@ impl ManagedProcesses {
         let _lock = self.change_lock.lock().await;
         self.listen(node).await?;
         let processes = self.supervisor.list().await?;
-        let next = self.ingress_spec(node, next_number(&processes))?;
-        let started = match serving_ingress(&processes) {
+        let next = self.ingress_spec(node, Proxy::INGRESS.next_number(&processes))?;
+        let started = match Proxy::INGRESS.serving(&processes) {
             Some(old) => self.supervisor.replace(&old.id, next).await,
-            None => self.start_ingress(next, &processes).await,
+            None => self.start_proxy(Proxy::INGRESS, next, &processes).await,
         };
         let started =
             started.context("the new ingress did not become ready; the old one keeps serving")?;
@@ -151,44 +146,49 @@ impl ManagedProcesses {
 
     /// Stops control and the ingress, when the node leaves its cluster.
     pub(super) async fn stop_all(&self) -> Result<(), fleet_supervisor::Error> {
+        let grace = |it: &ProcessInfo| control_grace(it).or(Proxy::INGRESS.grace_of(it));
+        self.stop(grace).await
+    }
+
+    /// Stops the gateways, after the frontends of a node that leaves.
+    pub(super) async fn stop_gateways(&self) -> Result<(), fleet_supervisor::Error> {
+        self.stop(|it| Proxy::GATEWAY.grace_of(it)).await?;
+        self.supervisor.close_listener(GATEWAY_LISTENER).await
+    }
+
+    /// Stops the control process without restarting it, so that the caller can open its Raft log.
+    pub(super) async fn stop_control(&self) -> Result<(), fleet_supervisor::Error> {
+        self.stop(control_grace).await
+    }
+
+    /// Stops and forgets the processes for which `grace` returns a time.
+    async fn stop(
+        &self,
+        grace: fn(&ProcessInfo) -> Option<Duration>,
+    ) -> Result<(), fleet_supervisor::Error> {
         let _lock = self.change_lock.lock().await;
         let processes = self.supervisor.list().await?;
         let stops = processes.iter().filter_map(|process| {
-            let grace = match process.id.as_str() {
-                CONTROL_ID => CONTROL_GRACE,
-                id if id.starts_with(INGRESS_ID_PREFIX) => INGRESS_GRACE,
-                _ => return None,
-            };
+            let grace = grace(process)?;
             Some(async move {
                 self.supervisor.stop(&process.id, grace).await?;
                 self.supervisor.forget(&process.id).await
             })
         });
-        // Stop them concurrently, because replaced ingresses may still have requests.
+        // Stop them concurrently, because replaced proxies may still have requests.
         futures::future::try_join_all(stops).await.map(drop)
     }
 
-    /// Stops the control process without restarting it, so that the caller can open its Raft log.
-    pub(super) async fn stop_control(&self) -> Result<(), fleet_supervisor::Error> {
-        let _lock = self.change_lock.lock().await;
-        let processes = self.supervisor.list().await?;
-        for process in processes
-            .iter()
-            .filter(|process| process.id.as_str() == CONTROL_ID)
-        {
-            self.supervisor.stop(&process.id, CONTROL_GRACE).await?;
-            self.supervisor.forget(&process.id).await?;
-        }
-        Ok(())
-    }
-
-    /// Returns control and the live ingresses.
+    /// Returns control and the live proxies.
     pub(super) async fn list(&self) -> Result<Vec<ProcessInfo>, fleet_supervisor::Error> {
         let processes = self.supervisor.list().await?;
         let is_listed = |process: &ProcessInfo| {
-            process.id.as_str() == CONTROL_ID || (is_ingress(process) && process.is_alive())
+            process.id.as_str() == CONTROL_ID || (Proxy::is_any(process) && process.is_alive())
         };
-        Ok(processes.into_iter().filter(is_listed).collect())
+        let mut listed: Vec<_> = processes.into_iter().filter(is_listed).collect();
+        // Scripts from before gateways may select the other processes by position.
+        listed.sort_by_key(|it| Proxy::GATEWAY.number(it));
+        Ok(listed)
     }
 
     async fn ensure_control(&self, node: &Node) -> anyhow::Result<()> {
@@ -202,36 +202,54 @@ impl ManagedProcesses {
         Ok(())
     }
 
-    async fn ensure_ingress(&self, node: &Node) -> anyhow::Result<()> {
+    async fn ensure_gateway(&self, node: &Node) -> anyhow::Result<()> {
+        let address = gateway_port::listen(&self.supervisor, &node.settings).await?;
+        let spec = |number| {
+            let mut spec = self.proxy_spec(node, Proxy::GATEWAY, number)?;
+            spec.listeners = vec![GATEWAY_LISTENER.to_owned()];
+            // This only makes the spec change with the address.
+            spec.env
+                .insert("FLEETD_ADDRESS".to_owned(), address.to_string());
+            Ok(spec)
+        };
+        self.ensure_proxy(Proxy::GATEWAY, spec).await
+    }
+
+    /// `spec` returns the process with a number.
+    async fn ensure_proxy(
+        &self,
+        proxy: Proxy,
+        spec: impl Fn(u64) -> anyhow::Result<ProcessSpec>,
+    ) -> anyhow::Result<()> {
         let processes = self.supervisor.list().await?;
-        let Some(old) = serving_ingress(&processes) else {
-            let next = self.ingress_spec(node, next_number(&processes))?;
-            self.start_ingress(next, &processes).await?;
+        let next = spec(proxy.next_number(&processes))?;
+        let Some(old) = proxy.serving(&processes) else {
+            self.start_proxy(proxy, next, &processes).await?;
             self.forget_exited().await;
             return Ok(());
         };
-        let current_spec = self.ingress_spec(node, number(old).unwrap_or_default())?;
+        let current_spec = spec(proxy.number(old).unwrap_or_default())?;
         if !self.start_and_check_current(current_spec).await? {
+            let name = proxy.name;
             tracing::info!(
-                "replacing the ingress because its binary, libraries or settings changed"
+                "replacing the {name} because its binary, libraries or settings changed"
             );
-            let next = self.ingress_spec(node, next_number(&processes))?;
             self.supervisor.replace(&old.id, next).await?;
         }
         Ok(())
     }
 
-    /// Starts an ingress while none is serving. One that has just crashed is stopped, because the
+    /// Starts a proxy while none is serving. One that has just crashed is stopped, because the
     /// supervisor would restart it beside the new one.
-    async fn start_ingress(
+    async fn start_proxy(
         &self,
+        proxy: Proxy,
         spec: ProcessSpec,
         processes: &[ProcessInfo],
     ) -> Result<ProcessInfo, fleet_supervisor::Error> {
-        let crashed = processes
-            .iter()
-            .filter(|it| is_ingress(it) && it.phase == Phase::Clearing);
-        let stops = crashed.map(|it| self.supervisor.stop(&it.id, INGRESS_GRACE));
+        let crashed = processes.iter().filter(|it| it.phase == Phase::Clearing);
+        let stops =
+            crashed.filter_map(|it| Some(self.supervisor.stop(&it.id, proxy.grace_of(it)?)));
         let stops = futures::future::try_join_all(stops);
         Ok(tokio::try_join!(stops, self.supervisor.start(spec))?.1)
     }
@@ -271,30 +289,31 @@ impl ManagedProcesses {
         }
     }
 
-    /// Deletes the records of exited ingresses. A failure is retried on the next call.
+    /// Deletes the records of exited proxies. A failure is retried on the next call.
     async fn forget_exited(&self) {
         let processes = self.supervisor.list().await.unwrap_or_default();
         for exited in processes
             .iter()
-            .filter(|process| is_ingress(process) && !process.is_alive())
+            .filter(|process| Proxy::is_any(process) && !process.is_alive())
         {
             let _ = self.supervisor.forget(&exited.id).await;
         }
     }
 
     fn ingress_spec(&self, node: &Node, number: u64) -> anyhow::Result<ProcessSpec> {
-        let mut spec = self.spec(
-            node,
-            &format!("{INGRESS_ID_PREFIX}{number}"),
-            "ingress",
-            INGRESS_GRACE,
-        )?;
+        let mut spec = self.proxy_spec(node, Proxy::INGRESS, number)?;
         spec.listeners = vec![HTTP.to_owned()];
         let https = node.settings.https_listen.map(|_| HTTPS.to_owned());
         spec.listeners.extend(https);
+        Ok(spec)
+    }
+
+    fn proxy_spec(&self, node: &Node, proxy: Proxy, number: u64) -> anyhow::Result<ProcessSpec> {
+        let id = format!("{}-{number}", proxy.name);
+        let mut spec = self.spec(node, &id, proxy.name, proxy.grace)?;
         spec.notify = true;
-        spec.ready_within = INGRESS_READY_TIMEOUT;
-        spec.retire_grace = Some(INGRESS_RETIRE_GRACE);
+        spec.ready_within = READY_TIMEOUT;
+        spec.retire_grace = Some(proxy.retire_grace);
         Ok(spec)
     }
 
@@ -352,8 +371,9 @@ fn environment(settings: &str) -> BTreeMap<String, String> {
 pub(super) async fn drain_ingresses(supervisor: &fleet_supervisor::Client) {
     let drain = async {
         let processes = supervisor.list().await?;
-        let ingresses = processes.iter().filter(|process| is_ingress(process));
-        let stops = ingresses.map(|ingress| supervisor.stop(&ingress.id, INGRESS_GRACE));
+        let stops = processes
+            .iter()
+            .filter_map(|it| Some(supervisor.stop(&it.id, Proxy::INGRESS.grace_of(it)?)));
         futures::future::try_join_all(stops).await?;
         // Otherwise new clients would wait until the frontends have stopped.
         supervisor.close_listener(HTTP).await?;
@@ -364,44 +384,13 @@ pub(super) async fn drain_ingresses(supervisor: &fleet_supervisor::Client) {
     }
 }
 
-pub(super) fn is_ingress(process: &ProcessInfo) -> bool {
-    process.id.as_str().starts_with(INGRESS_ID_PREFIX)
-}
-
-/// Returns N for the process `ingress-N`. Each new ingress gets a higher number.
-fn number(process: &ProcessInfo) -> Option<u64> {
-    process
-        .id
-        .as_str()
-        .strip_prefix(INGRESS_ID_PREFIX)?
-        .parse()
-        .ok()
-}
-
-/// Returns the newest ingress that is alive and not stopping.
-fn serving_ingress(processes: &[ProcessInfo]) -> Option<&ProcessInfo> {
-    let active = |process: &&ProcessInfo| {
-        process.is_alive() && !matches!(process.phase, Phase::Stopping | Phase::Clearing)
-    };
-    processes
-        .iter()
-        .filter(|process| is_ingress(process))
-        .filter(active)
-        .max_by_key(|process| number(process))
-}
-
-fn next_number(processes: &[ProcessInfo]) -> u64 {
-    processes
-        .iter()
-        .filter_map(number)
-        .max()
-        .unwrap_or_default()
-        + 1
+fn control_grace(process: &ProcessInfo) -> Option<Duration> {
+    (process.id.as_str() == CONTROL_ID).then_some(CONTROL_GRACE)
 }
 
 fn log_event(event: &ProcessEvent) {
     let id = event.process.id.as_str();
-    if id != CONTROL_ID && !id.starts_with(INGRESS_ID_PREFIX) {
+    if id != CONTROL_ID && !Proxy::is_any(&event.process) {
         return;
     }
     let (process, pid) = (id, event.process.pid);

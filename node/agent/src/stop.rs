@@ -69,6 +69,9 @@ pub async fn stop(paths: &Paths) -> anyhow::Result<()> {
     // The supervisor responds before it exits, but it must be gone when this command returns.
     wait_for_supervisor_exit(paths).await?;
     fleet_container::network::cleanup();
+    if let Ok(Some(identity)) = Identity::read(paths) {
+        fleet_worker::remove_port_filter(&identity);
+    }
     fleet_worker::unmount_volumes(&paths.volumes());
     tracing::info!("all processes of this node have stopped");
     Ok(())

@@ -19,6 +19,7 @@ use std::{
     time::Duration,
 };
 
+use fleet_network::unix_socket::{self, short_path};
 use rustix::{
     fs::{MemfdFlags, memfd_create},
     process::Pid,
@@ -28,12 +29,7 @@ use tokio::{
     net::UnixListener,
 };
 
-use crate::{
-    Error,
-    error::Context as _,
-    keeper,
-    unix_socket::{receive_descriptor, send_descriptor, short_path},
-};
+use crate::{Error, error::Context as _, keeper};
 
 /// `fleetd keep-exec DIRECTORY PROGRAM [ARGUMENT]...` ends with the status of the command.
 pub const SUBCOMMAND: &str = "keep-exec";
@@ -120,7 +116,7 @@ async fn run(
 async fn call(directory: &Path, argv: &[String], output: BorrowedFd<'_>) -> io::Result<Reply> {
     let directory = File::open(directory)?;
     let mut stream = tokio::net::UnixStream::connect(short_path(&directory).join(SOCKET)).await?;
-    send_descriptor(&stream, VERSION, output)?;
+    unix_socket::send(&stream, &[VERSION], Some(output))?;
     let line = serde_json::to_string(argv)? + "\n";
     stream.write_all(line.as_bytes()).await?;
     let mut reply = Vec::new();
@@ -167,7 +163,9 @@ pub(crate) fn listen(directory: &Path) -> io::Result<UnixListener> {
 pub(crate) fn receive(client: &UnixStream) -> io::Result<(Vec<String>, OwnedFd)> {
     client.set_nonblocking(false)?;
     client.set_read_timeout(Some(REQUEST_TIMEOUT))?;
-    let (VERSION, Some(output)) = receive_descriptor(client)? else {
+    let mut version = [0];
+    let ((_, Some(output)), [VERSION]) = (unix_socket::receive(client, &mut version)?, version)
+    else {
         return Err(io::ErrorKind::Unsupported.into());
     };
     let mut line = String::new();

@@ -42,7 +42,7 @@ use crate::{
     Error, Spec,
     error::Context as _,
     log, network,
-    proxy::{LinkFile, Proxy},
+    proxy::{Links, Proxy},
     sys,
 };
 
@@ -150,18 +150,22 @@ impl<'a> Container<'a> {
                 "warning: the container has no outbound network: {error}"
             ));
         });
-        let link_file = container_network.links.as_deref().map(LinkFile::open);
-        let link_file = link_file.transpose().context("read the links")?;
-        let links = link_file.as_ref().map_or(&[][..], LinkFile::links);
-        let hosts = network::hosts(&self.spec.hostname, address.ok(), links);
+        let links = container_network.links.clone().map(Links::open);
+        let linked = links.as_ref().map(Links::hosts).unwrap_or_default();
+        let own = [
+            std::slice::from_ref(&self.spec.hostname),
+            &self.spec.aliases,
+        ]
+        .concat();
+        let hosts = network::hosts(&own.join(" "), address.ok(), &linked);
         self.bundle.write_etc("hosts", &hosts)?;
 
         let mut proxies = Vec::new();
         if let Some(ports) = &container_network.ports {
             proxies.push(Proxy::for_ports(pid, ports).context("forward the ports of the node")?);
         }
-        if let Some(file) = link_file {
-            let proxy = Proxy::for_links(pid, file);
+        if let Some(links) = links {
+            let proxy = Proxy::for_links(pid, links, self.bundle.path("hosts"));
             proxies.push(proxy.context("link the container to its resources and services")?);
         }
         Ok(proxies)

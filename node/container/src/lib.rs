@@ -12,7 +12,6 @@ mod probe;
 pub mod proxy;
 mod signal;
 mod spec;
-mod unix_socket;
 
 use std::{
     env,

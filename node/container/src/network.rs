@@ -8,9 +8,11 @@ mod firewall;
 mod forwarding;
 mod iptables;
 pub(crate) mod links;
+pub mod listeners;
 pub(crate) mod namespace;
 pub(crate) mod netlink;
 mod nftables;
+pub mod port_filter;
 mod program;
 mod range;
 pub(crate) mod routes;
@@ -33,6 +35,8 @@ const INTERFACE_PREFIX: &str = "vfleet";
 pub struct Settings {
     /// IPv4 network for containers, in CIDR notation. `None` selects one that no route overlaps.
     pub range: Option<String>,
+    #[serde(default)]
+    pub allow_link_local: bool,
 }
 
 #[derive(Debug, thiserror::Error)]

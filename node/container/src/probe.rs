@@ -53,7 +53,7 @@ fn create_container(fleetd: &Path, directory: &Path) -> Result<(), Error> {
         argv: vec!["/program".into()],
         hostname: "probe".into(),
         network: Some(Network {
-            settings: network::Settings { range: None },
+            settings: network::Settings::default(),
             ports: None,
             links: None,
         }),

@@ -8,30 +8,30 @@
 mod handoff;
 mod link;
 mod link_file;
-mod listeners;
 mod node_port;
 mod readiness;
 mod relay;
 mod server;
-mod sockets;
-mod udp;
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::path::PathBuf;
 use std::thread::{self, JoinHandle};
 
 use fleet_model::port::Protocol;
+use fleet_network::{handoff::node_port_socket, sockets, udp};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use self::handoff::Handoff;
-pub use self::link_file::LinkFile;
+use self::link::LinkProxy;
+pub use self::link::Links;
+pub use self::link_file::{GatewayLinks, LinkFile};
 use self::node_port::NodePort;
 use self::readiness::Readiness;
 use self::server::Server;
-use crate::network::{links, namespace};
+use crate::network::namespace;
 use crate::spec::{Port, Ports};
 
 const ENTER_NAMESPACE: &str = "enter the container's network namespace";
@@ -50,22 +50,31 @@ struct Builder {
 }
 
 impl Proxy {
-    /// Forwards ports of the node into the network namespace of `pid`. For each TCP port, it also
-    /// listens on the unix socket `<socket_dir>/<node_port>`, where the node's ingress gets sockets
-    /// that are connected directly to the program.
+    /// Forwards ports of the node into the network namespace of `pid`. It also serves
+    /// [`fleet_network::handoff`].
     pub fn for_ports(pid: u32, ports: &Ports) -> io::Result<Self> {
         let mut builder = Builder::new()?;
         for port in &ports.all {
             builder.add_port(pid, ports, port)?;
         }
+        if let Some(path) = &ports.any_port_socket {
+            let _runtime = builder.runtime.enter();
+            let handoff = Handoff::bind(path.clone())
+                .map_err(context(format!("listen on {}", path.display())))?;
+            builder
+                .tasks
+                .spawn(handoff.serve_any_port(builder.stop.subscribe()));
+        }
         namespace::run_in(pid, || builder.start("port-proxy")).map_err(context(ENTER_NAMESPACE))?
     }
 
-    /// Serves the links in `file` in the network namespace of `pid`.
-    pub fn for_links(pid: u32, file: LinkFile) -> io::Result<Self> {
-        links::redirect(pid, file.links()).map_err(io::Error::other)?;
+    /// Serves `links` in the network namespace of `pid`, and adds later ones to `hosts_file`.
+    pub fn for_links(pid: u32, links: Links, hosts_file: PathBuf) -> io::Result<Self> {
         let mut builder = Builder::new()?;
-        namespace::run_in(pid, || builder.add_links(file)).map_err(context(ENTER_NAMESPACE))??;
+        let runtime = builder.runtime.enter();
+        let proxy = LinkProxy::new(pid, links, hosts_file, builder.stop.subscribe())?;
+        builder.tasks.spawn(proxy.run());
+        drop(runtime);
         builder.start("link-proxy")
     }
 
@@ -105,49 +114,28 @@ impl Builder {
         match protocol {
             Protocol::Tcp => {
                 let socket = NodePort::bind(host, node_port).map_err(cannot_bind)?;
-                let handoff = Handoff::bind(&ports.socket_dir, node_port)
+                let handoff = Handoff::bind(node_port_socket(&ports.socket_dir, node_port))
                     .map_err(context(format!("listen in {}", ports.socket_dir.display())))?;
                 self.tasks
                     .spawn(Server::new(socket, handoff, readiness).run(stop));
             }
             Protocol::Udp => {
-                let socket = sockets::bind_on_node(host, node_port, sockets::bind_udp)
+                let socket = sockets::bind_udp((sockets::listen_address(host), node_port).into())
                     .map_err(cannot_bind)?;
                 let mut targets = udp::Targets::default();
                 let current_targets = move || {
                     if readiness.is_due() && readiness.check().is_ok() {
-                        targets = readiness.target().iter().map(|t| t.to_string()).collect();
+                        targets = readiness
+                            .target()
+                            .iter()
+                            .filter_map(|it| it.to_string().parse().ok())
+                            .collect();
                     }
                     targets.clone()
                 };
-                self.tasks.spawn(udp::relay(socket, current_targets, stop));
+                self.tasks
+                    .spawn(udp::relay(socket, None, current_targets, stop));
             }
-        }
-        Ok(())
-    }
-
-    fn add_links(&mut self, file: LinkFile) -> io::Result<()> {
-        let _runtime = self.runtime.enter();
-        let protocols: Vec<_> = file.links().iter().map(|l| l.port.protocol).collect();
-        let file = Arc::new(Mutex::new(file));
-        for (index, protocol) in protocols.into_iter().enumerate() {
-            let (file, address, stop) =
-                (file.clone(), links::listener(index), self.stop.subscribe());
-            let targets = move || {
-                let mut file = file.lock().unwrap_or_else(PoisonError::into_inner);
-                file.targets(index)
-            };
-            match protocol {
-                Protocol::Tcp => {
-                    // The kernel lowers the backlog to `somaxconn`.
-                    let listener = sockets::bind_tcp(address)?.listen(u16::MAX.into())?;
-                    self.tasks.spawn(link::relay(listener, targets, stop))
-                }
-                Protocol::Udp => {
-                    let socket = sockets::bind_udp(address)?;
-                    self.tasks.spawn(udp::relay(socket, targets, stop))
-                }
-            };
         }
         Ok(())
     }

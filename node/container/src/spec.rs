@@ -50,6 +50,9 @@ pub struct Spec {
     /// Whether PID 1 is an init program, which reaps orphaned processes.
     pub init: bool,
     pub hostname: String,
+    /// Further names of the container in its `/etc/hosts`.
+    #[serde(default)]
+    pub aliases: Vec<String>,
     #[serde(with = "SecurityContextFields")]
     pub security: SecurityContext,
     /// `None` shares the node's network.
@@ -119,11 +122,13 @@ pub struct Network {
 /// The arguments of the [port proxy](crate::proxy).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Ports {
-    /// The advertised host of the node. The proxy listens on it if it is a local address.
+    /// Loopback, or the advertised host of the node. The proxy listens on it if it is a local address.
     pub node_host: String,
-    /// The directory of the Unix sockets through which the node's ingress gets direct connections
-    /// to the container.
+    /// The directory of the sockets of [`fleet_network::handoff`].
     pub socket_dir: PathBuf,
+    /// The socket for ports that are not in `all`.
+    #[serde(default)]
+    pub any_port_socket: Option<PathBuf>,
     pub all: Vec<Port>,
 }
 

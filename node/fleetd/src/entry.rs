@@ -42,6 +42,12 @@ pub(crate) fn ingress(settings: Settings) -> anyhow::Result<()> {
     ))
 }
 
+pub(crate) fn gateway(settings: Settings) -> anyhow::Result<()> {
+    avoid_oom_killer();
+    let (node, duplicate) = (Node::load(settings)?, fleet_supervisor::duplicate_inherited);
+    with_runtime(fleet_network::gateway::run(node, duplicate))
+}
+
 /// Makes the OOM killer prefer apps, unless this process has about half of the memory. Only root
 /// may lower the score.
 fn avoid_oom_killer() {

@@ -1,5 +1,5 @@
-//! `fleetd`: the one binary that runs the four processes of a node, and their helpers. The agent
-//! starts and manages the other three.
+//! `fleetd`: the one binary that runs the five processes of a node, and their helpers. The agent
+//! starts and manages the other four.
 
 mod entry;
 
@@ -75,6 +75,7 @@ fn dispatch(run: Cli) -> anyhow::Result<()> {
         Some(Process::Hold) => Ok(fleet_supervisor::run(&settings.data_dir)?),
         Some(Process::Control) => entry::control(settings),
         Some(Process::Ingress) => entry::ingress(settings),
+        Some(Process::Gateway) => entry::gateway(settings),
         Some(Process::Stop { all }) => entry::stop(&settings, all),
         Some(Process::Upgrade) => entry::upgrade(),
         Some(Process::Check) => entry::check(settings),

@@ -62,12 +62,11 @@ mod server;
 mod shards;
 mod stream;
 
+pub use fleet_local::signals::Command;
 pub use limit::connection_limits::PerIpLimits;
 pub use limit::{BufferLimits, Timeouts};
-pub use process::inherited::{DuplicateFd, Listeners};
-pub use process::signals::Command;
+pub use net::listener::Listeners;
 pub use process::{DrainOutcome, Options, run, serve};
-pub use proxy::upstream::handoff::Handoff;
 pub use stream::listeners::BalancerOptions;
 
 #[cfg(test)]

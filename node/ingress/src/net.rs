@@ -1,8 +1,6 @@
 //! Sockets and timers.
 
-pub(crate) mod address;
 pub(crate) mod client_stream;
-pub(crate) mod descriptor;
 pub(crate) mod idle;
 pub(crate) mod lazy_timer;
 pub(crate) mod listener;

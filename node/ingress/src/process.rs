@@ -1,8 +1,5 @@
 //! Starts the ingress from its stored route table, runs it, and drains it.
 
-pub(crate) mod inherited;
-pub(crate) mod signals;
-
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::num::NonZeroU16;
@@ -11,14 +8,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use fleet_local::inherited::{DuplicateFd, Inherited};
+use fleet_local::signals::{self, Command, wait_for_command};
+use fleet_network::Dialer;
 use fleet_proto::internal::DurableTable;
 use fleet_trust::WebAcceptor;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
-use self::inherited::{DuplicateFd, Inherited, Listeners};
-use self::signals::{Command, wait_for_command};
 use crate::body::buffering::Buffers;
 use crate::clock::now_ms;
 use crate::config::{AccessLogMode, Network, Node};
@@ -31,12 +29,12 @@ use crate::lifecycle::{Lifecycle, Phase, idle_grace_period, reached};
 use crate::limit::connection_limits::PerIpLimits;
 use crate::limit::quota::Quota;
 use crate::limit::{self, BufferLimits, Timeouts};
-use crate::net::listener::prepare;
+use crate::net::listener::{Listeners, prepare};
 use crate::observe::{self, AccessLog, Observer};
 use crate::proxy::Proxy;
 use crate::proxy::health::Health;
 use crate::proxy::upstream::ConnectionPool;
-use crate::proxy::upstream::handoff::Handoff;
+use crate::proxy::upstream::tcp_connect::KEEPALIVE;
 use crate::proxy::webhook::WebhookRelay;
 use crate::route::router::Router;
 use crate::route::upstream::Connections as _;
@@ -71,8 +69,7 @@ pub struct Options {
     pub node: Option<Node>,
     /// The path of the stored route table.
     pub table_path: PathBuf,
-    /// Connects directly to the containers on this node.
-    pub handoff: Handoff,
+    pub dialer: Arc<Dialer>,
     /// The options for public TCP and UDP ports.
     pub balancers: BalancerOptions,
     /// Connections from these networks must begin with a PROXY header.
@@ -114,7 +111,8 @@ pub fn run(node: Node, duplicate: DuplicateFd) -> BoxFuture<'static, anyhow::Res
 async fn run_ingress(node: &Node, duplicate: DuplicateFd) -> anyhow::Result<()> {
     let mut inherited = Inherited::take(duplicate).context("failed to take over the sockets")?;
     descriptors::raise_limit();
-    let mut listeners = std::mem::take(&mut inherited.listeners);
+    let [http, https] = ["http", "https"].map(|name| inherited.listeners(name));
+    let mut listeners = Listeners { http, https };
     if listeners.http.is_empty() && listeners.https.is_empty() {
         let bind = |address| {
             TcpListener::bind(address).with_context(|| format!("failed listening on {address}"))
@@ -124,7 +122,7 @@ async fn run_ingress(node: &Node, duplicate: DuplicateFd) -> anyhow::Result<()> 
             listeners.https.push(bind(address)?);
         }
     }
-    let paths = node.paths();
+    let (paths, host) = (node.paths(), node.settings.advertise.host());
     let control_addresses = node.control_addresses();
     let options = Options {
         cluster_id: node.identity.cluster_id.clone(),
@@ -133,10 +131,7 @@ async fn run_ingress(node: &Node, duplicate: DuplicateFd) -> anyhow::Result<()> 
         control: control_addresses.iter().map(ToString::to_string).collect(),
         node: Some(node.clone()),
         table_path: paths.route_table(),
-        handoff: Handoff::new(
-            node.settings.advertise.host(),
-            paths.run_dir().join("ports"),
-        ),
+        dialer: Dialer::new(node.trust.clone(), node.paths(), host, KEEPALIVE),
         balancers: BalancerOptions::from(&node.settings),
         proxy_protocol_sources: node.settings.proxy_protocol_from.clone(),
         trusted_proxies: node.settings.trusted_proxies.clone(),
@@ -255,7 +250,7 @@ impl Ingress {
             timeouts: options.timeouts,
             http2_window_quota: Quota::new(limit::MAX_WINDOW_GROWTH),
             buffers: Buffers::new(options.table_path.with_file_name(""), options.buffers),
-            handoff: options.handoff.clone(),
+            dialer: options.dialer.clone(),
             webhooks: WebhookRelay::new(options.node.clone()),
             per_ip: Arc::default(),
             started: Instant::now(),

@@ -12,11 +12,11 @@ pub(crate) mod webhook;
 use std::sync::Arc;
 use std::time::Instant;
 
+use fleet_network::Dialer;
 use tokio_util::task::TaskTracker;
 
 use self::health::Health;
 use self::upstream::ConnectionPool;
-use self::upstream::handoff::Handoff;
 use self::webhook::WebhookRelay;
 use crate::body::buffering::Buffers;
 use crate::lifecycle::Lifecycle;
@@ -40,9 +40,7 @@ pub(crate) struct Proxy {
     /// The quota for growing HTTP/2 receive windows.
     pub(crate) http2_window_quota: Quota,
     pub(crate) buffers: Buffers,
-    /// Gets sockets that are already connected inside this node's containers from their port
-    /// proxies, so that requests bypass those.
-    pub(crate) handoff: Handoff,
+    pub(crate) dialer: Arc<Dialer>,
     /// Passes the webhooks of Git servers to a control node.
     pub(crate) webhooks: WebhookRelay,
     pub(crate) per_ip: Arc<PerIpTable>,

@@ -7,7 +7,6 @@
 mod datagram_socket;
 mod forwarder;
 pub(crate) mod listeners;
-mod relay;
 mod takeover;
 mod tcp;
 mod udp;

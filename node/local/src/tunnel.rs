@@ -1,4 +1,4 @@
-//! A byte stream over the messages of `fleet.internal.Tunnels`. Workers have no listening port, so
+//! A byte stream over the messages of `fleet.internal.Tunnels`. Workers may be unreachable, so
 //! each opens a tunnel through which a control node makes HTTP/2 calls to the worker.
 
 use std::io;

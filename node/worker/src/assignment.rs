@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use fleet_images::ImageConfig;
 use fleet_model::{
-    process::assignment::{Assignment, CheckKind, HealthCheck, Link, RepeatedCheck},
+    process::assignment::{Assignment, CheckKind, HealthCheck, RepeatedCheck},
     rules::images::source_path,
 };
 
@@ -59,8 +59,15 @@ pub(crate) fn validate(mut assignment: Assignment) -> Result<Assignment, Validat
     }
     assignment.directory = source_path(&assignment.directory)
         .ok_or(ValidationError::Directory(assignment.directory))?;
-    if let Some(link) = assignment.links.iter().find(|link| !has_valid_hosts(link)) {
-        return Err(ValidationError::LinkHosts(link.hosts.clone()));
+    let links = assignment.links.iter().map(|link| &link.hosts);
+    let destinations = assignment.destinations.iter().map(|it| &it.hosts);
+    let aliases = Some(&assignment.aliases).filter(|names| !names.is_empty());
+    if let Some(hosts) = links
+        .chain(destinations)
+        .chain(aliases)
+        .find(|it| !are_valid_hosts(it))
+    {
+        return Err(ValidationError::LinkHosts(hosts.clone()));
     }
     let has_port = assignment.wants_port || assignment.health.port.is_some();
     if let Some(mount) = assignment.mounts.iter().find(|it| !is_mount_path(&it.path)) {
@@ -80,10 +87,10 @@ pub(crate) fn validate(mut assignment: Assignment) -> Result<Assignment, Validat
 }
 
 /// Whether the host names of a link can be written to `/etc/hosts`.
-fn has_valid_hosts(link: &Link) -> bool {
+fn are_valid_hosts(hosts: &[String]) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
     let is_valid = |host: &String| !host.is_empty() && host.bytes().all(is_allowed);
-    !link.hosts.is_empty() && link.hosts.iter().all(is_valid)
+    !hosts.is_empty() && hosts.iter().all(is_valid)
 }
 
 pub(crate) fn check_variables(variables: &BTreeMap<String, String>) -> Result<(), ValidationError> {

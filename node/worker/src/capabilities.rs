@@ -8,6 +8,7 @@ use std::{
 
 use fleet_model::{
     build::image::{BUILDER_CAPABILITY, CONTAINERS_CAPABILITY},
+    cluster::network::{GATEWAY_CAPABILITY, PORT_FILTER_CAPABILITY},
     cluster::node::GPU_CAPABILITY,
     data::resource::engine::Engine,
     data::volume::{
@@ -36,12 +37,14 @@ pub(super) async fn watch(
     settings: ContainerSettings,
     scratch: PathBuf,
     volumes: PathBuf,
+    is_loopback_only: bool,
 ) -> watch::Receiver<Vec<wire::Capability>> {
     let mut prober = Prober {
         static_capabilities: static_capabilities(supervisor, &settings),
         settings,
         scratch,
         volumes,
+        is_loopback_only,
         containers: CachedCheck::default(),
         builder: CachedCheck::default(),
         packages: Vec::from_iter(
@@ -97,6 +100,7 @@ struct Prober {
     scratch: PathBuf,
     /// The directory that contains the volumes.
     volumes: PathBuf,
+    is_loopback_only: bool,
     containers: CachedCheck,
     builder: CachedCheck,
     packages: Vec<(Engine, CachedCheck)>,
@@ -119,7 +123,14 @@ impl Prober {
             }
         }
         let ports = "extra TCP and UDP ports, and links to resources and services";
+        let port_filter = match self.is_loopback_only {
+            true => Ok("not used, because the node listens only on loopback"),
+            false => fleet_container::network::port_filter::status()
+                .map(|()| "the ports of frontends are closed to other machines"),
+        };
         results.extend([
+            (GATEWAY_CAPABILITY, Ok("mutual TLS between nodes".into())),
+            (PORT_FILTER_CAPABILITY, port_filter.map(Into::into)),
             (NFS_SERVER_CAPABILITY, nfs::server::detect(&self.volumes)),
             (NFS_CLIENT_CAPABILITY, nfs::client::detect()),
             (SIZES_CAPABILITY, volume_store::detect_sizes()),

@@ -11,12 +11,12 @@ use fleet_local::clock::BootTime;
 use fleet_model::{
     ids::FrontendId,
     port::TransportPort,
-    process::assignment::{Assignment, HealthCheck, Link},
+    process::assignment::{Assignment, HealthCheck},
 };
 use fleet_supervisor::ProcessExit;
 use tokio::{sync::mpsc, time::Instant};
 
-use super::{artefacts::FetchError, launch::Launch, runtime::InventoryState};
+use super::{artefacts::FetchError, launch::Launch, network::Attachments, runtime::InventoryState};
 
 /// Performs actions on frontends. All methods are idempotent, and errors are messages for the user.
 pub(crate) trait Executor: Send + Sync + 'static {
@@ -71,9 +71,8 @@ pub(crate) trait Executor: Send + Sync + 'static {
 
     fn port_state(&self, port: TransportPort) -> PortState;
 
-    /// Passes the links of a frontend to its containers, including those that start later. It is
-    /// synchronous, so that older targets cannot overwrite newer ones.
-    fn set_links(&self, id: FrontendId, links: &[Link]) -> Result<(), String>;
+    /// Describes the network of all frontends. A later start waits until this has taken effect.
+    fn set_attachments(&self, attachments: Attachments);
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,11 +13,12 @@ use fleet_model::{
     port::TransportPort,
     process::assignment::{Assignment, FrontendStatus},
 };
+use fleet_network::files::LoopbackPort;
 use fleet_wire::{Wire, with};
 
 use fleet_local::config::write_atomic;
 
-use super::order::Fence;
+use super::{attachment::Binding, order::Fence};
 
 const MAGIC: &[u8; 8] = b"FLTLEDG1";
 const HEADER: usize = MAGIC.len() + 8;
@@ -58,6 +59,10 @@ pub(crate) struct LedgerFrontend {
     /// The port on the node for each other port of the frontend.
     #[wire(2200)]
     pub(crate) extra_ports: BTreeMap<TransportPort, u16>,
+    #[wire(3300)]
+    pub(crate) loopback_ports: Vec<LoopbackPort>,
+    #[wire(3301)]
+    pub(crate) binding: Binding,
     /// The start of the main process was requested, or was about to be.
     #[wire(5)]
     pub(crate) start_requested: bool,

@@ -14,6 +14,7 @@
 
 mod artefacts;
 mod assignment;
+mod attachment;
 mod build_runtime;
 mod builds;
 mod capabilities;
@@ -25,6 +26,7 @@ mod launch;
 mod ledger;
 mod log_forwarding;
 mod logs;
+mod network;
 mod nfs;
 mod order;
 mod packages;
@@ -63,6 +65,7 @@ pub use self::{
     build_runtime::BUILD_IMAGE,
     error::{RuntimeError, VolumeError},
     launch::{Launch, Step},
+    network::remove_port_filter,
     nfs::server::remove_exports,
     runtime::{ContainerSettings, InventoryState, Runtime, UIDS},
     volume_store::unmount_volumes,
@@ -107,6 +110,7 @@ pub async fn probe(
         containers.clone(),
         node.paths().worker().join("probe"),
         node.paths().volumes().join(&node.identity.cluster_id),
+        network::listens_only_on_loopback(&node.settings),
     )
     .await;
     Ok(Probed {
@@ -141,6 +145,7 @@ fn container_settings(settings: &config::Settings, fleetd: PathBuf) -> Container
                 .containers
                 .network
                 .map(|network| network.to_string()),
+            allow_link_local: settings.containers.allow_link_local,
         },
         fleetd,
         allow_privileged: settings.containers.allow_privileged,
@@ -255,6 +260,7 @@ fn open_directories(
         layers: Layers::cache(root.join(artefacts::LAYER_CACHE_DIR), replicas.clone())
             .context("failed opening the image layers of the worker")?,
         artefacts: Artefacts::open(code, replicas)?,
+        network: network::Network::start(node, runtime.clone()),
         logs_dir: node.paths().logs(),
     };
     Ok((builds, Arc::new(executor)))

@@ -369,14 +369,14 @@ impl<E: Executor> EventLoop<E> {
         for (id, action) in actions {
             // The init command also needs the ports and the links.
             if matches!(action, Action::Init | Action::Start)
-                && let Err(reason) = self.prepare_network(id)
+                && let Err(error) = self.choose_ports(id, true)
             {
-                self.fail_start(id, reason);
+                self.fail_start(id, error.to_string());
                 continue;
             }
             self.pending.push((id, action));
         }
-        self.update_links();
+        self.update_network();
         let written = self.persist().await;
         for reply_channel in self.unacknowledged.drain(..) {
             // If the session has ended, the next one repeats the order.

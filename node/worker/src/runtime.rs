@@ -40,9 +40,9 @@ use std::{
     time::Duration,
 };
 
-use fleet_container::exec;
+use fleet_container::{exec, proxy::LinkFile};
 use fleet_local::clock::BootTime;
-use fleet_model::{ids::FrontendId, process::assignment::Link};
+use fleet_model::ids::FrontendId;
 use fleet_proto::internal::FrontendUsage;
 use fleet_supervisor::{
     Capabilities, Client, EventKind, ExitStatus, ProcessExit, ProcessId, ProcessInfo, ProcessSpec,
@@ -165,9 +165,27 @@ impl Runtime {
         &self.capabilities
     }
 
-    /// Passes the links of a frontend to its containers, including those that start later.
-    pub fn set_links(&self, id: FrontendId, links: &[Link]) -> Result<(), RuntimeError> {
-        self.containers.set_links(id, links)
+    /// Writes the links for a container that is about to start.
+    pub(crate) fn create_links(
+        &self,
+        id: FrontendId,
+        links: &LinkFile,
+    ) -> Result<(), RuntimeError> {
+        directories::make_dir(&self.containers.directory(id))?;
+        self.update_links(id, links)
+    }
+
+    /// Passes new links to the containers of a frontend, if it has any.
+    pub(crate) fn update_links(
+        &self,
+        id: FrontendId,
+        links: &LinkFile,
+    ) -> Result<(), RuntimeError> {
+        let path = self.containers.link_file(id);
+        match fleet_network::files::write(&path, links) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            result => result.map_err(directories::failed("write", &path)),
+        }
     }
 
     /// Starts a prepared main process and returns after its exec. It may have exited by then.

@@ -9,7 +9,7 @@ use rustix::process::{
     Pid, PidfdFlags, PidfdGetfdFlags, Signal, pidfd_getfd, pidfd_open, pidfd_send_signal,
 };
 
-use crate::{executable::is_outdated, processes::is_ingress, stop};
+use crate::{executable::is_outdated, proxy::Proxy, stop};
 
 /// Replaces an outdated supervisor. Must be called before anything else uses the
 /// supervisor.
@@ -65,7 +65,7 @@ fn check_adoption(
             capabilities.exit_status_after_adoption || !id.contains('.'),
             "step {id} is running, and this kernel would lose its exit status"
         );
-        if let Some(pid) = process.pid.filter(|_| is_ingress(process)) {
+        if let Some(pid) = process.pid.filter(|_| Proxy::is_any(process)) {
             // Tests whether the kernel allows copying a descriptor from the ingress, as the new
             // supervisor must do with the listening sockets.
             pidfd_getfd(open_process(pid)?, 0, PidfdGetfdFlags::empty())

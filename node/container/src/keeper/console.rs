@@ -15,7 +15,7 @@ use rustix::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::unix_socket::receive_descriptor;
+use fleet_network::unix_socket;
 
 const VARIABLE: &str = "FLEET_KEEPER_CONSOLE";
 
@@ -45,7 +45,7 @@ impl Console {
         rustix::io::retry_on_intr(|| poll(&mut events, None))?;
         listener.set_nonblocking(true)?;
         match listener.accept() {
-            Ok((socket, _)) => Ok(receive_descriptor(&socket)?.1),
+            Ok((socket, _)) => Ok(unix_socket::receive(&socket, &mut [0])?.1),
             Err(_) => Ok(None),
         }
     }

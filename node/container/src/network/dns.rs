@@ -2,8 +2,6 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use fleet_model::process::assignment::Link;
-
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// Where resolvers that listen on loopback list their upstream servers.
 const UPSTREAM_FILES: [&str; 3] = [
@@ -33,11 +31,14 @@ pub fn resolv_conf(host_network: bool) -> String {
 
 /// Returns `/etc/hosts`. It lists localhost, the container and its links, followed by the machine's
 /// entries that are reachable and name neither the container nor a link.
-pub fn hosts(hostname: &str, address: Option<Ipv4Addr>, links: &[Link]) -> String {
+///
+/// `own_names` are separated by spaces.
+pub fn hosts(own_names: &str, address: Option<Ipv4Addr>, links: &[String]) -> String {
     let address = address.unwrap_or(Ipv4Addr::LOCALHOST);
-    let link_entries = super::links::hosts(links);
-    let is_own =
-        |name: &&str| *name == hostname || link_entries.split_whitespace().any(|own| own == *name);
+    let link_entries = super::links::hosts(links, 0);
+    let is_own = |name: &&str| {
+        own_names.split(' ').any(|own| own == *name) || links.iter().any(|link| link == name)
+    };
     let inherited = filter("/etc/hosts", |words| match words {
         [address, names @ ..] => {
             address.parse().is_ok_and(is_reachable) && !names.iter().any(is_own)
@@ -47,7 +48,7 @@ pub fn hosts(hostname: &str, address: Option<Ipv4Addr>, links: &[Link]) -> Strin
     format!(
         "127.0.0.1 localhost\n\
          ::1 localhost ip6-localhost ip6-loopback\n\
-         {address} {hostname}\n\
+         {address} {own_names}\n\
          {link_entries}\
          {inherited}"
     )

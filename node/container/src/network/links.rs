@@ -1,17 +1,14 @@
-//! The addresses of links in a container's network namespace. The keeper relays their traffic.
+//! The addresses of links in a container's network namespace.
 //!
-//! The names of a link resolve to a loopback address. The keeper cannot listen on the link's port
+//! Each name of a link resolves to a loopback address. The keeper cannot listen on the link's port
 //! there, because the program could then not bind that port on the wildcard address, and services
 //! often share a port number. So the keeper listens on a port that programs do not use, and NAT
-//! rules in the container's namespace redirect the link's port to it.
+//! rules in the container's namespace redirect the link's ports to it.
 
-use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use fleet_model::process::assignment::Link;
-
+use super::Error;
 use super::program::NFT;
-use super::{Error, namespace};
 
 /// The first addresses of two adjacent /16 networks. The host names of links resolve to the first
 /// network, and the keeper listens in the second.
@@ -22,49 +19,39 @@ const LISTENER_PORT: u16 = 1;
 /// The longest time for which the keeper relays replies to a silent client.
 const UDP_TIMEOUT_SECONDS: &str = "240";
 
-/// Returns the lines for `/etc/hosts`.
-pub(super) fn hosts(links: &[Link]) -> String {
-    let indexed = links.iter().enumerate();
-    indexed
-        .filter(|(index, link)| first_with_name(links, link) == *index)
-        .map(|(index, link)| {
-            format!(
-                "{} {}\n",
-                nth_address(HOSTS_NETWORK, index),
-                link.hosts.join(" ")
-            )
-        })
-        .collect()
+pub(crate) const MAX_ADDRESSES: usize = u16::MAX as usize;
+/// All TCP connections arrive here. `SO_ORIGINAL_DST` has the address that the program used.
+pub(crate) const TCP_LISTENER: SocketAddr =
+    SocketAddr::new(IpAddr::V4(LISTENER_NETWORK), LISTENER_PORT);
+
+/// Returns the lines for `/etc/hosts`, from the index `first`.
+pub(crate) fn hosts(names: &[String], first: usize) -> String {
+    let line = |(index, name)| format!("{} {name}\n", nth_address(HOSTS_NETWORK, index));
+    names.iter().enumerate().skip(first).map(line).collect()
 }
 
-/// Returns where the keeper listens for the link at `index`.
-pub(crate) fn listener(index: usize) -> SocketAddr {
-    (nth_address(LISTENER_NETWORK, index), LISTENER_PORT).into()
+/// Returns the index of the host name with this address.
+pub(crate) fn index(address: Ipv4Addr) -> usize {
+    address.to_bits().wrapping_sub(HOSTS_NETWORK.to_bits() + 1) as usize
+}
+
+pub(crate) fn udp_listener(number: usize) -> SocketAddr {
+    (nth_address(LISTENER_NETWORK, number), LISTENER_PORT).into()
 }
 
 pub(crate) fn is_listener(address: &SocketAddr) -> bool {
     matches!(address.ip(), IpAddr::V4(ip) if ip.octets()[..2] == LISTENER_NETWORK.octets()[..2])
 }
 
-/// Adds the NAT rules to the network namespace of `pid`. The kernel removes them with the
-/// namespace.
-pub(crate) fn redirect(pid: u32, links: &[Link]) -> Result<(), Error> {
-    let mut redirects = String::new();
-    for (index, link) in links.iter().enumerate() {
-        let address = nth_address(HOSTS_NETWORK, first_with_name(links, link));
-        let (protocol, port, listener) = (link.port.protocol, link.port.number, listener(index));
-        let _ = writeln!(
-            redirects,
-            "ip daddr {address} {protocol} dport {port} dnat to {listener}"
-        );
-    }
-    // Without `reject`, an undeclared port of another service would reach this container instead.
-    // `notrack` keeps the cost of connection tracking away from all other traffic.
-    let script = format!(
+/// Returns the rules that every container with links needs.
+pub(crate) fn table() -> String {
+    // Without `reject`, an undeclared UDP port of another service would reach this container
+    // instead. `notrack` keeps the cost of connection tracking away from all other traffic.
+    format!(
         "table ip fleet_links {{
             chain redirect_links {{
                 type nat hook output priority -100;
-                {redirects}
+                ip daddr {HOSTS_NETWORK}/16 meta l4proto tcp dnat to {TCP_LISTENER}
                 ip daddr {HOSTS_NETWORK}/16 reject
             }}
             chain untracked_output {{
@@ -76,27 +63,32 @@ pub(crate) fn redirect(pid: u32, links: &[Link]) -> Result<(), Error> {
                 iif != lo notrack
             }}
         }}\n"
-    );
-    let configure = || {
-        let result = NFT.run_with_input(&["-f", "-"], &script);
-        // A reply needs the NAT entry of its flow, which by default expires after 30 s. Older
-        // kernels lack these settings in a user namespace.
-        for name in ["timeout", "timeout_stream"] {
-            let path = format!("/proc/sys/net/netfilter/nf_conntrack_udp_{name}");
-            let _ = std::fs::write(path, UDP_TIMEOUT_SECONDS);
-        }
-        result
-    };
-    namespace::run_in(pid, configure)
-        .map_err(Error::io("enter the container's network namespace"))?
-        .map(drop)
+    )
 }
 
-/// Returns the index of the first link with the same host name. Links to different ports of one
-/// host share the address at that index.
-fn first_with_name(links: &[Link], link: &Link) -> usize {
-    let same_name = |other: &Link| other.hosts.first() == link.hosts.first();
-    links.iter().position(same_name).unwrap_or_default()
+/// Returns the rule that leads a port of the host name at `index` to `listener`.
+pub(crate) fn udp_rule(index: usize, port: u16, listener: SocketAddr) -> String {
+    let matches = format!(
+        "ip daddr {} udp dport {port}",
+        nth_address(HOSTS_NETWORK, index)
+    );
+    format!("insert rule ip fleet_links redirect_links {matches} dnat to {listener}\n")
+}
+
+/// Adds rules to the network namespace of this thread. The kernel removes them with the namespace.
+pub(crate) fn apply(rules: &str) -> Result<(), Error> {
+    let result = NFT.run_with_input(&["-f", "-"], rules);
+    // A reply needs the NAT entry of its flow, which by default expires after 30 s. Older kernels
+    // lack these settings in a user namespace.
+    for name in ["timeout", "timeout_stream"] {
+        let path = format!("/proc/sys/net/netfilter/nf_conntrack_udp_{name}");
+        let _ = std::fs::write(path, UDP_TIMEOUT_SECONDS);
+    }
+    match result {
+        // The main thread of a running keeper reaps all children, and may have taken the status.
+        Err(Error::Io { cause, .. }) if cause.raw_os_error() == Some(libc::ECHILD) => Ok(()),
+        result => result.map(drop),
+    }
 }
 
 fn nth_address(network: Ipv4Addr, index: usize) -> Ipv4Addr {

@@ -1,22 +1,17 @@
-//! Passes connections to the ingress of the same node, so its requests bypass the proxy that
-//! forwards a port of the node (the node port) into the container.
-//!
-//! The ingress connects to a unix socket named after the node port and sends nothing. The reply
-//! is one byte, the protocol version, with a TCP connection to the container as `SCM_RIGHTS`. If
-//! the container refuses the connection, the proxy closes the unix socket without a reply. The
-//! other end is `node/ingress/src/proxy/upstream/handoff.rs`.
+//! The server of [`fleet_network::handoff`], which passes connections to the program to the ingress
+//! and the gateway of this node.
 
-use std::fs::{self, DirBuilder, File, Permissions};
-use std::io;
-use std::os::fd::AsFd;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
-use std::path::{Path, PathBuf};
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
+use std::{fs, io};
 
+use fleet_network::sockets::{CONNECT_TIMEOUT, ERROR_PAUSE, within};
+use fleet_network::unix_socket;
+use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpStream, UnixListener, UnixStream};
+use tokio::sync::watch;
 
-use crate::unix_socket::{send_descriptor, short_path};
-
-const VERSION: u8 = 1;
+use super::readiness::connect_address;
 
 pub(super) struct Handoff {
     listener: UnixListener,
@@ -24,20 +19,31 @@ pub(super) struct Handoff {
 }
 
 impl Handoff {
-    pub(super) fn bind(directory: &Path, node_port: u16) -> io::Result<Self> {
-        let mut builder = DirBuilder::new();
-        builder.recursive(true).mode(0o700).create(directory)?;
-        let path = directory.join(node_port.to_string());
-        // A killed proxy leaves its socket file behind.
-        let _ = fs::remove_file(&path);
-        let directory = File::open(directory)?;
-        let listener = UnixListener::bind(short_path(&directory).join(node_port.to_string()))?;
-        fs::set_permissions(&path, Permissions::from_mode(0o600))?;
+    pub(super) fn bind(path: PathBuf) -> io::Result<Self> {
+        let listener = unix_socket::listen(&path)?;
         Ok(Self { listener, path })
     }
 
     pub(super) async fn accept(&self) -> io::Result<UnixStream> {
         Ok(self.listener.accept().await?.0)
+    }
+
+    /// Serves the socket on which the client names the port, until `stop` closes.
+    pub(super) async fn serve_any_port(self, mut stop: watch::Receiver<()>) {
+        // Admin interfaces rely on being unreachable if they listen only on loopback.
+        let own = connect_address(Ipv4Addr::UNSPECIFIED.into()).ok();
+        let Some(own) = own.filter(|address| !address.is_loopback()) else {
+            return;
+        };
+        loop {
+            tokio::select! {
+                client = self.accept() => match client {
+                    Ok(client) => drop(tokio::spawn(within(CONNECT_TIMEOUT, any_port(client, own)))),
+                    Err(_) => tokio::time::sleep(ERROR_PAUSE).await,
+                },
+                _ = stop.changed() => return,
+            }
+        }
     }
 }
 
@@ -47,8 +53,8 @@ impl Drop for Handoff {
     }
 }
 
-/// Sends `connection` to the ingress. This never blocks, because one byte always fits into a new
-/// socket. After an error the ingress falls back to the node port.
-pub(super) fn send(client: &UnixStream, connection: &TcpStream) {
-    let _ = send_descriptor(client, VERSION, connection.as_fd());
+async fn any_port(mut client: UnixStream, address: IpAddr) -> io::Result<()> {
+    let program = TcpStream::connect((address, client.read_u16().await?)).await?;
+    program.set_nodelay(true)?;
+    unix_socket::send_socket(&client, program)
 }

@@ -1,94 +1,233 @@
-//! Relays the TCP connections of one link from the container to the link's targets. A link is a
-//! port of a resource or of another service that the container reaches by host name. Its targets
-//! are the `host:port` addresses that serve that port.
+//! Accepts what a container sends to the host names of its links. The keeper passes TCP connections
+//! to the gateway, and relays them itself only while the cluster has a leader or worker of 0.2.0.
 
-use std::io;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::net::SocketAddrV4;
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::net::{SocketFlags, accept_with};
-use tokio::net::{TcpListener, TcpStream, lookup_host};
+use fleet_model::port::{Protocol, TransportPort};
+use fleet_network::files::Watched;
+use fleet_network::{local, sockets, udp};
+use rustix::net::sockopt;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
-use super::relay::{CONNECT_TIMEOUT, ERROR_PAUSE, FLUSH_TIMEOUT, Relay};
-use super::sockets;
-use super::udp::Targets;
+use super::link_file::LinkFile;
+use super::relay::{FLUSH_TIMEOUT, relay};
+use crate::network::{links, namespace};
 
-/// The connect timeout while another target is left to try. It allows for one lost SYN.
-const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
-/// One connection tries at most this many targets.
-const MAX_ATTEMPTS: usize = 5;
+/// How often the file is checked for new host names.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Serves `listener` until `stop` closes. Connections are distributed round robin over the current
-/// `targets`.
-pub(super) async fn relay(
+/// The links of a container that has not started yet.
+pub struct Links {
+    file: Arc<Watched<LinkFile>>,
+    /// The index of a host name determines its address, so none is ever removed.
+    hosts: watch::Sender<Vec<String>>,
+}
+
+impl Links {
+    #[must_use]
+    pub fn open(file: PathBuf) -> Self {
+        let file = Arc::new(Watched::<LinkFile>::new(file));
+        let hosts = watch::Sender::new(file.get().hosts().into_iter().cloned().collect());
+        Self { file, hosts }
+    }
+
+    /// Returns the names for [`hosts`](crate::network::hosts).
+    #[must_use]
+    pub fn hosts(&self) -> Vec<String> {
+        self.hosts.borrow().clone()
+    }
+}
+
+pub(super) struct LinkProxy {
+    links: Links,
+    pid: u32,
+    /// The container's `/etc/hosts`.
+    hosts_file: PathBuf,
+    /// The host index and the port of each UDP listener. `None` until the container has a link.
+    udp_ports: Option<BTreeSet<(usize, u16)>>,
+    tasks: JoinSet<()>,
+    stop: watch::Receiver<()>,
+}
+
+impl LinkProxy {
+    pub(super) fn new(
+        pid: u32,
+        links: Links,
+        hosts_file: PathBuf,
+        stop: watch::Receiver<()>,
+    ) -> io::Result<Self> {
+        let mut proxy = Self {
+            links,
+            pid,
+            hosts_file,
+            udp_ports: None,
+            tasks: JoinSet::new(),
+            stop,
+        };
+        proxy.add_links(&proxy.links.file.get()).map(|()| proxy)
+    }
+
+    pub(super) async fn run(mut self) {
+        let mut last = Arc::default();
+        while timeout(POLL_INTERVAL, self.stop.changed()).await.is_err() {
+            let file = self.links.file.get();
+            if !Arc::ptr_eq(&file, &last)
+                && let Err(error) = self.add_links(&file)
+            {
+                crate::log(format!(
+                    "warning: cannot add a link; restart the service: {error}"
+                ));
+            }
+            last = file;
+        }
+        self.tasks.join_all().await;
+    }
+
+    /// Sets up the host names and UDP ports that are new.
+    fn add_links(&mut self, file: &LinkFile) -> io::Result<()> {
+        let (mut hosts, mut new_hosts) = (self.links.hosts(), file.hosts());
+        let known = hosts.len();
+        for host in &hosts {
+            new_hosts.remove(host);
+        }
+        hosts.extend(
+            new_hosts
+                .into_iter()
+                .cloned()
+                .take(links::MAX_ADDRESSES - known),
+        );
+        if hosts.is_empty() {
+            return Ok(());
+        }
+        if self.udp_ports.is_none() {
+            // The kernel lowers the backlog to `somaxconn`.
+            let listener =
+                self.inside(|| sockets::bind_tcp(links::TCP_LISTENER)?.listen(u16::MAX.into()))?;
+            let (file, hosts) = (self.links.file.clone(), self.links.hosts.subscribe());
+            self.tasks
+                .spawn(accept(listener, file, hosts, self.stop.clone()));
+        }
+        let mut rules = self
+            .udp_ports
+            .is_none()
+            .then(links::table)
+            .unwrap_or_default();
+        self.udp_ports.get_or_insert_default();
+        for link in file
+            .links
+            .iter()
+            .filter(|it| it.port.protocol == Protocol::Udp)
+        {
+            for (index, host) in hosts
+                .iter()
+                .enumerate()
+                .filter(|(_, it)| link.hosts.contains(it))
+            {
+                rules += &self.add_udp_port(index, host.clone(), link.port)?;
+            }
+        }
+        if !rules.is_empty() {
+            self.inside(|| links::apply(&rules).map_err(io::Error::other))?;
+        }
+        let lines = links::hosts(&hosts, known);
+        self.links.hosts.send_replace(hosts);
+        if lines.is_empty() {
+            return Ok(());
+        }
+        // Append, because the program may have added lines of its own.
+        let mut hosts_file = File::options().append(true).open(&self.hosts_file)?;
+        hosts_file.write_all(format!("\n{lines}").as_bytes())
+    }
+
+    /// Returns the rule that leads to the new listener, or nothing if the port is known.
+    fn add_udp_port(
+        &mut self,
+        index: usize,
+        host: String,
+        port: TransportPort,
+    ) -> io::Result<String> {
+        let ports = self.udp_ports.get_or_insert_default();
+        let address = links::udp_listener(ports.len());
+        if ports.len() == links::MAX_ADDRESSES || !ports.insert((index, port.number)) {
+            return Ok(String::new());
+        }
+        let (socket, file) = (
+            self.inside(|| sockets::bind_udp(address))?,
+            self.links.file.clone(),
+        );
+        let targets = move || {
+            let file = file.get();
+            file.targets(&host, port)
+                .iter()
+                .filter_map(|it| it.parse().ok())
+                .collect()
+        };
+        self.tasks
+            .spawn(udp::relay(socket, None, targets, self.stop.clone()));
+        Ok(links::udp_rule(index, port.number, address))
+    }
+
+    fn inside<T: Send>(&self, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+        let runtime = Handle::current();
+        namespace::run_in(self.pid, || {
+            let _runtime = runtime.enter();
+            work()
+        })?
+    }
+}
+
+async fn accept(
     listener: TcpListener,
-    mut targets: impl FnMut() -> Targets,
+    file: Arc<Watched<LinkFile>>,
+    hosts: watch::Receiver<Vec<String>>,
     mut stop: watch::Receiver<()>,
 ) {
-    // Each `Relay` holds a receiver until it has sent all data that the program in the container
-    // wrote, so that this function can wait for that before it returns.
     let unflushed = watch::Sender::new(());
-    // Each container starts at a different target. Otherwise the first connections of all
-    // containers would go to the same target.
-    let mut round_robin_index = std::process::id() as usize;
-    let mut serve = |program: TcpStream| {
-        round_robin_index = round_robin_index.wrapping_add(1);
-        let (connect, unflushed) = (
-            Box::pin(connect(targets(), round_robin_index)),
-            unflushed.subscribe(),
-        );
+    let mut turns: BTreeMap<SocketAddrV4, usize> = BTreeMap::new();
+    let serve = |program: TcpStream| {
+        // A connection that cannot be forwarded is reset.
+        let _ = program.set_zero_linger();
+        let Ok(to) = sockopt::ip_original_dst(&program) else {
+            return;
+        };
+        let Some(host) = hosts.borrow().get(links::index(*to.ip())).cloned() else {
+            return;
+        };
+        let (file, port) = (file.get(), TransportPort::tcp(to.port()));
+        // Each container starts at another target. Otherwise all first connections would go to one.
+        let mut turn = std::process::id() as usize;
+        if file.targets(&host, port).len() > 1 {
+            turn = *turns.entry(to).and_modify(|it| *it += 1).or_insert(turn);
+        }
+        let unflushed = unflushed.subscribe();
         tokio::spawn(async move {
-            match connect.await {
-                Some(target) => Relay::new(target, program, unflushed).await,
-                // No target is reachable: reset the connection.
-                None => drop(program.set_zero_linger()),
-            }
+            let Some(gateway) = &file.gateway else {
+                let targets = file.targets(&host, port);
+                let (_, target) =
+                    sockets::connect_to_any(targets, turn, TcpStream::connect).await?;
+                sockets::KEEPALIVE.apply(&target)?;
+                relay(program, target, unflushed).await;
+                return Ok(());
+            };
+            let found = gateway.hosts.iter().find(|(name, _)| *name == host);
+            let connect = local::Connect {
+                caller: gateway.caller,
+                destination: found.ok_or(io::ErrorKind::NotFound)?.1.clone(),
+                port: port.number,
+            };
+            local::pass(&gateway.socket, connect, &program).await
         });
     };
-    loop {
-        tokio::select! {
-            accepted = listener.accept() => match accepted {
-                Ok((program, _)) => serve(program),
-                Err(_) => sleep(ERROR_PAUSE).await,
-            },
-            _ = stop.changed() => break,
-        }
-    }
-    // A program may connect, write and exit before its connection is accepted.
-    while let Ok(socket) = accept_with(&listener, SocketFlags::NONBLOCK | SocketFlags::CLOEXEC) {
-        TcpStream::from_std(socket.into())
-            .into_iter()
-            .for_each(&mut serve);
-    }
+    sockets::accept_until(listener, stop.changed(), serve).await;
     let _ = timeout(FLUSH_TIMEOUT, unflushed.closed()).await;
-}
-
-async fn connect(targets: Targets, round_robin_index: usize) -> Option<TcpStream> {
-    let (first, attempts) = (
-        round_robin_index.checked_rem(targets.len())?,
-        targets.len().min(MAX_ATTEMPTS),
-    );
-    for attempt in 0..attempts {
-        let limit = match attempt + 1 == attempts {
-            true => CONNECT_TIMEOUT,
-            false => FAILOVER_TIMEOUT,
-        };
-        let target = &targets[(first + attempt) % targets.len()];
-        if let Ok(Ok(stream)) = timeout(limit, connect_to(target)).await {
-            return Some(stream);
-        }
-    }
-    None
-}
-
-async fn connect_to(target: &str) -> io::Result<TcpStream> {
-    let mut result = Err(io::ErrorKind::NotFound.into());
-    for address in lookup_host(target).await? {
-        result = async { sockets::tcp(address)?.connect(address).await }.await;
-        if result.is_ok() {
-            break;
-        }
-    }
-    result
 }

@@ -1,78 +1,44 @@
-//! The file in which the worker passes the links of a frontend to its keepers. The keeper relays
-//! the container's connections to the link's targets.
-//!
-//! The worker replaces the file when a target changes. A keeper checks for a new file at each new
-//! connection, so the two processes need no connection and can restart independently.
+//! The file in which the worker passes the links of a frontend to its keepers.
 
-use std::fs::{self, File};
-use std::io::{self, Read as _};
-use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 
-use fleet_model::process::assignment::Link;
+use fleet_model::{ids::FrontendId, port::TransportPort, process::assignment::Link};
 use fleet_wire::Wire;
 
-use super::udp::Targets;
-
-#[derive(Wire)]
-struct Content {
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
+pub struct LinkFile {
+    /// What the keeper relays itself. Keepers of 0.2.0 read only this field.
     #[wire(1)]
-    links: Vec<Link>,
+    pub links: Vec<Link>,
+    /// If set, the gateway takes all TCP connections.
+    #[wire(2)]
+    pub gateway: Option<GatewayLinks>,
 }
 
-pub struct LinkFile {
-    path: PathBuf,
-    /// The file that was read last. Its `nlink` drops to 0 when the worker replaces it.
-    file: File,
-    /// The links as they were when the keeper started. Only their targets can change.
-    links: Vec<Link>,
-    /// The current targets of each link.
-    targets: Vec<Targets>,
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct GatewayLinks {
+    #[wire(1)]
+    pub socket: PathBuf,
+    #[wire(2)]
+    pub caller: FrontendId,
+    /// Each host name, with the name of its destination.
+    #[wire(3)]
+    pub hosts: Vec<(String, String)>,
 }
 
 impl LinkFile {
-    /// Replaces the file atomically. It is not synced, because the containers that use it do not
-    /// survive a reboot.
-    pub fn write(path: &Path, links: &[Link]) -> io::Result<()> {
-        let (temporary, links) = (path.with_extension("tmp"), links.to_vec());
-        fs::write(&temporary, Content { links }.encode())?;
-        fs::rename(temporary, path)
+    pub(super) fn hosts(&self) -> BTreeSet<&String> {
+        let of_gateway = self.gateway.iter().flat_map(|it| &it.hosts);
+        let own = self.links.iter().flat_map(|link| &link.hosts);
+        own.chain(of_gateway.map(|(host, _)| host)).collect()
     }
 
-    pub fn open(path: &Path) -> io::Result<Self> {
-        let (file, links) = read(path)?;
-        Ok(Self {
-            path: path.to_owned(),
-            file,
-            targets: links.iter().map(|link| link.targets[..].into()).collect(),
-            links,
-        })
+    pub(super) fn targets(&self, host: &String, port: TransportPort) -> &[String] {
+        let link = self
+            .links
+            .iter()
+            .find(|it| it.port == port && it.hosts.contains(host));
+        link.map_or(&[], |link| &link.targets)
     }
-
-    pub fn links(&self) -> &[Link] {
-        &self.links
-    }
-
-    /// Returns the current targets of the link at `index`, or the last known ones after an error.
-    pub(super) fn targets(&mut self, index: usize) -> Targets {
-        if self.file.metadata().is_ok_and(|file| file.nlink() == 0)
-            && let Ok((file, newer)) = read(&self.path)
-        {
-            let targets = |link: &Link| {
-                let same = |new: &&Link| new.hosts == link.hosts && new.port == link.port;
-                let new = newer.iter().find(same);
-                new.map(|new| new.targets[..].into()).unwrap_or_default()
-            };
-            self.targets = self.links.iter().map(targets).collect();
-            self.file = file;
-        }
-        self.targets[index].clone()
-    }
-}
-
-fn read(path: &Path) -> io::Result<(File, Vec<Link>)> {
-    let (mut file, mut bytes) = (File::open(path)?, Vec::new());
-    file.read_to_end(&mut bytes)?;
-    let content = Content::decode(&bytes).map_err(io::Error::other)?;
-    Ok((file, content.links))
 }

@@ -4,10 +4,9 @@
 use std::io;
 use std::os::fd::AsFd;
 
+use fleet_network::sockets;
 use rustix::net::Shutdown;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-
-use super::sockets;
 
 pub(super) struct NodePort {
     socket: TcpSocket,
@@ -16,7 +15,7 @@ pub(super) struct NodePort {
 
 impl NodePort {
     pub(super) fn bind(host: &str, port: u16) -> io::Result<Self> {
-        let socket = sockets::bind_on_node(host, port, sockets::bind_tcp)?;
+        let socket = sockets::bind_tcp((sockets::listen_address(host), port).into())?;
         let listener = None;
         Ok(Self { socket, listener })
     }

@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 
 use fleet_model::port::Protocol;
 
-use super::listeners::Listeners;
-use crate::network::{links, routes};
+use crate::network::{links, listeners::Listeners, routes};
 use crate::spec::{Port, Ports};
 
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(5);
@@ -127,7 +126,7 @@ impl Readiness {
 /// Returns the address to connect to. For the IPv4 wildcard it prefers the container's own address
 /// to loopback, because the program sees the chosen address as the client's address too. Programs
 /// such as PostgreSQL and Redis can be set to skip authentication for loopback clients.
-fn connect_address(bound: IpAddr) -> io::Result<IpAddr> {
+pub(super) fn connect_address(bound: IpAddr) -> io::Result<IpAddr> {
     if !bound.is_unspecified() {
         return Ok(bound);
     }

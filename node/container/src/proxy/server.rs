@@ -6,15 +6,17 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fleet_network::sockets::{CONNECT_TIMEOUT, ERROR_PAUSE};
+use fleet_network::unix_socket;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
-use super::handoff::{self, Handoff};
+use super::handoff::Handoff;
 use super::node_port::NodePort;
 use super::readiness::Readiness;
-use super::relay::{CONNECT_TIMEOUT, ERROR_PAUSE, FLUSH_TIMEOUT, Relay};
+use super::relay::{FLUSH_TIMEOUT, relay};
 
 pub(super) struct Server {
     port: NodePort,
@@ -88,21 +90,22 @@ impl Server {
         let (connect, unflushed) = (self.connect(), self.unflushed.subscribe());
         tokio::spawn(async move {
             match connect.await {
-                Some(program) => Relay::new(client, program, unflushed).await,
+                Some(program) => relay(program, client, unflushed).await,
                 None => drop(client.set_zero_linger()),
             }
         });
     }
 
-    /// Connects to the program and passes the connected socket to `client`, the ingress of this
-    /// node, whose requests then bypass the proxy.
+    /// Connects to the program and passes the connected socket to `client`, the ingress or the
+    /// gateway of this node, whose traffic then bypasses the proxy.
     fn hand_off(&self, mut client: UnixStream) {
         let connect = self.connect();
         tokio::spawn(async move {
             tokio::select! {
                 biased;
                 program = connect => if let Some(program) = program {
-                    handoff::send(&client, &program);
+                    // After an error, the client uses the node's port instead.
+                    let _ = unix_socket::send_socket(&client, program);
                 },
                 // The protocol has no client data, so a completed read means that the client has
                 // disconnected.

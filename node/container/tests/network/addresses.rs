@@ -9,7 +9,10 @@ use crate::harness::{AUTOMATIC_RANGE, Namespace, isolated, sh, wait_until_no_con
 
 fn range(text: &str) -> Settings {
     let range = Some(text.to_owned());
-    Settings { range }
+    Settings {
+        range,
+        ..Settings::default()
+    }
 }
 
 #[test]

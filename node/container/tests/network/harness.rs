@@ -12,7 +12,10 @@ use fleet_container::network::Settings;
 
 pub(crate) const DEADLINE: Duration = Duration::from_secs(120);
 /// Settings that let fleet choose the address range of the containers.
-pub(crate) const AUTOMATIC_RANGE: Settings = Settings { range: None };
+pub(crate) const AUTOMATIC_RANGE: Settings = Settings {
+    range: None,
+    allow_link_local: false,
+};
 const CASE_VARIABLE: &str = "FLEET_TEST_NETWORK_CASE";
 const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 /// Resets the sysctls that a new network namespace inherits from the machine.

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::thread;
 
 use fleet_container::network::hosts;
-use fleet_container::proxy::{LinkFile, Proxy};
+use fleet_container::proxy::{LinkFile, Links, Proxy};
 use fleet_container::{Port, Ports};
 use fleet_model::{
     port::{Protocol, TransportPort},
@@ -53,8 +53,8 @@ fn an_undeclared_port_of_a_link_does_not_reach_the_calling_container() {
         let (_proxy, api) = start(&container, TCP, &[]);
         container.run(|| {
             let _own = TcpListener::bind("0.0.0.0:4000").unwrap();
-            let error = TcpStream::connect((api.ip(), 4000)).unwrap_err();
-            assert_eq!(error.kind(), ErrorKind::ConnectionRefused);
+            let read = TcpStream::connect((api.ip(), 4000)).and_then(|mut it| it.read(&mut [0]));
+            assert_eq!(read.unwrap_err().kind(), ErrorKind::ConnectionReset);
         });
     });
 }
@@ -135,6 +135,7 @@ fn udp_replies_reach_their_clients_through_a_node_port() {
             let ports = Ports {
                 node_host: "127.0.0.2".to_owned(),
                 socket_dir: "/run/ports".into(),
+                any_port_socket: None,
                 all: vec![port(Protocol::Tcp), port(Protocol::Udp)],
             };
             let proxy = Proxy::for_ports(container.pid(), &ports).unwrap();
@@ -148,28 +149,29 @@ fn udp_replies_reach_their_clients_through_a_node_port() {
 
 /// Writes the proxy's file of links. The one under test is `api` at `port`; the others have no
 /// targets.
-fn write_links(port: TransportPort, targets: &[SocketAddr]) -> [Link; 3] {
+fn write_links(port: TransportPort, targets: &[SocketAddr]) {
     let link = |host: &str, port, targets: &[SocketAddr]| Link {
         hosts: vec![host.to_owned(), format!("{host}.local")],
         port,
         targets: targets.iter().map(ToString::to_string).collect(),
     };
-    let links = [
+    let links = vec![
         link("other", port, &[]),
         link("api", TransportPort::tcp(80), &[]),
         link("api", port, targets),
     ];
-    LinkFile::write(Path::new(FILE), &links).unwrap();
-    links
+    let gateway = None;
+    fleet_network::files::write(Path::new(FILE), &LinkFile { links, gateway }).unwrap();
 }
 
 /// Returns the proxy, and the address of the link in the container.
 fn start(container: &Namespace, port: TransportPort, to: &[SocketAddr]) -> (Proxy, SocketAddr) {
-    let hosts = hosts("web", None, &write_links(port, to));
+    write_links(port, to);
+    let links = Links::open(FILE.into());
+    let hosts = hosts("web", None, &links.hosts());
     let mut lines = hosts.lines();
-    let ip = lines.find_map(|line| line.strip_suffix(" api api.local"));
-    let file = LinkFile::open(Path::new(FILE)).unwrap();
-    let proxy = Proxy::for_links(container.pid(), file).unwrap();
+    let ip = lines.find_map(|line| line.strip_suffix(" api.local"));
+    let proxy = Proxy::for_links(container.pid(), links, "/run/hosts".into()).unwrap();
     let address = SocketAddr::new(ip.unwrap().parse().unwrap(), port.number);
     (proxy, address)
 }

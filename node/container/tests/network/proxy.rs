@@ -221,6 +221,7 @@ fn start(container: &Namespace, host: &str) -> io::Result<Proxy> {
     let ports = Ports {
         node_host: host.to_owned(),
         socket_dir: socket_dir(),
+        any_port_socket: None,
         all: vec![port],
     };
     Proxy::for_ports(container.pid(), &ports)

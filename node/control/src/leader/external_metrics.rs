@@ -13,8 +13,12 @@ use fleet_model::{
     process::frontend::Frontend,
     scaling::{ServiceKey, external_metrics, metric_frontend},
 };
+use fleet_network::{Address, Dialer, sockets::KEEPALIVE};
 use fleet_proto::v1::SessionCommand;
 use fleet_trust::WebConnector;
+use http::header::HOST;
+use http_body_util::Empty;
+use hyper_util::rt::TokioIo;
 use tokio::{
     sync::{mpsc, watch},
     time::{MissedTickBehavior, interval, sleep, timeout},
@@ -103,8 +107,7 @@ async fn read(
             run_command(context, frontend, argv(&state, frontend, command)).await?
         }
         MetricSource::Url(path) if path.starts_with('/') => {
-            let address = frontend.observed.address.as_deref().unwrap_or_default();
-            get(&format!("http://{address}{path}")).await?
+            get_from(context, &state, frontend, path).await?
         }
         MetricSource::Url(url) => get(url).await?,
     };
@@ -167,7 +170,51 @@ async fn get(url: &str) -> Result<Vec<u8>, String> {
         builder.no_proxy().build().map_err(describe)
     });
     let client = CLIENT.as_ref()?;
-    let mut response = client.get(url).send().await.map_err(describe)?;
+    body(client.get(url).send().await.map_err(describe)?).await
+}
+
+/// Requests a path of a frontend through the private network.
+async fn get_from(
+    context: &Context,
+    state: &State,
+    frontend: &Frontend,
+    path: &str,
+) -> Result<Vec<u8>, String> {
+    let (node, host) = (
+        &context.node,
+        frontend.observed.address.as_deref().unwrap_or_default(),
+    );
+    let dialer = Dialer::new(
+        node.trust.clone(),
+        node.paths(),
+        node.settings.advertise.host(),
+        KEEPALIVE,
+    );
+    let send = async {
+        let address =
+            host.parse::<Address>()?
+                .on(frontend.node.0, frontend.id.0, state.is_private());
+        // Parsing the URL encodes the characters that a request line cannot contain.
+        let uri: http::Uri = reqwest::Url::parse(&format!("http://{host}{path}"))?
+            .as_str()
+            .parse()?;
+        let request = http::Request::get(uri.path_and_query().map_or("/", |it| it.as_str()));
+        let request = request
+            .header(HOST, host)
+            .body(Empty::<bytes::Bytes>::new())?;
+        let stream = TokioIo::new(dialer.connect(&address).await?);
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
+        let connection = AbortOnDropHandle::new(tokio::spawn(connection));
+        anyhow::Ok((sender.send_request(request).await?, connection))
+    };
+    let sent = send
+        .await
+        .map_err(|error| format!("the request failed: {}", error.root_cause()));
+    let (response, _connection) = sent?;
+    body(response.map(reqwest::Body::wrap).into()).await
+}
+
+async fn body(mut response: reqwest::Response) -> Result<Vec<u8>, String> {
     if !response.status().is_success() {
         return Err(format!("the URL returned {}", response.status()));
     }

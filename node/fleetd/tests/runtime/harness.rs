@@ -36,7 +36,7 @@ const PASSWD: &str = "root:x:0:0::/root:/bin/sh\napp:x:1000:1001::/home/app:/bin
 pub(crate) fn settings() -> ContainerSettings {
     ContainerSettings {
         ids: 100 << 16..104 << 16,
-        network: fleet_container::network::Settings { range: None },
+        network: fleet_container::network::Settings::default(),
         fleetd: FLEETD.into(),
         allow_privileged: false,
         cdi_dirs: Vec::new(),

@@ -319,7 +319,7 @@ async fn worker(supervisor: &Supervisor) -> Runtime {
     let data_dir = supervisor.dir.path().to_owned();
     let containers = ContainerSettings {
         ids: 0x4000_0000..0x5000_0000,
-        network: fleet_container::network::Settings { range: None },
+        network: fleet_container::network::Settings::default(),
         fleetd: env!("CARGO_BIN_EXE_fleetd").into(),
         allow_privileged: false,
         cdi_dirs: Vec::new(),

@@ -11,6 +11,23 @@ use crate::limit;
 /// The pause after a failed accept, which usually means that descriptors or memory have run out.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
+/// The listening sockets for clients.
+#[derive(Debug, Default)]
+pub struct Listeners {
+    pub http: Vec<TcpListener>,
+    pub https: Vec<TcpListener>,
+}
+
+/// Listeners for plain HTTP only.
+impl From<Vec<TcpListener>> for Listeners {
+    fn from(http: Vec<TcpListener>) -> Self {
+        Self {
+            http,
+            https: Vec::new(),
+        }
+    }
+}
+
 /// Sets the socket options, and registers the socket with the runtime.
 pub(crate) fn prepare(listener: TcpListener) -> io::Result<tokio::net::TcpListener> {
     listener.set_nonblocking(true)?;

@@ -235,8 +235,8 @@ impl Attempts<'_> {
         body: RequestBody,
         requirements: ConnectionRequirements,
     ) -> Attempt {
-        let (handoff, started_at) = (&self.proxy.handoff, requirements.now);
-        let mut connection = match Connection::get(&guard.upstream, requirements, handoff).await {
+        let (dialer, started_at) = (&self.proxy.dialer, requirements.now);
+        let mut connection = match Connection::get(&guard.upstream, requirements, dialer).await {
             Ok(connection) => connection,
             Err(error) => {
                 tracing::debug!(frontend = guard.upstream.id, %error, "failed to connect to an upstream");

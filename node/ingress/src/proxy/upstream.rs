@@ -9,7 +9,6 @@
 
 mod client_conn;
 pub(crate) mod error;
-pub(crate) mod handoff;
 mod http2_conn;
 mod http2_upload;
 pub(crate) mod request;
@@ -21,13 +20,13 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use fleet_network::Dialer;
 use fleet_proto::internal::backend::Protocol;
 use http::response::Parts;
 use http_body::{Frame, SizeHint};
 
 use self::client_conn::ClientConn;
 use self::error::{ConnectError, SendError, UpstreamError};
-use self::handoff::Handoff;
 use self::http2_conn::{Http2Pool, Http2Stream};
 use self::request::UpstreamRequest;
 use self::tcp_connect::UpstreamSocket;
@@ -125,15 +124,14 @@ pub(crate) struct ConnectionRequirements {
 }
 
 impl Connection {
-    /// Returns an idle or new HTTP/1.1 connection, or a new HTTP/2 stream. `handoff` provides
-    /// direct connections to containers on this node. The futures that connect are boxed, so that
-    /// they do not enlarge the future of every request.
+    /// Returns an idle or new HTTP/1.1 connection, or a new HTTP/2 stream. The futures that connect
+    /// are boxed, so that they do not enlarge the future of every request.
     pub(crate) async fn get(
         upstream: &Upstream<ConnectionPool>,
         requirements: ConnectionRequirements,
-        handoff: &Handoff,
+        dialer: &Dialer,
     ) -> Result<Self, ConnectError> {
-        let connect = || UpstreamSocket::connect(&upstream.address, upstream.protocol, handoff);
+        let connect = || UpstreamSocket::connect(&upstream.address, upstream.protocol, dialer);
         if matches!(upstream.protocol, Protocol::Http2 | Protocol::Http2Tls) {
             let stream = Box::pin(upstream.connections.http2.open_stream(connect())).await?;
             return Ok(Self {
@@ -353,7 +351,9 @@ mod tests {
     async fn put(pool: &ConnectionPool, announced_timeout: Option<Duration>) -> TcpStream {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let local = TcpStream::connect(listener.local_addr().unwrap()).await;
-        let mut conn = ClientConn::new(UpstreamSocket::Plain(local.unwrap()));
+        let mut conn = ClientConn::new(UpstreamSocket::Plain(fleet_network::Stream::Tcp(
+            local.unwrap(),
+        )));
         conn.idle_timeout = announced_timeout;
         pool.put(Box::new(conn), LazyTimer::default());
         listener.accept().await.unwrap().0

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use fleet_network::Address;
 use fleet_proto::internal::backend::Protocol;
 use fleet_proto::internal::{Admitted, Backend, EnvironmentRoutes, ReleasePool, RouteLimit};
 use tokio_util::sync::CancellationToken;
@@ -21,7 +22,6 @@ use crate::limit;
 use crate::limit::allowlist::Allowlist;
 use crate::limit::env_limits::EnvironmentUsage;
 use crate::limit::retry_budget::RetryBudget;
-use crate::net::address::Address;
 use crate::observe::{ReleaseLabels, RequestStats, StatsRegistry};
 use crate::protocol::host;
 use crate::shards::{self, Sharded};
@@ -228,14 +228,14 @@ fn parse_backend(
     let Ok(protocol) = Protocol::try_from(backend.protocol) else {
         return Err(InvalidRoutes::Protocol(key.clone(), id));
     };
-    let Ok(address) = backend.address.parse() else {
+    let Ok(address) = backend.address.parse::<Address>() else {
         return Err(InvalidRoutes::Address(
             key.clone(),
             id,
             backend.address.clone(),
         ));
     };
-    Ok((address, protocol))
+    Ok((address.on(backend.node_id, id, backend.private), protocol))
 }
 
 /// Returns the allowlist of each pool, and rewrites the networks in canonical form.

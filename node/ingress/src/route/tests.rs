@@ -20,6 +20,7 @@ fn table() -> wire::RouteTable {
         frontend_id,
         address: address.to_owned(),
         protocol: wire::backend::Protocol::Http2.into(),
+        ..Default::default()
     };
     let admitted = |networks: &[&str]| wire::Admitted {
         networks: networks.iter().map(|text| (*text).to_owned()).collect(),

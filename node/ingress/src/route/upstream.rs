@@ -7,13 +7,13 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use fleet_network::Address;
 use fleet_proto::internal::FrontendLoad;
 use fleet_proto::internal::backend::Protocol;
 
 use super::ejection::Ejection;
 use super::load::{Load, Outcome};
 use super::load_balancing::{self, Availability, Candidate};
-use crate::net::address::Address;
 use crate::observe::RequestStats;
 use crate::shards::Padded;
 

@@ -48,7 +48,10 @@ impl From<&Settings> for BalancerOptions {
     fn from(settings: &Settings) -> Self {
         let frontends = settings.frontend_ports;
         let frontends = (frontends.first()..=frontends.last(), "frontend_ports");
+        let gateway = settings.preferred_gateway_port();
+        let gateway = gateway.map(|port| (settings.api_listen.ip(), port).into());
         let listeners = [
+            (gateway, 1, "gateway_port"),
             (Some(settings.api_listen), 1, "api_listen"),
             (Some(settings.http_listen), 1, "http_listen"),
             (settings.https_listen, 1, "https_listen"),

@@ -6,18 +6,14 @@
 //! The serving process listens on a Unix socket. When a process of the same user connects, the
 //! serving process sends it one message per listening socket and closes the connection.
 
-use std::io::{self, IoSlice};
-use std::mem::MaybeUninit;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::time::Duration;
 
-use rustix::fs::{Mode, OFlags};
-use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
+use fleet_network::unix_socket;
 use tokio::io::Interest;
 use tokio::net::{UnixListener, UnixStream};
-
-use crate::net::descriptor;
 
 const FILE_NAME: &str = "balancers.sock";
 
@@ -29,9 +25,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) async fn request(directory: &Path) -> Vec<OwnedFd> {
     let mut sockets = Vec::new();
     let receive = async {
-        let (_directory, path) = short_path(directory)?;
-        let stream = UnixStream::connect(path).await?;
-        while let Some(socket) = descriptor::receive(&stream).await? {
+        let stream = unix_socket::connect(&directory.join(FILE_NAME)).await?;
+        while let Some(socket) = unix_socket::receive_socket(&stream).await? {
             sockets.push(socket);
         }
         io::Result::Ok(())
@@ -48,10 +43,7 @@ pub(super) async fn request(directory: &Path) -> Vec<OwnedFd> {
 /// Listens on the Unix socket in `directory`, which replaces that of the previous process.
 pub(super) fn listen(directory: &Path) -> io::Result<UnixListener> {
     std::fs::create_dir_all(directory)?;
-    let (_directory, path) = short_path(directory)?;
-    // The error can be ignored: unless the file was missing, `bind` fails too.
-    let _ = std::fs::remove_file(&path);
-    UnixListener::bind(path)
+    unix_socket::listen(&directory.join(FILE_NAME))
 }
 
 pub(super) async fn send(successor: UnixStream, sockets: &[impl AsFd]) -> io::Result<()> {
@@ -60,28 +52,10 @@ pub(super) async fn send(successor: UnixStream, sockets: &[impl AsFd]) -> io::Re
     }
     let all = async {
         for socket in sockets {
-            let send = || send_one(&successor, socket);
+            let send = || unix_socket::send_socket(&successor, socket);
             successor.async_io(Interest::WRITABLE, send).await?;
         }
         Ok(())
     };
     tokio::time::timeout(TIMEOUT, all).await?
-}
-
-fn send_one(stream: &UnixStream, socket: &impl AsFd) -> io::Result<()> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-    let mut control = SendAncillaryBuffer::new(&mut space);
-    let sockets = [socket.as_fd()];
-    control.push(SendAncillaryMessage::ScmRights(&sockets));
-    let data = [IoSlice::new(&[descriptor::VERSION])];
-    sendmsg(stream, &data, &mut control, SendFlags::NOSIGNAL)?;
-    Ok(())
-}
-
-/// Returns a path to the Unix socket in `directory` that fits into the 108 bytes of a socket
-/// address. It is valid while the returned descriptor is open.
-fn short_path(directory: &Path) -> io::Result<(OwnedFd, String)> {
-    let directory = rustix::fs::open(directory, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
-    let path = format!("/proc/self/fd/{}/{FILE_NAME}", directory.as_raw_fd());
-    Ok((directory, path))
 }

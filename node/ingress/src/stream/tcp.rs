@@ -2,17 +2,18 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
+use fleet_network::Stream;
+use fleet_network::relay::{Progress, Relay};
 use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
 use super::forwarder::Forwarder;
-use super::relay::relay;
 use crate::lifecycle::Phase;
 use crate::limit;
-use crate::net::listener;
+use crate::net::{idle::IdleTimer, listener};
 use crate::observe::Admission;
 use crate::proxy::upstream::{RequestGuard, tcp_connect};
 use crate::route::load::Outcome;
@@ -42,10 +43,8 @@ pub(super) async fn accept(forwarder: Arc<Forwarder>, socket: TcpListener) {
         };
         let task_forwarder = Arc::clone(&forwarder);
         forwarder.server.connections.spawn(Box::pin(async move {
-            let mut client = client;
-            if let Err(admission) = serve(&task_forwarder, &mut client, peer.ip()).await {
+            if let Err(admission) = serve(&task_forwarder, client, peer.ip()).await {
                 task_forwarder.stats.count(admission);
-                reset_when_dropped(&client);
             }
             drop(permits);
         }));
@@ -55,26 +54,34 @@ pub(super) async fn accept(forwarder: Arc<Forwarder>, socket: TcpListener) {
 /// Forwards one connection. An error is the reason why it was refused.
 async fn serve(
     forwarder: &Forwarder,
-    client: &mut TcpStream,
+    mut client: TcpStream,
     peer: IpAddr,
 ) -> Result<(), Admission> {
-    let header = forwarder.server.proxy_header(client, peer).await;
+    // A refused client gets a reset. This fails only if the connection is already gone.
+    let _ = client.set_zero_linger();
+    let header = forwarder.server.proxy_header(&mut client, peer).await;
     let header = header.map_err(|_| Admission::Forbidden)?;
     let address = header.map_or(peer, |header| header.client.ip());
     let _permits = forwarder.admit(address)?;
     let (guard, upstream) = connect(forwarder, address).await?;
     let _open = forwarder.stats.count_forwarded();
-    let idle_timeout = forwarder.proxy.timeouts.tcp_idle;
+    let (stats, idle) = (&forwarder.stats, IdleTimer::new());
+    let count = |sender: usize, progress| {
+        if let Progress::Bytes(bytes) = progress {
+            [&stats.received, &stats.sent][sender].add(bytes);
+            idle.reset();
+        }
+    };
+    let mut relay = Relay::new([Stream::Tcp(client), upstream]);
     let result = tokio::select! {
-        result = relay(client, &upstream, &forwarder.stats, idle_timeout) => result,
+        result = relay.run(count) => result,
+        () = idle.elapsed(forwarder.proxy.timeouts.tcp_idle) => Err(std::io::ErrorKind::TimedOut.into()),
         () = forwarder.expired(address, &guard, guard.drain_timeout(), Phase::Aborting) => {
             Err(std::io::Error::other("its drain time is over"))
         }
     };
     if let Err(error) = result {
         tracing::debug!(%address, frontend = guard.upstream.id, %error, "reset a connection");
-        reset_when_dropped(client);
-        reset_when_dropped(&upstream);
     }
     Ok(())
 }
@@ -85,7 +92,7 @@ async fn serve(
 async fn connect(
     forwarder: &Forwarder,
     client: IpAddr,
-) -> Result<(RequestGuard, TcpStream), Admission> {
+) -> Result<(RequestGuard, Stream), Admission> {
     let mut tried = Vec::new();
     let (mut deadline, mut permit) = (None, None);
     loop {
@@ -121,16 +128,17 @@ async fn connect(
     }
 }
 
-async fn attempt(forwarder: &Forwarder, guard: &RequestGuard) -> Option<TcpStream> {
+async fn attempt(forwarder: &Forwarder, guard: &RequestGuard) -> Option<Stream> {
     let started = Instant::now();
-    match tcp_connect::connect(&guard.upstream.address, &forwarder.proxy.handoff).await {
+    let connect = tcp_connect::connect(&guard.upstream.address, &forwarder.proxy.dialer);
+    match Box::pin(connect).await {
         Ok(upstream) => {
             guard.upstream.attempt_started();
             let latency = started.elapsed();
             forwarder.record(guard, Outcome::Connected { latency });
             // `tcp_connect` sets a short keepalive idle time, which suits HTTP. Lengthen it,
             // because there can be thousands of idle connections here.
-            let _ = sockopt::set_tcp_keepidle(&upstream, limit::CLIENT_KEEPALIVE_IDLE);
+            let _ = sockopt::set_tcp_keepidle(upstream.tcp(), limit::CLIENT_KEEPALIVE_IDLE);
             Some(upstream)
         }
         Err(error) => {
@@ -141,11 +149,4 @@ async fn attempt(forwarder: &Forwarder, guard: &RequestGuard) -> Option<TcpStrea
             None
         }
     }
-}
-
-/// Makes the socket close with a TCP reset. After a normal close, the peer would assume that it has
-/// received all data.
-fn reset_when_dropped(socket: &TcpStream) {
-    // It fails only if the connection is already gone.
-    let _ = sockopt::set_socket_linger(socket, Some(Duration::ZERO));
 }

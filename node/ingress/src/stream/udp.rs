@@ -8,13 +8,10 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::mem::MaybeUninit;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustix::net::RecvFlags;
-use tokio::io::Interest;
-use tokio::net::UdpSocket;
+use fleet_network::Datagrams;
 use tokio::sync::mpsc::{self, error::TrySendError};
 use tokio::task::AbortHandle;
 
@@ -160,7 +157,11 @@ impl Flow {
 
     async fn run(&self, queued: mpsc::Receiver<QueuedDatagram>) -> io::Result<()> {
         let (forwarder, guard) = (&self.forwarder, &self.guard);
-        let upstream = guard.upstream.address.connect_udp().await;
+        let upstream = forwarder
+            .proxy
+            .dialer
+            .connect_udp(&guard.upstream.address)
+            .await;
         let upstream = upstream.inspect_err(|_| forwarder.stats.count(Admission::Unavailable))?;
         guard.upstream.attempt_started();
         let _open = forwarder.stats.count_forwarded();
@@ -180,7 +181,7 @@ impl Flow {
     /// ingress is stopping. Then waits until no more replies arrive.
     async fn send_requests(
         &self,
-        upstream: &UdpSocket,
+        upstream: &Datagrams,
         mut queued: mpsc::Receiver<QueuedDatagram>,
     ) -> io::Result<()> {
         let (forwarder, client) = (&self.forwarder, self.addresses.client.ip());
@@ -203,42 +204,27 @@ impl Flow {
                 self.idle.elapsed(limit::LINGER_TIMEOUT).await;
                 return Ok(());
             };
-            match upstream.send(&datagram).await {
-                Ok(bytes) => forwarder.stats.received.add(bytes),
-                Err(error) if is_too_large(&error) => forwarder.stats.dropped_datagrams.increment(),
-                Err(error) => return Err(error),
+            match upstream.send(&datagram)? {
+                true => forwarder.stats.received.add(datagram.len()),
+                false => forwarder.stats.dropped_datagrams.increment(),
             }
         }
     }
 
-    async fn send_replies(&self, upstream: &UdpSocket) -> io::Result<std::convert::Infallible> {
+    async fn send_replies(&self, upstream: &Datagrams) -> io::Result<std::convert::Infallible> {
         let stats = &self.forwarder.stats;
-        let forward = || {
-            let mut buffer = [const { MaybeUninit::uninit() }; BUFFER_SIZE];
-            let ((reply, _), _) = rustix::net::recv(upstream, &mut buffer, RecvFlags::empty())?;
-            match self.listener.reply(self.addresses, reply) {
-                Ok(()) => stats.sent.add(reply.len()),
-                Err(_) => stats.dropped_datagrams.increment(),
-            }
-            Ok(())
+        let forward = |reply: &[u8]| match self.listener.reply(self.addresses, reply) {
+            Ok(()) => stats.sent.add(reply.len()),
+            Err(_) => stats.dropped_datagrams.increment(),
         };
         let mut started = Some(Instant::now());
         loop {
-            let interest = Interest::READABLE | Interest::ERROR;
-            match upstream.async_io(interest, forward).await {
-                Ok(()) => self.idle.reset(),
-                Err(error) if is_too_large(&error) => continue,
-                Err(error) => return Err(error),
-            }
+            upstream.receive(forward).await?;
+            self.idle.reset();
             if let Some(latency) = started.take().map(|started| started.elapsed()) {
                 let outcome = Outcome::Connected { latency };
                 self.forwarder.record(&self.guard, outcome);
             }
         }
     }
-}
-
-/// Whether a datagram was too large for the network path. That is not a failure of the upstream.
-fn is_too_large(error: &io::Error) -> bool {
-    error.raw_os_error() == Some(rustix::io::Errno::MSGSIZE.raw_os_error())
 }

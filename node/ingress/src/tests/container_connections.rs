@@ -56,7 +56,7 @@ async fn only_local_containers_with_a_working_port_proxy_are_reached_directly() 
         let mut setup = Setup::new(&[&control]);
         setup.node_host = node_host;
 
-        std::fs::create_dir(setup.port_sockets()).unwrap();
+        std::fs::create_dir_all(setup.port_sockets()).unwrap();
         let directory = std::fs::File::open(setup.port_sockets()).unwrap();
         let path = format!("/proc/self/fd/{}/{port}", directory.as_raw_fd());
         let proxy_future = serve(

@@ -20,7 +20,7 @@ use super::raw_connection::RawConnection;
 use crate::config::{AccessLogMode, Network};
 use crate::trust::testing::TestAuthority;
 use crate::{
-    BalancerOptions, BufferLimits, Command, DrainOutcome, Handoff, Listeners, Options, PerIpLimits,
+    BalancerOptions, BufferLimits, Command, DrainOutcome, Listeners, Options, PerIpLimits,
     Timeouts, serve,
 };
 
@@ -99,7 +99,11 @@ impl Setup {
     /// Returns the directory of the unix sockets through which the ingress gets direct connections
     /// to containers. On purpose, its path is too long for a unix socket address.
     pub(super) fn port_sockets(&self) -> PathBuf {
-        self.directory.path().join("ports".repeat(30))
+        self.paths().port_sockets()
+    }
+
+    fn paths(&self) -> crate::config::Paths {
+        crate::config::Paths::new(self.directory.path().join("ports".repeat(30)))
     }
 
     /// Starts an ingress, and waits until it has applied `table`.
@@ -124,7 +128,12 @@ impl Setup {
             trust: self.authority.node(1, &["ingress"]),
             control: self.control.clone(),
             table_path: table.clone(),
-            handoff: Handoff::new(self.node_host, self.port_sockets()),
+            dialer: fleet_network::Dialer::new(
+                self.authority.node(1, &["ingress"]),
+                self.paths(),
+                self.node_host,
+                crate::proxy::upstream::tcp_connect::KEEPALIVE,
+            ),
             balancers: self.balancer_options.clone(),
             proxy_protocol_sources: self.proxy_protocol_sources.clone(),
             trusted_proxies: self.trusted.clone(),
@@ -266,6 +275,7 @@ pub(super) fn pool(release: &str, upstreams: &[&MockUpstream]) -> wire::ReleaseP
         frontend_id: upstream.id,
         address: upstream.address.to_string(),
         protocol: upstream.protocol.into(),
+        ..Default::default()
     };
     wire::ReleasePool {
         release: release.to_owned(),

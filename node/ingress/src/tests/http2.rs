@@ -211,6 +211,7 @@ pub(super) async fn manual_upstream(protocol: Protocol) -> (TcpListener, wire::R
         frontend_id: 1,
         address: listener.local_addr().unwrap().to_string(),
         protocol: protocol.into(),
+        ..Default::default()
     }];
     (listener, routes)
 }

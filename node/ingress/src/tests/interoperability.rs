@@ -72,6 +72,7 @@ fn routes_to(address: SocketAddr, protocol: Protocol) -> wire::RouteTable {
         frontend_id: 1,
         address: address.to_string(),
         protocol: protocol.into(),
+        ..Default::default()
     }];
     routes
 }

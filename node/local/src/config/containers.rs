@@ -21,6 +21,7 @@ pub struct Containers {
     /// route of the machine covers.
     pub network: Option<Network>,
     pub allow_privileged: bool,
+    pub allow_link_local: bool,
     pub(super) configured_cdi_dirs: Option<Vec<PathBuf>>,
 }
 
@@ -61,6 +62,7 @@ impl Containers {
             configured_ids: ids.transpose()?,
             network: network.transpose()?,
             allow_privileged: flags.allow_privileged.or(file.allow_privileged) == Some(true),
+            allow_link_local: flags.allow_link_local.or(file.allow_link_local) == Some(true),
             configured_cdi_dirs: flags.cdi_dirs.clone().or_else(|| file.cdi_dirs.clone()),
         })
     }

@@ -37,11 +37,13 @@ pub(super) struct File {
     /// instead of images.
     pub resource_packages: Option<String>,
     pub frontend_ports: Option<String>,
+    pub gateway_port: Option<NonZeroU16>,
     pub frontend_uids: Option<String>,
     /// The range of the host's user and group ids that containers use.
     pub container_ids: Option<String>,
     pub container_network: Option<String>,
     pub allow_privileged: Option<bool>,
+    pub allow_link_local: Option<bool>,
     pub cdi_dirs: Option<Vec<PathBuf>>,
     pub dev: Option<bool>,
     pub labels: BTreeMap<String, String>,

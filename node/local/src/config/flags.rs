@@ -28,6 +28,9 @@ pub enum Process {
     /// Run the HTTP proxy (started by the agent)
     #[command(hide = true)]
     Ingress,
+    /// Carry the traffic of apps between nodes (started by the agent)
+    #[command(hide = true)]
+    Gateway,
     /// Run the supervisor, the parent of the node's other processes (started by the agent)
     #[command(hide = true)]
     Hold,
@@ -242,7 +245,7 @@ pub struct Flags {
     pub resource_packages: Option<String>,
     /// Ports for frontends [default: 20000-29999]
     ///
-    /// fleet does not restrict access to them, so allow only the nodes to connect.
+    /// Other machines cannot connect to them.
     #[arg(
         long,
         global = true,
@@ -250,6 +253,12 @@ pub struct Flags {
         value_name = "FIRST-LAST"
     )]
     pub frontend_ports: Option<String>,
+    /// TCP port on which other nodes reach the frontends, with mutual TLS [default: 7401]
+    ///
+    /// Without this setting, the node takes the first free port of `frontend_ports` if 7401 is in
+    /// use, or if it advertises loopback or another port than 7400.
+    #[arg(long, global = true, env = "FLEETD_GATEWAY_PORT", value_name = "PORT")]
+    pub gateway_port: Option<NonZeroU16>,
     /// User ids for frontends, if fleetd runs as root [default: 700000-799999]
     #[arg(
         long,
@@ -287,6 +296,19 @@ pub struct Flags {
         default_missing_value = "true"
     )]
     pub allow_privileged: Option<bool>,
+    /// Let containers and builds reach link-local addresses [default: off]
+    ///
+    /// These include the metadata service of a cloud, which has the credentials of the machine.
+    #[arg(
+        long,
+        global = true,
+        env = "FLEETD_ALLOW_LINK_LOCAL",
+        value_name = "BOOL",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    pub allow_link_local: Option<bool>,
     /// Directories with CDI specifications, which describe the GPUs [default: /etc/cdi,/var/run/cdi]
     ///
     /// Comma-separated. In the file, a list.

@@ -154,6 +154,30 @@ impl Paths {
         self.root.join("ingress").join("table.pb")
     }
 
+    /// What the gateway knows about the other nodes.
+    pub fn node_table(&self) -> PathBuf {
+        self.root.join("nodes.pb")
+    }
+
+    /// The address on which the gateway listened last.
+    pub fn gateway_address(&self) -> PathBuf {
+        self.root.join("gateway-address")
+    }
+
+    pub fn gateway_socket(&self) -> PathBuf {
+        self.run_dir().join("gateway.sock")
+    }
+
+    /// The ports and destinations of this node's frontends.
+    pub fn frontend_table(&self) -> PathBuf {
+        self.run_dir().join("frontends.pb")
+    }
+
+    /// The directory of the sockets on which keepers hand out connections to their containers.
+    pub fn port_sockets(&self) -> PathBuf {
+        self.run_dir().join("ports")
+    }
+
     pub fn access_log(&self) -> PathBuf {
         self.root.join("ingress").join("access.log")
     }

@@ -2,7 +2,7 @@
 //! file, default.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::num::{NonZeroU16, NonZeroU32};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub struct Settings {
     pub data_dir: PathBuf,
     pub name: String,
     pub api_listen: SocketAddr,
-    /// The address at which other nodes reach the API. They reach this node's frontends at the same
+    /// The address at which other nodes reach the API. They reach this node's gateway at the same
     /// host.
     pub advertise: Endpoint,
     pub http_listen: SocketAddr,
@@ -55,6 +55,7 @@ pub struct Settings {
     /// container images.
     pub resource_packages: Vec<Engine>,
     pub frontend_ports: Range,
+    pub gateway_port: Option<NonZeroU16>,
     pub frontend_uids: Range,
     pub containers: Containers,
     pub raft: RaftTimers,
@@ -137,10 +138,12 @@ impl Settings {
             roles: Some(self.roles.names()),
             resource_packages: packages::format(&self.resource_packages),
             frontend_ports: Some(self.frontend_ports.to_string()),
+            gateway_port: self.gateway_port,
             frontend_uids: Some(self.frontend_uids.to_string()),
             container_ids: self.containers.configured_ids.map(|ids| ids.to_string()),
             container_network: self.containers.network.map(|network| network.to_string()),
             allow_privileged: self.containers.allow_privileged.then_some(true),
+            allow_link_local: self.containers.allow_link_local.then_some(true),
             cdi_dirs: self.containers.configured_cdi_dirs.clone(),
             dev: Some(self.dev),
             labels: self.labels.clone(),
@@ -161,6 +164,15 @@ impl Settings {
     /// Whether machines other than this one can reach the API.
     pub fn api_is_exposed(&self) -> bool {
         !self.api_listen.ip().is_loopback()
+    }
+
+    /// The port for the gateway. `None` for a node that may share its machine with others.
+    pub fn preferred_gateway_port(&self) -> Option<u16> {
+        let host = self.advertise.host();
+        let is_loopback =
+            host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        let default = (!is_loopback && self.advertise.port() == 7400).then_some(7401);
+        self.gateway_port.map(NonZeroU16::get).or(default)
     }
 
     fn resolve(flags: &Flags, file: File) -> Result<Self, SettingsError> {
@@ -236,6 +248,7 @@ impl Settings {
                 flags.resource_packages.clone().or(file.resource_packages),
             )?,
             frontend_ports: ports(flags.frontend_ports.clone().or(file.frontend_ports))?,
+            gateway_port: flags.gateway_port.or(file.gateway_port),
             frontend_uids: uids(flags.frontend_uids.clone().or(file.frontend_uids))?,
             containers,
             raft: timers(&file.raft)?,

@@ -231,6 +231,8 @@ fn the_worker_state_file_has_a_stable_encoding() {
             gone: true,
             port: Some(20_001),
             extra_ports: [].into(),
+            loopback_ports: Vec::new(),
+            binding: Default::default(),
             start_requested: true,
             started_unix_ms: 1000,
             init_requested: true,

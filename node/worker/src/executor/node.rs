@@ -13,7 +13,7 @@ use fleet_local::clock::BootTime;
 use fleet_model::{
     ids::FrontendId,
     port::{Protocol, TransportPort},
-    process::assignment::{Assignment, CheckKind, HealthCheck, Link},
+    process::assignment::{Assignment, CheckKind, HealthCheck},
 };
 use fleet_supervisor::ProcessExit;
 use tokio::{
@@ -27,7 +27,9 @@ use crate::{
     artefacts::{Artefacts, FetchError, Layers, Replicas},
     error::{RuntimeError, error_chain},
     launch::{Launch, Step},
-    logs, probe,
+    logs,
+    network::{Attachments, Network},
+    probe,
     runtime::Runtime,
 };
 
@@ -43,6 +45,7 @@ pub(crate) struct NodeExecutor {
     pub(crate) runtime: Arc<Runtime>,
     pub(crate) artefacts: Artefacts<Replicas>,
     pub(crate) layers: Artefacts<Layers>,
+    pub(crate) network: Arc<Network>,
     pub(crate) logs_dir: PathBuf,
 }
 
@@ -54,6 +57,13 @@ impl NodeExecutor {
         F: Future<Output = Result<T, RuntimeError>>,
     {
         logs::label(&self.logs_dir, &launch.assignment);
+        let failed = |error: RuntimeError| format!("could not be started: {}", error_chain(&error));
+        if matches!(launch.step, None | Some(Step::Init)) {
+            self.network
+                .prepare(launch.assignment.id)
+                .await
+                .map_err(failed)?;
+        }
         loop {
             match start().await {
                 Ok(result) => return Ok(result),
@@ -62,7 +72,7 @@ impl NodeExecutor {
                     let step = launch.step.map(tracing::field::display);
                     tracing::warn!(%frontend, step, error, "cannot start the process; retrying");
                 }
-                Err(error) => return Err(format!("could not be started: {}", error_chain(&error))),
+                Err(error) => return Err(failed(error)),
             }
             sleep(RETRY).await;
         }
@@ -203,10 +213,8 @@ impl Executor for NodeExecutor {
         }
     }
 
-    fn set_links(&self, id: FrontendId, links: &[Link]) -> Result<(), String> {
-        self.runtime
-            .set_links(id, links)
-            .map_err(|e| error_chain(&e))
+    fn set_attachments(&self, attachments: Attachments) {
+        self.network.set(attachments);
     }
 
     fn port_state(&self, port: TransportPort) -> PortState {

@@ -137,6 +137,13 @@ fn lines(directory: &Path, clients: &[String]) -> String {
         .collect()
 }
 
+/// Whether the NFS server of this machine exports volumes of this cluster and nothing else. Other
+/// exports may have clients that are no nodes.
+pub(crate) fn is_only_exporter(node: &Identity) -> bool {
+    let active = || fs::read_to_string("/var/lib/nfs/etab").unwrap_or_default();
+    exports_file(node).exists() && active().lines().all(|it| it.contains(&node.cluster_id))
+}
+
 /// Returns the file for the exports of a node. A machine can run several nodes.
 pub(crate) fn exports_file(node: &Identity) -> PathBuf {
     let name = format!("fleet-{}-{}.exports", node.cluster_id, node.node_id);

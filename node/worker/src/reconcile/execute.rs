@@ -10,13 +10,14 @@ use fleet_model::{
     process::assignment::{Assignment, HealthCheck, RepeatedCheck},
     process::frontend::Phase,
 };
+use fleet_network::sockets::local_address;
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{
     EventLoop,
     action::{Action, ProbeKind},
     frontend::Frontend,
-    ports::ChosenPorts,
+    ports::{ChosenPorts, PortError},
     shutdown::Tier,
     stage::Outcome,
 };
@@ -30,24 +31,25 @@ use crate::{
 const GC_INTERVAL: Duration = Duration::from_secs(60);
 
 impl<E: Executor> EventLoop<E> {
-    /// Assigns ports that are not used by another frontend or process, and passes the links to the
-    /// executor. The ports are chosen before the ledger is written, so that a restarted agent knows
-    /// the ports of a running frontend.
-    pub(super) fn prepare_network(&mut self, id: FrontendId) -> Result<(), String> {
+    /// Assigns ports that are not used by another frontend or process. They are chosen before the
+    /// ledger is written, so that a restarted agent knows the ports of a running frontend.
+    pub(super) fn choose_ports(
+        &mut self,
+        id: FrontendId,
+        is_starting: bool,
+    ) -> Result<(), PortError> {
         let Some(frontend) = self.state.frontend(id) else {
             return Ok(());
         };
-        let assignment = &frontend.assignment;
-        if !assignment.links.is_empty() {
-            self.executor.set_links(id, &assignment.links)?;
+        let (assignment, mut ports) = (&frontend.assignment, frontend.ports.clone());
+        let (range, taken) = (self.config.ports, || self.state.ports_in_use());
+        let state = |port| self.executor.port_state(port);
+        if is_starting && ports == ChosenPorts::default() {
+            ports = ChosenPorts::choose(assignment, range, taken(), state)?;
         }
-        if frontend.ports == ChosenPorts::default() {
-            let (range, taken) = (self.config.ports, self.state.ports_in_use());
-            let state = |port| self.executor.port_state(port);
-            let ports = ChosenPorts::choose(assignment, range, taken, state);
-            self.state.set_ports(id, ports.map_err(|e| e.to_string())?);
-        }
-        Ok(())
+        let result = ports.add_loopback_ports(assignment, range, taken, state);
+        self.state.set_ports(id, ports);
+        result
     }
 
     pub(super) fn fail_start(&mut self, id: FrontendId, reason: String) {
@@ -57,16 +59,18 @@ impl<E: Executor> EventLoop<E> {
         });
     }
 
-    /// Passes changed targets to running containers. After an error, the next iteration of the
-    /// event loop tries again.
-    pub(super) fn update_links(&mut self) {
-        let executor = &self.executor;
-        self.state.update_links(|id, links| {
-            let result = executor.set_links(id, links);
-            result
-                .inspect_err(|reason| tracing::warn!(frontend = %id, reason, "retrying"))
-                .is_ok()
-        });
+    /// Passes the ports and destinations of all frontends to the executor.
+    pub(super) fn update_network(&mut self) {
+        let reassigned = self.state.take_reassigned();
+        for id in &reassigned {
+            if let Err(error) = self.choose_ports(*id, false) {
+                tracing::error!(frontend = %id, %error, "cannot open a port for a link");
+            }
+        }
+        if self.state.is_dirty() || !reassigned.is_empty() {
+            let own = local_address(&self.config.host);
+            self.executor.set_attachments(self.state.attachments(own));
+        }
     }
 
     pub(super) fn execute(&mut self, id: FrontendId, action: Action) {
@@ -120,7 +124,8 @@ impl<E: Executor> EventLoop<E> {
                 let Some(mut check) = check(assignment, kind) else {
                     return;
                 };
-                let mut status = frontend.status(&self.config.host);
+                let own = local_address(&self.config.host);
+                let mut status = frontend.status(&frontend.ports.binding.host(own));
                 check.awaits_app &= status.phase == Phase::Starting;
                 let address = match check.port.map(TransportPort::tcp) {
                     Some(port) => status.ports.remove(&port).unwrap_or_default(),
@@ -224,7 +229,7 @@ impl<E: Executor> EventLoop<E> {
 
     fn launch(&self, frontend: &Frontend, step: Option<Step>) -> Launch {
         Launch {
-            assignment: frontend.assignment.clone(),
+            assignment: frontend.ports.resolve(&frontend.assignment),
             step,
             cluster_name: self.config.cluster_name.clone(),
             host: self.config.host.clone(),

@@ -4,6 +4,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     iter::once,
+    net::IpAddr,
 };
 
 use fleet_local::config::Range;
@@ -11,8 +12,12 @@ use fleet_model::{
     port::{Protocol, TransportPort},
     process::assignment::{Assignment, FixedPort},
 };
+use fleet_network::files::{Frontend, LoopbackPort};
 
-use crate::executor::PortState;
+use crate::{
+    attachment::{Attachment, Binding},
+    executor::PortState,
+};
 
 /// The last tenth of the range is for fixed ports. Other frontends use that part last, so that they
 /// do not take the port of a resource while the resource restarts.
@@ -24,6 +29,9 @@ pub(crate) struct ChosenPorts {
     pub(crate) main: Option<u16>,
     /// The node port for each of [`Assignment::ports`].
     pub(crate) extra: BTreeMap<TransportPort, u16>,
+    /// The ports at which it reaches destinations through the gateway. None is ever changed.
+    pub(crate) loopback: Vec<LoopbackPort>,
+    pub(crate) binding: Binding,
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -63,7 +71,14 @@ impl ChosenPorts {
         // bind of such a number is redirected, even if it is also one of the node ports.
         let is_declared = |number: &u16| assignment.ports.iter().any(|p| p.number == *number);
         let undeclared = || candidates(assignment, range).filter(|number| !is_declared(number));
-        let mut chosen = Self::default();
+        let binding = match assignment.private && has_own_network(assignment) {
+            true => Binding::Loopback,
+            false => Binding::Node,
+        };
+        let mut chosen = Self {
+            binding,
+            ..Self::default()
+        };
         for &port in &assignment.ports {
             // An agent service gets exactly the ports of its manifest, because its clients connect
             // to those numbers.
@@ -96,11 +111,119 @@ impl ChosenPorts {
         Ok(chosen)
     }
 
+    /// Chooses the loopback ports that are missing. `taken` is called only if there are any.
+    pub(crate) fn add_loopback_ports(
+        &mut self,
+        assignment: &Assignment,
+        range: Range,
+        taken: impl FnOnce() -> BTreeSet<TransportPort>,
+        state: impl Fn(TransportPort) -> PortState,
+    ) -> Result<(), PortError> {
+        let variables = assignment.local_variables.values();
+        let mut missing: BTreeSet<_> = variables.map(|it| (&*it.destination, it.port)).collect();
+        for destination in assignment
+            .destinations
+            .iter()
+            .filter(|_| has_own_network(assignment))
+        {
+            let is_relayed = |port: &&TransportPort| {
+                port.protocol == Protocol::Udp || self.binding == Binding::Legacy
+            };
+            missing.extend(
+                destination
+                    .ports
+                    .iter()
+                    .filter(is_relayed)
+                    .map(|it| (destination.name(), *it)),
+            );
+        }
+        missing.retain(|(name, port)| self.loopback_port(name, *port).is_none());
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let (mut taken, mut numbers) = (taken(), candidates(assignment, range));
+        taken.extend(self.all());
+        for (name, port) in missing {
+            let is_free = |&number: &u16| {
+                let candidate = TransportPort { number, ..port };
+                !taken.contains(&candidate) && state(candidate) != PortState::InUse
+            };
+            self.loopback.push(LoopbackPort {
+                destination: name.to_owned(),
+                port,
+                number: numbers.find(is_free).ok_or(PortError::RangeFull(range))?,
+            });
+        }
+        Ok(())
+    }
+
+    /// Returns the assignment as it applies with these ports.
+    pub(crate) fn resolve(&self, assignment: &Assignment) -> Assignment {
+        let mut resolved = assignment.clone();
+        // The cluster may have become private since the frontend first started.
+        resolved.private = self.binding == Binding::Loopback;
+        for (name, variable) in &assignment.local_variables {
+            if let Some(port) = self.loopback_port(&variable.destination, variable.port) {
+                let port = port.to_string();
+                resolved
+                    .variables
+                    .insert(name.clone(), variable.parts.join(&port));
+                if let Some(image) = &mut resolved.image {
+                    image.config = image.config.replace(&variable.placeholder(), &port).into();
+                }
+            }
+        }
+        resolved
+    }
+
+    /// `own` is the address of this machine.
+    pub(crate) fn attachment(&self, assignment: &Assignment, own: IpAddr) -> Attachment {
+        Attachment {
+            frontend: Frontend {
+                environment: format!("{}/{}", assignment.app, assignment.environment),
+                is_resource: assignment.fixed_port.is_some(),
+                host: self.binding.host(own),
+                ports: self.listening().collect(),
+                private: assignment.private,
+                destinations: assignment.destinations.clone(),
+                loopback_ports: self.loopback.clone(),
+            },
+            links: has_own_network(assignment).then(|| assignment.links.clone()),
+            exposed: match self.binding {
+                Binding::Loopback => BTreeSet::new(),
+                // The other ports of an agent service are public on purpose.
+                _ if assignment.agent => self.main.map(TransportPort::tcp).into_iter().collect(),
+                _ => self.listening().collect(),
+            },
+            is_agent: assignment.agent,
+        }
+    }
+
     pub(crate) fn all(&self) -> impl Iterator<Item = TransportPort> {
+        let on_node = |it: &LoopbackPort| TransportPort {
+            number: it.number,
+            ..it.port
+        };
+        self.listening().chain(self.loopback.iter().map(on_node))
+    }
+
+    fn loopback_port(&self, destination: &str, port: TransportPort) -> Option<u16> {
+        let mut all = self.loopback.iter();
+        Some(
+            all.find(|it| it.destination == destination && it.port == port)?
+                .number,
+        )
+    }
+
+    fn listening(&self) -> impl Iterator<Item = TransportPort> {
         let extra = self.extra.iter();
         let extra = extra.map(|(port, &number)| TransportPort { number, ..*port });
         extra.chain(self.main.map(TransportPort::tcp))
     }
+}
+
+fn has_own_network(assignment: &Assignment) -> bool {
+    assignment.image.is_some() && !assignment.agent
 }
 
 /// Returns all ports of `range`, in the order of preference.

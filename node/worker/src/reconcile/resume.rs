@@ -62,6 +62,8 @@ pub(crate) fn resume(
     }
     frontend.ports.main = stored.port;
     frontend.ports.extra = stored.extra_ports;
+    frontend.ports.loopback = stored.loopback_ports;
+    frontend.ports.binding = stored.binding;
     Ok(frontend.resumed(stage, phase, since, started, now))
 }
 

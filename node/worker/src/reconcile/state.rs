@@ -11,9 +11,7 @@ use std::{
 
 use fleet_local::clock::Now;
 use fleet_model::{
-    ids::FrontendId,
-    port::TransportPort,
-    process::assignment::{FrontendStatus, Link},
+    ids::FrontendId, port::TransportPort, process::assignment::FrontendStatus,
     process::frontend::Phase,
 };
 use fleet_supervisor::ProcessExit;
@@ -30,6 +28,7 @@ use super::{
 };
 use crate::{
     ledger::{LedgerFrontend, WorkerLedger},
+    network::Attachments,
     order::{Change, DecodedAssignment, Fence, Order},
     runtime::InventoryState,
 };
@@ -50,8 +49,8 @@ pub(crate) struct WorkerState {
     unrecorded: BTreeMap<FrontendId, InventoryState>,
     /// Unrecorded frontends that the leader's first complete list of assignments did not include.
     orphans: Vec<FrontendId>,
-    /// Frontends whose links may have new addresses that their containers have not received yet.
-    changed_links: BTreeSet<FrontendId>,
+    /// Frontends that may have received new destinations.
+    reassigned: BTreeSet<FrontendId>,
     statuses: BTreeMap<FrontendId, Arc<FrontendStatus>>,
     /// The time until which singletons may run. `None` until the leader acknowledges a heartbeat.
     lease: Option<Instant>,
@@ -245,6 +244,7 @@ impl WorkerState {
 
     pub(crate) fn set_ports(&mut self, id: FrontendId, ports: ChosenPorts) {
         if let Some(frontend) = self.frontends.get_mut(&id) {
+            self.dirty |= frontend.ports != ports;
             frontend.ports = ports;
             self.refresh(id);
         }
@@ -259,14 +259,24 @@ impl WorkerState {
         live.flat_map(|frontend| frontend.ports.all()).collect()
     }
 
-    /// Calls `write` with the links of each frontend that has received a new assignment and may be
-    /// running. If `write` returns false, the next call tries that frontend again.
-    pub(crate) fn update_links(&mut self, write: impl Fn(FrontendId, &[Link]) -> bool) {
-        self.changed_links.retain(|id| {
-            self.frontends.get(id).is_some_and(|frontend| {
-                frontend.stage().may_have_process() && !write(*id, &frontend.assignment.links)
-            })
+    /// Returns the running frontends that may have new destinations since the last call.
+    pub(crate) fn take_reassigned(&mut self) -> BTreeSet<FrontendId> {
+        let mut ids = std::mem::take(&mut self.reassigned);
+        ids.retain(|id| {
+            self.frontend(*id)
+                .is_some_and(|it| it.stage().may_have_process())
         });
+        ids
+    }
+
+    /// `own` is the address of this machine.
+    pub(crate) fn attachments(&self, own: std::net::IpAddr) -> Attachments {
+        let live = self
+            .frontends
+            .iter()
+            .filter(|(_, it)| it.stage().end().is_none());
+        live.map(|(id, it)| (*id, it.ports.attachment(&it.assignment, own)))
+            .collect()
     }
 
     /// Returns the artefacts and image layers of frontends that are running or may still start.
@@ -310,6 +320,8 @@ impl WorkerState {
             gone: frontend.desired_state() == DesiredState::Gone,
             port: frontend.ports.main,
             extra_ports: frontend.ports.extra.clone(),
+            loopback_ports: frontend.ports.loopback.clone(),
+            binding: frontend.ports.binding,
             start_requested: frontend.stage().start_requested(),
             init_requested: frontend.stage().init_requested(),
             started_unix_ms: frontend.started_unix_ms(),
@@ -325,8 +337,8 @@ impl WorkerState {
                     self.invalid.remove(&id);
                     match self.frontends.get_mut(&id) {
                         Some(frontend) => {
-                            if !assignment.links.is_empty() {
-                                self.changed_links.insert(id);
+                            if !assignment.destinations.is_empty() {
+                                self.reassigned.insert(id);
                             }
                             frontend.reassign(*assignment, index);
                             frontend.confirm_assignment(now);

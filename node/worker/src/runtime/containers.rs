@@ -14,14 +14,12 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use fleet_container::{
-    Bind, IDS_PER_CONTAINER, Network, Spec, exec, gpu::Gpu, network, proxy::LinkFile,
-};
+use fleet_container::{Bind, IDS_PER_CONTAINER, Network, Spec, exec, gpu::Gpu, network};
 
 use fleet_images::ImageConfig;
 use fleet_model::{
     ids::FrontendId,
-    process::assignment::{AssignedImage, Assignment, Link},
+    process::assignment::{AssignedImage, Assignment},
 };
 use fleet_supervisor::{ProcessId, ProcessSpec};
 
@@ -76,7 +74,7 @@ impl Containers {
         Ok(Self {
             root,
             layer_store: data_dir.join("worker").join(artefacts::LAYER_CACHE_DIR),
-            port_sockets: data_dir.join("run/ports"),
+            port_sockets: fleet_local::config::Paths::new(data_dir).port_sockets(),
             fleetd: settings.fleetd.to_string_lossy().into(),
             network: settings.network,
             allow_privileged: settings.allow_privileged,
@@ -123,13 +121,6 @@ impl Containers {
         Ok(process)
     }
 
-    /// Writes the links of a frontend.
-    pub(super) fn set_links(&self, id: FrontendId, links: &[Link]) -> Result<(), RuntimeError> {
-        make_dir(&self.directory(id))?;
-        let path = self.link_file(id);
-        LinkFile::write(&path, links).map_err(failed("write", &path))
-    }
-
     /// The directory of the frontend's main keeper.
     pub(super) fn main_keeper_dir(&self, id: FrontendId) -> PathBuf {
         self.keeper_directory(id, &process_id(id))
@@ -144,6 +135,11 @@ impl Containers {
     /// Removes the writable layers of a frontend that has ended, and frees its user ids.
     pub(super) async fn remove(&self, id: FrontendId) -> Result<(), RuntimeError> {
         remove_tree(&self.directory(id)).await?;
+        // Only a killed keeper leaves this socket behind.
+        let _ = fs::remove_file(fleet_network::handoff::any_port_socket(
+            &self.port_sockets,
+            id,
+        ));
         self.ranges().release(&Owner::Frontend(id));
         Ok(())
     }
@@ -175,12 +171,13 @@ impl Containers {
             volumes: image.volumes,
             init: assignment.init,
             hostname: hostname(assignment),
+            aliases: assignment.aliases.clone(),
             security: assignment.security.clone(),
             // An agent service uses the node's network.
             network: (!assignment.agent).then(|| Network {
                 settings: self.network.clone(),
                 ports: ports::for_container(launch, &self.port_sockets),
-                links: (!assignment.links.is_empty()).then(|| self.link_file(assignment.id)),
+                links: Some(self.link_file(assignment.id)),
             }),
             ..Spec::default()
         })
@@ -214,11 +211,11 @@ impl Containers {
         Ok(first_id)
     }
 
-    fn directory(&self, id: FrontendId) -> PathBuf {
+    pub(super) fn directory(&self, id: FrontendId) -> PathBuf {
         self.root.join(id.to_string())
     }
 
-    fn link_file(&self, id: FrontendId) -> PathBuf {
+    pub(super) fn link_file(&self, id: FrontendId) -> PathBuf {
         self.directory(id).join("links")
     }
 

@@ -2,10 +2,11 @@
 //! listens. A container gets a proxy for this. For a plain process, the supervisor redirects its
 //! `bind` calls.
 
-use std::path::Path;
+use std::{net::Ipv4Addr, path::Path};
 
 use fleet_container::{Port, Ports};
 use fleet_model::{manifest::Run, port::Protocol};
+use fleet_network::handoff::any_port_socket;
 use fleet_supervisor::PortRedirect;
 
 use super::command;
@@ -26,9 +27,13 @@ pub(super) fn for_container(launch: &Launch, socket_dir: &Path) -> Option<Ports>
         main: false,
     });
     let all: Vec<_> = main.into_iter().chain(extra).collect();
-    // A step does not get the frontend's ports.
-    (launch.step.is_none() && !all.is_empty()).then(|| Ports {
-        node_host: launch.host.clone(),
+    // Nothing connects to a step or a job.
+    (launch.step.is_none() && launch.assignment.job.is_none()).then(|| Ports {
+        node_host: match launch.assignment.private {
+            true => Ipv4Addr::LOCALHOST.to_string(),
+            false => launch.host.clone(),
+        },
+        any_port_socket: Some(any_port_socket(socket_dir, launch.assignment.id)),
         socket_dir: socket_dir.to_owned(),
         all,
     })

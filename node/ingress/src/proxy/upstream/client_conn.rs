@@ -10,11 +10,12 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use fleet_network::Stream;
 use http::header::{CONTENT_LENGTH, HOST, TRAILER, TRANSFER_ENCODING};
 use http::response::Parts;
 use http::{HeaderMap, HeaderName, Method, StatusCode};
 use http_body::{Frame, SizeHint};
-use rustix::net::{RecvFlags, sockopt};
+use rustix::net::sockopt;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::io::poll_read_buf;
 
@@ -87,16 +88,7 @@ impl ClientConn {
         if matches!(&self.socket, UpstreamSocket::Tls(tls) if tls.has_buffered_input()) {
             return false;
         }
-        let mut byte = [0];
-        let read = match use_syscall {
-            true => {
-                let flags = RecvFlags::PEEK | RecvFlags::DONTWAIT;
-                let read = rustix::net::recv(self.socket.tcp(), &mut byte[..], flags);
-                read.map(|(count, _)| count).map_err(io::Error::from)
-            }
-            false => self.socket.tcp().try_read(&mut byte),
-        };
-        matches!(read, Err(error) if error.kind() == io::ErrorKind::WouldBlock)
+        self.socket.stream().is_idle(use_syscall)
     }
 
     /// Starts a request. [`ClientConn::poll_head`] sends it.
@@ -220,7 +212,7 @@ impl ClientConn {
     pub(crate) fn set_tcp_user_timeout(&self, timeout: Option<Duration>) {
         let millis = timeout.map_or(0, |timeout| timeout.as_millis());
         let millis = u32::try_from(millis).unwrap_or(u32::MAX);
-        if let Err(error) = sockopt::set_tcp_user_timeout(self.socket.tcp(), millis) {
+        if let Err(error) = sockopt::set_tcp_user_timeout(self.socket.stream().tcp(), millis) {
             tracing::debug!(%error, "failed to set the TCP user timeout");
         }
     }
@@ -271,7 +263,9 @@ impl ClientConn {
     /// minute on the side that closes first: with one connection per HEAD request, a busy upstream
     /// would exhaust the ports. No data is lost, because everything has been sent.
     fn reset_when_dropped(&self) {
-        if let Err(error) = sockopt::set_socket_linger(self.socket.tcp(), Some(Duration::ZERO)) {
+        if let Stream::Tcp(tcp) = self.socket.stream()
+            && let Err(error) = sockopt::set_socket_linger(tcp, Some(Duration::ZERO))
+        {
             tracing::debug!(%error, "failed to set SO_LINGER on an upstream connection");
         }
     }
@@ -399,7 +393,7 @@ mod tests {
         });
         let local = local.unwrap();
         let client = Client::new(local.local_addr().unwrap(), 80, "http");
-        let mut conn = ClientConn::new(UpstreamSocket::Plain(local));
+        let mut conn = ClientConn::new(UpstreamSocket::Plain(Stream::Tcp(local)));
         let (path, host) = ("/".parse().unwrap(), "a.test".parse().unwrap());
         let outgoing = UpstreamRequest {
             method: Method::GET,

@@ -153,7 +153,7 @@ impl Http2Conn {
         // Without a timeout, new requests would use a dead connection until TCP gives up.
         let timeout = limit::HTTP2_TCP_USER_TIMEOUT.as_millis();
         let timeout = u32::try_from(timeout).unwrap_or(u32::MAX);
-        sockopt::set_tcp_user_timeout(stream.tcp(), timeout).map_err(io::Error::from)?;
+        sockopt::set_tcp_user_timeout(stream.stream().tcp(), timeout).map_err(io::Error::from)?;
         // No pings, because gRPC servers close connections that send too many. TCP keepalive
         // detects a dead machine.
         let (sender, connection) = http2::Builder::new(UploadExecutor)

@@ -57,6 +57,7 @@ pub(super) fn backend(id: u8, address: SocketAddr, protocol: Protocol) -> wire::
         frontend_id: id.into(),
         address: address.to_string(),
         protocol: protocol.into(),
+        ..Default::default()
     }
 }
 

@@ -11,7 +11,7 @@ use fleet_local::{clock::BootTime, config::Range};
 use fleet_model::{
     ids::FrontendId,
     port::TransportPort,
-    process::assignment::{Assignment, FrontendStatus, HealthCheck, Link},
+    process::assignment::{Assignment, FrontendStatus, HealthCheck},
     process::frontend::Phase,
 };
 use fleet_supervisor::ProcessExit;
@@ -236,9 +236,7 @@ impl Executor for FakeExecutor {
         self.0.gc_count.send_modify(|times| *times += 1);
     }
 
-    fn set_links(&self, _: FrontendId, _: &[Link]) -> Result<(), String> {
-        Ok(())
-    }
+    fn set_attachments(&self, _: crate::network::Attachments) {}
 
     fn port_state(&self, port: TransportPort) -> PortState {
         match self.0.taken_ports.lock().unwrap().contains(&port.number) {
@@ -330,6 +328,8 @@ pub(crate) fn entry(assignment: Assignment, phase: Phase) -> LedgerFrontend {
         gone: false,
         port: None,
         extra_ports: BTreeMap::new(),
+        loopback_ports: Vec::new(),
+        binding: Default::default(),
         start_requested: true,
         started_unix_ms: 0,
         init_requested: false,

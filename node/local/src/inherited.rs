@@ -18,31 +18,14 @@ pub type DuplicateFd = fn(RawFd) -> io::Result<OwnedFd>;
 /// The first passed descriptor, by the `LISTEN_FDS` convention.
 const FIRST_FD: i32 = 3;
 
-/// The listening sockets for clients.
 #[derive(Debug, Default)]
-pub struct Listeners {
-    pub http: Vec<TcpListener>,
-    pub https: Vec<TcpListener>,
-}
-
-/// Listeners for plain HTTP only.
-impl From<Vec<TcpListener>> for Listeners {
-    fn from(http: Vec<TcpListener>) -> Self {
-        Self {
-            http,
-            https: Vec::new(),
-        }
-    }
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct Inherited {
-    pub(crate) listeners: Listeners,
+pub struct Inherited {
+    listeners: Vec<(String, TcpListener)>,
     notify: Option<File>,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Error {
+pub enum Error {
     #[error("{variable} is {value:?}, which is not a number")]
     Number {
         variable: &'static str,
@@ -58,7 +41,7 @@ pub(crate) enum Error {
 
 impl Inherited {
     /// Takes the descriptors that the environment variables name, if any.
-    pub(crate) fn take(duplicate: DuplicateFd) -> Result<Self, Error> {
+    pub fn take(duplicate: DuplicateFd) -> Result<Self, Error> {
         let take = |number, name: &str| {
             let name = name.to_owned();
             duplicate(number).map_err(|source| Error::Take {
@@ -73,15 +56,8 @@ impl Inherited {
         let mut inherited = Self::default();
         for number in FIRST_FD..FIRST_FD + count {
             let name = names.next().unwrap_or_default();
-            let listeners = match name {
-                "http" => &mut inherited.listeners.http,
-                "https" => &mut inherited.listeners.https,
-                _ => {
-                    tracing::info!(number, name, "ignoring a socket with an unknown name");
-                    continue;
-                }
-            };
-            listeners.push(take(number, name)?.into());
+            let listener = take(number, name)?.into();
+            inherited.listeners.push((name.to_owned(), listener));
         }
         if let Some(number) = number("NOTIFY_FD")? {
             inherited.notify = Some(take(number, "notify")?.into());
@@ -89,8 +65,14 @@ impl Inherited {
         Ok(inherited)
     }
 
+    /// Takes the sockets with this name.
+    pub fn listeners(&mut self, name: &str) -> Vec<TcpListener> {
+        let found = self.listeners.extract_if(.., |(it, _)| it == name);
+        found.map(|(_, listener)| listener).collect()
+    }
+
     /// Notifies the supervisor that this process accepts connections.
-    pub(crate) fn ready(&mut self) -> io::Result<()> {
+    pub fn ready(&mut self) -> io::Result<()> {
         match self.notify.take() {
             Some(mut notify) => notify.write_all(b"READY=1\n"),
             None => Ok(()),

@@ -11,16 +11,16 @@ use tokio_util::task::AbortOnDropHandle;
 pub enum Command {
     #[default]
     Serve,
-    /// SIGUSR1: another ingress process has taken over, so requests in flight get a long time to
+    /// SIGUSR1: another process has taken over, so requests in flight get a long time to
     /// finish.
     Retire,
-    /// SIGTERM or SIGINT: no other ingress process serves until this one has exited, so requests in
+    /// SIGTERM or SIGINT: no other process serves until this one has exited, so requests in
     /// flight get less time.
     Stop,
 }
 
 /// Watches for signals until the returned task handle is dropped.
-pub(crate) fn watch_signals() -> io::Result<(watch::Receiver<Command>, AbortOnDropHandle<()>)> {
+pub fn watch_signals() -> io::Result<(watch::Receiver<Command>, AbortOnDropHandle<()>)> {
     let mut retire = signal(SignalKind::user_defined1())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -43,6 +43,6 @@ pub(crate) fn watch_signals() -> io::Result<(watch::Receiver<Command>, AbortOnDr
 }
 
 /// Waits for `command` or a later one. A dropped sender counts as [`Command::Stop`].
-pub(crate) async fn wait_for_command(commands: &mut watch::Receiver<Command>, command: Command) {
+pub async fn wait_for_command(commands: &mut watch::Receiver<Command>, command: Command) {
     let _ = commands.wait_for(|last| *last >= command).await;
 }

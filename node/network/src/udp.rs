@@ -1,46 +1,42 @@
-//! Relays UDP datagrams. Each client gets a session: a socket that is connected to one target, so
-//! that the replies on it belong to that client.
+//! Relays UDP datagrams. Each client gets a session: its own flow to one target, so that
+//! the replies on it belong to that client.
 //!
 //! A datagram that cannot be sent at once is dropped, as a router would drop it.
 
 use std::collections::HashMap;
-use std::future::poll_fn;
 use std::mem;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use rustix::io::Errno;
-use rustix::net::{RecvFlags, SendFlags, recvfrom, send, sendto};
-use tokio::io::ReadBuf;
-use tokio::net::{UdpSocket, lookup_host};
+use rustix::net::{RecvFlags, SendFlags, recvfrom, sendto};
+use tokio::net::UdpSocket;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::relay::BUFFER;
-use super::sockets;
+use crate::{address::Address, datagrams::Datagrams, dialer::Dialer, flows::MAX_DATAGRAM};
 
 /// A session ends after one to three periods without a datagram in either direction.
 const IDLE_PERIOD: Duration = Duration::from_secs(120);
 /// The limit for one port. Beyond it, the least recently used sessions are evicted.
 const MAX_SESSIONS: usize = 4096;
-const MAX_DATAGRAM: usize = 64 << 10;
 
-/// `host:port` addresses.
-pub(super) type Targets = Arc<[String]>;
+pub type Targets = Arc<[Address]>;
 
 /// Relays the datagrams of `socket` until `stop` closes. New clients get the current `targets` in
-/// turn.
-pub(super) async fn relay(
+/// turn. Without a `dialer`, the datagrams go directly to their addresses.
+pub async fn relay(
     socket: UdpSocket,
+    dialer: Option<Arc<Dialer>>,
     mut targets: impl FnMut() -> Targets,
     mut stop: watch::Receiver<()>,
 ) {
     let socket = Arc::new(socket);
     let mut sessions = Sessions {
         listener: socket.clone(),
+        dialer,
         recent: HashMap::new(),
         older: HashMap::new(),
         round_robin_index: 0,
@@ -75,49 +71,52 @@ pub(super) async fn relay(
 /// when it is full and after each [`IDLE_PERIOD`].
 struct Sessions {
     listener: Arc<UdpSocket>,
+    dialer: Option<Arc<Dialer>>,
     recent: HashMap<SocketAddr, Session>,
     older: HashMap<SocketAddr, Session>,
     round_robin_index: usize,
 }
 
 struct Session {
-    target: String,
+    target: Address,
     upstream: Arc<Upstream>,
     replies: JoinHandle<()>,
 }
 
 struct Upstream {
-    socket: UdpSocket,
+    flow: Datagrams,
     /// Set when the target replies, and cleared by the check for idle sessions.
     replied: AtomicBool,
 }
 
 impl Sessions {
-    async fn forward(&mut self, datagram: &[u8], client: SocketAddr, targets: &[String]) {
+    async fn forward(&mut self, datagram: &[u8], client: SocketAddr, targets: &[Address]) {
         let existing = self.recent.remove(&client);
         let existing = existing.or_else(|| self.older.remove(&client));
-        let session = match existing.filter(|session| targets.contains(&session.target)) {
+        let existing =
+            existing.filter(|it| targets.contains(&it.target) && !it.replies.is_finished());
+        // An error belongs to an earlier datagram, so this one is sent in a new session.
+        let send = |session: &Session| session.upstream.flow.send(datagram).is_ok();
+        let session = match existing.filter(send) {
             Some(session) => Some(session),
-            None => self.open(client, targets).await,
+            None => self.open(client, targets).await.filter(send),
         };
         let Some(session) = session else { return };
-        let send = || send(&session.upstream.socket, datagram, SendFlags::empty());
-        // This error belongs to an earlier datagram, and the kernel has not sent this one.
-        if send() == Err(Errno::CONNREFUSED) {
-            let _ = send();
-        }
         if self.recent.len() >= MAX_SESSIONS / 2 {
             self.older = mem::take(&mut self.recent);
         }
         self.recent.insert(client, session);
     }
 
-    async fn open(&mut self, client: SocketAddr, targets: &[String]) -> Option<Session> {
+    async fn open(&mut self, client: SocketAddr, targets: &[Address]) -> Option<Session> {
         self.round_robin_index = (self.round_robin_index + 1).checked_rem(targets.len())?;
         let target = targets[self.round_robin_index].clone();
-        let address = lookup_host(&target).await.ok()?.next()?;
+        let flow = match &self.dialer {
+            Some(dialer) => dialer.connect_udp(&target).await,
+            None => Datagrams::direct(target.endpoint.host(), target.endpoint.port()).await,
+        };
         let upstream = Arc::new(Upstream {
-            socket: sockets::connect_udp(address).ok()?,
+            flow: flow.ok()?,
             replied: AtomicBool::new(false),
         });
         let replies = relay_replies(upstream.clone(), self.listener.clone(), client);
@@ -144,19 +143,9 @@ impl Drop for Session {
 }
 
 async fn relay_replies(upstream: Arc<Upstream>, listener: Arc<UdpSocket>, client: SocketAddr) {
-    loop {
-        poll_fn(|cx| {
-            BUFFER.with_borrow_mut(|buffer| {
-                let mut reply = ReadBuf::new(buffer);
-                // An error reports an ICMP message about one datagram, so the session continues.
-                upstream.socket.poll_recv(cx, &mut reply).map(|received| {
-                    if received.is_ok() {
-                        upstream.replied.store(true, Ordering::Relaxed);
-                        let _ = sendto(&listener, reply.filled(), SendFlags::empty(), &client);
-                    }
-                })
-            })
-        })
-        .await;
-    }
+    let reply = |datagram: &[u8]| {
+        upstream.replied.store(true, Ordering::Relaxed);
+        let _ = sendto(&listener, datagram, SendFlags::empty(), &client);
+    };
+    while upstream.flow.receive(reply).await.is_ok() {}
 }

@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use fleet_model::port::Protocol;
 
-use crate::network::netlink::{Socket, attribute, field};
+use super::netlink::{Socket, attribute, field};
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 /// The mask for the state `TCP_CLOSE`, which an unconnected UDP socket also has.
@@ -22,17 +22,17 @@ const REPLY_SIZE: usize = 72;
 const LOCAL_PORT: usize = 4;
 const LOCAL_ADDRESS: usize = 8;
 
-pub(super) struct Listeners(Socket);
+pub struct Listeners(Socket);
 
 impl Listeners {
     /// Opens a sock_diag socket in the network namespace of the calling thread.
-    pub(super) fn open() -> io::Result<Self> {
+    pub fn open() -> io::Result<Self> {
         Socket::open(rustix::net::netlink::SOCK_DIAG).map(Self)
     }
 
     /// Returns the local addresses of the sockets. An IPv6 socket on `::` that also accepts IPv4 is
     /// listed as `0.0.0.0`, and an IPv4-mapped address as IPv4.
-    pub(super) fn list(&self, protocol: Protocol) -> io::Result<Vec<SocketAddr>> {
+    pub fn list(&self, protocol: Protocol) -> io::Result<Vec<SocketAddr>> {
         let (protocol, state) = match protocol {
             Protocol::Tcp => (libc::IPPROTO_TCP, TCPF_LISTEN),
             Protocol::Udp => (libc::IPPROTO_UDP, TCPF_CLOSE),

@@ -1,0 +1,81 @@
+//! How one frontend is attached to the private network.
+
+use std::{collections::BTreeSet, net::Ipv4Addr, path::Path};
+
+use fleet_container::proxy::{GatewayLinks, LinkFile};
+use fleet_model::{ids::FrontendId, port::TransportPort, process::assignment::Link};
+use fleet_network::files::Frontend;
+use fleet_wire::Wire;
+
+/// Where a frontend listens. It is decided at its first start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
+pub(crate) enum Binding {
+    /// As [`Self::Node`], but its keeper may be of 0.2.0, which cannot pass sockets to the gateway.
+    #[default]
+    #[wire(0)]
+    Legacy,
+    /// On the address of the node, or wherever a plain process chooses.
+    #[wire(1)]
+    Node,
+    #[wire(2)]
+    Loopback,
+}
+
+impl Binding {
+    /// Returns where this machine reaches the frontend. `own` is its own address.
+    pub(crate) fn host(self, own: std::net::IpAddr) -> String {
+        match self {
+            Self::Loopback => Ipv4Addr::LOCALHOST.to_string(),
+            Self::Legacy | Self::Node => own.to_string(),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Attachment {
+    /// What the gateway and the ingress know about it.
+    pub(crate) frontend: Frontend,
+    /// The links of its assignment. `None` unless it has a network namespace.
+    pub(crate) links: Option<Vec<Link>>,
+    /// The ports that firewall rules must close.
+    pub(crate) exposed: BTreeSet<TransportPort>,
+    pub(crate) is_agent: bool,
+}
+
+impl Attachment {
+    /// Returns the file for its keepers. `socket` is that of the gateway.
+    pub(crate) fn link_file(&self, caller: FrontendId, socket: &Path) -> Option<LinkFile> {
+        let (direct, destinations) = (self.links.as_ref()?, &self.frontend.destinations);
+        // A leader of 0.2.0 sends no destinations.
+        if destinations.is_empty() {
+            let links = direct.clone();
+            return Some(LinkFile {
+                links,
+                gateway: None,
+            });
+        }
+        let links = self.frontend.loopback_ports.iter().filter_map(|port| {
+            let destination = destinations
+                .iter()
+                .find(|it| it.name() == port.destination)?;
+            Some(Link {
+                hosts: destination.hosts.clone(),
+                port: port.port,
+                targets: vec![format!("{}:{}", Ipv4Addr::LOCALHOST, port.number)],
+            })
+        });
+        let hosts = destinations.iter().flat_map(|it| {
+            it.hosts
+                .iter()
+                .map(|host| (host.clone(), it.name().to_owned()))
+        });
+        Some(LinkFile {
+            links: links.collect(),
+            gateway: Some(GatewayLinks {
+                socket: socket.to_owned(),
+                caller,
+                hosts: hosts.collect(),
+            }),
+        })
+    }
+}

@@ -93,9 +93,12 @@ fn a_release_above_the_limit_can_shrink_but_not_grow() {
 }
 
 #[test]
-fn reserved_names_are_skipped_unless_nothing_else_remains() {
+fn reserved_names_are_skipped_unless_that_deletes_all_variables() {
+    assert_eq!(set("PORT", 8).skip_reserved().len(), 1);
     let mut change = set("PORT", 8);
+    change.replace = true;
     assert!(change.skip_reserved().is_empty());
+    change.replace = false;
     change.set.extend(set("A", 2).set);
     assert_eq!(change.skip_reserved(), [("PORT".into(), "is set by fleet")]);
     assert_eq!(change, set("A", 2));

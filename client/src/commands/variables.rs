@@ -161,6 +161,9 @@ async fn send(
     let result = session.write(VariablesClient::set, request).await;
     if let Ok(response) = &result {
         names.retain(|name| !response.skipped.contains(name));
+        if names.is_empty() {
+            return result;
+        }
     }
     let step = format!("Setting {}... ", names.join(", "));
     session.console.begin_step(&step)?;
@@ -182,7 +185,11 @@ async fn finish(
         session.console.release_id(&view.release_id)?;
     }
     print_notices(session, &response.receipt.unwrap_or_default());
-    if change.promote {
+    if view.release_id.is_empty() && !response.skipped.is_empty() {
+        session
+            .console
+            .eprintln("note: no variable was set, so no release was created or promoted");
+    } else if change.promote {
         let promoted = promotion::promote_new(session, &view.release_id, change.verbose);
         view.promotion = Some(promoted.await?);
     }

@@ -81,12 +81,12 @@ pub(super) fn set(
 }
 
 impl VariableChange {
-    /// Removes the variables that users cannot set, unless nothing else would remain. Returns their
-    /// names, each with the reason.
+    /// Removes the variables that users cannot set, unless `replace` would then delete all others.
+    /// Returns their names, each with the reason.
     pub fn skip_reserved(&mut self) -> Vec<(Arc<str>, &'static str)> {
         let with_reason = |name: &Arc<str>| Some((name.clone(), reservation(name)?.0));
         let skipped: Vec<_> = self.set.keys().filter_map(with_reason).collect();
-        if skipped.len() == self.set.len() && self.unset.is_empty() {
+        if skipped.len() == self.set.len() && self.replace {
             return Vec::new();
         }
         self.set.retain(|name, _| reservation(name).is_none());

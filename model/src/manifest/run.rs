@@ -32,6 +32,17 @@ pub enum Run {
     Argv(#[wire(1)] Vec<String>),
 }
 
+/// The parts of a line that a shell may not run as they were meant.
+#[derive(Debug)]
+pub struct ShellHazards {
+    /// The first word of a continued line that becomes a command of its own.
+    pub continuation: Option<String>,
+    /// The name after an `&` that ends the command inside a word.
+    pub cut_parameter: Option<String>,
+    /// The variables that become empty if they are not set.
+    pub required_names: Vec<String>,
+}
+
 impl Run {
     /// Returns the arguments that run it after `entrypoint`. `value` returns a variable of the
     /// process. A reference to a variable that is not set stays as it is written.
@@ -90,6 +101,26 @@ impl Run {
             Self::Argv(words) => words.as_slice(),
         };
         texts.iter().flat_map(|text| references::names(text))
+    }
+
+    /// Examines a line that fleet gives to a shell. `entrypoint` is `None` for a plain process.
+    #[must_use]
+    pub fn shell_hazards(&self, entrypoint: Option<&[String]>) -> Option<ShellHazards> {
+        let Self::Shell(text) = self else { return None };
+        let line = Line::parse(text, entrypoint.is_some_and(|it| !it.is_empty())).ok()?;
+        let is_whole = line.syntax == Syntax::Script
+            || entrypoint.is_none_or(|it| script_index(it) == Some(it.len()));
+        // An entrypoint can set variables before it starts the shell.
+        let is_first = !is_whole || entrypoint.is_none_or(<[String]>::is_empty);
+        (is_whole || line.syntax == Syntax::Substitutions).then(|| ShellHazards {
+            continuation: line.continuation().filter(|_| is_whole),
+            cut_parameter: line.cut_parameter().filter(|_| is_whole),
+            required_names: if is_first {
+                line.required_names()
+            } else {
+                Vec::new()
+            },
+        })
     }
 
     /// Returns a word of a line that a shell would expand as a pattern of paths, but that

@@ -1,11 +1,13 @@
 //! Delivers a stop signal to the programs that a launcher has started.
 //!
-//! A *launcher* is a shell without a trap, or a package manager that runs a script. It exits at the
-//! stop signal without passing it on, and its programs would then be killed without their grace
-//! period. So the launchers are paused, which also prevents them from starting their next command.
-//! Their programs get the signal, and the launchers are ended after those.
+//! A *launcher* is a shell without a trap for the signal, or a package manager that runs a script.
+//! It exits at the stop signal without passing it on, and its programs would then be killed
+//! without their grace period. So the launchers are paused, which also prevents them from starting
+//! their next command. Their programs get the signal, and the launchers are ended after those.
 
-use std::{fs, path::PathBuf};
+mod bash;
+
+use std::{fs, path::PathBuf, sync::Once};
 
 use fleet_model::manifest::SHELLS;
 use rustix::process::{Pid, Signal};
@@ -22,6 +24,8 @@ const INITS: [&str; 4] = ["/dev/init", "catatonit", "tini", "tini-static"];
 pub struct PausedLaunchers {
     launchers: Vec<Member>,
     programs: Vec<Member>,
+    /// The launchers with a trap for `EXIT`, parents first. A second signal would interrupt the trap.
+    exit_traps: Vec<(Member, Once)>,
 }
 
 #[derive(Clone, Copy)]
@@ -65,21 +69,43 @@ impl PausedLaunchers {
                 kill(pid, signal);
             }
         }
+        let exit_traps = launchers
+            .iter()
+            .filter(|it| has_only_exit_trap(it.pid, signal));
+        let exit_traps: Vec<_> = exit_traps.map(|it| (*it, Once::new())).collect();
+        // After `exec > >(tee log)`, `tee` cannot exit before the shell does.
+        let outputs = exit_traps
+            .iter()
+            .flat_map(|(it, _)| [it.pipe(1), it.pipe(2)]);
+        let outputs: Vec<_> = outputs.flatten().collect();
+        programs.retain(|it| it.pipe(0).is_none_or(|pipe| !outputs.contains(&pipe)));
         Some(Self {
             launchers,
             programs,
+            exit_traps,
         })
     }
 
-    /// Ends the launchers if all programs have exited, and returns whether they have.
+    /// Ends the launchers if all programs have exited, and returns whether those and the traps for
+    /// `EXIT` have finished.
     #[must_use]
     pub fn try_finish(&self) -> bool {
-        let finished = !self.programs.iter().any(|program| program.is_alive());
-        for launcher in self.launchers.iter().filter(|it| finished && it.is_alive()) {
+        if self.programs.iter().any(|program| program.is_alive()) {
+            return false;
+        }
+        let end = |launcher: &Member| {
             launcher.send(Signal::TERM);
             launcher.send(Signal::CONT);
+        };
+        if let Some((shell, once)) = self.exit_traps.iter().rfind(|(it, _)| it.is_alive()) {
+            once.call_once(|| end(shell));
+            return false;
         }
-        finished
+        self.launchers
+            .iter()
+            .filter(|it| it.is_alive())
+            .for_each(end);
+        true
     }
 }
 
@@ -131,6 +157,7 @@ fn is_launcher(pid: u32, signal: i32) -> bool {
             !(catches(libc::SIGTERM)
                 || has_signal(pid, "SigIgn", libc::SIGTERM)
                 || signal != libc::SIGINT && catches(signal))
+                || has_only_exit_trap(pid, signal)
         }
         "node" => {
             let script = file_name(&argument).split('.').next();
@@ -138,6 +165,14 @@ fn is_launcher(pid: u32, signal: i32) -> bool {
         }
         name => PACKAGE_MANAGERS.contains(&name),
     }
+}
+
+/// Whether it is a bash that catches `signal` only to run its trap for `EXIT`.
+fn has_only_exit_trap(pid: u32, signal: i32) -> bool {
+    [libc::SIGTERM, libc::SIGVTALRM]
+        .into_iter()
+        .all(|it| has_signal(pid, "SigCgt", it))
+        && bash::has_trap(pid, [libc::SIGTERM, signal]) == Some(false)
 }
 
 /// Whether `signal` is in a mask of `/proc/<pid>/status`: `SigCgt`, `SigBlk` or `SigIgn`.
@@ -199,6 +234,24 @@ mod tests {
                 assert_eq!(stop(shell, script), expected, "{shell}: {script}");
             }
         }
+    }
+
+    #[test]
+    fn an_exit_trap_runs_after_the_program_has_finished() {
+        for script in [
+            "trap 'echo clean' EXIT; WORK; echo next",
+            "trap 'echo clean' EXIT; WORK & wait",
+            "trap 'echo clean' EXIT; exec > >(cat); WORK; echo next",
+            "(trap 'echo clean' EXIT; WORK; echo next); echo last",
+        ] {
+            assert_eq!(stop("bash", script).0, ["finished", "clean"], "{script}");
+        }
+    }
+
+    #[test]
+    fn an_exit_trap_does_not_hide_a_trap_for_the_signal() {
+        let script = "trap 'echo clean' EXIT; trap 'echo own; kill $!; wait' TERM; WORK & wait";
+        assert_eq!(stop("bash", script).0, ["own", "finished", "clean"]);
     }
 
     #[test]

@@ -21,6 +21,10 @@ pub const DATA_PATH: &str = "/resource";
 /// The time between SIGTERM and SIGKILL, in which a server writes its last checkpoint.
 pub const TERMINATION_GRACE: Duration = Duration::from_secs(60);
 
+/// The client recognises "restart the resource", and adds the command.
+const OLD_SERVER: &str = "fleet 0.2.0 started this server, so it cannot check the input before it \
+                          deletes data; nothing was changed; restart the resource first";
+
 /// A type of resource that fleet can set up, check and dump. A resource of any other type runs its
 /// image unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -342,7 +346,19 @@ impl Engine {
     fn call(self, action: &str) -> Vec<String> {
         // The Alpine images of Redis and Memcached have no bash.
         let shell = if self.is_sql() { "bash" } else { "sh" };
-        let line = format!(r#"eval "$FLEET_SCRIPT"; do_{action} "$@""#);
+        // A server that 0.2.0 has started has no adapter, and its script can delete data for an
+        // unusable input. A dump of MySQL drops tables even without `--replace`.
+        let is_safe = match (action, self) {
+            ("import", Self::Mysql | Self::Mariadb) => Some(r#"[ -n "$FLEET_ADAPTER" ]"#),
+            ("import", Self::Postgres | Self::Postgis) => {
+                Some(r#"[ -n "$FLEET_ADAPTER" ] || [ "$1" != --replace ]"#)
+            }
+            _ => None,
+        };
+        let guard =
+            is_safe.map(|test| format!("{test} || {{ echo '{OLD_SERVER}' >&2; exit 1; }}; "));
+        let guard = guard.unwrap_or_default();
+        let line = format!(r#"{guard}eval "$FLEET_SCRIPT"; do_{action} "$@""#);
         vec![shell.into(), "-c".into(), line, self.name().into()]
     }
 }

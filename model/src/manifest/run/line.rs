@@ -41,6 +41,8 @@ struct Word {
     parts: Vec<(Quote, String)>,
     /// The word as written.
     source: String,
+    /// It starts a line that is indented or starts with an option.
+    continues: bool,
 }
 
 pub(super) struct Line {
@@ -53,6 +55,7 @@ impl Line {
     pub(super) fn parse(text: &str, has_entrypoint: bool) -> Result<Self, UnclosedQuote> {
         let (mut words, mut has_second_line) = (Vec::<Word>::new(), false);
         let (mut chars, mut ends_line) = (text.chars(), false);
+        let mut starts_line = false;
         while let Some(c) = chars.clone().next() {
             if c == '#' {
                 let rest = chars.as_str();
@@ -62,12 +65,14 @@ impl Line {
             } else if c.is_ascii_whitespace() {
                 // An indented line, or one that starts with an option, continues the command.
                 ends_line = c == '\n';
+                starts_line |= ends_line;
                 chars.next();
             } else {
                 has_second_line |= ends_line && c != '-' && !words.is_empty();
-                ends_line = false;
+                let continues = starts_line && (!ends_line || c == '-');
+                (starts_line, ends_line) = (false, false);
                 match Word::parse(&mut chars) {
-                    Some(word) => words.push(word),
+                    Some(word) => words.push(Word { continues, ..word }),
                     // It may be an apostrophe in a here-document.
                     None if words.iter().any(Word::has_operator) => break,
                     None => return Err(UnclosedQuote(text.to_owned())),
@@ -139,6 +144,72 @@ impl Line {
             all.extend(fields.map(String::from));
         }
         all
+    }
+
+    /// Returns the first word of a line that seems to continue a command, which a shell ends before it.
+    pub(super) fn continuation(&self) -> Option<String> {
+        // A script indents the body of a compound command, and `case` has patterns such as `-v)`.
+        let has_blocks = self.words.iter().any(|it| {
+            ["then", "do", "case"].contains(&&*it.source)
+                || it.source.starts_with('(')
+                || it.source.ends_with(['{', '('])
+        });
+        let is_indented = self.words.first()?.continues;
+        let mut pairs = self.before_here_document().zip(&self.words[1..]);
+        let (_, word) = pairs.find(|(previous, word)| {
+            let is_option = word.source.starts_with('-') && !word.source.ends_with(')');
+            word.continues
+                && !previous.source.ends_with(['&', '|', ';'])
+                && (is_option || !(has_blocks || is_indented))
+        })?;
+        Some(word.source.clone())
+    }
+
+    /// Returns the name of a parameter that a shell cuts from its word, as `b` in `db?a=1&b=2`.
+    pub(super) fn cut_parameter(&self) -> Option<String> {
+        let words = self.before_here_document().filter(|it| !it.has_operator());
+        let after = words
+            .flat_map(Word::unquoted)
+            .flat_map(|text| text.split('&').skip(1));
+        let mut names = after.filter_map(|text| text.split('=').next());
+        let is_name = |name: &&str| name.starts_with(char::is_alphabetic) && !name.contains(')');
+        names.find(is_name).map(String::from)
+    }
+
+    /// Returns the variables that a shell takes from its environment, unless the script allows for
+    /// their absence or may set them.
+    pub(super) fn required_names(&self) -> Vec<String> {
+        let (mut names, mut other_text) = (Vec::new(), String::new());
+        let mut is_test = false;
+        for word in self.before_here_document() {
+            match &*word.source {
+                "." | "source" | "eval" => break,
+                "[" | "[[" | "test" | "case" => is_test = true,
+                "&&" | "||" | "then" | "do" | "in" => is_test = false,
+                _ if word.has_substitution() && other_text.ends_with("export ") => break,
+                _ => {}
+            }
+            for (quote, text) in &word.parts {
+                other_text += &references::replace(text, |it| {
+                    (!is_test && *quote != Quote::Single).then(|| {
+                        names.push(it.name.to_owned());
+                        " ".to_owned()
+                    })
+                });
+            }
+            other_text.push(' ');
+        }
+        // Any other mention counts, as in `A=1`, `read A` and `${A:-x}`.
+        let mentions = other_text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        let mentions: std::collections::BTreeSet<_> = mentions.collect();
+        names.retain(|name| !mentions.contains(name.as_str()));
+        names
+    }
+
+    fn before_here_document(&self) -> impl Iterator<Item = &Word> {
+        self.words
+            .iter()
+            .take_while(|word| !word.unquoted().any(|text| text.contains("<<")))
     }
 
     /// Returns the first word that looks like a pattern of paths, unless a shell runs the line.

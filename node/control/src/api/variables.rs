@@ -87,10 +87,15 @@ impl Variables for Api {
             base: non_empty(request.release),
         };
         let skipped = request.skip_reserved.then(|| change.skip_reserved());
-        let mut response = self
-            .change_variables(&request.request_id, target, change)
-            .await?;
-        for (name, reason) in skipped.into_iter().flatten() {
+        let skipped = skipped.unwrap_or_default();
+        let mut response =
+            if !skipped.is_empty() && change.set.is_empty() && change.unset.is_empty() {
+                v1::ChangeVariablesResponse::default()
+            } else {
+                self.change_variables(&request.request_id, target, change)
+                    .await?
+            };
+        for (name, reason) in skipped {
             let warning = format!("{name} was skipped, because it {reason}");
             receipt::warn(response.receipt.get_or_insert_default(), Some(warning));
             response.skipped.push(name.to_string());

@@ -1,6 +1,6 @@
 //! Finds the commands of a build that will not run as their author probably meant.
 
-use std::cell::RefCell;
+use std::{cell::RefCell, collections::BTreeSet};
 
 use fleet_images::ImageConfig;
 use fleet_model::{
@@ -19,6 +19,12 @@ const WORKER_VARIABLES: [&str; 7] = [
     "PATH",
     "PORT_",
     "TIMER_INDEX",
+];
+
+/// A shell or the container runtime sets these.
+const SHELL_VARIABLES: [&str; 12] = [
+    "EUID", "HOME", "IFS", "LINENO", "OLDPWD", "OPTARG", "OPTIND", "PPID", "PWD", "RANDOM",
+    "SECONDS", "UID",
 ];
 
 /// `variables` are those of the release.
@@ -51,7 +57,28 @@ fn of_service(
             }
     };
     let mut warnings = Vec::new();
-    for (what, command) in commands(manifest, name) {
+    let entrypoint = image.and_then(|image| match &service.runtime.entrypoint {
+        Some(run) => run.arguments(&[], |_| None).ok(),
+        None => Some(image.entrypoint.clone()),
+    });
+    let own = commands(manifest, name).into_iter();
+    let own = own.map(|(what, command)| (what, command, entrypoint.as_deref()));
+    let without_entrypoint = [
+        ("entrypoint", &service.runtime.entrypoint),
+        ("postStart hook", &service.lifecycle.post_start),
+        ("preStop hook", &service.lifecycle.pre_stop),
+    ];
+    let others = without_entrypoint.into_iter().filter_map(|(key, command)| {
+        let what = format!("the {key} of service {name}");
+        Some((
+            what,
+            command.as_ref()?,
+            image.map(|_| <&[String]>::default()),
+        ))
+    });
+    for (what, command, entrypoint) in own.chain(others) {
+        let problems = shell_problems(command, entrypoint, is_set).into_iter();
+        warnings.extend(problems.map(|problem| format!("{what} {problem}")));
         // The line of a plain process goes to a shell.
         if image.is_none() && matches!(command, Run::Shell(_)) {
             continue;
@@ -69,7 +96,8 @@ fn of_service(
                  the files, write sh -c '…', or else quote it"
             )
         }));
-        let problem = image.and_then(|image| entrypoint_problem(service, image, command));
+        let problem =
+            image.and_then(|image| entrypoint_problem(service, image, entrypoint?, command));
         warnings.extend(problem.map(|problem| format!("{what} {problem}")));
     }
     warnings
@@ -101,14 +129,45 @@ fn unset_variables(command: &Run, is_set: impl Fn(&str) -> bool) -> Vec<String> 
     names
 }
 
-fn entrypoint_problem(service: &Service, image: &ImageConfig, command: &Run) -> Option<String> {
-    let written = service.runtime.entrypoint.as_ref();
-    let entrypoint = match written {
-        Some(run) => run.arguments(&[], |_| None).ok()?,
-        None => image.entrypoint.clone(),
+fn shell_problems(
+    command: &Run,
+    entrypoint: Option<&[String]>,
+    is_set: impl Fn(&str) -> bool,
+) -> Vec<String> {
+    let Some(hazards) = command.shell_hazards(entrypoint) else {
+        return Vec::new();
     };
+    let mut names = BTreeSet::from_iter(hazards.required_names);
+    names.retain(|name| !is_set(name) && !SHELL_VARIABLES.contains(&name.as_str()));
+    let unset = names.iter().map(|name| {
+        format!(
+            "uses {name}, which is not set, so the shell replaces it with nothing; set it with \
+             fleet env set {name}=VALUE, or write ${{{name}:-}} if it is optional"
+        )
+    });
+    let continued = hazards.continuation.map(|word| {
+        format!(
+            "runs in a shell, so the line that starts with {word} is a separate command; to \
+             continue the previous line, end that with a backslash"
+        )
+    });
+    let cut = hazards.cut_parameter.map(|name| {
+        format!(
+            "runs in a shell, which ends the command at &{name}; put that word in double quotes"
+        )
+    });
+    unset.chain(continued).chain(cut).collect()
+}
+
+fn entrypoint_problem(
+    service: &Service,
+    image: &ImageConfig,
+    entrypoint: &[String],
+    command: &Run,
+) -> Option<String> {
+    let written = service.runtime.entrypoint.as_ref();
     let shown = entrypoint.join(" ");
-    if ignores_arguments(&entrypoint) {
+    if ignores_arguments(entrypoint) {
         return Some(format!(
             "will not run, because the entrypoint ({shown}) ignores its arguments; to run the \
              command instead, set entrypoint: [] for the service"
@@ -152,7 +211,23 @@ mod tests {
         for (service, config, expected) in [
             ("command: a $SET $LEVEL $OWN $PORT $lower", bare, ""),
             ("command: a $TYPO", bare, "uses TYPO, which is not set"),
-            ("command: a $TYPO", "", ""),
+            ("command: a $TYPO", "", "with nothing"),
+            ("command: a && b $TYPO", bare, "with nothing"),
+            ("command: a && b $EXPORTED", wrapper, ""),
+            ("command: 'A=1; b $A $PWD ${B:-}'", "", ""),
+            ("command: . ./env; a $A", "", ""),
+            ("command: test -z $A || a $A", "", ""),
+            ("entrypoint: a $TYPO", bare, "entrypoint of service"),
+            ("lifecycle: {preStop: a $TYPO}", program, "preStop hook"),
+            (r#"command: "a\n  b""#, "", "separate command"),
+            (r#"command: "a && b\n-c""#, bare, "separate command"),
+            (r#"command: "a\n  b""#, bare, ""),
+            (r#"command: "a &&\n  b \\\n  -c\nd""#, "", ""),
+            (r#"command: "if a; then\n  b\nfi""#, "", ""),
+            (r#"command: "a <<E\n- b\nE""#, "", ""),
+            ("command: 'a --dsn=db?a=1&b=2'", "", "at &b;"),
+            ("command: 'a --dsn=db?a=1&b=2'", bare, ""),
+            (r#"command: 'a "x=1&b=2" 2>&1 & c'"#, "", ""),
             ("command: [a, '${TYPO}', '${HOME}']", "", "uses TYPO"),
             ("command: [sh, -c, 'a ${LOCAL}']", bare, ""),
             ("command: rm tmp/*.pid", bare, "gets tmp/*.pid unchanged"),

@@ -133,6 +133,27 @@ mod tests {
     }
 
     #[test]
+    fn an_import_that_deletes_is_refused_by_a_server_without_an_adapter() {
+        use fleet_model::data::resource::engine::{Engine, Tool};
+        for (engine, option, adapter, runs) in [
+            (Engine::Mysql, "--replace", "", false),
+            (Engine::Mariadb, "", "", false),
+            (Engine::Mysql, "--replace", "{}", true),
+            (Engine::Postgres, "--replace", "", false),
+            (Engine::Postgres, "", "", true),
+            (Engine::Redis, "--replace", "", true),
+        ] {
+            let words = engine.tool(Tool::Import).unwrap();
+            let mut command = std::process::Command::new(&words[0]);
+            command.args(&words[1..]).arg(option);
+            command.env("FLEET_SCRIPT", "do_import() { echo ran; }");
+            let output = command.env("FLEET_ADAPTER", adapter).output().unwrap();
+            assert_eq!(output.status.success(), runs, "{engine:?} {option}");
+            assert_eq!(output.stdout == b"ran\n", runs);
+        }
+    }
+
+    #[test]
     fn a_literal_list_keeps_its_variables_and_an_empty_command_is_rejected() {
         let environment = [("PORT".to_owned(), "80".to_owned())].into();
         let list = Run::Argv(vec!["a".into(), "${PORT}".into()]);

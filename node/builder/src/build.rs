@@ -8,12 +8,17 @@ mod inputs;
 mod lines;
 mod mounts;
 mod process;
+mod sandbox;
+#[path = "../../container/src/keeper/security.rs"]
+#[expect(dead_code, reason = "buildah has its own lists of hidden paths")]
+mod security;
 mod syntax;
 
 use crate::cache::Cache;
 use crate::error::Error;
 use crate::{BuiltImage, Dockerfile, Job, log};
 use inputs::Inputs;
+use sandbox::Sandbox;
 
 /// The builder of this machine with its version, or why there is none.
 pub fn detect() -> Result<String, String> {
@@ -35,22 +40,28 @@ pub(crate) fn build(job: &Job, cache: &Cache, spec: &Dockerfile) -> Result<Built
     require_root().map_err(Error::NoBuilder)?;
     let text = inputs::read_text(spec, &spec.file)?;
     mounts::enter_namespace()?;
-    let inputs = Inputs::write(job, spec, text)?;
     let outcome = buildah::version()
         .map_err(Error::NoBuilder)
         .and_then(|version| {
             log(format_args!("Building with {version}"));
-            buildah::build(&inputs, cache, version)
+            let sandbox = Sandbox::create(spec.confinement.first_id)?;
+            let job = sandbox.mount(job)?;
+            let inputs = Inputs::write(&job, spec, text.clone())?;
+            buildah::build(&inputs, &sandbox, cache, version)
         });
     // These errors occur before any step has run.
     if let Err(reason @ (Error::NoBuilder(_) | Error::Dockerfile { .. })) = &outcome
         && let Some(version) = docker::version()
     {
+        // Otherwise any Dockerfile could leave the sandbox by using syntax that buildah lacks.
+        if !spec.confinement.allow_privileged {
+            return Err(Error::DockerNotAllowed(reason.to_string()));
+        }
         if matches!(reason, Error::Dockerfile { .. }) {
             log(reason);
         }
-        log(format_args!("Building with {version}"));
-        return docker::build(&inputs);
+        log(format_args!("Building with {version}, without confinement"));
+        return docker::build(&Inputs::write(job, spec, text)?);
     }
     outcome
 }

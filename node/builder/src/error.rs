@@ -57,6 +57,18 @@ pub(crate) enum Error {
     /// This node cannot build Dockerfiles. The text gives the reason.
     #[error("{0}")]
     NoBuilder(String),
+    #[error(
+        "{0}; the Docker engine of this node is used only with the setting `allow_privileged`, \
+         because its builds are not confined"
+    )]
+    DockerNotAllowed(String),
+    #[error(
+        "cannot create the namespaces of the build: {0}; check the sysctls \
+         user.max_user_namespaces and user.max_net_namespaces"
+    )]
+    Namespaces(io::Error),
+    #[error("cannot connect the build to the network: {0}")]
+    Network(#[from] fleet_container::network::Error),
     #[error("{0}")]
     InvalidInput(String),
     #[error("{file}, line {line}: {problem}")]

@@ -39,6 +39,18 @@ pub struct Dockerfile {
     pub no_cache: bool,
     /// `app/service`. The app selects the cache, and the whole key names the image in it.
     pub cache_key: String,
+    pub confinement: Confinement,
+}
+
+/// The node's settings that separate a build from the node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Confinement {
+    /// The first of 65,536 user and group ids of the host. They own the cache, so another value
+    /// empties it.
+    pub first_id: u32,
+    pub network: fleet_container::network::Settings,
+    /// Allows builds with Docker, which fleet cannot confine.
+    pub allow_privileged: bool,
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

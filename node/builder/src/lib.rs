@@ -17,7 +17,7 @@ use std::process::ExitCode;
 
 pub use build::detect;
 pub use cache::prune;
-pub use job::{Dockerfile, Job, Registry, Source};
+pub use job::{Confinement, Dockerfile, Job, Registry, Source};
 pub use output::{BuiltImage, result};
 
 use cache::Cache;

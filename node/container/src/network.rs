@@ -85,7 +85,7 @@ impl Error {
 /// [`maintain`] reports the error and completes the setup when it can.
 pub fn attach(settings: &Settings, pid: u32) -> Result<Ipv4Addr, Error> {
     let (range, routes) = prerequisites(settings)?;
-    let address = veth::create(range, &routes, pid)?;
+    let address = veth::create(range, &routes, pid, settings.allow_link_local)?;
     firewall::reconcile()?;
     Ok(address)
 }

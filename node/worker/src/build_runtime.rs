@@ -81,6 +81,9 @@ pub(crate) trait BuildRuntime: Send + Sync + 'static {
         step: BuildStep,
     ) -> impl Future<Output = Result<ProcessExit, RuntimeError>> + Send;
 
+    /// Returns the ids and the network settings for Dockerfile builds.
+    fn confinement(&self) -> Result<fleet_builder::Confinement, RuntimeError>;
+
     /// Like [`run`](Self::run), for a step that builds or pulls the image that the file `job`
     /// describes.
     fn make_image(

@@ -14,6 +14,7 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 
 use super::inputs::Inputs;
+use super::sandbox::Sandbox;
 use super::{context, mounts, process};
 use crate::cache::Cache;
 use crate::error::{Error, WithPath as _};
@@ -56,6 +57,7 @@ pub(super) fn version() -> Result<Version, String> {
         ("buildah", is_installed("buildah"), "buildah"),
         ("runc", runtime().is_some(), "runc"),
         ("unshare", is_installed("unshare"), "util-linux"),
+        ("nsenter", is_installed("nsenter"), "util-linux"),
     ] {
         if !is_present {
             let fedora = packages.replace("runc", "crun");
@@ -79,15 +81,22 @@ pub(super) fn version() -> Result<Version, String> {
     }
 }
 
-pub(super) fn build(inputs: &Inputs, cache: &Cache, version: Version) -> Result<BuiltImage, Error> {
+pub(super) fn build(
+    inputs: &Inputs,
+    sandbox: &Sandbox,
+    cache: &Cache,
+    version: Version,
+) -> Result<BuiltImage, Error> {
     mounts::make_cgroups_read_only()?;
-    // buildah keeps a database of blobs here, regardless of `--root`.
-    mounts::tmpfs(Path::new("/var/lib/containers/cache"))?;
     inputs.add_file(registries::FILE, &registries::configuration(inputs))?;
+    inputs.add_file(storage::CERTIFICATES_FILE, &certificates())?;
+    sandbox.own_tree(&inputs.directory)?;
     // The cache key is `app/service`.
     let key = &inputs.spec.cache_key;
     let app = key.split('/').next().unwrap_or(key);
-    let storage = Storage::open(inputs, cache.entry("build", app)?)?;
+    let entry = cache.entry("build", app)?;
+    let path = inputs.job.cache.join(entry.file_name().unwrap_or_default());
+    let storage = Storage::open(inputs, sandbox, path)?;
     let service_hash = format!("{:.16}", sha256(key));
     let tag = format!("localhost/fleet-build:{service_hash}");
     let (config, images) = match run_steps(inputs, &storage, version, &tag) {
@@ -116,6 +125,12 @@ pub(super) fn build(inputs: &Inputs, cache: &Cache, version: Version) -> Result<
     }
 }
 
+/// The content of `SSL_CERT_FILE`, which the build's root may be unable to read.
+fn certificates() -> String {
+    let file = std::env::var_os("SSL_CERT_FILE").unwrap_or_default();
+    fs::read_to_string(file).unwrap_or_default()
+}
+
 /// Returns the `config` object of the image, and the abbreviated ids of the images that the steps
 /// created or reused.
 fn run_steps(
@@ -141,6 +156,11 @@ fn run_steps(
     let script = resolve::resolve(&environment, &inputs.text)?;
     let mut command = storage.command(&["build", "--tag", tag]);
     steps::add_options(&mut command, inputs, &environment, &script)?;
+    if script.may_use_network() {
+        storage.sandbox.connect(inputs)?;
+        steps::warn_of_loopback_proxies(inputs);
+    }
+    storage.sandbox.own_tree(output)?;
     let images = steps::run(command, inputs, &script)?;
     Ok((script.config, images))
 }

@@ -26,22 +26,14 @@ pub(super) enum Method {
     Copy,
 }
 
-/// Returns a directory with the files that the build may see: the context itself if it has no
-/// ignore file, and otherwise `scratch`.
+/// Copies the files that the build may see to `scratch` and returns it. They are not linked, because
+/// they get another owner.
 pub(super) fn filtered(spec: &Dockerfile, scratch: PathBuf) -> Result<PathBuf, Error> {
     let context = spec.context.canonicalize().with_path(&spec.context)?;
-    let Some((file, text)) = inputs::ignore_file(spec)? else {
-        return Ok(context);
-    };
+    let (file, text) = inputs::ignore_file(spec)?.unwrap_or_default();
     let rules = rules(&context, &inputs::display_name(spec, &file), &text)?;
     fs::create_dir(&scratch).with_path(&scratch)?;
-    replicate(
-        &context,
-        &scratch,
-        &Selection::Except(&rules),
-        Method::HardLink,
-    )
-    .with_path(&scratch)?;
+    replicate(&context, &scratch, &Selection::Except(&rules), Method::Copy).with_path(&scratch)?;
     Ok(scratch)
 }
 

@@ -125,7 +125,7 @@ fn read_directives(text: &str) -> Result<char, SyntaxError> {
             ("syntax", _) if value.contains("docker/dockerfile") => {}
             ("syntax", _) => {
                 return fail(format!(
-                    "the syntax {value:.100} needs a Docker engine with buildx on the worker"
+                    "the syntax {value:.100} needs a Docker engine with buildx on a worker that has `allow_privileged`"
                 ));
             }
             _ => break,

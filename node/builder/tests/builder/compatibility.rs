@@ -12,6 +12,8 @@ fn copy_with_a_symbolic_chmod_requires_docker_with_buildx() {
         chmod +x bin/docker");
     assert_error(node.build(text), &["line 3", "octal"]);
     node.write("bin/docker-buildx", "");
+    assert_error(node.build(text), &["line 3", "not confined"]);
+    node.spec.confinement.allow_privileged = true;
     node.build(text).unwrap_err();
     assert!(node.log().contains("Building with Docker 27"));
 }

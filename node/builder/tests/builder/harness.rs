@@ -1,4 +1,4 @@
-//! A node with its own disk and a network that has only loopback.
+//! A node with its own disk and a network that has only loopback and the address 192.0.2.1.
 //!
 //! Each job runs in its own process. `FLEET_TEST_BUILDAH` names a buildah to use in place of the
 //! installed one.
@@ -9,10 +9,21 @@ use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-use fleet_builder::{BuiltImage, Dockerfile, Job, Registry, Source};
+use fleet_builder::{BuiltImage, Confinement, Dockerfile, Job, Registry, Source};
 use rustix::thread::UnshareFlags;
 
 pub(crate) const BASE: &str = "FROM scratch\nCOPY sh /bin/sh\n";
+pub(crate) const FIRST_ID: u32 = 1 << 30;
+
+/// Mounts the installation of `FLEET_TEST_BUILDAH` where the root of a build can read it.
+/// conda-forge's buildah does not find its own netavark.
+const INSTALL_BUILDAH: &str = r#"mkdir bin
+test -n "$FLEET_TEST_BUILDAH" || exit 0
+mount --bind -o ro "${FLEET_TEST_BUILDAH%/bin/buildah}" /mnt
+echo '#!/bin/sh
+export LD_LIBRARY_PATH=/mnt/lib CONTAINERS_HELPER_BINARY_DIR=/mnt/lib/podman
+exec /mnt/bin/buildah "$@"' >bin/buildah
+chmod 755 bin bin/buildah"#;
 
 pub(crate) struct Node {
     directory: tempfile::TempDir,
@@ -60,6 +71,11 @@ impl Node {
             target: None,
             no_cache: false,
             cache_key: "shop/web".into(),
+            confinement: Confinement {
+                first_id: FIRST_ID,
+                network: Default::default(),
+                allow_privileged: false,
+            },
         };
         let node = Self {
             directory,
@@ -71,7 +87,8 @@ impl Node {
             "mount --make-rprivate / && mount --make-shared -t tmpfs -o size=100M disk \"$PWD\"",
         );
         node.sh("busybox ip link set lo up && mkdir context && cp /bin/busybox context/sh");
-        node.sh("mkdir bin; test -z \"$FLEET_TEST_BUILDAH\" || { ln -s \"$FLEET_TEST_BUILDAH\" bin/buildah && test -x bin/buildah; }");
+        node.sh("busybox ip address add 192.0.2.1/32 dev lo");
+        node.sh(INSTALL_BUILDAH);
         Some(node)
     }
 
@@ -133,11 +150,6 @@ impl Node {
                 "DOCKER_HOST",
                 format!("unix://{}", self.path("no-engine").display()),
             )
-            // conda-forge's buildah does not find its own netavark.
-            .envs(std::env::var_os("FLEET_TEST_BUILDAH").map(|program| {
-                let helpers = PathBuf::from(program).with_file_name("../lib/podman");
-                ("CONTAINERS_HELPER_BINARY_DIR", helpers)
-            }))
             .env("FLEET_TEST_JOB", self.path("job.json"))
             .stdout(File::create(self.path("log")).unwrap())
             .spawn();

@@ -102,7 +102,7 @@ fn serve_images(node: &mut Node) {
     let triggers = Image::with_config(&json!({
         "OnBuild": ["ARG A=default", "COPY file /", "RUN echo $A >>/file"],
     }));
-    Image::new().serve("127.0.0.2:5000", move |busybox, request| {
+    Image::new().serve("0.0.0.0:5000", move |busybox, request| {
         match request.split(' ').nth(1).unwrap() {
             "/v2/" | "/file.txt" => response(200, "", b"text"),
             path if path.contains("/configured/") => configured.respond(request),

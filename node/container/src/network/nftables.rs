@@ -5,10 +5,23 @@ use std::collections::BTreeSet;
 
 use super::program::{FIREWALL_CMD, NFT};
 use super::ruleset::{Chain, Ruleset};
+use super::veth::LINK_LOCAL_GROUP;
 use super::{Error, INTERFACE_PREFIX};
 
 const TABLE: &str = "inet fleet";
 const FIREWALLD_TABLE: &str = "inet firewalld";
+
+/// Keeps containers from the metadata services of clouds, which hand out the node's credentials.
+const LINK_LOCAL_RULES: [&str; 5] = [
+    "ct direction reply return",
+    // Some clouds have their resolver at such an address.
+    "meta l4proto { tcp, udp } th dport 53 return",
+    "ip daddr 169.254.0.0/16 reject",
+    // Azure's WireServer.
+    "ip daddr 168.63.129.16 tcp dport { 80, 32526 } reject",
+    // Alibaba Cloud. Only this port, because VPNs assign addresses from the same range.
+    "ip daddr 100.100.100.200 tcp dport 80 reject",
+];
 
 /// Replaces the table in one transaction, unless it already has all rules. `restricted` names the
 /// interfaces that must forward nothing but replies to containers.
@@ -37,11 +50,13 @@ pub(super) fn remove_table(ruleset: &Ruleset) -> Result<(), Error> {
 }
 
 /// Name, declaration and rules of each chain.
-fn chains(restricted: &BTreeSet<String>) -> [(&'static str, &'static str, Vec<String>); 3] {
+fn chains(restricted: &BTreeSet<String>) -> [(&'static str, &'static str, Vec<String>); 5] {
     let [from, to] = container_matches();
     // Some routes, such as those of a VPN, have a smaller MTU than the default route.
     let clamp_mss = "tcp flags & (syn | rst) == syn tcp option maxseg size set rt mtu";
+    let check_link_local = format!("{from} iifgroup != {LINK_LOCAL_GROUP} jump link_local");
     let mut forward = vec![
+        check_link_local.clone(),
         format!("{from} {clamp_mss}"),
         format!("{to} {clamp_mss}"),
         format!("{to} ct state established,related accept"),
@@ -57,6 +72,12 @@ fn chains(restricted: &BTreeSet<String>) -> [(&'static str, &'static str, Vec<St
         forward.extend([bridged, restriction(name)]);
     }
     [
+        ("link_local", "", LINK_LOCAL_RULES.map(Into::into).into()),
+        (
+            "input",
+            "type filter hook input priority filter;",
+            vec![check_link_local],
+        ),
         (
             "prerouting",
             "type filter hook prerouting priority raw;",

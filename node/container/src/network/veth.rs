@@ -16,10 +16,23 @@ const ETHERNET_MTU: u64 = 1500;
 /// The fixed MAC address of the machine's end, which is the container's gateway. udev would replace
 /// a random one, which would invalidate the container's ARP entry.
 const GATEWAY_MAC: &str = "02:66:6c:65:65:74";
+/// The interface group of the containers that may reach link-local addresses. With the setting on
+/// the interface, all nodes of a machine need the same firewall rules.
+pub(super) const LINK_LOCAL_GROUP: u32 = 0x666c;
 
 /// Creates and configures the pair for the container whose process is `pid`. Returns the
 /// container's address, which is taken from `range`. `routes` are the routes of the machine.
-pub(super) fn create(range: Network, routes: &[Route], pid: u32) -> Result<Ipv4Addr, Error> {
+pub(super) fn create(
+    range: Network,
+    routes: &[Route],
+    pid: u32,
+    allow_link_local: bool,
+) -> Result<Ipv4Addr, Error> {
+    let group = if allow_link_local {
+        LINK_LOCAL_GROUP
+    } else {
+        0
+    };
     let mtu = uplink_mtu(routes);
     // The search starts at an offset derived from the pid, which makes collisions and the quick
     // reuse of an address rare.
@@ -32,7 +45,7 @@ pub(super) fn create(range: Network, routes: &[Route], pid: u32) -> Result<Ipv4A
         // namespace. The kernel picks a free name for `eth%d`, so "File exists" always refers to
         // the machine's end.
         let add = format!(
-            "link add {name} address {GATEWAY_MAC} mtu {mtu} type veth \
+            "link add {name} address {GATEWAY_MAC} mtu {mtu} group {group} type veth \
              peer name eth%d mtu {mtu} netns {pid}"
         );
         match IP.run(&add.split(' ').collect::<Vec<_>>()) {

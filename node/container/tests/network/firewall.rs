@@ -188,6 +188,29 @@ fn a_chain_that_cannot_be_changed_is_reported() {
     });
 }
 
+/// Only reads the rules, because a test must never contact a metadata address.
+#[test]
+fn link_local_addresses_are_rejected_unless_the_node_allows_them() {
+    isolated(|| {
+        let _denied = container();
+        let rules = sh("nft --handle list table inet fleet");
+        assert_eq!(
+            rules.matches("iifgroup != 26220 jump link_local").count(),
+            2
+        );
+        let position = |text| rules.find(text).unwrap();
+        assert!(position("dport 53 return") < position("169.254.0.0/16 reject"));
+
+        let (allowed, mut settings) = (Namespace::new(), AUTOMATIC_RANGE.clone());
+        settings.allow_link_local = true;
+        let address = attach(&settings, allowed.pid()).unwrap();
+        let exempt = sh("ip -oneline link show group 26220");
+        assert_eq!(exempt.lines().count(), 1);
+        assert!(exempt.contains(&format!("vfleet{:08x}", address.to_bits())));
+        assert_eq!(sh("nft --handle list table inet fleet"), rules);
+    });
+}
+
 fn container() -> (Namespace, String) {
     let container = Namespace::new();
     let address = attach(&AUTOMATIC_RANGE, container.pid()).unwrap();

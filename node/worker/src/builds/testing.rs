@@ -89,6 +89,10 @@ impl BuildRuntime for FakeRuntime {
         Ok(Self::exit(0, ""))
     }
 
+    fn confinement(&self) -> Result<fleet_builder::Confinement, RuntimeError> {
+        panic!("images are tested with real builders, in the scenarios");
+    }
+
     async fn make_image(
         &self,
         _: &BuildKey,

@@ -1,5 +1,5 @@
-//! Runs build steps as processes without a container. They are sandboxed, except the steps that
-//! build or pull an image.
+//! Runs build steps as processes without a container. They are sandboxed, except the image
+//! builder, which confines a Dockerfile itself.
 //!
 //! The supervisor knows them by ids such as `b-babcdefghij-1.1`: the build, the attempt (from 1)
 //! and the step (from 0).
@@ -102,6 +102,10 @@ impl BuildRuntime for Runtime {
 
     async fn run(&self, step: BuildStep) -> Result<ProcessExit, RuntimeError> {
         self.run_to_end(self.step(step)?).await
+    }
+
+    fn confinement(&self) -> Result<fleet_builder::Confinement, RuntimeError> {
+        self.containers.build_confinement()
     }
 
     /// `job` is the file that describes the image to build or pull.

@@ -194,6 +194,16 @@ impl Containers {
         Ok(self.layer_store.clone())
     }
 
+    /// All Dockerfile builds share one range of ids, which is never released, because it owns the
+    /// build cache. It is reserved under an id that no frontend has.
+    pub(super) fn build_confinement(&self) -> Result<fleet_builder::Confinement, RuntimeError> {
+        Ok(fleet_builder::Confinement {
+            first_id: self.reserve_ids(FrontendId(u64::MAX))?,
+            network: self.network.clone(),
+            allow_privileged: self.allow_privileged,
+        })
+    }
+
     fn reserve_ids(&self, id: FrontendId) -> Result<u32, RuntimeError> {
         let range = self
             .ranges()

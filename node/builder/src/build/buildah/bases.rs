@@ -106,6 +106,7 @@ fn import(inputs: &Inputs, storage: &Storage, image: &Value) -> Result<String, E
     fs::create_dir_all(&directory).with_path(&directory)?;
     inputs.add_file(&format!("{id}/{id}"), &config)?;
     inputs.add_file(&format!("{id}/manifest.json"), &manifest.to_string())?;
+    storage.sandbox.own_tree(&directory)?;
     storage.capture(&["pull", "--quiet", &format!("dir:{}", directory.display())])?;
     Ok(id)
 }

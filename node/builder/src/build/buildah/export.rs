@@ -60,6 +60,7 @@ pub(super) fn export(
     {
         File::create(blobs.join(id.as_str())).with_path(&blobs)?;
     }
+    storage.sandbox.own_tree(&layout)?;
     // `--disable-compression` has no effect on an OCI layout.
     let mut push = storage.command(&[
         "push",

@@ -339,7 +339,7 @@ impl Resolver<'_> {
 
     fn unsupported(&self, feature: &str, remedy: &str) -> Error {
         Error::InvalidInput(format!(
-            "{} does not support {feature}; {remedy}, or run a Docker engine with buildx on the worker",
+            "{} does not support {feature}; {remedy}, or run a Docker engine with buildx on a worker that has `allow_privileged`",
             self.environment.version
         ))
     }

@@ -37,6 +37,11 @@ impl Script {
             .collect()
     }
 
+    pub(super) fn may_use_network(&self) -> bool {
+        let mut steps = self.stages.iter().flatten();
+        steps.any(|step| matches!(step.code.split(' ').next(), Some("RUN" | "ADD")))
+    }
+
     /// If buildah's `line` announces a step, as in `[1/2] STEP 3/4: RUN ...`, returns the part
     /// before the colon and the step.
     pub(super) fn announced<'a>(&self, line: &'a str) -> Option<(&'a str, &Step)> {

@@ -4,14 +4,16 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
+use fleet_model::manifest::SecurityContext;
 use rustix::process::{Resource, getrlimit};
 
 use super::resolve::Environment;
 use super::script::{FILES_CONTEXT, FILES_DIR, Script, Step};
 use super::{KEEPS_MOUNT_TARGETS_SINCE, runtime};
 use crate::build::inputs::{IGNORE_FILE, Inputs, display_name};
-use crate::build::process;
+use crate::build::{process, security};
 use crate::error::{Error, WithPath as _};
+use crate::{job, log};
 
 /// `RUN` gets these arguments without an `ARG`, and they are not part of the cache key.
 const PROXY_ARGS: [&str; 5] = [
@@ -32,10 +34,8 @@ pub(super) fn add_options(
     command.args(["--layers", "--force-rm", "--format=docker", "--pull=never"]);
     command.args(["--skip-unused-stages=false", "--isolation=oci"]);
     // The storage has no SELinux labels, so a confined step could not run the programs in it.
-    command.args([
-        "--security-opt=label=disable",
-        "--cap-drop=CAP_MKNOD,CAP_NET_RAW",
-    ]);
+    command.arg("--security-opt=label=disable");
+    restrict(command, inputs)?;
     let (runtime, cgroup_flag) = runtime().unwrap_or_default();
     command.arg("--runtime");
     if environment.version < KEEPS_MOUNT_TARGETS_SINCE && text.contains("--mount=") {
@@ -74,6 +74,36 @@ pub(super) fn add_options(
     // The context is already filtered.
     command.arg("--ignorefile").arg(directory.join(IGNORE_FILE));
     inputs.complete(command, &text, "", environment.context)
+}
+
+/// Gives the steps the seccomp filter of a container, and no capability that a container lacks.
+fn restrict(command: &mut Command, inputs: &Inputs) -> Result<(), Error> {
+    let context = SecurityContext::default();
+    inputs.add_file("seccomp.json", &security::seccomp(&context).to_string())?;
+    let directory = inputs.directory.display();
+    command.arg(format!("--security-opt=seccomp={directory}/seccomp.json"));
+    // This file replaces the machine's configuration, which can add capabilities, mounts and devices.
+    let capabilities = serde_json::json!(security::capabilities(&context));
+    let settings = format!("[containers]\ndefault_capabilities = {capabilities}\n");
+    inputs.add_file("containers.conf", &settings)?;
+    command.env("CONTAINERS_CONF", format!("{directory}/containers.conf"));
+    Ok(())
+}
+
+pub(super) fn warn_of_loopback_proxies(inputs: &Inputs) {
+    for name in PROXY_ARGS.into_iter().filter(|name| *name != "NO_PROXY") {
+        let names = [name.to_owned(), name.to_lowercase()];
+        let argument = names.iter().find_map(|name| inputs.spec.args.get(name));
+        let inherited = names.iter().find_map(|name| std::env::var(name).ok());
+        let url = argument.cloned().or(inherited).unwrap_or_default();
+        let server = url.trim_end_matches('/').rsplit(['/', '@']).next();
+        if server.is_some_and(job::is_loopback) {
+            log(format_args!(
+                "warning: {name} is on the node's loopback, which RUN and ADD cannot reach; \
+                 use another address of the node"
+            ));
+        }
+    }
 }
 
 /// Returns the abbreviated ids of the images that the steps created or reused. The log and the

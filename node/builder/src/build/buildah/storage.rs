@@ -12,11 +12,14 @@ use super::registries;
 use crate::build::inputs::Inputs;
 use crate::build::mounts::NoSync;
 use crate::build::process;
+use crate::build::sandbox::Sandbox;
 use crate::cache;
 use crate::error::{Error, WithPath as _};
 
-/// The file with the kernel's boot id at the creation of the storage. buildah does not sync layers,
-/// so they can be damaged after a reboot.
+/// The input file that buildah gets as `SSL_CERT_FILE`.
+pub(super) const CERTIFICATES_FILE: &str = "certificates.pem";
+/// The file with the kernel's boot id at the creation of the storage, and the first id of its owners.
+/// buildah does not sync layers, so they can be damaged after a reboot.
 const BOOT_ID_FILE: &str = "boot";
 /// A marker file that exists while buildah may have working containers.
 const DIRTY_FILE: &str = "dirty";
@@ -31,6 +34,7 @@ const METADATA_DIRS: [&str; 3] = ["run", "root/overlay-images", "root/overlay-la
 
 pub(super) struct Storage<'a> {
     inputs: &'a Inputs<'a>,
+    pub sandbox: &'a Sandbox,
     path: PathBuf,
     mounts: Vec<NoSync>,
 }
@@ -38,13 +42,19 @@ pub(super) struct Storage<'a> {
 impl<'a> Storage<'a> {
     /// Opens the storage at `path`, after it has discarded the expired storage of any app and
     /// cleaned up after killed builds.
-    pub(super) fn open(inputs: &'a Inputs, path: PathBuf) -> Result<Self, Error> {
+    pub(super) fn open(
+        inputs: &'a Inputs,
+        sandbox: &'a Sandbox,
+        path: PathBuf,
+    ) -> Result<Self, Error> {
         let storage_at = |path| Self {
+            sandbox,
             inputs,
             path,
             mounts: Vec::new(),
         };
         let boot_id = read(Path::new("/proc/sys/kernel/random/boot_id"));
+        let boot_id = format!("{boot_id}{}", inputs.spec.confinement.first_id);
         for storage in cache::list(&inputs.job.cache)
             .with_path(&inputs.job.cache)?
             .into_iter()
@@ -61,8 +71,9 @@ impl<'a> Storage<'a> {
                 storage.recover()?;
             }
         }
-        for name in ["tmp", "used"] {
+        for name in ["", "tmp", "used", "root"].iter().chain(&METADATA_DIRS) {
             fs::create_dir_all(path.join(name)).with_path(&path)?;
+            sandbox.own(&path.join(name))?;
         }
         if !path.join(BOOT_ID_FILE).exists() {
             fs::write(path.join(BOOT_ID_FILE), boot_id).with_path(&path)?;
@@ -74,13 +85,15 @@ impl<'a> Storage<'a> {
         let mount = |name| NoSync::mount(&path.join(name), &scratch.join(name)).ok();
         let mounts = METADATA_DIRS.iter().filter_map(mount).collect();
         Ok(Self {
+            sandbox,
             inputs,
             path,
             mounts,
         })
     }
 
-    /// Whether the storage was created before the last reboot or is older than [`MAX_AGE`].
+    /// Whether the storage has other owners, is from before the last reboot or is older
+    /// than [`MAX_AGE`].
     fn is_expired(&self, boot_id: &str) -> bool {
         let file = self.path.join(BOOT_ID_FILE);
         let created = file.metadata().and_then(|metadata| metadata.modified());
@@ -91,9 +104,16 @@ impl<'a> Storage<'a> {
 
     pub(super) fn command(&self, arguments: &[&str]) -> Command {
         let inputs = &self.inputs.directory;
-        // Killing the first process of a PID namespace kills all others in it.
-        let mut command = Command::new("unshare");
-        command.args(["--pid", "--kill-child", "--mount-proc", "buildah"]);
+        // A registry can be on the node's loopback.
+        let mut command = self.sandbox.command(arguments.first() == Some(&"pull"));
+        command.arg("buildah");
+        // With these, buildah works without the host's root and creates no user namespace itself.
+        let owner = self.inputs.spec.confinement.first_id;
+        command.env("_CONTAINERS_USERNS_CONFIGURED", "done");
+        command.env("_CONTAINERS_ROOTLESS_UID", owner.to_string());
+        if std::env::var_os("SSL_CERT_FILE").is_some() {
+            command.env("SSL_CERT_FILE", inputs.join(CERTIFICATES_FILE));
+        }
         command.env("TMPDIR", self.path.join("tmp"));
         command.arg("--root").arg(self.path.join("root"));
         command.arg("--runroot").arg(self.path.join("run"));
@@ -104,6 +124,8 @@ impl<'a> Storage<'a> {
             "--storage-driver=overlay",
             "--storage-opt=overlay.mountopt=nodev",
         ]);
+        // Some base images have files whose owner is outside the user namespace.
+        command.arg("--storage-opt=overlay.ignore_chown_errors=true");
         command.arg("--cgroup-manager=cgroupfs");
         command
             .arg("--registries-conf")

@@ -14,6 +14,7 @@ use crate::{
     assignment::ValidationError,
     build_runtime::{BuildKey, BuildRuntime, SOURCE_TREE_DIR},
     builds::{BUILDER_CACHE, BlobFile, Failure, Output, Shared, directory, log::BuildLog},
+    error::error_chain,
     usage,
 };
 
@@ -34,27 +35,7 @@ pub(super) async fn make<R: BuildRuntime, S: Source>(
         build.join(SOURCE_TREE_DIR),
         build.join(format!("image-{number}")),
     );
-    let (action, source) = match image.input.clone() {
-        None => return Err(failed(ValidationError::Missing("image source").to_string())),
-        Some(ImageInput::Reference(reference)) => (
-            format!("pulling {reference}"),
-            JobSource::Registry { reference },
-        ),
-        Some(ImageInput::Dockerfile(dockerfile)) => {
-            let service = image.services.first().map_or("", String::as_str);
-            let action = describe_build(&dockerfile);
-            let source = JobSource::Dockerfile(Dockerfile {
-                context: tree.join(&dockerfile.context),
-                file: tree.join(&dockerfile.file),
-                args: dockerfile.args,
-                secrets: image.secrets.clone(),
-                target: dockerfile.target,
-                no_cache: dockerfile.no_cache,
-                cache_key: format!("{}/{service}", order.app),
-            });
-            (action, source)
-        }
-    };
+    let (action, source) = source(&*shared.runtime, order, number, &tree)?;
     let new_layers = output
         .layers
         .iter()
@@ -98,6 +79,38 @@ pub(super) async fn make<R: BuildRuntime, S: Source>(
         JobSource::Dockerfile(_) => exit.output,
     };
     Err(AttemptError::Failed(Failure { reason, last_lines }))
+}
+
+/// Returns the heading for the log and the source of the image at index `number`.
+fn source(
+    runtime: &impl BuildRuntime,
+    order: &BuildOrder,
+    number: usize,
+    tree: &Path,
+) -> Result<(String, JobSource), AttemptError> {
+    let image = &order.images[number];
+    Ok(match image.input.clone() {
+        None => return Err(failed(ValidationError::Missing("image source").to_string())),
+        Some(ImageInput::Reference(reference)) => (
+            format!("pulling {reference}"),
+            JobSource::Registry { reference },
+        ),
+        Some(ImageInput::Dockerfile(dockerfile)) => {
+            let service = image.services.first().map_or("", String::as_str);
+            let action = describe_build(&dockerfile);
+            let source = JobSource::Dockerfile(Dockerfile {
+                context: tree.join(&dockerfile.context),
+                file: tree.join(&dockerfile.file),
+                args: dockerfile.args,
+                secrets: image.secrets.clone(),
+                target: dockerfile.target,
+                no_cache: dockerfile.no_cache,
+                cache_key: format!("{}/{service}", order.app),
+                confinement: runtime.confinement().map_err(|e| failed(error_chain(&e)))?,
+            });
+            (action, source)
+        }
+    })
 }
 
 /// Names the variables that are arguments, because the user may not expect one and its value may be

@@ -10,7 +10,7 @@ use crate::build::buildah::{KEEPS_MOUNT_TARGETS_SINCE, Version};
 use crate::build::context::{self, Method, Selection};
 use crate::build::syntax::{self, Instruction};
 use crate::error::{Error, WithPath as _};
-use crate::sha256;
+use crate::{log, sha256};
 
 const NETWORK_SINCE: Version = Version(1, 30, 0);
 /// Earlier versions let a step change the stage that it mounts.
@@ -32,7 +32,11 @@ impl Resolver<'_> {
         for (name, value) in &instruction.flags {
             match (name.as_str(), value.as_str()) {
                 ("mount", _) => words.extend(self.mount(stage, value, &mut exports)?),
-                ("network", "default" | "host") | ("security", "sandbox") => {}
+                ("network", "default") | ("security", "sandbox") => {}
+                ("network", "host") => log(format_args!(
+                    "warning: line {}: --network=host is ignored; a build has its own network",
+                    instruction.line
+                )),
                 ("network", "none") => {
                     self.require(NETWORK_SINCE, "RUN --network=none", "remove the option")?;
                     words.push("--network=none".to_owned());

@@ -94,7 +94,7 @@ frontends() {
 # upgrade DIRECTORY COMMAND...: the command must replace all processes by the program in the directory.
 upgrade() {
     under_load "${@:2}"
-    for process in '--(dev|config)' hold control ingress; do
+    for process in '--(dev|config)' hold control ingress gateway; do
         retry test "/proc/$(pgrep --newest -f "fleetd $process")/exe" -ef "$1/fleetd"
     done
     fleet node list | grep -F "$("$1/fleetd" --version | cut -d ' ' -f 2)"

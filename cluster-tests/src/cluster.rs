@@ -61,8 +61,14 @@ impl Cluster {
     /// Like [`Cluster::start`], with a network namespace per node, so that a test can cut the
     /// network between nodes.
     pub async fn start_in_namespaces(count: usize) -> Result<Cluster> {
-        let lan = Lan::create(count)?;
-        Cluster::start_nodes(Self::empty(Some(lan))?, count).await
+        Self::start_in(Lan::create(count)?, count, &binaries()?.fleetd).await
+    }
+
+    /// Starts `fleetd` on the first `count` hosts of a network.
+    pub async fn start_in(lan: Lan, count: usize, fleetd: &Path) -> Result<Cluster> {
+        let mut cluster = Self::empty(Some(lan))?;
+        cluster.binaries.fleetd = fleetd.to_owned();
+        Cluster::start_nodes(cluster, count).await
     }
 
     /// Like [`Cluster::start`], with wall clocks that [`clocks::set`] can change.

@@ -1,5 +1,6 @@
 //! `./dev bench images`. docs/testing.md describes the measurements.
 
+mod bulk;
 mod density;
 mod deploy;
 mod requests;
@@ -9,10 +10,10 @@ use anyhow::{Result, ensure};
 use crate::cluster::Cluster;
 use crate::images::{Project, Registry};
 
-/// The base image of `examples/nginx`, which all measurements deploy.
+/// The base image of `examples/nginx`.
 pub const BASE: &str = "nginx:stable";
 
-const NAMES: [&str; 3] = ["deploy", "requests", "density"];
+const NAMES: [&str; 4] = ["deploy", "requests", "bulk", "density"];
 
 /// Runs the measurements whose name contains `filter`, each in a new cluster.
 pub async fn measure(filter: &str, mut print: impl FnMut(&str)) -> Result<()> {
@@ -32,6 +33,7 @@ pub async fn measure(filter: &str, mut print: impl FnMut(&str)) -> Result<()> {
         let lines = match name {
             "deploy" => deploy::measure(&mut cluster, &registry, &app).await?,
             "requests" => requests::measure(&mut cluster, &app).await?,
+            "bulk" => bulk::measure(&mut cluster, &registry).await?,
             _ => density::measure(&cluster, &app).await?,
         };
         print(&format!("{name}: {}", lines.join("\n  ")));

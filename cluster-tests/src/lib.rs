@@ -30,6 +30,7 @@ pub mod load_chart;
 pub mod logs_bench;
 pub mod netns;
 pub mod node;
+pub mod peers;
 pub mod planning;
 pub mod ports;
 pub mod process;

@@ -8,11 +8,15 @@
 //! A [`Fault`] is a set of cuts that proves its effect: each cut counts the dropped packets, and a
 //! test connection must fail while the cut exists and succeed afterwards.
 
+mod capture;
 mod cut;
+mod firewall;
 mod isolation;
 mod lan;
 mod thread;
 
+pub use self::capture::{Capture, Packet};
 pub use self::cut::{Cut, Fault};
+pub use self::firewall::Firewall;
 pub use self::isolation::{rerun_isolated, run_test_isolated};
 pub use self::lan::{Lan, LanHost};

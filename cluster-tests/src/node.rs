@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::File;
-use std::net::{IpAddr, SocketAddr};
+use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::ops::RangeInclusive;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -118,6 +119,26 @@ impl Node {
         self.in_namespace(self.ports.ssh())
     }
 
+    pub fn gateway(&self) -> SocketAddr {
+        SocketAddr::new(self.api().ip(), self.ports.gateway().port())
+    }
+
+    /// Returns those of `ports` that accept a TCP connection from the test. The node must have its
+    /// own network namespace.
+    pub fn open_ports(&self, ports: RangeInclusive<u16>) -> Result<BTreeSet<u16>> {
+        let host = self.lan_host.as_ref().context("this node is on loopback")?;
+        let mut open = BTreeSet::new();
+        for port in ports {
+            let address = SocketAddr::from((host.address, port));
+            match TcpStream::connect_timeout(&address, wait::DEFAULT_DEADLINE) {
+                Ok(_) => open.extend([port]),
+                Err(error) if error.kind() == ErrorKind::ConnectionRefused => {}
+                Err(error) => return Err(error).context(format!("connecting to {address}")),
+            }
+        }
+        Ok(open)
+    }
+
     /// Replaces the IP address with that of the node's network namespace, if it has one.
     fn in_namespace(&self, local: SocketAddr) -> SocketAddr {
         match &self.lan_host {
@@ -186,6 +207,8 @@ impl Node {
             .args(["--frontend-ports", &range(&self.frontend_ports)])
             .args(["--frontend-uids", &range(&self.frontend_uids)])
             .env("FLEETD_SSH_LISTEN", self.ssh().to_string())
+            // The last release would refuse the flag.
+            .env("FLEETD_GATEWAY_PORT", self.gateway().port().to_string())
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)

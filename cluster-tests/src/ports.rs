@@ -80,6 +80,10 @@ impl PortBlock {
         local(self.base + 6)
     }
 
+    pub fn gateway(&self) -> SocketAddr {
+        local(self.base + 7)
+    }
+
     /// Returns an address for the test's own use.
     pub fn spare(&self) -> SocketAddr {
         local(self.base + 2)

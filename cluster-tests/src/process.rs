@@ -25,6 +25,7 @@ pub enum Role {
     Supervisor,
     Control,
     Ingress,
+    Gateway,
     LogWriter,
     /// A process that refers to the node's directory and has none of the roles above. This includes
     /// build processes. For a container, this is `fleetd keep`, which runs the container.
@@ -278,6 +279,7 @@ fn role_of(argv: &[String]) -> Role {
         "log-writer" => Some(Role::LogWriter),
         "control" => Some(Role::Control),
         "ingress" => Some(Role::Ingress),
+        "gateway" => Some(Role::Gateway),
         _ => None,
     });
     subcommand.unwrap_or(match argv.get(1) {

@@ -138,10 +138,10 @@ check_library_update() {
     apps=$(pgrep --oldest -x app)
     cp "$libc" "$libc.new" && mv "$libc.new" "$libc"
     systemctl restart fleetd
-    for process in --config hold log-writer control ingress; do retry has_current_libc "$process"; done
+    for process in --config hold log-writer control ingress gateway; do retry has_current_libc "$process"; done
     cp "$libc" "$libc.new" && mv "$libc.new" "$libc"
     fleetd upgrade
-    for process in --config hold log-writer control ingress; do has_current_libc "$process"; done
+    for process in --config hold log-writer control ingress gateway; do has_current_libc "$process"; done
     expect 'oldest app after two library updates' "$(pgrep --oldest -x app)" "$apps"
 }
 

@@ -33,7 +33,7 @@ use fleet_cluster_tests::process::{self, Process, Role};
 use fleet_cluster_tests::programs::installed;
 use fleet_cluster_tests::{
     binaries, commits_bench, data_bench, failover, idle_bench, images, images_bench, ingress_bench,
-    logs_bench, netns, planning, workload,
+    logs_bench, netns, peers, planning, workload,
 };
 use fleet_proto::v1;
 use fleet_sim::campaign::{self, Campaign};
@@ -294,6 +294,7 @@ async fn container_images() -> Result<()> {
     let filter = std::env::args().nth(2).unwrap_or_default();
     images::check_machine()?;
     images::base_image(images_bench::BASE)?;
+    images::base_image(peers::BASE)?;
     if netns::rerun_isolated(&["images", &filter])? {
         return Ok(());
     }

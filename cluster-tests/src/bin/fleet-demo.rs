@@ -34,10 +34,11 @@ const RATE: u32 = 200;
 const REQUESTS: usize = 10_000;
 
 /// The processes that must keep running when the agent of their node is killed.
-const SURVIVORS: [Role; 4] = [
+const SURVIVORS: [Role; 5] = [
     Role::Supervisor,
     Role::Control,
     Role::Ingress,
+    Role::Gateway,
     Role::Frontend,
 ];
 

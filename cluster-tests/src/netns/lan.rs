@@ -53,6 +53,12 @@ impl LanHost {
         command
     }
 
+    /// Listens in this namespace.
+    pub fn listen(&self, address: SocketAddr) -> Result<std::net::TcpListener> {
+        let bind = move || std::net::TcpListener::bind(address);
+        Ok(thread::inside(&self.namespace, bind)??)
+    }
+
     /// Returns whether a connection from this namespace to `address` succeeds.
     pub fn reaches(&self, address: SocketAddr) -> Result<bool> {
         thread::connects(&self.namespace, address)
@@ -195,8 +201,7 @@ impl Lan {
     pub fn forward(&self, address: SocketAddr) -> Result<JoinSet<()>> {
         let mut tasks = JoinSet::new();
         for node in &self.hosts {
-            let bind = move || std::net::TcpListener::bind(address);
-            let listener = thread::inside(&node.namespace, bind)??;
+            let listener = node.listen(address)?;
             listener.set_nonblocking(true)?;
             let listener = TcpListener::from_std(listener)?;
             tasks.spawn(async move {

@@ -1,5 +1,5 @@
-//! A node's agent is killed under load. The control process, the ingress, the frontends and the
-//! supervisor keep running with the same pids. The next agent adopts them, and no request fails.
+//! A node's agent is killed under load. All other processes keep running with the same pids.
+//! The next agent adopts them, and no request fails.
 
 use anyhow::Result;
 use fleet_cluster_tests::app::{self, Shop};
@@ -7,10 +7,11 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::{faults, process_tracker};
 
-const SURVIVORS: [Role; 4] = [
+const SURVIVORS: [Role; 5] = [
     Role::Supervisor,
     Role::Control,
     Role::Ingress,
+    Role::Gateway,
     Role::Frontend,
 ];
 

@@ -16,6 +16,7 @@ mod kept;
 mod lifecycle;
 mod links;
 mod moves;
+mod network;
 mod offsite;
 mod prebuilt;
 mod resources;

@@ -31,6 +31,7 @@ mod everyday_deploy;
 mod found_volumes;
 mod frontend_environment;
 mod frontend_killed;
+mod gateway;
 mod git;
 mod guard;
 mod health;

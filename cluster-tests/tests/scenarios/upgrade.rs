@@ -129,9 +129,11 @@ async fn the_released_version_is_refused_once_format_level_3_is_in_use() -> Resu
     installed.upgrade_cluster(&cluster).await?;
     cluster.cli.retry(&ADD_REGISTRY).await?;
     expect_format_level(&cluster, 2).await?;
+    expect_network(&cluster, "open").await?;
     let finished = cluster.cli.retry(&FINISH).await?;
     ensure!(finished.stdout.contains("format level 3"), "{finished}");
     expect_format_level(&cluster, 3).await?;
+    expect_network(&cluster, "private").await?;
     let dir = cluster.nodes[1].dir.clone();
     wait::until_true("a snapshot", async || {
         let mut files = fs::read_dir(dir.join("snapshots"))
@@ -291,6 +293,18 @@ pub(crate) async fn expect_format_level(cluster: &Cluster, level: u32) -> Result
         for api in cluster.apis()? {
             let status = api.status().await?;
             ensure!(status.format_level == level, "{status:?}");
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Waits until every node reports this stage of the change to the private network.
+pub(crate) async fn expect_network(cluster: &Cluster, stage: &str) -> Result<()> {
+    wait::until(&format!("the network to be {stage}"), async || {
+        for api in cluster.apis()? {
+            let status = api.status().await?;
+            ensure!(status.network == stage, "{status:?}");
         }
         Ok(())
     })

@@ -84,7 +84,13 @@ async fn wait_for_variables(cluster: &Cluster, count: usize) -> Result<()> {
 
 /// Kills the agents first, because they would restart the other processes. Frontends keep running.
 fn kill_all(cluster: &Cluster) -> Result<()> {
-    for role in [Role::Agent, Role::Supervisor, Role::Control, Role::Ingress] {
+    for role in [
+        Role::Agent,
+        Role::Supervisor,
+        Role::Control,
+        Role::Ingress,
+        Role::Gateway,
+    ] {
         for node in &cluster.nodes {
             node.process(role)?.kill()?;
         }

@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
-use fleet_cluster_tests::cli::REFUSED;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::images::{DEADLINE, Project, Registry};
 use fleet_cluster_tests::wait;
@@ -79,17 +78,22 @@ fn containers_reach_the_ports_of_other_services() -> Result<()> {
         app.write("serve", SERVE)?;
         app.write("plain.py", PLAIN)?;
         app.write("index.html", "by tcp\n")?;
-        // A service without a container cannot reach others by name, so its link is refused.
-        let refusal = ["service plain links to web", "WEB_URL"];
-        app.cli
-            .expect_failure(REFUSED, &refusal, &["deploy"])
-            .await?;
-        app.replace("fleet.yml", "    links: [web]\n", "")?;
         app.deploy().await?;
         app.wait_for_healthy(6).await?;
         let services = app.cli.ok(&["services"]).await?.stdout;
         ensure!(services.contains("5000 5001/udp"), "{services}");
         tokio::net::TcpStream::connect("127.0.0.1:8126").await?;
+
+        let fetch = [
+            "exec",
+            "plain",
+            "--",
+            "sh",
+            "-c",
+            "busybox wget -Y off -qO- $WEB_URL",
+        ];
+        let page = app.cli.retry(&fetch).await?;
+        ensure!(page.stdout.starts_with("3000 web"), "{page}");
 
         let script = "wget -qO- $API_URL api.shop.$RACK.local:4000 web:3000 stats:8126 \
                       plain:5000 && tftp -g -r file -l - plain 5001";

@@ -8,13 +8,15 @@ use anyhow::{Result, ensure};
 use fleet_cluster_tests::binaries::binaries;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::images::{Framework, Project};
+use fleet_cluster_tests::netns::{Capture, Lan};
+use fleet_cluster_tests::peers::{self, Peer, container, plain};
 use fleet_cluster_tests::process::{self, Process};
 use fleet_cluster_tests::workload::{Load, RunningLoad};
 use fleet_cluster_tests::{process_tracker, wait};
 
-use super::isolated_with_databases;
-use crate::upgrade::expect_format_level;
+use super::{expect_no_failures, isolated_with_databases};
 use crate::upgrade::installed::{InstalledDaemon, released};
+use crate::upgrade::{expect_format_level, expect_network};
 
 const APP: Framework = Framework::DJANGO;
 const NODES: usize = 3;
@@ -61,6 +63,70 @@ fn containers_and_a_database_keep_running_under_load() -> Result<()> {
     })
 }
 
+/// Nodes on loopback close no ports, so these have network namespaces. Each runs a container and a
+/// plain process, which open a connection to the resource for every request.
+#[test]
+fn old_processes_reach_their_resource_while_the_ports_close() -> Result<()> {
+    const MARKER: &str = "secret-marker";
+    const KEYS: &str = "port: 3000, resources: [cache]";
+    let Some(released) = released() else {
+        return Ok(());
+    };
+    isolated_with_databases(APP, async {
+        let installed = InstalledDaemon::new(&released)?;
+        let cluster = Cluster::start_in(Lan::create(2)?, 2, &installed.path()).await?;
+        let (lan, registry) = (cluster.lan()?, APP.start_mirror(&cluster).await?);
+        let _forwarding = lan.forward(registry.address())?;
+        let services = [
+            container("a", 0, KEYS),
+            container("b", 1, KEYS),
+            plain("c", 0, KEYS),
+            plain("d", 1, KEYS),
+        ];
+        let head = "resources: {cache: {type: redis}}";
+        let app = peers::deploy(&cluster, "shop", head, &services).await?;
+        let peers = ["a", "b", "c", "d"].map(|name| Peer::new(&cluster, 0, &app, name));
+        let (action, mut instances) = (format!("/redis/{MARKER}"), Vec::new());
+        for peer in &peers {
+            peer.wait_for(&action, MARKER).await?;
+            instances.push(peer.ask("/instance").await?);
+        }
+        let loads = peers.each_ref().map(|peer| peer.load(&action));
+        let tester = lan.tester_address()?;
+        let check_private = async || {
+            for node in &cluster.nodes {
+                let open = node.open_ports(node.frontend_ports.clone())?;
+                ensure!(open.is_empty(), "{} accepts {open:?}", node.name);
+            }
+            let capture = Capture::start(lan)?;
+            loads[0].wait_for_requests(20).await?;
+            let mut packets = capture.take()?;
+            packets.retain(|it| it.from.ip() != tester && it.to.ip() != tester);
+            let readable = packets.iter().find(|it| it.text.contains(MARKER));
+            ensure!(readable.is_none(), "plain text between nodes: {readable:?}");
+            Ok(())
+        };
+        ensure!(
+            check_private().await.is_err(),
+            "the last release is private"
+        );
+
+        installed.replace(&binaries()?.fleetd)?;
+        installed.upgrade_cluster(&cluster).await?;
+        app.cli.ok(&["cluster", "upgrade", "--finish"]).await?;
+        expect_network(&cluster, "private").await?;
+        wait::until("closed ports and encrypted traffic", check_private).await?;
+        futures::future::try_join_all(loads.map(expect_no_failures)).await?;
+        for (container, instance) in peers[..2].iter().zip(&instances) {
+            container.expect("/instance", instance).await?;
+        }
+        for plain in &peers[2..] {
+            plain.expect("/variable/CACHE_HOST", "127.0.0.1").await?;
+        }
+        cluster.end()
+    })
+}
+
 async fn upgrade_and_deploy(
     cluster: &Cluster,
     installed: &InstalledDaemon,
@@ -75,6 +141,7 @@ async fn upgrade_and_deploy(
     app.cli.ok(&["cluster", "upgrade", "--finish"]).await?;
     let highest = cluster.api(0)?.status().await?.supported_format_level;
     expect_format_level(cluster, highest).await?;
+    expect_network(cluster, "private").await?;
     cluster.wait_for_equal_states(NODES).await?;
     reads.wait_for_requests(30).await?;
     process_tracker::ensure_unchanged(&before, &app_processes(cluster).await?)?;

@@ -31,6 +31,11 @@ pub(super) async fn all_ports_require_authentication(
     worker: usize,
 ) -> Result<()> {
     let first_node = &cluster.nodes[0];
+    let gateways = [first_node.gateway(), cluster.nodes[worker].gateway()];
+    for address in gateways {
+        wait::until("a gateway", async || Ok(TcpStream::connect(address).await?)).await?;
+        plain_text_is_refused(address).await?;
+    }
     let mut ports = BTreeSet::new();
     for node in &cluster.nodes {
         let mut node_ports = super::ports::listening(node)?;
@@ -41,6 +46,7 @@ pub(super) async fn all_ports_require_authentication(
         node_ports.retain(|port| ![metrics, metrics + 1].contains(port));
         ports.extend(node_ports);
     }
+    ports.retain(|port| gateways.iter().all(|it| it.port() != *port));
     let expected: BTreeSet<u16> = [first_node.api().port()].into();
     ensure!(
         ports == expected,

@@ -9,13 +9,13 @@ use std::process::Output;
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::node::Node;
-use fleet_cluster_tests::process::{Process, Role};
+use fleet_cluster_tests::process::{Process, Role, with_role};
 use fleet_cluster_tests::wait;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::process::Command;
 
-/// The processes that the agent replaces in an upgrade.
+/// The processes that the agent replaces in an upgrade, and that the last release has too.
 pub(crate) const DAEMONS: [Role; 3] = [Role::Supervisor, Role::Control, Role::Ingress];
 
 /// Returns the `fleetd` of the last release.
@@ -76,6 +76,15 @@ impl InstalledDaemon {
         ensure!(upgraded == Some(cluster.nodes.len()), "{output}");
         for node in &cluster.nodes {
             self.wait_until_running(node, &DAEMONS).await?;
+            // A replaced gateway stays for as long as it has connections.
+            let gateways = with_role(&node.processes(), Role::Gateway);
+            let is_upgraded = gateways
+                .iter()
+                .any(|it| self.is_run_by(it).unwrap_or(false));
+            ensure!(
+                is_upgraded,
+                "no gateway runs the installed build: {gateways:?}"
+            );
         }
         Ok(result)
     }

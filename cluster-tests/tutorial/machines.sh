@@ -9,7 +9,7 @@ set -euo pipefail
 umask 022
 
 readonly MACHINES=(one two three laptop spare) # the last byte of each address counts from 1
-readonly PUBLIC=203.0.113 PRIVATE=10.0.0
+readonly PUBLIC=203.0.113
 readonly GATEWAY=$PUBLIC.254
 readonly ACME=acme-v02.api.letsencrypt.org HUB=registry-1.docker.io S3=s3.example.org
 
@@ -116,8 +116,7 @@ NGINX
     done
 )
 
-# connect NAME NUMBER. Both networks share the switch, and the laptop has a route to the private one. Only the firewall
-# of the tutorial can therefore keep it from the private addresses.
+# connect NAME NUMBER
 connect() {
     ip netns add "$1"
     ip link add "to-$1" type veth peer name eth0 netns "$1"
@@ -125,11 +124,6 @@ connect() {
     ip -n "$1" link set eth0 up
     ip -n "$1" address add "$PUBLIC.$2/24" dev eth0
     ip -n "$1" route add default via "$GATEWAY"
-    if [ "$1" = laptop ]; then
-        ip -n "$1" route add "$PRIVATE.0/24" dev eth0
-    else
-        ip -n "$1" address add "$PRIVATE.$2/24" dev eth0
-    fi
 }
 
 # install_system NAME

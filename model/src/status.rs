@@ -4,6 +4,7 @@
 
 pub mod goal;
 mod monitor;
+pub mod network;
 pub mod notes;
 pub mod offsite;
 pub mod overview;
@@ -19,7 +20,7 @@ pub use fleet_storage::Disk;
 pub use self::monitor::{Monitor, View};
 pub use self::replication::Follower;
 pub use self::upgrade::{Upgrade, UpgradeStep, UpgradeView};
-use crate::{State, Time, cluster::node::LOST_AFTER, ids::NodeId, time::Millis};
+use crate::{State, Time, cluster::node::LOST_AFTER, ids::NodeId, port::Protocol, time::Millis};
 
 /// Time between two reports of a process.
 pub const REPORT_INTERVAL: Millis = Millis::seconds(2);
@@ -50,6 +51,20 @@ pub struct Report {
     /// Its own problems. The leader adds the problems of other nodes that only the leader can
     /// detect.
     pub problems: Vec<Problem>,
+    /// Only a node's agent sets this.
+    pub listeners: std::sync::Arc<[Listener]>,
+}
+
+/// A socket of any program that other machines can connect to.
+#[derive(Clone, Debug, PartialEq, Eq, fleet_wire::Wire)]
+pub struct Listener {
+    #[wire(1)]
+    pub address: String,
+    #[wire(2)]
+    pub protocol: Protocol,
+    /// The agent knows only that of the ports in its settings.
+    #[wire(3)]
+    pub purpose: String,
 }
 
 /// A condition that makes `cluster status --check` fail.
@@ -105,12 +120,16 @@ pub enum ProblemKind {
     ClusterPaused,
     DataNotLoaded,
     VolumeFound,
+    GatewayLost,
+    GatewayFailed,
+    NodeUnreachable,
+    PortsOpen,
     /// Reported by a newer version.
     Other,
 }
 
 impl ProblemKind {
-    const NAMES: [(Self, &'static str); 19] = [
+    const NAMES: [(Self, &'static str); 23] = [
         (Self::NoLeader, "NO_LEADER"),
         (Self::NotFollowing, "NOT_FOLLOWING"),
         (Self::NoQuorum, "NO_QUORUM"),
@@ -130,6 +149,10 @@ impl ProblemKind {
         (Self::ClusterPaused, "CLUSTER_PAUSED"),
         (Self::DataNotLoaded, "DATA_NOT_LOADED"),
         (Self::VolumeFound, "VOLUME_FOUND"),
+        (Self::GatewayLost, "GATEWAY_LOST"),
+        (Self::GatewayFailed, "GATEWAY_FAILED"),
+        (Self::NodeUnreachable, "NODE_UNREACHABLE"),
+        (Self::PortsOpen, "PORTS_OPEN"),
     ];
 
     #[must_use]
@@ -170,8 +193,10 @@ impl ProblemKind {
     fn grace(self) -> Millis {
         match self {
             // A delayed report looks like a clock that is behind.
-            Self::NotFollowing | Self::NoQuorum | Self::ClockOffset => GRACE,
-            Self::AgentLost | Self::IngressLost => LOST_AFTER,
+            Self::NotFollowing | Self::NoQuorum | Self::ClockOffset | Self::NodeUnreachable => {
+                GRACE
+            }
+            Self::AgentLost | Self::IngressLost | Self::GatewayLost => LOST_AFTER,
             _ => Millis(0),
         }
     }

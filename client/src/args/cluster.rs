@@ -51,7 +51,7 @@ pub enum ClusterVerb {
                             See docs/guides/upgrading.md."
     )]
     Upgrade {
-        /// Raise the format level instead. Older versions cannot run control nodes afterwards
+        /// Raise the format level instead, and make the network private. Older versions cannot run nodes afterwards
         #[arg(long)]
         finish: bool,
     },

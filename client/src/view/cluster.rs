@@ -22,6 +22,10 @@ pub(crate) struct ClusterView {
     version: String,
     /// The version of the stored and replicated data that the cluster writes.
     format_level: u32,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    network: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    indirect_paths: Vec<String>,
     ca_fingerprints: Vec<String>,
     /// The progress of replacing the cluster's CA. Empty if no replacement is in progress.
     rotation: String,
@@ -73,6 +77,8 @@ impl From<&ClusterStatusResponse> for ClusterView {
             route_generation: status.route_generation,
             version: status.version.clone(),
             format_level: status.format_level.max(1),
+            network: status.network.clone(),
+            indirect_paths: status.indirect_paths.clone(),
             ca_fingerprints: status.authorities.clone(),
             rotation: status.rotation.clone(),
             generation: status.generation,
@@ -110,6 +116,16 @@ impl ClusterView {
         }
         block.optional_row("ca rotation", &self.rotation);
         block.row("format level", self.format_level);
+        let network = match self.network.as_str() {
+            "open" => {
+                "open: the nodes and their containers reach all frontends until `fleet cluster upgrade --finish`"
+            }
+            "closing" => {
+                "closing: plain processes or jobs from before the upgrade still use a resource"
+            }
+            other => other,
+        };
+        block.optional_row("network", network);
         block.row("route generation", self.route_generation);
         block.row(
             "answered by",
@@ -122,7 +138,13 @@ impl ClusterView {
             .column("address", |member| &member.address)
             .column("role", |member| &member.raft_role)
             .right("matched", |member| super::or_empty(matched(member)));
-        let out = format!("{}\nMembers:\n{}", block.render(), members.render());
+        let mut out = format!("{}\nMembers:\n{}", block.render(), members.render());
+        if !self.indirect_paths.is_empty() {
+            out += &format!(
+                "\nIndirect paths:\n{}",
+                super::bullets(&self.indirect_paths)
+            );
+        }
         out + &problem::section(&self.problem_details, &self.problems)
     }
 }

@@ -290,6 +290,12 @@ fn nodes() {
         moves: Vec::new(),
         node: Some(node.clone()),
         hostname: "box-b".to_owned(),
+        gateway: "10.0.0.2:7401".to_owned(),
+        public_listeners: vec![fleet_proto::v1::PublicListener {
+            address: "0.0.0.0:22".to_owned(),
+            protocol: "tcp".to_owned(),
+            purpose: "another program".to_owned(),
+        }],
         architecture: "x86_64".to_owned(),
         kernel: "6.1.0".to_owned(),
         cpu_millicores: 4000,
@@ -346,6 +352,8 @@ fn nodes() {
 fn cluster_status() {
     let status = ClusterStatusResponse {
         supported_format_level: 2,
+        network: "open".to_owned(),
+        indirect_paths: vec!["from a to b by call-back".to_owned()],
         cluster_id: "c0ffee".to_owned(),
         node_id: 1,
         leader_id: 2,

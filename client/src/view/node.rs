@@ -86,6 +86,10 @@ pub(crate) struct NodeDescriptionView {
     memory_bytes: u64,
     memory_bytes_placed: u64,
     capabilities: Vec<CapabilityView>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    gateway: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    public_listeners: Vec<ListenerView>,
     ingress: Option<IngressView>,
     /// The current problems as plain sentences. `node.problem_details` has structured entries.
     problems: Vec<String>,
@@ -153,12 +157,35 @@ impl From<&NodeDescription> for NodeDescriptionView {
                 .iter()
                 .map(CapabilityView::from)
                 .collect(),
+            gateway: description.gateway.clone(),
+            public_listeners: description
+                .public_listeners
+                .iter()
+                .map(ListenerView::from)
+                .collect(),
             ingress: description.ingress.as_ref().map(IngressView::from),
             problems: description.problems.clone(),
             left: description.left.clone(),
             moves: description.moves.iter().map(MoveView::from).collect(),
             drain_until: Time(description.drain_until),
             certificate_expires: Time(description.certificate_expires),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Serialize)]
+struct ListenerView {
+    address: String,
+    protocol: String,
+    purpose: String,
+}
+
+impl From<&fleet_proto::v1::PublicListener> for ListenerView {
+    fn from(listener: &fleet_proto::v1::PublicListener) -> Self {
+        Self {
+            address: listener.address.clone(),
+            protocol: listener.protocol.clone(),
+            purpose: listener.purpose.clone(),
         }
     }
 }
@@ -175,6 +202,16 @@ impl NodeDescriptionView {
         }
         if !capabilities.is_empty() {
             out.push_str(&format!("\nCapabilities:\n{}", capabilities.render()));
+        }
+        if !self.public_listeners.is_empty() {
+            let listeners = Table::ruled(&self.public_listeners)
+                .column("address", |it| &it.address)
+                .column("protocol", |it| &it.protocol)
+                .column("purpose", |it| &it.purpose);
+            out.push_str(&format!(
+                "\nListening on public addresses:\n{}",
+                listeners.render()
+            ));
         }
         if !self.left.is_empty() {
             out.push_str("\nRemaining frontends:\n");
@@ -207,6 +244,7 @@ impl NodeDescriptionView {
         };
         block.row("raft", format!("{}{preference}", node.raft_role));
         block.row("address", &node.address);
+        block.optional_row("gateway", &self.gateway);
         block.row("frontends reached at", &self.advertise_host);
         block.row("labels", labels.join(", "));
         let system = [&*self.kernel, &*self.architecture];

@@ -39,6 +39,17 @@ pub enum Privacy {
     Private,
 }
 
+impl Privacy {
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Open => "open",
+            Self::Closing => "closing",
+            Self::Private => "private",
+        }
+    }
+}
+
 /// What one gateway must know about the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct NodeTable {

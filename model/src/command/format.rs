@@ -157,7 +157,8 @@ pub fn raise(
     Ok(Command::RaiseFormatLevel { level, confirmed })
 }
 
-/// Checks that a node that supports levels up to `supported` can join with the control role.
+/// Checks that a node that supports levels up to `supported` can join with the control role, or
+/// with any role if the cluster is private.
 ///
 /// # Errors
 /// If the cluster is at a higher level.

@@ -73,7 +73,8 @@ pub(super) fn register(
             ),
         )
         // "It" is the existing node, which cannot return if it has lost its data.
-        .hint("remove it first if its disk is gone: fleet node remove NAME"));
+        .hint("remove it first if its disk is gone: fleet node remove NAME. Behind another NAT, advertise \
+             another port"));
     }
     let id = match requested.id {
         // Only the first node chooses its id. Later nodes get the log index of their registration

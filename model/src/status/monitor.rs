@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Follower, Problem, ProblemKind, Report, Source,
+    network::{self, Gateways},
     replication::{Lag, Progress},
 };
 use crate::{
@@ -38,6 +39,7 @@ pub struct View {
     pub ingresses: BTreeSet<NodeId>,
     /// For each ingress that cannot serve all routes, the first reason. Used on the leader only.
     pub failed_routes: BTreeMap<NodeId, String>,
+    pub gateways: Gateways,
 }
 
 /// The reports that a control node has received. Every `now` is a reading of a monotonic clock.
@@ -160,6 +162,8 @@ impl Monitor {
             }
             found.extend(self.agent(node, now));
             found.extend(self.disk(node.id, now));
+            let has_agent = self.report(node.id, Source::Agent, now).is_some();
+            found.extend(network::problems(state, &view.gateways, node, has_agent));
         }
         let offsets = self.clock_offsets(state, view, now).into_iter();
         found.extend(offsets.filter_map(|(node, offset)| wrong_clock(node, offset)));

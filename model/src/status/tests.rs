@@ -44,6 +44,7 @@ impl Cluster {
                 followers: ids().map(|id| (id, follower)).collect(),
                 ingresses: ids().collect(),
                 failed_routes: BTreeMap::new(),
+                gateways: BTreeMap::new(),
             },
             reports: senders.map(|sender| (sender, report.clone())).collect(),
             monitor: Monitor::default(),
@@ -98,6 +99,55 @@ impl Cluster {
     fn node(&mut self, id: u64) -> &mut Node {
         self.state.nodes.get_mut(&NodeId(id)).unwrap()
     }
+}
+
+#[test]
+fn a_pair_without_a_path_is_named_with_its_port_and_prevents_privacy() {
+    use crate::cluster::network::{GatewayReport, Path, Probe};
+    let mut cluster = Cluster::new(3);
+    let check = |it: &Cluster| {
+        network::check_ready(&it.state, &it.view.gateways).map_err(|it| it.to_string())
+    };
+    let report = |cluster: &mut Cluster, from_1_to_3| {
+        for from in 1..=3 {
+            let probe = |to| Probe {
+                address: format!("n{to}:7401"),
+                path: if (from, to) == (1, 3) {
+                    from_1_to_3
+                } else {
+                    Some(Path::Direct)
+                },
+                error: "timed out".into(),
+            };
+            let probes = (1..=3)
+                .filter(|to| *to != from)
+                .map(|to| (NodeId(to), probe(to)))
+                .collect();
+            let report = GatewayReport {
+                probes,
+                ..GatewayReport::default()
+            };
+            cluster.view.gateways.insert(NodeId(from), report.into());
+        }
+    };
+    assert!(check(&cluster).unwrap_err().contains("n1 runs no gateway"));
+
+    report(&mut cluster, None);
+    let text = "n1 cannot connect to its gateway (timed out); open TCP port 7401 of n3";
+    assert_eq!(cluster.run(2), []);
+    cluster.expect_one_problem(5, 3, text);
+    assert!(check(&cluster).unwrap_err().contains(text));
+
+    report(&mut cluster, Some(Path::CallBack));
+    assert_eq!((cluster.run(1), check(&cluster)), (Vec::new(), Ok(())));
+    assert_eq!(
+        network::indirect_paths(&cluster.state, &cluster.view.gateways),
+        ["from n1 to n3 by call-back; for a direct path, open TCP port 7401 of n3"]
+    );
+
+    cluster.state.cluster.private_from = Some(crate::ids::FrontendId(1));
+    cluster.view.gateways.remove(&NodeId(2));
+    assert_eq!(cluster.kinds(20), [(2, GatewayLost)]);
 }
 
 #[test]

@@ -86,7 +86,8 @@ impl UpgradeView<'_> {
         };
         let unready_reason = state.nodes.values().find_map(of_node);
         // Do not wait for a failed data snapshot: it concerns one app, and the problem can last for
-        // a day. A backup depends on a service outside the cluster, and a pause on the operator.
+        // a day. A backup depends on a service outside the cluster, and a pause or a firewall on the
+        // operator.
         use ProblemKind::{BackupFailed, BackupOld, ClusterPaused, SnapshotFailed};
         let mut problems = self.problems.iter();
         let problem = problems.find(|problem| {
@@ -97,6 +98,8 @@ impl UpgradeView<'_> {
                     | BackupOld
                     | ClusterPaused
                     | ProblemKind::VolumeFound
+                    | ProblemKind::NodeUnreachable
+                    | ProblemKind::PortsOpen
             )
         });
         if let Some(unready_reason) = unready_reason.or_else(|| Some(problem?.message(state))) {

@@ -240,6 +240,7 @@ impl Shop {
             followers: [].into(),
             ingresses: [].into(),
             failed_routes: [].into(),
+            gateways: [].into(),
         };
         let problems = Monitor::default().problems(self.state(), &view, Millis(0));
         let mut problems = problems.into_iter();

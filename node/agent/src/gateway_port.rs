@@ -6,6 +6,14 @@ use anyhow::Context as _;
 use fleet_local::config::{Settings, write_atomic};
 use fleet_network::{gateway::LISTENER, sockets::listen_address};
 
+/// Returns the address that [`listen`] has recorded.
+pub(super) fn last(settings: &Settings) -> Option<SocketAddr> {
+    std::fs::read_to_string(settings.paths().gateway_address())
+        .ok()?
+        .parse()
+        .ok()
+}
+
 /// Has the supervisor listen, and returns the address.
 ///
 /// Settings from before gateways reserve no port for one. So unless `gateway_port` is set, a port
@@ -18,8 +26,7 @@ pub(super) async fn listen(
         listen_address(settings.advertise.host()),
         settings.paths().gateway_address(),
     );
-    let last = std::fs::read_to_string(&path).ok();
-    let last = last.and_then(|text| text.parse::<SocketAddr>().ok());
+    let last = last(settings);
     // A wildcard address overlaps with any other.
     if last.is_some_and(|last| last.ip() != ip) {
         supervisor.close_listener(LISTENER).await?;

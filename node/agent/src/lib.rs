@@ -14,6 +14,7 @@ mod init;
 mod join;
 mod last_error;
 mod leave;
+mod listeners;
 mod local;
 mod lock;
 mod membership;
@@ -115,7 +116,7 @@ async fn run_agent(settings: Settings) -> anyhow::Result<ExitReason> {
         }
     };
     let agent = Arc::new(Agent {
-        upgrades: Upgrades::new(exe.clone(), upgrade),
+        upgrades: Upgrades::new(exe.clone(), &paths, upgrade),
         processes: ManagedProcesses::new(supervisor.clone(), exe.clone()),
         settings,
         paths,

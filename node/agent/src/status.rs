@@ -1,5 +1,5 @@
 //! The status reports that the agent sends to the control plane. They include the error of a
-//! crashed control process or ingress, which cannot report it itself.
+//! crashed managed process, which cannot report it itself.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use fleet_local::{
 use fleet_model::status::{ProblemKind, Report, Source};
 use fleet_supervisor::{EventKind, ExitStatus, ProcessEvent};
 
-use crate::{last_error, upgrade::Upgrades};
+use crate::{last_error, listeners, proxy::Proxy, upgrade::Upgrades};
 
 /// A restarted process has recovered once it has run for this long.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
@@ -20,6 +20,7 @@ pub(super) async fn publish(node: &Node, alarms: &Alarms, upgrades: &Upgrades) {
     let next = || {
         let report = Report {
             upgrade: upgrades.state(),
+            listeners: listeners::public(&node.settings).unwrap_or_default().into(),
             ..status::report(node, alarms)
         };
         (report, node.control_addresses())
@@ -28,14 +29,16 @@ pub(super) async fn publish(node: &Node, alarms: &Alarms, upgrades: &Upgrades) {
     status::publish(&node.trust, Source::Agent, next, restart).await;
 }
 
-/// Raises an alarm when the supervisor restarts one. The supervisor restarts only the control
-/// process and the ingress.
+/// Raises an alarm when the supervisor restarts control, the ingress or the gateway.
 pub(super) fn record(alarms: &Alarms, event: &ProcessEvent) {
     let (EventKind::Restarting, Some(exit)) = (event.kind, &event.process.exit) else {
         return;
     };
     let (kind, name) = match event.process.id.as_str() {
         "control" => (ProblemKind::ControlFailed, "control"),
+        _ if Proxy::GATEWAY.number(&event.process).is_some() => {
+            (ProblemKind::GatewayFailed, "gateway")
+        }
         _ => (ProblemKind::IngressFailed, "ingress"),
     };
     let cause = match exit.status() {

@@ -9,9 +9,6 @@ mod lines;
 mod mounts;
 mod process;
 mod sandbox;
-#[path = "../../container/src/keeper/security.rs"]
-#[expect(dead_code, reason = "buildah has its own lists of hidden paths")]
-mod security;
 mod syntax;
 
 use crate::cache::Cache;

@@ -18,7 +18,7 @@ pub(crate) mod oci_runtime;
 mod privileged;
 mod program;
 mod rootfs;
-mod security;
+pub mod security;
 mod user;
 
 use std::{

@@ -24,7 +24,7 @@ use fleet_supervisor::container as sys;
 
 pub use self::{
     error::Error,
-    keeper::{Console, RunningContainer, check_script, record_status, recorded_status},
+    keeper::{Console, RunningContainer, check_script, record_status, recorded_status, security},
     probe::probe,
     signal::parse_signal,
     spec::{Bind, BindKind, IDS_PER_CONTAINER, Network, Port, Ports, Spec},

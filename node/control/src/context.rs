@@ -4,6 +4,7 @@ pub(crate) mod build_output;
 pub(crate) mod fingerprint;
 pub(crate) mod format;
 pub(crate) mod forward;
+pub(crate) mod gateways;
 pub(crate) mod git_locks;
 pub(crate) mod observations;
 pub(crate) mod periodic;

@@ -121,6 +121,7 @@ async fn run_control(node: &config::Node) -> anyhow::Result<()> {
         tokio::spawn(certificates::run(context.clone(), stopped.clone())),
         tokio::spawn(acme::run(context.clone(), stopped)),
         tokio::spawn(external_metrics::run(context.clone())),
+        tokio::spawn(sessions::gateway::compute_tables(context.clone())),
         tokio::spawn(monitor::run(context.clone())),
         tokio::spawn(metrics::run(context.clone())),
         tokio::spawn(node.trust.clone().watch(paths)),

@@ -106,6 +106,7 @@ fn view(context: &Context, state: &State) -> View {
         leader: leadership.leader.map(|peer| NodeId(peer.id)),
         followers: members.matched.iter().map(follower).collect(),
         ingresses: state.nodes.keys().copied().filter(connected).collect(),
+        gateways: context.monitor.gateways.reports(),
         failed_routes: context.observations.route_failures().by_node(state),
     }
 }

@@ -45,6 +45,7 @@ pub(super) async fn run(
         .add_service(membership(api::membership::Service::new(context.clone())))
         .add_service(sessions::workers(context.clone()))
         .add_service(sessions::ingresses(context.clone()))
+        .add_service(sessions::gateways(context.clone()))
         .add_service(monitor::service(context.clone()))
         .add_service(workers::service::new(context.clone()))
         .add_service(BlobsServer::new(fleet_blobs::server::Service::new(

@@ -8,6 +8,7 @@ pub(crate) mod assignments;
 pub(crate) mod builds;
 mod found;
 mod frontend_reports;
+pub(crate) mod gateway;
 mod ingress;
 pub(crate) mod routes;
 mod volumes;
@@ -18,7 +19,8 @@ use std::sync::Arc;
 use fleet_local::leader::LEADER_METADATA;
 use fleet_model::{cluster::node::Role, ids::NodeId};
 use fleet_proto::internal::{
-    ingress_sessions_server::IngressSessionsServer, worker_sessions_server::WorkerSessionsServer,
+    gateway_sessions_server::GatewaySessionsServer, ingress_sessions_server::IngressSessionsServer,
+    worker_sessions_server::WorkerSessionsServer,
 };
 use fleet_raft::Leadership;
 use tonic::{Request, Status, Streaming, metadata::MetadataValue};
@@ -42,6 +44,11 @@ pub(super) fn workers(context: Arc<Context>) -> WorkerSessionsServer<worker::Ses
 
 pub(super) fn ingresses(context: Arc<Context>) -> IngressSessionsServer<ingress::Sessions> {
     IngressSessionsServer::new(ingress::Sessions(context))
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
+}
+
+pub(super) fn gateways(context: Arc<Context>) -> GatewaySessionsServer<gateway::Sessions> {
+    GatewaySessionsServer::new(gateway::Sessions(context))
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 

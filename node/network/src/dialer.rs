@@ -192,6 +192,7 @@ impl Dialer {
                     // its last stream.
                     Err(_) => match select(pooled, fresh()).await {
                         Either::Left((Err(_), fresh)) => fresh.await?,
+                        Either::Right((Err(_), pooled)) => pooled.await?,
                         Either::Left((result, _)) | Either::Right((result, _)) => result?,
                     },
                 }

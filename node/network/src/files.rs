@@ -38,6 +38,9 @@ pub struct Nodes {
     /// The path that worked last. A failure removes no entry, so it cannot lead to plain text.
     #[wire(4)]
     pub(crate) paths: BTreeMap<NodeId, network::Path>,
+    /// The workers whose last probe has failed. A replaced gateway, which does not probe, reads this.
+    #[wire(5)]
+    pub(crate) unreachable: BTreeSet<NodeId>,
 }
 
 /// The processes of this node. The worker writes this file before it starts one.
@@ -94,13 +97,17 @@ impl Nodes {
             let both = both.into_iter().flatten();
             member.gateway = both.clone().rev().find_map(|it| it.gateway.clone());
             let mut seen = BTreeSet::new();
-            let sources = both.flat_map(|it| &it.sources);
+            // The addresses of a node that has moved may belong to a stranger.
+            let sources = both
+                .filter(|it| it.host == member.host)
+                .flat_map(|it| &it.sources);
             member.sources = sources.filter(|it| seen.insert(*it)).cloned().collect();
             member
                 .sources
                 .drain(..seen.len().saturating_sub(MAX_SOURCES));
         }
         self.index = self.index.max(index);
+        self.unreachable.retain(|id| table.nodes.contains_key(id));
         self.paths.retain(|id, _| table.nodes.contains_key(id));
         std::mem::replace(&mut self.table, table) != self.table
     }

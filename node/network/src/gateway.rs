@@ -172,9 +172,18 @@ async fn serve_local(
             Ok(())
         }
         LocalRequest::Indirect(node) => {
-            unix_socket::send_socket(&client, call_back::connect(&gateway, node).await?)
+            // A call-back would reach the successor, so the client must ask that one.
+            let connect = gateway
+                .retired
+                .run_until_cancelled(call_back::connect(&gateway, node));
+            unix_socket::send_socket(&client, connect.await.ok_or(io::ErrorKind::Interrupted)??)
         }
-        LocalRequest::Reload if ports.update(&gateway) => confirm(),
-        LocalRequest::Reload => Ok(()),
+        LocalRequest::Reload(frontend) => {
+            let has_failed = ports.update(&gateway).contains(&frontend);
+            match has_failed || gateway.retired.is_cancelled() {
+                true => Ok(()),
+                false => confirm(),
+            }
+        }
     }
 }

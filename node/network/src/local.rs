@@ -30,9 +30,9 @@ pub(crate) enum LocalRequest {
     /// Open a TCP connection to a gateway that has no direct path. The reply is its socket.
     #[wire(2)]
     Indirect(NodeId),
-    /// Read the table of frontends. The reply is one byte, if all its loopback ports are open.
+    /// Read the table of frontends. The reply is one byte, if the loopback ports of this one are open.
     #[wire(3)]
-    Reload,
+    Reload(FrontendId),
 }
 
 /// What a process has connected to.
@@ -52,14 +52,17 @@ pub async fn pass(gateway: &Path, connect: Connect, program: &TcpStream) -> io::
     confirmed(gateway, &LocalRequest::Link(connect), Some(program.as_fd())).await
 }
 
-/// Waits until the gateway listens on the loopback ports in the table of frontends.
-pub async fn reload(gateway: &Path) -> io::Result<()> {
-    confirmed(gateway, &LocalRequest::Reload, None).await
+/// Waits until the gateway listens on the loopback ports of a frontend.
+pub async fn reload(gateway: &Path, frontend: FrontendId) -> io::Result<()> {
+    confirmed(gateway, &LocalRequest::Reload(frontend), None).await
 }
 
 pub(crate) async fn indirect(gateway: &Path, node: NodeId) -> io::Result<TcpStream> {
-    let stream = send(gateway, &LocalRequest::Indirect(node), None).await?;
-    unix_socket::into_tcp(unix_socket::receive_socket(&stream).await?)
+    repeat(|| async {
+        let stream = send(gateway, &LocalRequest::Indirect(node), None).await?;
+        unix_socket::into_tcp(unix_socket::receive_socket(&stream).await?)
+    })
+    .await
 }
 
 async fn confirmed(
@@ -67,12 +70,17 @@ async fn confirmed(
     request: &LocalRequest,
     socket: Option<BorrowedFd<'_>>,
 ) -> io::Result<()> {
+    repeat(|| async { send(gateway, request, socket).await?.read_u8().await })
+        .await
+        .map(drop)
+}
+
+async fn repeat<T, F: Future<Output = io::Result<T>>>(attempt: impl Fn() -> F) -> io::Result<T> {
     let deadline = Instant::now() + RESTART_TIMEOUT;
     loop {
-        let attempt = async { send(gateway, request, socket).await?.read_u8().await };
-        match attempt.await {
+        match attempt().await {
             Err(_) if Instant::now() < deadline => sleep(ERROR_PAUSE).await,
-            result => return result.map(drop),
+            result => return result,
         }
     }
 }

@@ -97,7 +97,7 @@ impl Network {
         drop(published);
         match attachment.frontend.loopback_ports.is_empty() {
             true => Ok(()),
-            false => self.wait_for_gateway(GATEWAY_TIMEOUT).await,
+            false => self.wait_for_gateway(id, GATEWAY_TIMEOUT).await,
         }
     }
 
@@ -109,7 +109,6 @@ impl Network {
             .as_ref()
             .is_some_and(|it| Arc::ptr_eq(it, &desired))
         {
-            self.filter_ports(&desired).await;
             let all = desired
                 .iter()
                 .map(|(id, it)| (*id, it.frontend.clone()))
@@ -123,6 +122,7 @@ impl Network {
             published
                 .link_files
                 .retain(|id, _| desired.contains_key(id));
+            self.filter_ports(&desired).await;
             published.attachments = Some(desired.clone());
         }
         Ok(desired)
@@ -141,23 +141,23 @@ impl Network {
         let changed: Vec<_> = files
             .filter(|(id, file)| published.link_files.get(id) != Some(file))
             .collect();
-        // A keeper keeps its old targets until the gateway listens on the new ones.
-        if changed
-            .iter()
-            .any(|(_, file)| file.gateway.is_some() && !file.links.is_empty())
-        {
-            self.wait_for_gateway(INTERVAL).await?;
+        let updates = changed.into_iter().map(|(id, file)| async move {
+            // A keeper keeps its old targets until the gateway listens on the new ones.
+            if file.gateway.is_some() && !file.links.is_empty() {
+                self.wait_for_gateway(id, INTERVAL).await?;
+            }
+            self.runtime.update_links(id, &file).map(|()| (id, file))
+        });
+        let mut result = Ok(());
+        for update in futures::future::join_all(updates).await {
+            result = result.and(update.map(|written| published.link_files.extend([written])));
         }
-        for (id, file) in changed {
-            self.runtime.update_links(id, &file)?;
-            published.link_files.insert(id, file);
-        }
-        Ok(())
+        result
     }
 
-    async fn wait_for_gateway(&self, limit: Duration) -> Result<(), RuntimeError> {
+    async fn wait_for_gateway(&self, id: FrontendId, limit: Duration) -> Result<(), RuntimeError> {
         let socket = self.node.paths().gateway_socket();
-        within(limit, local::reload(&socket)).await.map_err(|error| {
+        within(limit, local::reload(&socket, id)).await.map_err(|error| {
             RuntimeError::Permanent(format!(
                 "the gateway of the node has not opened the ports for links ({error}); see `fleet \
                  cluster status`"

@@ -23,10 +23,12 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Nodes report every 2 s.
 const RECHECK: Duration = Duration::from_millis(500);
 
-/// Raises the format level.
+/// Raises the format level, and makes the network private.
 pub(super) async fn finish(session: &mut Session) -> Result {
     let response = session.write(ClusterClient::upgrade, UpgradeClusterRequest {});
-    let level = response.await?.format_level;
+    let response = response.await?;
+    session.console.notes(&response.notes);
+    let level = response.format_level;
     let text = format!("The cluster is at format level {level}.");
     session.console.print_field("format_level", level, &text)
 }
@@ -48,7 +50,7 @@ pub(super) async fn run(session: &mut Session) -> Result {
     let view = json!({"format_level": level, "upgraded": Vec::from_iter(upgraded)});
     session.console.print(&view, |_| {
         let mut text = "Every node runs its installed version of fleetd.\n".to_owned();
-        if level < status.supported_format_level {
+        if level < status.supported_format_level || status.network == "open" {
             text += "When you no longer need to go back: fleet cluster upgrade --finish\n";
         }
         text

@@ -118,7 +118,10 @@ impl cluster_server::Cluster for Fake {
         &self,
         _: Request<UpgradeClusterRequest>,
     ) -> RpcResult<UpgradeClusterResponse> {
-        Ok(Response::new(UpgradeClusterResponse { format_level: 2 }))
+        Ok(Response::new(UpgradeClusterResponse {
+            format_level: 2,
+            notes: Vec::new(),
+        }))
     }
 
     async fn list_backups(&self, _: Request<ListBackupsRequest>) -> RpcResult<ListBackupsResponse> {

@@ -70,6 +70,7 @@ impl Shop {
             followers: [].into(),
             ingresses: [].into(),
             failed_routes: [].into(),
+            gateways: [].into(),
         };
         let problems = Monitor::default().problems(self.state(), &view, Millis(0));
         Some(problems.into_iter().find(|p| p.kind == kind)?.detail)

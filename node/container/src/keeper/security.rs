@@ -58,7 +58,7 @@ const ARCHITECTURES: &[&str] = if cfg!(target_arch = "x86_64") {
 
 /// Returns the container's capabilities, without the prefix `CAP_`. As in Kubernetes, `ALL` is
 /// applied before the single names.
-pub(super) fn capabilities(context: &SecurityContext) -> BTreeSet<&str> {
+pub fn capabilities(context: &SecurityContext) -> BTreeSet<&str> {
     let (add, drop) = (&context.add_capabilities, &context.drop_capabilities);
     let mut names = if drop.contains("ALL") {
         BTreeSet::new()
@@ -75,7 +75,7 @@ pub(super) fn capabilities(context: &SecurityContext) -> BTreeSet<&str> {
     names
 }
 
-pub(super) fn seccomp(context: &SecurityContext) -> Value {
+pub fn seccomp(context: &SecurityContext) -> Value {
     let mut rules = vec![
         fail(DENIED, libc::EPERM),
         fail(UNIMPLEMENTED, libc::ENOSYS),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::program::{FIREWALL_CMD, NFT};
 use super::ruleset::{Chain, Ruleset};
-use super::veth::LINK_LOCAL_GROUP;
+use super::veth::NO_LINK_LOCAL_GROUP;
 use super::{Error, INTERFACE_PREFIX};
 
 const TABLE: &str = "inet fleet";
@@ -54,7 +54,7 @@ fn chains(restricted: &BTreeSet<String>) -> [(&'static str, &'static str, Vec<St
     let [from, to] = container_matches();
     // Some routes, such as those of a VPN, have a smaller MTU than the default route.
     let clamp_mss = "tcp flags & (syn | rst) == syn tcp option maxseg size set rt mtu";
-    let check_link_local = format!("{from} iifgroup != {LINK_LOCAL_GROUP} jump link_local");
+    let check_link_local = format!("{from} iifgroup {NO_LINK_LOCAL_GROUP} jump link_local");
     let mut forward = vec![
         check_link_local.clone(),
         format!("{from} {clamp_mss}"),

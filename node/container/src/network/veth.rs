@@ -16,9 +16,10 @@ const ETHERNET_MTU: u64 = 1500;
 /// The fixed MAC address of the machine's end, which is the container's gateway. udev would replace
 /// a random one, which would invalidate the container's ARP entry.
 const GATEWAY_MAC: &str = "02:66:6c:65:65:74";
-/// The interface group of the containers that may reach link-local addresses. With the setting on
-/// the interface, all nodes of a machine need the same firewall rules.
-pub(super) const LINK_LOCAL_GROUP: u32 = 0x666c;
+/// The interface group of the containers that must not reach link-local addresses. With the setting
+/// on the interface, all nodes of a machine need the same firewall rules, and an upgrade does not
+/// take the credentials from a running container.
+pub(super) const NO_LINK_LOCAL_GROUP: u32 = 0x666c;
 
 /// Creates and configures the pair for the container whose process is `pid`. Returns the
 /// container's address, which is taken from `range`. `routes` are the routes of the machine.
@@ -29,9 +30,9 @@ pub(super) fn create(
     allow_link_local: bool,
 ) -> Result<Ipv4Addr, Error> {
     let group = if allow_link_local {
-        LINK_LOCAL_GROUP
-    } else {
         0
+    } else {
+        NO_LINK_LOCAL_GROUP
     };
     let mtu = uplink_mtu(routes);
     // The search starts at an offset derived from the pid, which makes collisions and the quick

@@ -194,19 +194,16 @@ fn link_local_addresses_are_rejected_unless_the_node_allows_them() {
     isolated(|| {
         let _denied = container();
         let rules = sh("nft --handle list table inet fleet");
-        assert_eq!(
-            rules.matches("iifgroup != 26220 jump link_local").count(),
-            2
-        );
+        assert_eq!(rules.matches("iifgroup 26220 jump link_local").count(), 2);
         let position = |text| rules.find(text).unwrap();
         assert!(position("dport 53 return") < position("169.254.0.0/16 reject"));
 
         let (allowed, mut settings) = (Namespace::new(), AUTOMATIC_RANGE.clone());
         settings.allow_link_local = true;
         let address = attach(&settings, allowed.pid()).unwrap();
-        let exempt = sh("ip -oneline link show group 26220");
-        assert_eq!(exempt.lines().count(), 1);
-        assert!(exempt.contains(&format!("vfleet{:08x}", address.to_bits())));
+        let denied = sh("ip -oneline link show group 26220");
+        assert_eq!(denied.lines().count(), 1);
+        assert!(!denied.contains(&format!("vfleet{:08x}", address.to_bits())));
         assert_eq!(sh("nft --handle list table inet fleet"), rules);
     });
 }

@@ -2,10 +2,12 @@
 
 mod backup;
 mod restored;
+mod upgrade;
 
 use fleet_model::{
     Command, State,
     cluster::{format::FormatLevel, node::Role},
+    status::network::indirect_paths,
 };
 use fleet_proto::v1::{self, cluster_server::Cluster};
 use tonic::{Code, Request, Status};
@@ -14,24 +16,19 @@ use super::{
     Api, Reply, message, or_empty, problems, receipt, reply, request_id, resolve, strings,
 };
 use crate::{
-    auth::{authority::fingerprints, user::actor},
+    auth::authority::fingerprints,
     cluster::membership,
-    context::format,
     errors::with_reason,
     store::{backup::hex, codec},
 };
 
 #[tonic::async_trait]
 impl Cluster for Api {
-    /// Raises the format level to the latest. It does not install or restart anything.
     async fn upgrade(
         &self,
         _call: Request<v1::UpgradeClusterRequest>,
     ) -> Reply<v1::UpgradeClusterResponse> {
-        let state = self.0.quorum_read().await?;
-        format::raise(&self.0, &state, &actor(), FormatLevel::LATEST).await?;
-        let format_level = FormatLevel::LATEST.0;
-        reply(v1::UpgradeClusterResponse { format_level })
+        reply(upgrade::finish(&self.0).await?)
     }
 
     async fn get_restored_data(
@@ -125,6 +122,8 @@ impl Cluster for Api {
             problems: problems.iter().map(|p| p.message.clone()).collect(),
             problem_details: problems,
             notes: fleet_model::status::offsite::notes(&state),
+            network: state.privacy().as_str().to_owned(),
+            indirect_paths: indirect_paths(&state, &self.0.monitor.gateways.reports()),
             version: fleet_local::version::get().to_owned(),
             supported_format_level: FormatLevel::LATEST.0,
             authorities: strings(fingerprints(&state).map(|(_, fingerprint)| fingerprint)),

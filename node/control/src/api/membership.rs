@@ -57,7 +57,7 @@ impl Membership for Service {
         };
         self.check_token(&id, &token).await?;
         let is_control = registration.roles.contains(&Role::Control);
-        let check_level = |state: &State| match is_control {
+        let check_level = |state: &State| match is_control || state.is_private() {
             true => format::check_join(state, FormatLevel::reported(request.format_level)),
             false => Ok(()),
         };

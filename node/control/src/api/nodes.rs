@@ -249,6 +249,18 @@ impl Api {
         }
     }
 
+    fn public_listeners(&self, state: &State, node: &Node) -> Vec<v1::PublicListener> {
+        let report = self.0.monitor.report(node.id, Source::Agent);
+        let mut listeners = report.unwrap_or_default().listeners.to_vec();
+        fleet_model::status::network::explain_listeners(state, node, &mut listeners);
+        let listeners = listeners.into_iter().map(|it| v1::PublicListener {
+            address: it.address,
+            protocol: it.protocol.to_string(),
+            purpose: it.purpose,
+        });
+        listeners.collect()
+    }
+
     fn description(&self, state: &State, node: &Node) -> v1::NodeDescription {
         // `facts` has the version, hardware and capabilities that the worker has reported.
         let facts = node.facts.clone().unwrap_or_default();
@@ -265,6 +277,10 @@ impl Api {
         let problems = messages.chain(advisory).collect();
         v1::NodeDescription {
             node: Some(summary),
+            gateway: (self.0.monitor.gateways.reports().get(&node.id))
+                .map(|it| it.address.clone())
+                .unwrap_or_default(),
+            public_listeners: self.public_listeners(state, node),
             hostname: node.name.clone(),
             architecture: node.architecture.clone(),
             kernel: String::new(),

@@ -133,9 +133,12 @@ fn access_for(path: &str) -> Access {
         ("grpc.health.v1.Health", "Check") => Access::Anonymous,
         ("fleet.internal.Membership", "Register" | "RenewExpired") => Access::Anonymous,
         ("fleet.internal.Membership", "ExchangeAddresses") => Access::Nodes(&[Control]),
-        ("fleet.internal.Membership" | "fleet.internal.NodeReports", _) => {
-            Access::Nodes(&Role::ALL)
-        }
+        (
+            "fleet.internal.Membership"
+            | "fleet.internal.NodeReports"
+            | "fleet.internal.GatewaySessions",
+            _,
+        ) => Access::Nodes(&Role::ALL),
         ("fleet.internal.WorkerSessions" | "fleet.internal.Tunnels", _) => Access::Nodes(&[Worker]),
         ("fleet.internal.IngressSessions", _) => Access::Nodes(&[Ingress]),
         ("fleet.internal.SshRelay" | "fleet.internal.Webhooks", _) => Access::Nodes(&[Ingress]),

@@ -56,25 +56,34 @@ pub(crate) async fn raise_for(
     raise(context, &state, actor, level).await
 }
 
-/// Raises the level if every control node supports it. The nodes are asked now because any of them
-/// may have been downgraded since its last report.
 pub(crate) async fn raise(
     context: &Context,
     state: &State,
     actor: &str,
     level: FormatLevel,
 ) -> Result<(), CommandError> {
+    if let Some(command) = prepare_raise(context, state, level).await? {
+        context.propose_unchecked(None, actor, &command).await?;
+    }
+    Ok(())
+}
+
+/// Returns the command that raises the level, if that is needed and every control node supports it.
+/// The nodes are asked now because any of them may have been downgraded since its last report.
+pub(crate) async fn prepare_raise(
+    context: &Context,
+    state: &State,
+    level: FormatLevel,
+) -> Result<Option<Command>, CommandError> {
     if state.format_level() >= level {
-        return Ok(());
+        return Ok(None);
     }
     let mut calls = Vec::new();
     for node in state.nodes_with(Role::Control) {
         calls.push(supported_level(context, node));
     }
     let supported = join_all(calls).await.into_iter().flatten().collect();
-    let command = format::raise(state, level, &supported)?;
-    context.propose_unchecked(None, actor, &command).await?;
-    Ok(())
+    Ok(Some(format::raise(state, level, &supported)?))
 }
 
 async fn supported_level(context: &Context, node: &Node) -> Option<(NodeId, FormatLevel)> {

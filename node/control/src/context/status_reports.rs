@@ -18,6 +18,7 @@ use tokio::sync::oneshot;
 #[derive(Default)]
 pub(crate) struct Monitor {
     reports: Mutex<model::Monitor>,
+    pub(crate) gateways: super::gateways::Gateways,
     /// The agents that are asked to restart in the response to their next report.
     restarts: Mutex<BTreeMap<NodeId, oneshot::Sender<()>>>,
 }

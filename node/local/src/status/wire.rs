@@ -4,10 +4,11 @@
 use fleet_model::{
     Time,
     ids::NodeId,
-    status::{Disk, Problem, ProblemKind, Report, Source, Upgrade},
+    status::{Disk, Listener, Problem, ProblemKind, Report, Source, Upgrade},
     time::Millis,
 };
 use fleet_proto::internal::{NodeReport, node_report};
+use fleet_wire::Wire as _;
 
 pub(super) fn encode(source: Source, report: Report) -> NodeReport {
     let problem = |problem: Problem| node_report::Problem {
@@ -32,6 +33,11 @@ pub(super) fn encode(source: Source, report: Report) -> NodeReport {
             Upgrade::Failed(reason) => Some(node_report::Upgrade::Failed(reason)),
             Upgrade::Incomplete(reason) => Some(node_report::Upgrade::Incomplete(reason)),
         },
+        listeners: report
+            .listeners
+            .iter()
+            .map(|it| it.encode().into())
+            .collect(),
         problems: report.problems.into_iter().map(problem).collect(),
     }
 }
@@ -62,6 +68,11 @@ pub fn decode(message: NodeReport) -> (Source, Report) {
             Some(node_report::Upgrade::Failed(reason)) => Upgrade::Failed(reason),
             Some(node_report::Upgrade::Incomplete(reason)) => Upgrade::Incomplete(reason),
         },
+        listeners: message
+            .listeners
+            .iter()
+            .filter_map(|it| Listener::decode(it).ok())
+            .collect(),
         problems: message.problems.into_iter().map(problem).collect(),
     };
     (source, report)

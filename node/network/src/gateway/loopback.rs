@@ -29,12 +29,13 @@ type Open = BTreeMap<(FrontendId, LoopbackPort), Option<watch::Sender<()>>>;
 pub(super) struct LoopbackPorts(Mutex<Open>);
 
 impl LoopbackPorts {
-    /// Reads the tables, and opens and closes ports to match. Returns whether all are open.
-    pub(super) fn update(&self, gateway: &Arc<Gateway>) -> bool {
+    /// Reads the tables, and opens and closes ports to match. Returns the frontends with a port that
+    /// cannot be opened.
+    pub(super) fn update(&self, gateway: &Arc<Gateway>) -> Vec<FrontendId> {
         let mut open = lock(&self.0);
         let (mut before, frontends) = (std::mem::take(&mut *open), gateway.tables().frontends);
         if gateway.retired.is_cancelled() {
-            return false;
+            return Vec::new();
         }
         for (id, frontend) in &frontends.all {
             for port in &frontend.loopback_ports {
@@ -50,7 +51,8 @@ impl LoopbackPorts {
                 open.insert(key, result.ok());
             }
         }
-        open.values().all(Option::is_some)
+        let failed = open.iter().filter(|(_, sender)| sender.is_none());
+        failed.map(|((id, _), _)| *id).collect()
     }
 }
 

@@ -71,6 +71,7 @@ async fn open(
     let connected = connect_to_any(targets, turn, |target| async move {
         match address(target, TransportPort::tcp(port), private) {
             Some(address) => dialer.connect(&address).await,
+            None if target.node.0 == 0 => Err(io::ErrorKind::ConnectionRefused.into()),
             None => {
                 dialer
                     .connect_any_port(target.node, target.frontend, port)

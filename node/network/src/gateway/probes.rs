@@ -130,6 +130,10 @@ impl Prober {
                 && report.probes.insert(self.node, probe.clone()).as_ref() != Some(&probe)
         });
         if is_new {
+            self.gateway.change_nodes(|nodes| match path {
+                Some(_) => nodes.unreachable.remove(&self.node),
+                None => nodes.unreachable.insert(self.node),
+            });
             tracing::info!(node = %self.node, ?probe, "the path to a node has changed");
         }
         result.ok()

@@ -145,15 +145,14 @@ impl Gateway {
     /// Runs a relay whose first stream leads to `node`. Streams have no idle timeout, so they would
     /// otherwise wait a quarter of an hour for a machine that has lost power.
     pub(super) async fn run_relay(&self, relay: &mut Relay, node: NodeId) -> io::Result<()> {
-        let (mut report, mut is_unreachable) = (self.report.subscribe(), false);
+        let mut is_unreachable = false;
         loop {
-            let has_changed = move |report: &GatewayReport| {
-                report.probes.get(&node).is_some_and(|it| it.path.is_none()) != is_unreachable
-            };
+            let has_changed =
+                move |it: &Tables| it.nodes.unreachable.contains(&node) != is_unreachable;
             tokio::select! {
                 biased;
                 result = relay.run(|_, _| ()) => return result,
-                _ = report.wait_for(has_changed) => is_unreachable = !is_unreachable,
+                () = self.until(has_changed) => is_unreachable = !is_unreachable,
             }
             let timeout = if is_unreachable { USER_TIMEOUT_MS } else { 0 };
             rustix::net::sockopt::set_tcp_user_timeout(relay.streams[0].tcp(), timeout)?;

@@ -46,6 +46,10 @@ pub(super) struct Node {
     directory: Arc<TempDir>,
 }
 
+thread_local! {
+    static DIRECTORIES: std::cell::RefCell<Vec<Arc<TempDir>>> = const { std::cell::RefCell::new(Vec::new()) };
+}
+
 /// Fails a test that hangs.
 pub(super) fn run(test: impl Future<Output = ()>) {
     let limited = async { tokio::time::timeout(Duration::from_secs(120), test).await };
@@ -53,6 +57,7 @@ pub(super) fn run(test: impl Future<Output = ()>) {
         .unwrap()
         .block_on(limited)
         .unwrap();
+    DIRECTORIES.take();
 }
 
 impl Cluster {
@@ -106,6 +111,13 @@ impl Cluster {
 
     pub(super) fn member(&mut self, id: u64) -> &mut Member {
         self.table.nodes.get_mut(&NodeId(id)).unwrap()
+    }
+}
+
+impl Drop for Node {
+    /// Its gateway may still write files, which would keep the directory from being removed.
+    fn drop(&mut self) {
+        DIRECTORIES.with_borrow_mut(|all| all.push(self.directory.clone()));
     }
 }
 

@@ -91,7 +91,7 @@ fn a_replaced_gateway_exits_after_its_last_stream() {
         let (mut client, mut server) = cluster.nodes[0].connect(&frontend).await;
         drop(cluster.nodes[0].connect(&frontend).await);
         let new = cluster.nodes[1].successor();
-        let old = std::mem::replace(&mut cluster.nodes[1], new);
+        let mut old = std::mem::replace(&mut cluster.nodes[1], new);
         cluster.publish();
         old.commands.send_replace(Command::Retire);
         for _ in 0..20 {
@@ -101,7 +101,7 @@ fn a_replaced_gateway_exits_after_its_last_stream() {
         }
         assert!(!old.task.is_finished());
         drop((client, server));
-        old.task.await.unwrap();
+        (&mut old.task).await.unwrap();
     });
 }
 

@@ -178,6 +178,12 @@ impl ChosenPorts {
 
     /// `own` is the address of this machine.
     pub(crate) fn attachment(&self, assignment: &Assignment, own: IpAddr) -> Attachment {
+        let is_permitted = |port: &&LoopbackPort| {
+            assignment
+                .destinations
+                .iter()
+                .any(|it| it.name() == port.destination)
+        };
         Attachment {
             frontend: Frontend {
                 environment: format!("{}/{}", assignment.app, assignment.environment),
@@ -186,7 +192,7 @@ impl ChosenPorts {
                 ports: self.listening().collect(),
                 private: assignment.private,
                 destinations: assignment.destinations.clone(),
-                loopback_ports: self.loopback.clone(),
+                loopback_ports: self.loopback.iter().filter(is_permitted).cloned().collect(),
             },
             links: has_own_network(assignment).then(|| assignment.links.clone()),
             exposed: match self.binding {

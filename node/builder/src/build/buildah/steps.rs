@@ -4,6 +4,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
+use fleet_container::security;
 use fleet_model::manifest::SecurityContext;
 use rustix::process::{Resource, getrlimit};
 
@@ -11,7 +12,7 @@ use super::resolve::Environment;
 use super::script::{FILES_CONTEXT, FILES_DIR, Script, Step};
 use super::{KEEPS_MOUNT_TARGETS_SINCE, runtime};
 use crate::build::inputs::{IGNORE_FILE, Inputs, display_name};
-use crate::build::{process, security};
+use crate::build::process;
 use crate::error::{Error, WithPath as _};
 use crate::{job, log};
 

@@ -208,6 +208,7 @@ fn a_certificate_permits_the_calls_of_its_roles() {
         (UPLOAD, true, true),
         (REFLECT, true, false),
         ("/fleet.internal.NodeReports/Publish", true, true),
+        ("/fleet.internal.GatewaySessions/Session", true, true),
         ("/fleet.internal.Unknown/Method", true, false),
     ] {
         for (peer, allowed) in [(&control, by_control), (&worker, by_worker)] {

@@ -1,0 +1,95 @@
+//! What the gateways have reported to this control node, and what it sends to them.
+
+use std::{
+    collections::BTreeMap,
+    net::IpAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use fleet_model::{
+    cluster::network::{Callers, GatewayReport, NodeTable},
+    ids::NodeId,
+    status::network,
+};
+use fleet_trust::Caller;
+use tokio::sync::watch;
+use tonic::Request;
+
+#[derive(Default)]
+pub(crate) struct Gateways {
+    pub(crate) peers: watch::Sender<Peers>,
+    pub(crate) tables: watch::Sender<Arc<Tables>>,
+    next_session: AtomicU64,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Peers {
+    /// By node and session. A node has two sessions while its gateway is replaced.
+    sessions: BTreeMap<(NodeId, u64), Arc<GatewayReport>>,
+    /// The address from which each node has connected last.
+    pub(crate) sources: BTreeMap<NodeId, IpAddr>,
+}
+
+#[derive(Default)]
+pub(crate) struct Tables {
+    pub(crate) index: u64,
+    /// Has no callers. The pointer changes only with the content.
+    pub(crate) common: Arc<NodeTable>,
+    pub(crate) callers: BTreeMap<NodeId, BTreeMap<String, Callers>>,
+}
+
+/// Dropping it removes its report.
+pub(crate) struct Session<'a> {
+    gateways: &'a Gateways,
+    key: (NodeId, u64),
+}
+
+impl Gateways {
+    pub(crate) fn open(&self, node: NodeId) -> Session<'_> {
+        let key = (node, self.next_session.fetch_add(1, Ordering::Relaxed));
+        Session {
+            gateways: self,
+            key,
+        }
+    }
+
+    pub(crate) fn reports(&self) -> network::Gateways {
+        self.peers.borrow().reports()
+    }
+
+    pub(crate) fn record_source<T>(&self, node: NodeId, request: &Request<T>) {
+        if let Some(caller) = request.extensions().get::<Caller>() {
+            let source = caller.address.ip().to_canonical();
+            self.peers
+                .send_if_modified(|peers| peers.sources.insert(node, source) != Some(source));
+        }
+    }
+}
+
+impl Peers {
+    /// The newest session of a node counts.
+    pub(crate) fn reports(&self) -> network::Gateways {
+        self.sessions
+            .iter()
+            .map(|((node, _), it)| (*node, it.clone()))
+            .collect()
+    }
+}
+
+impl Session<'_> {
+    pub(crate) fn record(&self, report: GatewayReport) {
+        let insert = |peers: &mut Peers| drop(peers.sessions.insert(self.key, report.into()));
+        self.gateways.peers.send_modify(insert);
+    }
+}
+
+impl Drop for Session<'_> {
+    fn drop(&mut self) {
+        self.gateways
+            .peers
+            .send_modify(|peers| drop(peers.sessions.remove(&self.key)));
+    }
+}

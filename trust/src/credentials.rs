@@ -113,7 +113,10 @@ fn client(
     key: &NodeKey,
     roots: Arc<RootCertStore>,
 ) -> Result<ClientConfig, CredentialsError> {
-    let provider = provider();
+    // AES-128 is faster than the default, and as strong as the keys of the certificates.
+    let mut provider = provider();
+    let suites = &mut Arc::make_mut(&mut provider).cipher_suites;
+    suites.sort_by_key(|it| it.suite() != rustls::CipherSuite::TLS13_AES_128_GCM_SHA256);
     let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider.clone()).build()?;
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?

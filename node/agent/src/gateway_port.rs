@@ -14,6 +14,12 @@ pub(super) fn last(settings: &Settings) -> Option<SocketAddr> {
         .ok()
 }
 
+/// Whether the address has changed from or to the wildcard, which cannot be bound beside another.
+pub(super) fn overlaps_last(settings: &Settings) -> bool {
+    let ip = listen_address(settings.advertise.host());
+    last(settings).is_some_and(|last| last.ip().is_unspecified() != ip.is_unspecified())
+}
+
 /// Has the supervisor listen, and returns the address.
 ///
 /// Settings from before gateways reserve no port for one. So unless `gateway_port` is set, a port
@@ -27,10 +33,6 @@ pub(super) async fn listen(
         settings.paths().gateway_address(),
     );
     let last = last(settings);
-    // A wildcard address overlaps with any other.
-    if last.is_some_and(|last| last.ip() != ip) {
-        supervisor.close_listener(LISTENER).await?;
-    }
     // The last port comes first: after a reboot, the other free ones may belong to frontends.
     let range = settings.frontend_ports.first()..=settings.frontend_ports.last();
     let kept = last

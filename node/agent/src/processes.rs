@@ -101,6 +101,9 @@ impl ManagedProcesses {
 
     /// Starts missing processes and replaces outdated ones: the gateway, control, the ingress.
     pub(super) async fn ensure(&self, node: &Node) -> anyhow::Result<()> {
+        if gateway_port::overlaps_last(&node.settings) {
+            self.stop_gateways().await?;
+        }
         let _lock = self.change_lock.lock().await;
         let settings = node.settings.to_toml();
         write_atomic(
@@ -150,7 +153,7 @@ impl ManagedProcesses {
         self.stop(grace).await
     }
 
-    /// Stops the gateways, after the frontends of a node that leaves.
+    /// Stops the gateways, and closes their port.
     pub(super) async fn stop_gateways(&self) -> Result<(), fleet_supervisor::Error> {
         self.stop(|it| Proxy::GATEWAY.grace_of(it)).await?;
         self.supervisor.close_listener(GATEWAY_LISTENER).await

@@ -116,7 +116,7 @@ async fn run(
 async fn call(directory: &Path, argv: &[String], output: BorrowedFd<'_>) -> io::Result<Reply> {
     let directory = File::open(directory)?;
     let mut stream = tokio::net::UnixStream::connect(short_path(&directory).join(SOCKET)).await?;
-    unix_socket::send(&stream, &[VERSION], Some(output))?;
+    unix_socket::send(&stream, &[VERSION], &[output])?;
     let line = serde_json::to_string(argv)? + "\n";
     stream.write_all(line.as_bytes()).await?;
     let mut reply = Vec::new();
@@ -164,7 +164,8 @@ pub(crate) fn receive(client: &UnixStream) -> io::Result<(Vec<String>, OwnedFd)>
     client.set_nonblocking(false)?;
     client.set_read_timeout(Some(REQUEST_TIMEOUT))?;
     let mut version = [0];
-    let ((_, Some(output)), [VERSION]) = (unix_socket::receive(client, &mut version)?, version)
+    let ((_, [Some(output), _]), [VERSION]) =
+        (unix_socket::receive(client, &mut version)?, version)
     else {
         return Err(io::ErrorKind::Unsupported.into());
     };

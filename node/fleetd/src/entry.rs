@@ -8,6 +8,7 @@ use fleet_local::{
     config::{Node, Paths, Settings},
     version,
 };
+use tokio::runtime::Builder;
 
 /// Runs the agent: the process that plain `fleetd` starts, and that manages the node.
 pub(crate) fn agent(settings: Settings) -> anyhow::Result<()> {
@@ -45,7 +46,11 @@ pub(crate) fn ingress(settings: Settings) -> anyhow::Result<()> {
 pub(crate) fn gateway(settings: Settings) -> anyhow::Result<()> {
     avoid_oom_killer();
     let (node, duplicate) = (Node::load(settings)?, fleet_supervisor::duplicate_inherited);
-    with_runtime(fleet_network::gateway::run(node, duplicate))
+    // Idle threads cost CPU time, because the busy ones wake them. The apps need most of the cores.
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let mut runtime = Builder::new_multi_thread();
+    runtime.worker_threads(cores.div_ceil(4));
+    run_on(runtime, fleet_network::gateway::run(node, duplicate))
 }
 
 /// Makes the OOM killer prefer apps, unless this process has about half of the memory. Only root
@@ -124,9 +129,14 @@ fn print(text: &str) {
 fn with_runtime<T: Send + 'static>(
     process: impl Future<Output = anyhow::Result<T>> + Send + 'static,
 ) -> anyhow::Result<T> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build();
+    run_on(Builder::new_multi_thread(), process)
+}
+
+fn run_on<T: Send + 'static>(
+    mut runtime: Builder,
+    process: impl Future<Output = anyhow::Result<T>> + Send + 'static,
+) -> anyhow::Result<T> {
+    let runtime = runtime.enable_all().build();
     let runtime = runtime.context("failed starting the runtime")?;
     // Spawn the future on a worker thread. If it ran on the main thread, each I/O event would wake
     // both a worker thread and the main thread.

@@ -5,6 +5,7 @@
 //! it reads. All methods can be cancelled and called again.
 
 use std::{
+    cell::Cell,
     future::poll_fn,
     io::{self, BufRead as _, IoSlice, Write as _},
     pin::Pin,
@@ -29,6 +30,11 @@ const BUFFER_SIZE: usize = 64 << 10;
 pub(crate) const MAX_DATA: usize = BUFFER_SIZE - HEADER;
 /// Enough for the largest datagram.
 const MAX_MESSAGE: usize = 65 << 10;
+
+thread_local! {
+    /// The last receive buffer that was emptied. It is still in the cache of the CPU.
+    static SPARE: Cell<BytesMut> = Cell::default();
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -151,12 +157,14 @@ impl Connection {
         if let Some(frame) = self.frame {
             return Poll::Ready(Ok(frame));
         }
-        let header = ready!(self.poll_exact(cx, HEADER))?;
+        let mut header = ready!(self.poll_exact(cx, HEADER))?;
         let mut kinds = [Kind::Data, Kind::End, Kind::Message].into_iter();
         let kind = kinds
             .find(|kind| *kind as u8 == header[0])
             .ok_or_else(invalid)?;
         let length = u32::from_be_bytes([0, header[1], header[2], header[3]]);
+        header.clear();
+        self.partial = header;
         Poll::Ready(Ok(*self.frame.insert((kind, length as usize))))
     }
 
@@ -193,14 +201,18 @@ impl Connection {
             }
             if self.received.is_empty() {
                 ready!(self.tcp.poll_read_ready(cx))?;
-                let mut buffer = BytesMut::with_capacity(BUFFER_SIZE);
-                ready!(poll_read_buf(Pin::new(&mut self.tcp), cx, &mut buffer))?;
+                let mut buffer = SPARE.take();
+                buffer.reserve(BUFFER_SIZE);
+                if poll_read_buf(Pin::new(&mut self.tcp), cx, &mut buffer)?.is_pending() {
+                    SPARE.set(buffer);
+                    return Poll::Pending;
+                }
                 self.received = buffer;
             }
             // Reading nothing reports the end of the connection to rustls.
             self.tls.read_tls(&mut (&mut self.received).reader())?;
             if self.received.is_empty() {
-                self.received = BytesMut::new();
+                SPARE.set(std::mem::take(&mut self.received));
             }
             self.tls.process_new_packets().map_err(io::Error::other)?;
         }

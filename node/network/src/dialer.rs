@@ -26,7 +26,8 @@ use crate::{
     datagrams::Datagrams,
     files::{Frontends, Nodes, Watched},
     flows::Channel,
-    handoff, local, lock,
+    handoff::Keepers,
+    local, lock,
     pool::Pool,
     protocol::{Request, Verdict},
     sockets::{ERROR_PAUSE, Keepalive, within},
@@ -52,6 +53,7 @@ pub struct Dialer {
     /// The advertised host of this node.
     host: String,
     keepalive: Keepalive,
+    keepers: Keepers,
     pools: Mutex<HashMap<NodeId, Arc<Pool>>>,
     channels: Mutex<HashMap<Address, Weak<Channel>>>,
 }
@@ -72,6 +74,7 @@ impl Dialer {
             id: NodeId(trust.credentials().name().node),
             nodes: Watched::new(paths.node_table()),
             frontends: Watched::new(paths.frontend_table()),
+            keepers: Keepers::new(paths.port_sockets()),
             trust,
             paths,
             host: host.to_owned(),
@@ -129,16 +132,12 @@ impl Dialer {
         if node != self.id {
             return self.tunnel(node, Request::AnyPort(frontend, port)).await;
         }
-        let directory = self.paths.port_sockets();
-        handoff::any_port(&directory, frontend, port)
-            .await
-            .map(Stream::Tcp)
+        self.keepers.any_port(frontend, port).await.map(Stream::Tcp)
     }
 
     pub(crate) async fn connect_locally(&self, host: &str, port: u16) -> io::Result<TcpStream> {
         // A keeper does not answer while it is frozen for a snapshot, but its port has a backlog.
-        let directory = self.paths.port_sockets();
-        if let Ok(tcp) = within(STALLED_AFTER, handoff::node_port(&directory, port)).await {
+        if let Ok(tcp) = within(STALLED_AFTER, self.keepers.node_port(port)).await {
             return Ok(tcp);
         }
         let tcp = TcpStream::connect((host, port)).await?;

@@ -160,8 +160,8 @@ async fn serve_local(
 ) -> io::Result<()> {
     let mut bytes = [0; MAX_LOCAL_REQUEST];
     let read = || unix_socket::receive(&client, &mut bytes);
-    let (length, socket) = client.async_io(Interest::READABLE, read).await?;
-    let confirm = || unix_socket::send(&client, &[1], None);
+    let (length, [socket, _]) = client.async_io(Interest::READABLE, read).await?;
+    let confirm = || unix_socket::send(&client, &[1], &[]);
     match LocalRequest::decode(&bytes[..length]).map_err(io::Error::other)? {
         LocalRequest::Link(connect) => {
             let program = unix_socket::into_tcp(socket)?;

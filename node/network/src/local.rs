@@ -91,6 +91,6 @@ async fn send(
     socket: Option<BorrowedFd<'_>>,
 ) -> io::Result<UnixStream> {
     let stream = unix_socket::connect(gateway).await?;
-    unix_socket::send(&stream, &request.encode(), socket)?;
+    unix_socket::send(&stream, &request.encode(), socket.as_slice())?;
     Ok(stream)
 }

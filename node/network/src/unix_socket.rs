@@ -24,7 +24,11 @@ use tokio::{
 };
 
 /// The byte that accompanies a socket.
-const VERSION: u8 = 1;
+pub(crate) const VERSION: u8 = 1;
+const MAX_DESCRIPTORS: usize = 2;
+
+/// The descriptors of one message.
+pub type Descriptors = [Option<OwnedFd>; MAX_DESCRIPTORS];
 
 /// Returns a short path to an open file or directory. A socket address is limited to 107 bytes, and
 /// the real path may be longer.
@@ -51,47 +55,47 @@ pub async fn connect(path: &Path) -> io::Result<UnixStream> {
 }
 
 /// Sends a short message. It always fits into a new socket, and then arrives in one piece.
-pub fn send(
-    socket: impl AsFd,
-    message: &[u8],
-    descriptor: Option<BorrowedFd<'_>>,
-) -> io::Result<()> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+pub fn send(socket: impl AsFd, message: &[u8], descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_DESCRIPTORS))];
     let mut control = SendAncillaryBuffer::new(&mut space);
-    if descriptor.is_some() {
-        control.push(SendAncillaryMessage::ScmRights(descriptor.as_slice()));
+    if !descriptors.is_empty() {
+        control.push(SendAncillaryMessage::ScmRights(descriptors));
     }
     let data = [IoSlice::new(message)];
     sendmsg(socket, &data, &mut control, SendFlags::NOSIGNAL)?;
     Ok(())
 }
 
-/// Reads a message, and returns its length and the descriptor that was sent with it.
-pub fn receive(socket: impl AsFd, message: &mut [u8]) -> io::Result<(usize, Option<OwnedFd>)> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+/// Reads a message, and returns its length and the descriptors that were sent with it.
+pub fn receive(socket: impl AsFd, message: &mut [u8]) -> io::Result<(usize, Descriptors)> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_DESCRIPTORS))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let mut data = [IoSliceMut::new(message)];
     let received = rustix::io::retry_on_intr(|| {
         recvmsg(&socket, &mut data, &mut control, RecvFlags::CMSG_CLOEXEC)
     })?;
-    let descriptor = control.drain().find_map(|message| match message {
-        RecvAncillaryMessage::ScmRights(mut descriptors) => descriptors.next(),
+    let descriptors = control.drain().find_map(|message| match message {
+        RecvAncillaryMessage::ScmRights(mut all) => Some(std::array::from_fn(|_| all.next())),
         _ => None,
     });
-    Ok((received.bytes, descriptor))
+    Ok((received.bytes, descriptors.unwrap_or_default()))
 }
 
 /// Passes `socket` to a process that calls [`receive_socket`].
 pub fn send_socket(stream: &UnixStream, socket: impl AsFd) -> io::Result<()> {
-    send(stream, &[VERSION], Some(socket.as_fd()))
+    send(stream, &[VERSION], &[socket.as_fd()])
 }
 
 /// Returns `None` at the end of the stream, or if the message is not valid.
 pub async fn receive_socket(stream: &UnixStream) -> io::Result<Option<OwnedFd>> {
+    receive_versioned(stream).await.map(|[socket, _]| socket)
+}
+
+pub(crate) async fn receive_versioned(stream: &UnixStream) -> io::Result<Descriptors> {
     let mut version = [0];
     let read = || receive(stream, &mut version);
-    let (_, socket) = stream.async_io(Interest::READABLE, read).await?;
-    Ok(socket.filter(|_| version == [VERSION]))
+    let (_, descriptors) = stream.async_io(Interest::READABLE, read).await?;
+    Ok(descriptors.map(|it| it.filter(|_| version == [VERSION])))
 }
 
 /// Takes over a received connection. A process that cannot connect sends none.

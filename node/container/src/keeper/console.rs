@@ -45,7 +45,7 @@ impl Console {
         rustix::io::retry_on_intr(|| poll(&mut events, None))?;
         listener.set_nonblocking(true)?;
         match listener.accept() {
-            Ok((socket, _)) => Ok(unix_socket::receive(&socket, &mut [0])?.1),
+            Ok((socket, _)) => Ok(unix_socket::receive(&socket, &mut [0])?.1[0].take()),
             Err(_) => Ok(None),
         }
     }

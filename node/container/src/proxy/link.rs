@@ -103,8 +103,8 @@ impl LinkProxy {
         hosts.extend(
             new_hosts
                 .into_iter()
-                .cloned()
-                .take(links::MAX_ADDRESSES - known),
+                .take(links::MAX_ADDRESSES - known)
+                .cloned(),
         );
         if hosts.is_empty() {
             return Ok(());

@@ -6,8 +6,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fleet_network::handoff;
 use fleet_network::sockets::{CONNECT_TIMEOUT, ERROR_PAUSE};
-use fleet_network::unix_socket;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::{Notify, watch};
@@ -105,7 +105,7 @@ impl Server {
                 biased;
                 program = connect => if let Some(program) = program {
                     // After an error, the client uses the node's port instead.
-                    let _ = unix_socket::send_socket(&client, program);
+                    let _ = handoff::reply(&client, &program);
                 },
                 // The protocol has no client data, so a completed read means that the client has
                 // disconnected.

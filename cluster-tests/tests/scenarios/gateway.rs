@@ -17,6 +17,11 @@ const WEB: usize = 2;
 /// Makes `web` open a new connection to `api`.
 const CALL_API: &str = "/get/API_URL/name";
 
+/// A service with two frontends on `node`, so that the ingress can repeat a request that was cut.
+fn pair(node: usize) -> String {
+    plain(&format!("pair{node}"), node, "port: 3000").replace("scale: 1", "scale: 2")
+}
+
 struct App {
     project: Project,
     web: Peer,
@@ -28,6 +33,8 @@ impl App {
         let services = [
             plain("api", API, "port: 3000, links: [web]"),
             plain("web", WEB, "port: 3000, links: [api]"),
+            pair(API),
+            pair(WEB),
         ];
         let project = peers::deploy(cluster, "shop", "", &services).await?;
         let [web, api] = ["web", "api"].map(|name| Peer::new(cluster, 0, &project, name));
@@ -121,15 +128,13 @@ async fn rotate_ca(cluster: &mut Cluster, app: &App) -> Result<()> {
 
 async fn kill_gateway(cluster: &Cluster, app: &App, node: usize) -> Result<()> {
     app.web.ask("/start_download/API_URL").await?;
-    let loads = [app.api.load("/name"), app.web.load("/name")];
-    loads[0].wait_for_requests(20).await?;
+    let load = Peer::new(cluster, 0, &app.project, &format!("pair{node}")).load("/name");
+    load.wait_for_requests(20).await?;
     let killed = faults::kill(&cluster.nodes[node], Role::Gateway).await?;
     faults::wait_for_replacement(&cluster.nodes[node], &killed).await?;
     app.web.wait_for(CALL_API, "api").await?;
     app.web.expect("/finish_download", "reset").await?;
-    futures::future::try_join_all(loads.map(expect_no_failures))
-        .await
-        .map(drop)
+    expect_no_failures(load).await
 }
 
 /// The node does not learn of its removal, so only the other gateway can end its access.

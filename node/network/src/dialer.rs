@@ -229,12 +229,22 @@ impl Dialer {
         node: NodeId,
         request: Request,
     ) -> io::Result<(Connection, Verdict)> {
-        let tcp = match nodes.paths.get(&node) {
-            None | Some(Path::Direct) => {
-                TcpStream::connect(nodes.gateway(node).unwrap_or_default()).await?
-            }
-            Some(_) => local::indirect(&self.paths.gateway_socket(), node).await?,
+        use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+        let attempt = || async {
+            let tcp = match nodes.paths.get(&node) {
+                None | Some(Path::Direct) => {
+                    TcpStream::connect(nodes.gateway(node).unwrap_or_default()).await?
+                }
+                Some(_) => local::indirect(&self.paths.gateway_socket(), node).await?,
+            };
+            self.handshake(tcp, node).await?.ask(request).await
         };
-        self.handshake(tcp, node).await?.ask(request).await
+        match attempt().await {
+            // If the gateway has died, the next connection waits in the backlog for its replacement.
+            Err(error) if matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof) => {
+                attempt().await
+            }
+            result => result,
+        }
     }
 }

@@ -178,7 +178,10 @@ async fn prepare(
     let proxy = StallingProxy::start(registry.address(), limit).await?;
     let files = if phase == Phase::Unpack { 2000 } else { 100 };
     let pause = match phase {
-        Phase::Build => format!("wget -qO- http://{}/v2/", proxy.address),
+        Phase::Build => format!(
+            "wget -qO- http://$(ip route | awk '/^default/ {{print $3}}'):{}/v2/",
+            proxy.address.port()
+        ),
         _ => "true".to_owned(),
     };
     let dockerfile = format!(

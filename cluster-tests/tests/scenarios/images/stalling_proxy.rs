@@ -24,10 +24,11 @@ impl StallingProxy {
     /// Until [`StallingProxy::resume`] is called, each connection receives at most `limit` bytes
     /// from `server`.
     pub(super) async fn start(server: SocketAddr, limit: u64) -> Result<StallingProxy> {
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        // A build cannot reach loopback. The test has its own network namespace.
+        let listener = TcpListener::bind("0.0.0.0:0").await?;
         let state = watch::Sender::new(State::default());
         Ok(StallingProxy {
-            address: listener.local_addr()?,
+            address: ([127, 0, 0, 1], listener.local_addr()?.port()).into(),
             state: state.clone(),
             accept_task: tokio::spawn(async move {
                 while let Ok((client, _)) = listener.accept().await {

@@ -238,7 +238,6 @@ fn errors_name_the_cause_and_the_remedy() {
 #[test]
 fn plain_http_outside_loopback_needs_the_insecure_flag() {
     let Some(mut node) = Node::new() else { return };
-    node.sh("busybox ip address add 192.0.2.1/32 dev lo");
     Image::new().serve("192.0.2.1:5000", Image::respond);
     assert_error(
         node.pull("192.0.2.1:5000/app:1"),

@@ -134,7 +134,7 @@ async fn an_agent_killed_at_any_moment_starts_nothing_twice() {
         assert_eq!(process.starts, 1, "{}", process.id);
     }
     session.send_assignments(12, Vec::new()).await;
-    node.wait_until_empty().await;
+    node.wait_until_only_gateway().await;
     agent.kill();
     node.finish().await;
 }
@@ -210,7 +210,7 @@ async fn the_init_step_and_the_hooks_run_in_order() {
     let output = stopped.exit.unwrap().output;
     assert_eq!(output, ["migrated", "announced", "bye"]);
     session.send_assignments(12, Vec::new()).await;
-    node.wait_until_empty().await;
+    node.wait_until_only_gateway().await;
     agent.kill();
     node.finish().await;
 }

@@ -73,10 +73,14 @@ impl Node {
     }
 
     /// Waits until the supervisor has no processes.
-    pub(crate) async fn wait_until_empty(&self) {
+    pub(crate) async fn wait_until_only_gateway(&self) {
         crate::with_timeout(async {
             let mut polls = tokio::time::interval(Duration::from_millis(20));
-            while !self.supervisor.list().await.unwrap().is_empty() {
+            loop {
+                let processes = self.supervisor.list().await.unwrap();
+                if processes.iter().all(|it| it.id.starts_with("gateway-")) {
+                    return;
+                }
                 polls.tick().await;
             }
         })

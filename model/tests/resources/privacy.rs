@@ -46,7 +46,7 @@ fn becoming_private_restarts_the_users_of_addresses_once() {
 #[test]
 fn an_older_job_keeps_the_cluster_closing() {
     let mut shop = Shop::with(1, postgres());
-    shop.run_job("prod");
+    shop.run_job("shop/prod");
     shop.make_private();
     shop.fleet.settle();
     assert_eq!(state(&shop).privacy(), Privacy::Closing);

@@ -72,13 +72,16 @@ impl Node {
         Agent(agent.unwrap())
     }
 
-    /// Waits until the supervisor has no processes.
+    /// Waits until the supervisor has no process but the gateway.
     pub(crate) async fn wait_until_only_gateway(&self) {
         crate::with_timeout(async {
             let mut polls = tokio::time::interval(Duration::from_millis(20));
             loop {
                 let processes = self.supervisor.list().await.unwrap();
-                if processes.iter().all(|it| it.id.starts_with("gateway-")) {
+                if processes
+                    .iter()
+                    .all(|it| it.id.as_str().starts_with("gateway-"))
+                {
                     return;
                 }
                 polls.tick().await;

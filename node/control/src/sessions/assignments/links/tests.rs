@@ -259,7 +259,7 @@ fn a_service_without_ports_is_a_destination_as_soon_as_it_runs() {
     let sent = &mut SentAssignments::default();
     assert_eq!(
         sent_again(sent, &state).unwrap().aliases,
-        ["web", "web.shop.main.local"]
+        ["web", "web.shop.main.local", "web.prod.shop.main.local"]
     );
     put(&mut state, (2, 2), "db", Phase::Starting);
     assert_eq!(destinations(sent, &state), ["db db.shop.main.local [2]"]);

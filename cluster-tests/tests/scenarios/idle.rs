@@ -1,4 +1,4 @@
-//! An idle cluster opens no new connections.
+//! An idle cluster opens connections only to check certificates and ports.
 
 use std::time::Duration;
 
@@ -7,8 +7,11 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::netns::{Lan, run_test_isolated};
 use fleet_cluster_tests::wait;
 
-/// The time without new connections. It covers thirty heartbeats and at least one status report.
-const QUIET_PERIOD: Duration = Duration::from_secs(3);
+/// It covers a hundred heartbeats and several status reports.
+const PERIOD: Duration = Duration::from_secs(10);
+/// Each of 3 agents presents its certificate every 5 s, and each of 3 gateways tries the 2 others
+/// every 20 s. These can fall at any time, so no period is certain to have none.
+const MAX_CHECKS: u64 = 3 * 3 + 3 * 2;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn heartbeats_open_no_connections() -> Result<()> {
@@ -21,9 +24,9 @@ async fn heartbeats_open_no_connections() -> Result<()> {
     wait::until("a quiet period", async || {
         let before = connections_opened()?;
         ensure!(before > 0, "connections are not counted");
-        wait::holds_for("no new connection", QUIET_PERIOD, async || {
+        wait::holds_for("only the periodic checks", PERIOD, async || {
             let new = connections_opened()? - before;
-            ensure!(new == 0, "{new} connections were opened");
+            ensure!(new <= MAX_CHECKS, "{new} connections were opened");
             Ok(())
         })
         .await

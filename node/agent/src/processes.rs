@@ -361,7 +361,7 @@ fn environment(settings: &str) -> BTreeMap<String, String> {
         ),
         ("FLEETD_SETTINGS".to_owned(), digest),
     ]);
-    for name in ["FLEETD_LOG", "RUST_BACKTRACE"] {
+    for name in ["FLEETD_LOG", "RUST_BACKTRACE", "CREDENTIALS_DIRECTORY"] {
         if let Ok(value) = std::env::var(name) {
             environment.insert(name.to_owned(), value);
         }

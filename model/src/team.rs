@@ -119,6 +119,16 @@ pub struct Provider {
     pub required_groups: BTreeSet<String>,
 }
 
+impl Provider {
+    #[must_use]
+    pub fn cluster_host(&self) -> &str {
+        self.cluster_url
+            .split(['/', ':'])
+            .nth(3)
+            .unwrap_or_default()
+    }
+}
+
 impl Team {
     #[must_use]
     pub fn grants_of(&self, subject: &str) -> &[Grant] {

@@ -58,7 +58,7 @@ async fn invite(cluster: &Cluster, name: &str, role: &str, scope: &str) -> Resul
 async fn project(cluster: &Cluster, name: &str, manifest: &str) -> Result<Project> {
     let project = Project::create(cluster, name).await?;
     project.write("fleet.yml", manifest)?;
-    for line in ["env create qa", "env guard qa 0"] {
+    for line in ["env protected prod ON", "env create qa", "env guard qa 0"] {
         project.cli.line(line).await?;
     }
     Ok(project)
@@ -87,4 +87,25 @@ fn with_input(cluster: &Cluster, cli: &Cli, text: &str) -> Result<Cli> {
         .join(format!("input-{}", rand::random::<u64>()));
     std::fs::write(&file, text)?;
     Ok(cli.with_stdin(&file))
+}
+
+/// Returns its file, and a line of its private key.
+async fn add_certificate(cluster: &Cluster, host: &str) -> Result<(String, String)> {
+    let made = rcgen::generate_simple_self_signed([host.to_owned()])?;
+    let (key, file) = (
+        made.signing_key.serialize_pem(),
+        cluster.path().join("both.pem"),
+    );
+    std::fs::write(&file, made.cert.pem() + &key)?;
+    cluster
+        .cli
+        .line(&format!(
+            "cert add main --cert {0} --key {0}",
+            file.display()
+        ))
+        .await?;
+    Ok((
+        file.display().to_string(),
+        key.lines().nth(2).context("no key")?.to_owned(),
+    ))
 }

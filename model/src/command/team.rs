@@ -241,6 +241,9 @@ fn set_provider(
     actor: &Arc<str>,
 ) -> Result<(), Rejection> {
     check_name("provider", name)?;
+    provider
+        .iter()
+        .try_for_each(|it| super::domain::check_sign_in_host(state, it))?;
     let team = state.team_mut();
     let before = team.providers.remove(name);
     let Some(provider) = provider else {

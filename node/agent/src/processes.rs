@@ -126,6 +126,10 @@ impl ManagedProcesses {
                 .context("failed starting the ingress")?;
             self.close_unused_https_port(node).await;
         }
+        if node.settings.roles.has(Role::Control) {
+            // Control exits without the key, and only its own log would have the reason.
+            fleet_local::trust::read_cluster_key(&node.paths()).context("control cannot start")?;
+        }
         gateway.context("failed starting the gateway")
     }
 

@@ -174,7 +174,7 @@ async fn restart_with_only_the_new_key(cluster: &mut Cluster) -> Result<()> {
     }
     // The new node needs the keys of the CA and of the self-signed certificate.
     cluster.join_one().await?;
-    let (host, port) = (app::Shop::host("www"), cluster.nodes[3].https().port());
+    let (host, port) = (app::host("www"), cluster.nodes[3].https().port());
     let mut curl = std::process::Command::new("curl");
     curl.args([
         "-sSfk",

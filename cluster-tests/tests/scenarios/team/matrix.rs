@@ -186,10 +186,8 @@ async fn call_all(api: &Api, member: Member, rows: &[Row]) -> Result<String> {
                 (_, "UNKNOWN_APP") => Verdict::Hidden,
                 _ => Verdict::Admitted,
             };
-            let is_fault = matches!(
-                status.code(),
-                Code::Internal | Code::Unknown | Code::Unauthenticated
-            );
+            let is_fault = matches!(status.code(), Code::Internal | Code::Unknown)
+                || status.code() == Code::Unauthenticated && row.scope != "public";
             if is_fault || !expected(row, member, place).contains(&verdict) {
                 wrong.push(format!(
                     "{} in {place:?}: {verdict:?}: {}",

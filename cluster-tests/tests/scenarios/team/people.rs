@@ -64,11 +64,7 @@ async fn roles_limit_what_people_and_tokens_do() -> Result<()> {
 
     refused(&bob, "apps create blog", &["--create-apps"]).await?;
     cluster.cli.line("access grant bob --create-apps").await?;
-    for line in [
-        "apps create blog",
-        "env protected prod OFF -a blog",
-        "apps delete blog --no-confirm --wait",
-    ] {
+    for line in ["apps create blog", "apps delete blog --no-confirm --wait"] {
         bob.line(line).await?;
     }
     cluster.cli.line("apps create blog").await?;

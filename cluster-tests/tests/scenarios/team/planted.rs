@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::s3::S3Server;
 
-use super::{IDLE_APP, project, servers::MailServer, with_input};
+use super::{IDLE_APP, add_certificate, project, servers::MailServer, with_input};
 
 pub(super) const OWN: &str = "shop";
 pub(super) const FOREIGN: &str = "payroll";
@@ -129,7 +129,10 @@ pub(super) async fn start() -> Result<Planted> {
             .trim()
             .to_owned(),
     );
-    secrets.insert("certificate", add_certificate(&cluster).await?);
+    secrets.insert(
+        "certificate",
+        add_certificate(&cluster, "shop.example.org").await?.1,
+    );
     let bucket = S3Server::start().await?;
     if let Some(bucket) = &bucket {
         let line = format!(
@@ -152,22 +155,4 @@ pub(super) async fn start() -> Result<Planted> {
         secrets,
         _bucket: bucket,
     })
-}
-
-/// Returns a line of its private key.
-async fn add_certificate(cluster: &Cluster) -> Result<String> {
-    let made = rcgen::generate_simple_self_signed(["shop.example.org".to_owned()])?;
-    let (key, file) = (
-        made.signing_key.serialize_pem(),
-        cluster.path().join("both.pem"),
-    );
-    std::fs::write(&file, made.cert.pem() + &key)?;
-    cluster
-        .cli
-        .line(&format!(
-            "cert add main --cert {0} --key {0}",
-            file.display()
-        ))
-        .await?;
-    Ok(key.lines().nth(2).context("no key")?.to_owned())
 }

@@ -2,10 +2,13 @@
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::wait;
 use serde_json::json;
 
 use super::gitea::{Browser, Gitea, between};
-use super::{laptop, prints, refused, servers, with_input};
+use super::{add_certificate, laptop, prints, refused, servers, with_input};
+
+const HOST: &str = "localhost";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_of_a_group_signs_in_with_gitea() -> Result<()> {
@@ -110,7 +113,8 @@ async fn a_github_account_is_known_by_its_id_and_a_callback_needs_its_browser() 
         )
     })
     .await?;
-    let origin = format!("http://{}", cluster.nodes[0].http());
+    let origin = format!("https://{HOST}:{}", cluster.nodes[0].https().port());
+    let (certificate, _) = add_certificate(&cluster, HOST).await?;
     let add = format!(
         "sso add hub --github --issuer {github} --client-id id --url {origin} --require-group ACME/web"
     );
@@ -122,8 +126,17 @@ async fn a_github_account_is_known_by_its_id_and_a_callback_needs_its_browser() 
         Browser::new(&cluster),
         format!("{origin}/.well-known/fleet/login/hub"),
     );
+    let trust = ["--cacert", &certificate, "--ipv4", "--include"];
+    wait::until("the certificate", async || browser.open(&link, &trust)).await?;
+    let of_app = add.replace(&origin, "https://web.prod.shop.localhost");
+    refused(
+        &with_input(&cluster, &cluster.cli, "secret")?,
+        &of_app,
+        &["is a host of apps"],
+    )
+    .await?;
     let callback = |query: &str| {
-        let redirect = browser.open(&link, &["--include"])?;
+        let redirect = browser.open(&link, &trust)?;
         anyhow::Ok(format!(
             "{link}/callback?state={}&{query}",
             between(&redirect, "state=", "&")?
@@ -138,13 +151,13 @@ async fn a_github_account_is_known_by_its_id_and_a_callback_needs_its_browser() 
             "refused the sign-in: &#60;script&#62;",
         ),
     ] {
-        let page = browser.open(&callback(query)?, &[])?;
+        let page = browser.open(&callback(query)?, &trust)?;
         ensure!(page.contains(expected), "{page}");
     }
     let (earlier, current) = (callback("code=1-ada")?, callback("code=1-ada")?);
     for page in [
-        browser.open(&earlier, &[])?,
-        Browser::new(&cluster).open(&current, &[])?,
+        browser.open(&earlier, &trust)?,
+        Browser::new(&cluster).open(&current, &trust)?,
     ] {
         ensure!(page.contains("began in another browser"), "{page}");
     }

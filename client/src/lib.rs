@@ -9,7 +9,6 @@
 
 mod app_name;
 pub mod args;
-mod ci;
 mod commands;
 mod completion;
 mod connection;
@@ -30,7 +29,6 @@ mod session;
 mod settings;
 mod user;
 mod view;
-mod web;
 
 use std::io::Write as _;
 

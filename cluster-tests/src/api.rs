@@ -22,7 +22,7 @@ pub struct Api {
     pub address: SocketAddr,
     channel: InterceptedService<Channel, Bearer>,
     /// A channel without a timeout, for streams.
-    pub stream_channel: InterceptedService<Channel, Bearer>,
+    stream_channel: InterceptedService<Channel, Bearer>,
 }
 
 impl Api {

@@ -56,7 +56,10 @@ pub async fn measure(etcd: &Path, filter: &str, mut print: impl FnMut(&str)) -> 
     ));
 
     let api = cluster.api(cluster.leader().await?)?;
-    warm_up(&controls, &api).await?;
+    let mut commits = 0;
+    while commits < WARM_UP_COMMITS {
+        commits += run(&controls, 256, || set_limits(&api)).await?.commits;
+    }
     print("through, calls   fleet us   etcd us   ratio   fleet /s   etcd /s");
     for (name, offset, calls) in rows {
         let (mut fleet_result, mut etcd_result) = (Vec::new(), Vec::new());
@@ -79,14 +82,14 @@ pub async fn measure(etcd: &Path, filter: &str, mut print: impl FnMut(&str)) -> 
     cluster.end()
 }
 
-pub(crate) struct Run {
+struct Run {
     commits: u32,
     cpu: Duration,
     elapsed: Duration,
 }
 
 /// Keeps `calls` writes in flight for [`RUN`].
-pub(crate) async fn run<F: Future<Output = Result<()>>>(
+async fn run<F: Future<Output = Result<()>>>(
     servers: &[Process],
     calls: usize,
     write: impl Fn() -> F,
@@ -108,7 +111,7 @@ pub(crate) async fn run<F: Future<Output = Result<()>>>(
 }
 
 /// Returns the CPU microseconds per commit and the commits per second.
-pub(crate) fn medians(runs: &[Run]) -> (f64, f64) {
+fn medians(runs: &[Run]) -> (f64, f64) {
     let median_of =
         |value: fn(&Run) -> f64| median(runs.iter().map(value).collect()).unwrap_or(f64::NAN);
     (
@@ -128,7 +131,7 @@ fn cpu(servers: &[Process]) -> Result<Duration> {
     servers.iter().map(Process::cpu_time).sum()
 }
 
-pub(crate) async fn set_limits(api: &Api) -> Result<()> {
+async fn set_limits(api: &Api) -> Result<()> {
     let request = v1::SetAutoscalingLimitsRequest {
         request_id: random_id(),
         app: app::APP.to_owned(),
@@ -140,14 +143,6 @@ pub(crate) async fn set_limits(api: &Api) -> Result<()> {
     Ok(())
 }
 
-pub(crate) fn random_id() -> String {
+fn random_id() -> String {
     format!("{:032x}", rand::random::<u128>())
-}
-
-pub(crate) async fn warm_up(controls: &[Process], api: &Api) -> Result<()> {
-    let mut commits = 0;
-    while commits < WARM_UP_COMMITS {
-        commits += run(controls, 256, || set_limits(api)).await?.commits;
-    }
-    Ok(())
 }

@@ -40,7 +40,6 @@ mod simulation;
 mod singletons;
 mod ssh;
 mod standby;
-mod team;
 mod timers;
 mod trust;
 mod variables;

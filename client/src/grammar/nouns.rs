@@ -28,6 +28,7 @@ const UNAVAILABLE_NOUNS: &[&str] = &[
     "auth",
     "deploy-debug",
     "limits",
+    "notifications",
     "plan",
     "rack",
     "report",

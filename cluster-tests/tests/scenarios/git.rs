@@ -1,6 +1,5 @@
 //! Push to deploy, with the real `git` and OpenSSH.
 
-mod rotation;
 mod server;
 mod webhooks;
 

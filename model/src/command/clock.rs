@@ -8,13 +8,12 @@ use std::{
     sync::Arc,
 };
 
-use super::{Detail, system_actor};
+use super::{Detail, system_actor, update::update};
 use crate::{
     State, Time,
     app::{environment::Loaded, rollout::Phase},
     cluster::event,
     data::{restore, snapshot},
-    maps::update,
     time::Millis,
 };
 

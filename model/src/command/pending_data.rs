@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
-use super::{Detail, Rejection, restore, system_actor};
+use super::{Detail, Rejection, restore, system_actor, update::update};
 use crate::{
     State,
     data::pending::{ATTEMPTS, PendingData},
     data::restore::{Item, Purpose, Stage},
     ids::{EnvironmentKey, VolumeId},
-    maps::update,
     rules::pending_data::{self, Step},
 };
 

@@ -8,7 +8,9 @@ use fleet_wire::Wire;
 use super::{
     Code, Detail, Rejection,
     checks::{invalid, refuse_if_cloning, refuse_if_protected, writable_environment},
-    data_use, resource, volume,
+    data_use, resource,
+    update::update,
+    volume,
 };
 use crate::{
     State,
@@ -19,7 +21,6 @@ use crate::{
     data::snapshot::{SourceKind, SourceName},
     data::volume::{Kind, SHARED_DIRECTORY},
     ids::{EnvironmentKey, ResourceName},
-    maps::update,
 };
 
 /// Above this number, an environment forgets the former names that no release or job is using.

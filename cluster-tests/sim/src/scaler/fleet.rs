@@ -203,7 +203,6 @@ fn initial_state(key: &LoadedKey, service: &ServiceName) -> State {
         cloning: None,
         former_names: Default::default(),
         masked_variables: Default::default(),
-        write_only: Default::default(),
         balancer_ports: Default::default(),
         destroying: false,
         revision: 1,

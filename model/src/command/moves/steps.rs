@@ -8,12 +8,11 @@ use fleet_wire::Wire;
 use crate::{
     State,
     cluster::event,
-    command::{Action, Step, frontend, job, resource},
+    command::{Action, Step, frontend, job, resource, update::update},
     data::kept::{Doubt, Reason},
     data::moves::{Item, Move, PAUSE_DEADLINE, Phase, Space},
     data::volume::{Attachment, Directory, Kind, Volume},
     ids::NodeId,
-    maps::update,
     placement::{moves::VolumeGroup, volumes::ties_to_node},
     process::frontend::Desired,
     rules::moves,

@@ -3,6 +3,8 @@
 
 mod scaled;
 
+use std::sync::Arc;
+
 use fleet_model::{
     State,
     app::autoscaling::{Autoscaling, Policy, PolicyKind},
@@ -18,7 +20,7 @@ use tonic::Status;
 
 use super::{Reply, instant, reply, resolve};
 use crate::{
-    api::Api,
+    context::{Context, forward},
     errors::{invalid, rejected},
 };
 
@@ -68,21 +70,26 @@ fn targets_change(targets: &v1::AutoscalingTargets) -> TargetsChange {
 
 /// Returns the measurements and the past and next decisions. Only the leader has them.
 pub(super) async fn describe(
-    api: &Api,
+    context: &Arc<Context>,
     request: v1::DescribeAutoscalingRequest,
 ) -> Reply<v1::DescribeAutoscalingResponse> {
-    let state = api.quorum_read().await?;
+    if let Some(peer) = forward::leader(context).await? {
+        let mut client = v1::environments_client::EnvironmentsClient::new(peer);
+        let response = client.describe_autoscaling(request).await;
+        return response.map_err(forward::relayed);
+    }
+    let state = context.quorum_read().await?;
     let key = resolve::environment(&state, &request.app, &request.environment)?;
     let environment = reference::environment(&state, &key).map_err(rejected)?;
     let release_filter = match request.release.as_str() {
         "" => None,
         release => Some(resolve::loaded(&state, &key, release)?),
     };
-    let now = api.now();
+    let now = context.now();
     let settings = &environment.settings;
     let view = View {
         state: &state,
-        observations: &api.observations().snapshot(),
+        observations: &context.observations.snapshot(),
         environment,
         now,
     };

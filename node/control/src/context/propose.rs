@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fleet_model::{Command, ids::RequestId, team::audit};
+use fleet_model::{Command, ids::RequestId};
 
 use crate::{
     context::{CommandOutcome, Context, format},
@@ -13,19 +13,19 @@ use crate::{
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Context {
-    /// Commits a node's command. A retry with the same `request` returns the first result.
+    /// Commits a user's command. A retry with the same `request` returns the first result.
     pub(crate) async fn submit(
         &self,
         request: &RequestId,
         actor: &str,
         command: &Command,
     ) -> Result<CommandOutcome, CommandError> {
-        self.propose_as(Some(request), actor, None, command).await
+        self.propose_as(Some(request), actor, command).await
     }
 
     /// Commits a command that the cluster itself issues.
     pub(crate) async fn propose(&self, command: &Command) -> Result<CommandOutcome, CommandError> {
-        let outcome = self.propose_as(None, "fleet", None, command).await?;
+        let outcome = self.propose_as(None, "fleet", command).await?;
         // Wait until this node has applied the command, because callers continue from the local
         // state, which lags on a follower. The command has taken effect even if this wait fails.
         let _ = self
@@ -35,11 +35,10 @@ impl Context {
         Ok(outcome)
     }
 
-    pub(crate) async fn propose_as(
+    async fn propose_as(
         &self,
         request: Option<&RequestId>,
         actor: &str,
-        audit: Option<audit::Record>,
         command: &Command,
     ) -> Result<CommandOutcome, CommandError> {
         let level = self.state.borrow().format_level();
@@ -47,6 +46,6 @@ impl Context {
             // Boxed so that this rare path does not enlarge the future of every proposal.
             Box::pin(format::raise_for(self, actor, command)).await?;
         }
-        self.propose_unchecked(request, actor, audit, command).await
+        self.propose_unchecked(request, actor, command).await
     }
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, ensure};
 use fleet_model::{
     State, app::App, build::git::BranchName, cluster::ssh::SshKey, command::GitChange,
-    rules::permission::Need, team::Role,
 };
 
 use super::{
@@ -18,16 +17,17 @@ use super::{
     repo::Repo,
     request_id,
 };
-use crate::{auth::call::Call, context::Context, errors::describe};
+use crate::context::Context;
 
 /// Serves `git-receive-pack PATH` and returns the exit status. `path` names the app; if it is
-/// empty, the SSH user name `login` does.
+/// empty, the SSH user name `login` does. `user` is recorded as the author of the changes, in the
+/// form `KEY_NAME@CLIENT`.
 pub(crate) async fn receive_pack(
     context: &Arc<Context>,
     key: &SshKey,
     login: &str,
     path: &str,
-    call: &Call,
+    user: &str,
     io: fleet_ssh::Stdio,
 ) -> u32 {
     let app = match path.trim_matches('/').trim_end_matches(".git") {
@@ -38,7 +38,7 @@ pub(crate) async fn receive_pack(
     let mut session = Session {
         context,
         key,
-        call,
+        user,
         client,
     };
     match Box::pin(session.run(app)).await {
@@ -53,7 +53,7 @@ pub(crate) async fn receive_pack(
 struct Session<'a> {
     context: &'a Arc<Context>,
     key: &'a SshKey,
-    call: &'a Call,
+    user: &'a str,
     client: Client,
 }
 
@@ -96,11 +96,7 @@ impl Session<'_> {
     async fn find_app(&mut self, name: &str) -> Result<App> {
         let state = read(self.context).await?;
         let app = state.apps.values().find(|app| app.name.as_str() == name);
-        let need = |role, app: &App| Need::Part(role, (&app.name).into());
-        let app = app
-            .filter(|app| {
-                self.key.may_push(&app.name) && self.call.allows(&need(Role::Viewer, app))
-            })
+        app.filter(|app| self.key.may_push(&app.name))
             .cloned()
             .with_context(|| {
                 format!(
@@ -108,15 +104,7 @@ impl Session<'_> {
                  hint: git push ssh://APP@NODE:PORT/ BRANCH",
                     self.key.name
                 )
-            })?;
-        self.require(need(Role::Deployer, &app))?;
-        Ok(app)
-    }
-
-    fn require(&self, need: Need) -> Result<()> {
-        self.call
-            .require(need)
-            .map_err(|status| anyhow::anyhow!(describe(&status)))
+            })
     }
 
     /// Receives the commits, updates the refs and starts their builds. This part of a push locks
@@ -162,7 +150,6 @@ impl Session<'_> {
         })?)?;
         let target = Target::new(state, app, branch.clone());
         for environment in &target.environments {
-            self.require(Need::All(Role::Deployer, environment.into()))?;
             ensure!(
                 self.key.allows(environment),
                 "branch {branch} is built for {environment}, to which key {} has no access",
@@ -179,8 +166,7 @@ impl Session<'_> {
                 expected,
                 push: None,
             };
-            self.call.set_detail(&format!("deleted={}", update.name));
-            propose(self.call, &app.name, delete).await?;
+            propose(self.context, self.user, &app.name, delete).await?;
             return Ok(None);
         };
         // Git checks for a fast-forward in the client, and does not send `--force` to the server.
@@ -202,7 +188,7 @@ impl Session<'_> {
             .await;
         let id = request_id();
         target
-            .build(self.context, repo, commit, self.call, &id.0)
+            .build(self.context, repo, commit, self.user, &id.0)
             .await
             .map(Some)
     }

@@ -23,7 +23,6 @@ use crate::{
     auth::git_credentials::Credentials,
     context::Context,
     errors::{CommandError, describe, rejected},
-    identity::pages,
     limits::MAX_MESSAGE_BYTES,
     store::backup::hex,
 };
@@ -40,18 +39,9 @@ impl Webhooks for Service {
         &self,
         request: Request<WebhookRequest>,
     ) -> Result<Response<WebhookResponse>, Status> {
-        if let Some(target) = &request.get_ref().page {
-            return pages::serve(&self.0, target, request.get_ref())
-                .await
-                .map(Response::new);
-        }
         let (status, text) = deliver(&self.0, request.into_inner()).await?;
         let status = status.as_u16().into();
-        Ok(Response::new(WebhookResponse {
-            status,
-            text,
-            ..Default::default()
-        }))
+        Ok(Response::new(WebhookResponse { status, text }))
     }
 }
 
@@ -64,7 +54,7 @@ struct Event {
 }
 
 async fn deliver(
-    context: &Arc<Context>,
+    context: &Context,
     request: WebhookRequest,
 ) -> Result<(StatusCode, String), Status> {
     let denied = || {
@@ -78,8 +68,7 @@ async fn deliver(
     let Some(app) = app.filter(|app| state.apps.contains_key(app)) else {
         return denied();
     };
-    let secret = Credentials::derive(&context.cluster_key(), &state, &app)?.webhook_secret;
-    let call = super::repository_call(context, &app, &request.client, "Git.Webhook")?;
+    let secret = Credentials::derive(context, &state, &app)?.webhook_secret;
     // Runs on a blocking thread, because hashing a body of megabytes must not delay Raft's
     // heartbeats.
     let event = tokio::task::spawn_blocking(move || authenticate(&request, &secret)).await;
@@ -100,8 +89,7 @@ async fn deliver(
         ));
     }
     let command = Command::Git(app, Box::new(GitChange::RequestFetch(branch.clone())));
-    call.set_detail(&format!("branch={branch}"));
-    match call.submit(&super::request_id(), &command).await {
+    match context.propose(&command).await {
         Ok(_) => Ok((StatusCode::ACCEPTED, format!("fetching {branch}"))),
         Err(CommandError::Rejected(why)) => Ok((StatusCode::CONFLICT, describe(&rejected(why)))),
         Err(error) => Err(error.into()),

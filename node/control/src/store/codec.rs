@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fleet_model::{
-    Command, Entry, Outcome, Rejection, Time, cluster::format::FormatLevel, command::Provenance,
-    ids::RequestId, state::RequestFingerprint, team::audit,
+    Command, Entry, Outcome, Rejection, Time, cluster::format::FormatLevel, ids::RequestId,
+    state::RequestFingerprint,
 };
 use fleet_wire::Wire;
 
@@ -35,8 +35,6 @@ pub enum DecodeError {
     Order { record: u64 },
     #[error("the state is truncated after {records} records")]
     Truncated { records: u64 },
-    #[error(transparent)]
-    Sealed(#[from] fleet_trust::SealError),
     #[error("failed reading the state")]
     Read(#[from] std::io::Error),
 }
@@ -63,9 +61,6 @@ struct CommandEnvelope {
     /// A hash of the API request, to detect a reused request id. Ignored at format level 1.
     #[wire(4)]
     fingerprint: Option<RequestFingerprint>,
-    /// Field 5 is that of a sealed entry.
-    #[wire(6)]
-    audit: Option<audit::Record>,
     #[wire(flatten)]
     command: Command,
 }
@@ -81,14 +76,14 @@ struct ResultEnvelope {
 /// Returns the payload of the log entry for a command.
 #[must_use]
 pub fn encode_command(request: Option<&RequestId>, actor: &str, command: &Command) -> Bytes {
-    encode_request(request, Provenance::default(), actor, command)
+    encode_request(request, None, actor, command)
 }
 
-/// [`encode_command`] for a command that a call has caused.
+/// [`encode_command`] with the fingerprint of the API request.
 #[must_use]
 pub fn encode_request(
     request: Option<&RequestId>,
-    Provenance { fingerprint, audit }: Provenance,
+    fingerprint: Option<RequestFingerprint>,
     actor: &str,
     command: &Command,
 ) -> Bytes {
@@ -97,7 +92,6 @@ pub fn encode_request(
         request: request.cloned(),
         actor: actor.into(),
         fingerprint,
-        audit,
         command: command.clone(),
     };
     envelope.encode().into()
@@ -108,7 +102,7 @@ pub fn decode_command(
     payload: &[u8],
     index: u64,
     time_ms: u64,
-) -> Result<(Entry, Provenance), DecodeError> {
+) -> Result<(Entry, Option<RequestFingerprint>), DecodeError> {
     check_format_level("a command", payload)?;
     let envelope = CommandEnvelope::decode(payload)?;
     let entry = Entry {
@@ -118,8 +112,7 @@ pub fn decode_command(
         actor: envelope.actor,
         command: envelope.command,
     };
-    let (fingerprint, audit) = (envelope.fingerprint, envelope.audit);
-    Ok((entry, Provenance { fingerprint, audit }))
+    Ok((entry, envelope.fingerprint))
 }
 
 /// Encodes the result of a command.

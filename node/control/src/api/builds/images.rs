@@ -19,7 +19,8 @@ use fleet_proto::v1::{self, build_options};
 use tonic::Status;
 
 use crate::{
-    api::Api,
+    blobs::copies,
+    context::Context,
     errors::{invalid, rejected},
 };
 
@@ -91,14 +92,14 @@ pub(super) fn declared_arguments(
 
 /// Returns the layers of an uploaded image that are not yet available in the cluster.
 pub(super) fn new_layers<'a>(
-    api: &Api,
+    context: &Context,
     state: &State,
     options: &'a BuildOptions,
 ) -> BTreeSet<&'a Digest> {
     let Some(image) = &options.uploaded else {
         return BTreeSet::new();
     };
-    let stored = api.available_layers(state);
+    let stored = copies::available_layers(context, state);
     let layers = image.layers.iter();
     layers.filter(|layer| !stored.contains(layer)).collect()
 }

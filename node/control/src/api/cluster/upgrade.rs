@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use crate::{
+    auth::user::actor,
     context::{Context, format},
     errors::rejected,
 };
@@ -23,10 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Raises the format level and makes the cluster private. Neither can be undone, so both are
 /// checked first.
-pub(super) async fn finish(
-    context: &Context,
-    actor: &str,
-) -> Result<UpgradeClusterResponse, Status> {
+pub(super) async fn finish(context: &Context) -> Result<UpgradeClusterResponse, Status> {
     let state = context.quorum_read().await?;
     let raise = format::prepare_raise(context, &state, FormatLevel::LATEST).await?;
     let deadline = Instant::now() + PROBES_TIMEOUT;
@@ -43,9 +41,7 @@ pub(super) async fn finish(
         .into_iter()
         .chain((!state.is_private()).then_some(Command::MakePrivate))
     {
-        context
-            .propose_unchecked(None, actor, None, &command)
-            .await?;
+        context.propose_unchecked(None, &actor(), &command).await?;
     }
     let mut notes = Vec::new();
     if context.quorum_read().await?.privacy() == Privacy::Closing {
@@ -53,9 +49,6 @@ pub(super) async fn finish(
             "plain processes that use a resource restart once, and the ports of frontends close \
              after that; `fleet cluster status` shows it",
         );
-    }
-    if state.format < FormatLevel::V3 {
-        notes.push("the log is now encrypted, and a control node cannot start without its trust/cluster-key; earlier backups stay readable");
     }
     if !state.is_private() && !state.frontends.is_empty() {
         notes.push(

@@ -19,14 +19,18 @@ use fleet_model::{
 use fleet_proto::v1::{RolloutProgress, ServiceProgress};
 
 use crate::{
-    api::Api,
     api::{balancers, base_url},
+    context::Context,
     sessions::assignments::resource::data_path_warning,
 };
 
 /// Returns `None` if the rollout is not a promotion.
-pub(super) fn progress(api: &Api, state: &State, rollout: &Rollout) -> Option<RolloutProgress> {
-    let settings = &api.config().settings;
+pub(super) fn progress(
+    context: &Context,
+    state: &State,
+    rollout: &Rollout,
+) -> Option<RolloutProgress> {
+    let settings = &context.node.settings;
     let (rolling_update, key) = (rollout.rolling_update()?, rollout.incoming_key()?);
     let environment = state.environments.get(&key.environment)?;
     let manifest = state.loaded.get(&key).map(|loaded| &loaded.manifest);
@@ -53,8 +57,8 @@ pub(super) fn progress(api: &Api, state: &State, rollout: &Rollout) -> Option<Ro
     let mut warnings = standby::warnings(state, rollout);
     let resources = state.visible_resources(&key.environment);
     warnings.extend(resources.filter_map(|resource| data_path_warning(state, resource)));
-    let failures = api.observations().route_failures();
-    let mut route_problems = unresponsive_ingresses(api, state);
+    let failures = context.observations.route_failures();
+    let mut route_problems = unresponsive_ingresses(context, state);
     route_problems.extend(manifest.iter().flat_map(|m| failures.of_tls(state, m)));
     Some(RolloutProgress {
         release: state.release_label(&key.release),
@@ -78,9 +82,9 @@ pub(super) fn progress(api: &Api, state: &State, rollout: &Rollout) -> Option<Ro
 
 /// Returns a message for each ingress that does not respond. A promotion succeeds without them, so
 /// the release's URLs may not work on their nodes.
-fn unresponsive_ingresses(api: &Api, state: &State) -> Vec<String> {
-    let observations = api.observations().snapshot();
-    let nodes = Ingresses::of(state, &observations, api.now()).unresponsive();
+fn unresponsive_ingresses(context: &Context, state: &State) -> Vec<String> {
+    let observations = context.observations.snapshot();
+    let nodes = Ingresses::of(state, &observations, context.now()).unresponsive();
     let describe = |node: NodeName| {
         let name = node.name;
         format!(

@@ -21,6 +21,17 @@ const WITH_SECRETS: &[&str] = &[
     ".fleet.v1.AddCertificateRequest",
     ".fleet.internal.ServedCertificate",
     ".fleet.internal.TicketKey",
+    ".fleet.internal.StoreKeysRequest",
+    ".fleet.v1.AddUserResponse",
+    ".fleet.v1.IssuedToken",
+    ".fleet.v1.RedeemRequest",
+    ".fleet.v1.ExchangeRequest",
+    ".fleet.v1.AddProviderRequest",
+    ".fleet.v1.AddChannelRequest",
+    ".fleet.v1.AddChannelResponse",
+    ".fleet.v1.SetMailServerRequest",
+    ".fleet.v1.RotateSecretResponse",
+    ".fleet.v1.ExportClusterKeyResponse",
 ];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -28,6 +28,7 @@ ensure_all_test_tools() {
     ensure_ingress_peers
     ensure_acme_server
     ensure_s3_servers
+    ensure_identity_provider
     ensure_api_client_tools
     ensure_container_tools
     ensure_stored_database
@@ -63,6 +64,7 @@ ensure_test_tools() {
     command -v systemd-analyze >/dev/null || missing+=(systemd)
     command -v sftp >/dev/null || missing+=(openssh-client)
     /usr/bin/python3 -c 'import google.protobuf' 2>/dev/null || missing+=(python3-protobuf)
+    /usr/bin/python3 -c 'import aiosmtpd' 2>/dev/null || missing+=(python3-aiosmtpd)
     command -v vi >/dev/null || missing+=(vim-tiny)
     command -v top >/dev/null || missing+=(procps)
     install_packages ${missing[@]+"${missing[@]}"}
@@ -110,6 +112,10 @@ ensure_s3_servers() {
     ensure_conda_program rclone rclone || skip "tests of off-site backups" "rclone could not be installed"
     [ -z "${FLEET_LONG:-}" ] || ensure_conda_program weed seaweedfs ||
         skip "test with SeaweedFS" "it could not be installed"
+}
+
+ensure_identity_provider() {
+    ensure_conda_program gitea gitea || skip "test of sign-in with Gitea" "micromamba could not install it"
 }
 
 # ensure_conda_program PROGRAM PACKAGE

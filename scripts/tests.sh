@@ -183,7 +183,7 @@ quick_lints() {
         cluster-tests/compat/v*/*.sh examples/api/*.sh model/src/data/resource/engine/*.sh \
         node/builder/src/build/buildah/runtime.sh || true
     local apps=(cluster-tests/src/data_bench/app.py cluster-tests/tests/scenarios/moves/ledger.py
-        cluster-tests/fixtures/peer.py)
+        cluster-tests/fixtures/{mail_server,peer}.py)
     step "pyflakes" /usr/bin/python3 -m pyflakes cluster-tests/compat "${apps[@]}" || true
     step "mypy" /usr/bin/python3 -m mypy --cache-dir=/dev/null cluster-tests/compat/*.py "${apps[@]}" || true
 }

@@ -2,6 +2,7 @@
 //! verb. The `grammar` module has already rewritten the words to the canonical form: noun, verb,
 //! arguments. clap checks options, converts values and writes the help pages.
 
+mod audit;
 mod autoscaling;
 mod balancer;
 mod bucket;
@@ -16,6 +17,7 @@ mod kept;
 mod key;
 mod log;
 mod node;
+mod notification;
 mod overview;
 mod registry;
 mod release;
@@ -25,6 +27,7 @@ mod service;
 mod setting;
 mod snapshot;
 mod sql;
+mod team;
 mod timer;
 mod volume;
 mod whitelist;
@@ -33,13 +36,15 @@ use std::sync::LazyLock;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
+pub use audit::AuditArgs;
 pub use autoscaling::{AutoscalingVerb, Policy, Target, TargetOptions};
 pub use balancer::BalancerVerb;
 pub use bucket::{BackupSourceArgs, BucketAccessArgs, BucketArgs};
 pub use certificate::{CertificateAdd, CertificateVerb, Challenge};
 pub use check::CheckArgs;
 pub use cluster::{
-    BackupArgs, BackupInterval, BackupVerb, CaVerb, ClusterRestoreArgs, ClusterVerb, RecoverFrom,
+    BackupArgs, BackupInterval, BackupVerb, CaVerb, ClusterKeyVerb, ClusterRestoreArgs,
+    ClusterVerb, OperatorTokenVerb, RecoverFrom,
 };
 pub use environment::{
     ChangeOptions, CreateArgs, EnvironmentVerb, MaskVerb, SetArgs, UnloadArgs, VariableVerb,
@@ -50,6 +55,7 @@ pub use kept::KeptVerb;
 pub use key::{KeyAdd, KeyVerb};
 pub use log::{LogSettingsArgs, LogTime, LogVerb, LogsArgs, ViewArgs};
 pub use node::{JoinArgs, LabelsVerb, NodeVerb, Role, TokenVerb};
+pub use notification::{ChannelAdd, NotificationVerb};
 pub use overview::{TopArgs, WhyArgs};
 pub use registry::{RegistryAdd, RegistryVerb};
 pub use release::{
@@ -62,6 +68,10 @@ pub use service::{ProcessArgs, ProcessVerb, ScaleArgs, ScaleTarget, ServiceVerb}
 pub use setting::SettingArgs;
 pub use snapshot::{SnapshotCreate, SnapshotKind, SnapshotRestore, SnapshotVerb};
 pub use sql::{SqlArgs, SqlVerb};
+pub use team::{
+    AccessTokenVerb, AccessVerb, GrantOptions, LoginArgs, NewUser, RobotVerb, SsoAdd, SsoVerb,
+    TeamNoun, TrustAdd, TrustVerb, UserVerb,
+};
 pub use timer::TimerVerb;
 pub use volume::{ConfigFileVerb, RenameArgs, SetConfigFile, VolumeVerb};
 pub use whitelist::{LimitOptions, Rate, WhitelistVerb};
@@ -239,6 +249,13 @@ pub enum Noun {
     /// List and view log groups
     #[command(subcommand)]
     Log(LogVerb),
+    #[command(flatten)]
+    Team(TeamNoun),
+    /// Show who has changed or accessed what
+    Audit(AuditArgs),
+    /// Send failures to chat, e-mail or webhooks
+    #[command(subcommand, alias = "notify")]
+    Notifications(NotificationVerb),
     /// Manage the machines of the cluster
     #[command(subcommand)]
     Node(NodeVerb),
@@ -320,7 +337,7 @@ pub struct EventArgs {
 pub enum ContextVerb {
     /// List the known clusters
     List,
-    /// Add or replace a context; the operator's token comes from --token-file, FLEET_TOKEN, or --local
+    /// Add or replace a context; its token comes from --token-file, FLEET_TOKEN, or --local
     Add {
         name: String,
         /// host:port of a control node; repeat for several
@@ -337,7 +354,7 @@ pub enum ContextVerb {
             required_unless_present = "local"
         )]
         ca_fingerprints: Vec<String>,
-        /// File with the operator's token, - for standard input
+        /// File with the token, - for standard input
         #[arg(long, value_name = "FILE")]
         token_file: Option<String>,
         /// Read the addresses and credentials from the daemon of this machine

@@ -1,6 +1,7 @@
 //! The implementation of the commands. A noun is the first word of a command, such as `apps`.
 
 mod apps;
+mod audit;
 mod balancers;
 mod build;
 mod builds;
@@ -20,6 +21,7 @@ mod key;
 mod log;
 mod moves;
 mod node;
+mod notifications;
 mod overview;
 mod processes;
 mod promotion;
@@ -31,10 +33,12 @@ mod rename;
 mod resources;
 mod run;
 mod same_project;
+mod scope;
 mod services;
 mod snapshot;
 mod source;
 mod sql;
+mod team;
 mod timers;
 mod upload;
 mod variables;
@@ -89,6 +93,9 @@ pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result {
         Noun::Events(options) => Box::pin(events::run(session, options)).await,
         Noun::Logs(options) => Box::pin(log::logs(session, options)).await,
         Noun::Log(verb) => Box::pin(log::run(session, verb)).await,
+        Noun::Team(noun) => Box::pin(team::run(session, noun)).await,
+        Noun::Audit(options) => Box::pin(audit::run(session, options)).await,
+        Noun::Notifications(verb) => Box::pin(notifications::run(session, verb)).await,
         Noun::Node(verb) => Box::pin(node::run(session, verb)).await,
         Noun::Cluster(verb) => Box::pin(cluster::run(session, verb)).await,
         Noun::Context(verb) => Box::pin(context::run(session, verb)).await,

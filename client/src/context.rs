@@ -63,7 +63,7 @@ fn from_file(invocation: &Invocation, rack: Option<&str>) -> Result<Option<Targe
 
 /// Reads the addresses and credentials from the local daemon.
 pub(crate) async fn from_daemon(invocation: &Invocation) -> Result<Target> {
-    let hint = "connect to a cluster: fleet context add, or set FLEET_ADDRESSES, FLEET_CA_FINGERPRINT and FLEET_TOKEN";
+    let hint = "connect to a cluster: fleet login, or set FLEET_ADDRESSES, FLEET_CA_FINGERPRINT and FLEET_TOKEN";
     let daemon = Daemon::connect(invocation, None).await;
     let status = daemon
         .map_err(|failure| match daemon::has_run(invocation) {
@@ -87,7 +87,7 @@ pub(crate) async fn from_daemon(invocation: &Invocation) -> Result<Target> {
 }
 
 /// Splits a list at commas and whitespace.
-fn split(text: &str) -> Vec<String> {
+pub(crate) fn split(text: &str) -> Vec<String> {
     let parts = text.split(|c: char| c == ',' || c.is_whitespace());
     parts
         .filter(|part| !part.is_empty())

@@ -9,6 +9,7 @@
 
 mod app_name;
 pub mod args;
+mod ci;
 mod commands;
 mod completion;
 mod connection;
@@ -29,6 +30,7 @@ mod session;
 mod settings;
 mod user;
 mod view;
+mod web;
 
 use std::io::Write as _;
 

@@ -48,7 +48,71 @@ impl Session {
         }
         // `rack` is the name of a context: the saved addresses and credentials of a cluster.
         let target = context::resolve(&self.invocation, self.globals.rack.as_deref()).await?;
-        self.connect_to(target)
+        let connection = self.connect_to(target.clone())?;
+        if target.token.is_empty()
+            && let Some(token) = Box::pin(crate::ci::sign_in(&self.invocation, &connection))
+                .await
+                .inspect_err(|_| self.connected = None)?
+        {
+            return self.connect_to(Target { token, ..target });
+        }
+        Ok(connection)
+    }
+
+    /// The token of the connection.
+    pub(crate) fn token(&self) -> Option<&str> {
+        self.connected
+            .as_ref()
+            .map(|(_, target)| target.token.as_str())
+    }
+
+    /// Like [`Self::write`], for a call in which the cluster waits for other servers.
+    pub(crate) async fn write_slowly<C, Q: Clone, A>(
+        &mut self,
+        method: impl Method<C, Q, A>,
+        request: Q,
+    ) -> Result<A> {
+        let connection = self.connection().await?;
+        connection.establish().await?;
+        connection
+            .with_extra_time(std::time::Duration::from_secs(30))
+            .write(method, request)
+            .await
+    }
+
+    /// Reads with the secrets if the user's role allows that, and otherwise warns and reads without.
+    pub(crate) async fn read_revealing<C, Q: Clone, A>(
+        &mut self,
+        method: impl Method<C, Q, A> + Copy,
+        request: impl Fn(Option<bool>) -> Q,
+    ) -> Result<A> {
+        match self.read(method, request(Some(true))).await {
+            Err(refusal) if refusal.reason == "PERMISSION_DENIED" => {
+                let response = self.read(method, request(Some(false))).await?;
+                self.console
+                    .warn(format!("the values are hidden: {refusal}"));
+                Ok(response)
+            }
+            response => response,
+        }
+    }
+
+    /// Reads a password from standard input, without an echo on a terminal.
+    pub(crate) fn read_secret(&mut self, what: &str, usage: &str) -> Result<String> {
+        let text = match self.console.stdin_is_terminal {
+            true => self.console.read_hidden(&format!("{what}: "))?,
+            false => self.console.read_all()?,
+        };
+        // Spaces can be part of a password.
+        match text
+            .trim_start_matches('\u{feff}')
+            .trim_end_matches(['\r', '\n'])
+        {
+            "" => Err(
+                Failure::usage(format!("no {} on standard input", what.to_lowercase())).hint(usage),
+            ),
+            secret => Ok(secret.to_owned()),
+        }
     }
 
     /// Sends all further calls to `target`, whichever cluster the context selects.

@@ -1,13 +1,16 @@
 //! The output of commands. A view is built from an API message and is printed as JSON or as text.
 //! Scripts rely on the field names.
 
+mod access;
 mod app;
+mod audit;
 mod autoscaling;
 mod backup;
 mod balancer;
 mod bucket_restore;
 mod build;
 mod certificate;
+mod channel;
 mod check;
 mod cluster;
 mod config;
@@ -37,6 +40,7 @@ mod snapshot_summary;
 mod sql_script;
 mod timer;
 mod token;
+mod user;
 mod variables;
 mod volume;
 mod volume_size;
@@ -45,13 +49,16 @@ mod whitelist;
 #[cfg(test)]
 mod golden;
 
+pub(crate) use access::{AccessTokenList, AccessView, IdentityView};
 pub(crate) use app::{AppList, AppView};
+pub(crate) use audit::AuditList;
 pub(crate) use autoscaling::AutoscalingView;
 pub(crate) use backup::{BackupList, BackupView, RecoveredView, RestoredView};
 pub(crate) use balancer::BalancerList;
 pub(crate) use bucket_restore::BucketRestoreView;
 pub(crate) use build::{BuildList, BuildLogView, BuildView, CreatedBuildView};
 pub(crate) use certificate::{CertificateList, CertificateView};
+pub(crate) use channel::ChannelList;
 pub(crate) use check::CheckView;
 pub(crate) use cluster::ClusterView;
 pub(crate) use config::ConfigView;
@@ -78,6 +85,7 @@ pub(crate) use snapshot::{ScheduleView, SnapshotList, restore_plan};
 pub(crate) use sql_script::{SqlScriptList, SqlScriptView};
 pub(crate) use timer::{TimerList, TimerRunList};
 pub(crate) use token::{CreatedTokenView, TokenList};
+pub(crate) use user::{ProviderList, UserList};
 pub(crate) use variables::{VariableChangeView, VariablesView};
 pub(crate) use volume::{ConfigFileList, VolumeList};
 pub(crate) use whitelist::{WhitelistList, WhitelistView};

@@ -22,7 +22,7 @@ pub struct Api {
     pub address: SocketAddr,
     channel: InterceptedService<Channel, Bearer>,
     /// A channel without a timeout, for streams.
-    stream_channel: InterceptedService<Channel, Bearer>,
+    pub stream_channel: InterceptedService<Channel, Bearer>,
 }
 
 impl Api {

@@ -117,6 +117,16 @@ impl Cli {
         Ok(output)
     }
 
+    /// Like [`Self::ok`], for arguments that single spaces separate. Returns the trimmed output.
+    pub async fn line(&self, line: &str) -> Result<String> {
+        Ok(self
+            .ok(&Vec::from_iter(line.split(' ')))
+            .await?
+            .stdout
+            .trim()
+            .to_owned())
+    }
+
     /// Like [`Self::ok`], but adds `-o json` and parses the output.
     pub async fn json(&self, arguments: &[&str]) -> Result<serde_json::Value> {
         self.ok(&[arguments, &["-o", "json"]].concat())

@@ -56,10 +56,7 @@ pub async fn measure(etcd: &Path, filter: &str, mut print: impl FnMut(&str)) -> 
     ));
 
     let api = cluster.api(cluster.leader().await?)?;
-    let mut commits = 0;
-    while commits < WARM_UP_COMMITS {
-        commits += run(&controls, 256, || set_limits(&api)).await?.commits;
-    }
+    warm_up(&controls, &api).await?;
     print("through, calls   fleet us   etcd us   ratio   fleet /s   etcd /s");
     for (name, offset, calls) in rows {
         let (mut fleet_result, mut etcd_result) = (Vec::new(), Vec::new());
@@ -82,14 +79,14 @@ pub async fn measure(etcd: &Path, filter: &str, mut print: impl FnMut(&str)) -> 
     cluster.end()
 }
 
-struct Run {
+pub(crate) struct Run {
     commits: u32,
     cpu: Duration,
     elapsed: Duration,
 }
 
 /// Keeps `calls` writes in flight for [`RUN`].
-async fn run<F: Future<Output = Result<()>>>(
+pub(crate) async fn run<F: Future<Output = Result<()>>>(
     servers: &[Process],
     calls: usize,
     write: impl Fn() -> F,
@@ -111,7 +108,7 @@ async fn run<F: Future<Output = Result<()>>>(
 }
 
 /// Returns the CPU microseconds per commit and the commits per second.
-fn medians(runs: &[Run]) -> (f64, f64) {
+pub(crate) fn medians(runs: &[Run]) -> (f64, f64) {
     let median_of =
         |value: fn(&Run) -> f64| median(runs.iter().map(value).collect()).unwrap_or(f64::NAN);
     (
@@ -131,7 +128,7 @@ fn cpu(servers: &[Process]) -> Result<Duration> {
     servers.iter().map(Process::cpu_time).sum()
 }
 
-async fn set_limits(api: &Api) -> Result<()> {
+pub(crate) async fn set_limits(api: &Api) -> Result<()> {
     let request = v1::SetAutoscalingLimitsRequest {
         request_id: random_id(),
         app: app::APP.to_owned(),
@@ -143,6 +140,14 @@ async fn set_limits(api: &Api) -> Result<()> {
     Ok(())
 }
 
-fn random_id() -> String {
+pub(crate) fn random_id() -> String {
     format!("{:032x}", rand::random::<u128>())
+}
+
+pub(crate) async fn warm_up(controls: &[Process], api: &Api) -> Result<()> {
+    let mut commits = 0;
+    while commits < WARM_UP_COMMITS {
+        commits += run(controls, 256, || set_limits(api)).await?.commits;
+    }
+    Ok(())
 }

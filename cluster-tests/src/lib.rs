@@ -43,6 +43,7 @@ pub mod sampler;
 pub mod scaling;
 pub mod ssh;
 pub mod switches;
+pub mod team_bench;
 pub mod terminal;
 pub mod version_app;
 pub mod wait;

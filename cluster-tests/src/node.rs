@@ -26,6 +26,8 @@ pub struct Node {
     /// The data directory. The harness finds the node's processes by this path.
     pub dir: PathBuf,
     pub ports: PortBlock,
+    /// Further environment variables of the agent.
+    pub variables: Vec<(&'static str, std::ffi::OsString)>,
     /// The ports that the node assigns to frontends; initially `ports.frontends()`. A change takes
     /// effect at the next start.
     pub frontend_ports: RangeInclusive<u16>,
@@ -63,6 +65,7 @@ impl Node {
             frontend_ports: ports.frontends(),
             frontend_uids: ports.uids(),
             ports,
+            variables: Vec::new(),
             cgroup_names: BTreeSet::new(),
             lan_host,
             config: None,
@@ -179,6 +182,15 @@ impl Node {
         Ok(self.last_log_lines())
     }
 
+    /// Whether any file in the data directory contains `text`.
+    pub fn has_in_files(&self, text: &str) -> Result<bool> {
+        let status = Command::new("grep")
+            .args(["-rqsF", text])
+            .arg(&self.dir)
+            .status()?;
+        Ok(status.success())
+    }
+
     fn spawn(&mut self) -> Result<()> {
         // A killed agent holds its lock until it has exited, and it must be reaped.
         self.reap()?;
@@ -197,6 +209,7 @@ impl Node {
             false => self.https().to_string(),
         };
         let child = fleetd
+            .envs(self.variables.clone())
             .arg("--data-dir")
             .arg(&self.dir)
             .args(["--name", &self.name])

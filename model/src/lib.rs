@@ -13,7 +13,7 @@
 //! | Layer | Modules |
 //! |---|---|
 //! | Values | `base`, [`manifest`] |
-//! | Stored records | [`cluster`], [`traffic`], [`build`], [`process`], [`data`], [`app`] |
+//! | Stored records | [`cluster`], [`traffic`], [`build`], [`process`], [`data`], [`app`], [`team`] |
 //! | All records together | [`state`] |
 //! | Rules that read the state | [`rules`], [`placement`], [`rollout`], [`route`], [`scaling`] |
 //! | Changes | [`command`], [`plan`] |
@@ -36,10 +36,11 @@ pub mod rules;
 pub mod scaling;
 pub mod state;
 pub mod status;
+pub mod team;
 pub mod traffic;
 
 pub use base::{builtin, ids, network, port, time};
-use base::{outcome, rejection};
+use base::{maps, outcome, rejection};
 pub use command::{Command, Entry};
 pub use outcome::{Detail, Outcome};
 pub use rejection::Rejection;

@@ -18,8 +18,10 @@ mod releases;
 pub mod resource_status;
 mod resources;
 mod rollouts;
+mod sealed;
 mod snapshots;
 mod ssh;
+mod team;
 mod trust;
 mod volume_sizes;
 mod volumes;
@@ -55,6 +57,7 @@ use crate::{
     },
     process::frontend::{Desired, Frontend},
     process::job::Jobs,
+    team::{Team, audit},
     traffic::certificate::{Certificate, Tls},
     traffic::{access::Whitelist, certificate::acme::Account},
 };
@@ -121,6 +124,8 @@ pub struct State {
     pub route_changes: OrdMap<EnvironmentKey, u64>,
     /// Certificate authorities, join tokens and node certificates.
     pub trust: Trust,
+    pub team: Arc<Team>,
+    pub audit: audit::Log,
     /// The TLS state of the ingresses other than certificates, such as session ticket keys.
     pub tls: Tls,
     /// The state of rebalancing, which moves frontends to nodes that joined or returned.

@@ -124,12 +124,13 @@ pub enum ProblemKind {
     GatewayFailed,
     NodeUnreachable,
     PortsOpen,
+    NotificationFailed,
     /// Reported by a newer version.
     Other,
 }
 
 impl ProblemKind {
-    const NAMES: [(Self, &'static str); 23] = [
+    const NAMES: [(Self, &'static str); 24] = [
         (Self::NoLeader, "NO_LEADER"),
         (Self::NotFollowing, "NOT_FOLLOWING"),
         (Self::NoQuorum, "NO_QUORUM"),
@@ -153,6 +154,7 @@ impl ProblemKind {
         (Self::GatewayFailed, "GATEWAY_FAILED"),
         (Self::NodeUnreachable, "NODE_UNREACHABLE"),
         (Self::PortsOpen, "PORTS_OPEN"),
+        (Self::NotificationFailed, "NOTIFICATION_FAILED"),
     ];
 
     #[must_use]

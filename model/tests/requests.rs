@@ -21,7 +21,13 @@ fn create(state: &mut State, app: &str, fingerprint: Option<u64>) -> Result<Outc
         actor: "ada".into(),
         command: Command::CreateApp { name: app.into() },
     };
-    state.apply_request(entry, fingerprint.map(RequestFingerprint))
+    state.apply_request(
+        entry,
+        fleet_model::command::Provenance {
+            fingerprint: fingerprint.map(RequestFingerprint),
+            audit: None,
+        },
+    )
 }
 
 #[test]

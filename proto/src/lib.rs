@@ -9,6 +9,9 @@ mod redacted;
 /// Every ingress accepts Git push webhooks at this path plus the name of the app.
 pub const WEBHOOK_PATH: &str = "/.well-known/fleet/git/";
 
+/// Every ingress serves the sign-in pages below this path.
+pub const LOGIN_PATH: &str = "/.well-known/fleet/login";
+
 /// The subcommand of `fleetd` that `internal/verify.proto` describes.
 pub const VERIFY_BACKUP: &str = "verify-backup";
 

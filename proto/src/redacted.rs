@@ -2,19 +2,24 @@
 
 use std::fmt;
 
-use crate::internal::{BuildOrders, LogForwarder, ServedCertificate, TicketKey, WebhookRequest};
+use crate::internal::{
+    BuildOrders, LogForwarder, ServedCertificate, StoreKeysRequest, TicketKey, WebhookRequest,
+};
 use crate::v1::{
-    AddCertificateRequest, AddRegistryRequest, BackupSource, BucketKeys, GetConfigFileResponse,
-    GetGitResponse, LogCollector, ResourceCredentials, SetBucketResponse, SetConfigFileRequest,
+    AddCertificateRequest, AddChannelRequest, AddChannelResponse, AddProviderRequest,
+    AddRegistryRequest, AddUserResponse, BackupSource, BucketKeys, ExchangeRequest,
+    ExportClusterKeyResponse, GetConfigFileResponse, GetGitResponse, IssuedToken, LogCollector,
+    RedeemRequest, ResourceCredentials, RotateSecretResponse, SetBucketResponse,
+    SetConfigFileRequest, SetMailServerRequest,
 };
 
-/// Implements `Debug` with one field that is not secret.
+/// Implements `Debug` with at most one field that is not secret.
 macro_rules! debug_only {
-    ($message:ident . $field:ident) => {
+    ($message:ident $(. $field:ident)?) => {
         impl fmt::Debug for $message {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.debug_struct(stringify!($message))
-                    .field(stringify!($field), &self.$field)
+                    $(.field(stringify!($field), &self.$field))?
                     .finish_non_exhaustive()
             }
         }
@@ -22,17 +27,28 @@ macro_rules! debug_only {
 }
 
 debug_only!(AddCertificateRequest.name);
+debug_only!(AddChannelRequest.scope);
+debug_only!(AddChannelResponse.channel);
+debug_only!(AddProviderRequest.provider);
 debug_only!(AddRegistryRequest.server);
+debug_only!(AddUserResponse.name);
 debug_only!(BackupSource.location);
 debug_only!(BucketKeys.access_key_id);
+debug_only!(ExchangeRequest);
+debug_only!(ExportClusterKeyResponse);
 debug_only!(GetConfigFileResponse.id);
 debug_only!(GetGitResponse.remote);
+debug_only!(IssuedToken.token);
 debug_only!(LogCollector.ca_pem);
 debug_only!(LogForwarder.protocol);
+debug_only!(RedeemRequest.name);
 debug_only!(ResourceCredentials.host);
+debug_only!(RotateSecretResponse.receipt);
 debug_only!(ServedCertificate.name);
 debug_only!(SetBucketResponse.request);
 debug_only!(SetConfigFileRequest.id);
+debug_only!(SetMailServerRequest.from);
+debug_only!(StoreKeysRequest);
 debug_only!(TicketKey.id);
 debug_only!(WebhookRequest.app);
 

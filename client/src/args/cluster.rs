@@ -58,6 +58,37 @@ pub enum ClusterVerb {
     /// Manage the CA that signs the certificates of nodes
     #[command(subcommand)]
     Ca(CaVerb),
+    /// Replace the operator token
+    #[command(subcommand)]
+    Token(OperatorTokenVerb),
+    /// Replace or save the key that encrypts the log
+    #[command(subcommand)]
+    Key(ClusterKeyVerb),
+}
+
+#[derive(Debug, Subcommand)]
+pub enum OperatorTokenVerb {
+    /// Replace the operator token, and print the new one
+    Rotate {
+        /// End the old token at once instead of in an hour
+        #[arg(long)]
+        now: bool,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum ClusterKeyVerb {
+    /// Replace the cluster key, without downtime
+    Rotate {
+        /// Also replace the CA, the operator token, the SSH host key, deploy keys and webhook secrets, and revoke all tokens
+        #[arg(long)]
+        compromised: bool,
+        /// Do not ask for confirmation
+        #[arg(long, requires = "compromised")]
+        no_confirm: bool,
+    },
+    /// Save the cluster key, with those before it, in a file
+    Export { file: PathBuf },
 }
 
 #[derive(Debug, Args)]

@@ -214,6 +214,9 @@ pub struct SetArgs {
     /// Remove all other variables
     #[arg(long)]
     pub replace: bool,
+    /// Make them write-only: the app gets the values, but no command shows them
+    #[arg(long)]
+    pub secret: bool,
     #[command(flatten)]
     pub change: ChangeOptions,
 }

@@ -9,7 +9,8 @@ pub enum KeyVerb {
     List,
     /// Add the public key on standard input
     #[command(
-        after_help = "Without -e or --environments, the key is valid for all environments of all apps."
+        after_help = "A key has the roles of its user. With the operator token and no --user, it is valid for all \
+                      environments of all apps. -e and --environments restrict it."
     )]
     Add(KeyAdd),
     /// Show a key and its restrictions
@@ -29,9 +30,12 @@ pub enum KeyVerb {
 
 #[derive(Debug, Args)]
 pub struct KeyAdd {
-    /// Name of the key; events show it as the user
+    /// Name of the key
     #[arg(required_unless_present = "ssh_allow_environments")]
     pub name: Option<String>,
+    /// The user or robot whose roles it has; default: you
+    #[arg(long)]
+    pub user: Option<String>,
     /// Restrict the key to these environments, comma-separated
     #[arg(long, value_name = "[APP/]ENV", value_delimiter = ',')]
     pub environments: Vec<String>,

@@ -123,7 +123,7 @@ impl LogTime {
     }
 }
 
-fn log_time(text: &str) -> Result<LogTime, &'static str> {
+pub(super) fn log_time(text: &str) -> Result<LogTime, &'static str> {
     let utc = || {
         Offset::UTC
             .to_timestamp(text.parse::<DateTime>().ok()?)
@@ -134,7 +134,7 @@ fn log_time(text: &str) -> Result<LogTime, &'static str> {
     time.ok_or("expected a time such as 10m, 2d or 2026-01-31T13:00:00Z")
 }
 
-fn duration(text: &str) -> Result<Duration, &'static str> {
+pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
     text.parse::<Span>()
         .and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()))
         .and_then(Duration::try_from)

@@ -5,6 +5,7 @@ mod bucket_access;
 mod bucket_restore;
 mod offsite;
 mod recovery;
+mod secrets;
 mod upgrade;
 mod verify;
 
@@ -12,7 +13,7 @@ use fleet_proto::v1::cluster_client::ClusterClient;
 use fleet_proto::v1::trust_client::TrustClient;
 use fleet_proto::v1::{ClusterStatusRequest, ListAuthoritiesRequest, RotateAuthorityRequest};
 
-use crate::args::{BackupSourceArgs, CaVerb, ClusterRestoreArgs, ClusterVerb};
+use crate::args::{BackupSourceArgs, CaVerb, ClusterRestoreArgs, ClusterVerb, OperatorTokenVerb};
 use crate::connection::request_id;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -25,6 +26,10 @@ pub(super) async fn run(session: &mut Session, verb: ClusterVerb) -> Result {
         ClusterVerb::Status { check } => status(session, check).await,
         ClusterVerb::Ca(CaVerb::Show) => show_ca(session).await,
         ClusterVerb::Ca(CaVerb::Rotate) => rotate(session).await,
+        ClusterVerb::Token(OperatorTokenVerb::Rotate { now }) => {
+            secrets::rotate_token(session, now).await
+        }
+        ClusterVerb::Key(verb) => secrets::key(session, verb).await,
         ClusterVerb::Backup(options) => backup::run(session, *options).await,
         ClusterVerb::Upgrade { finish: false } => upgrade::run(session).await,
         ClusterVerb::Upgrade { finish: true } => upgrade::finish(session).await,

@@ -36,7 +36,7 @@ pub(super) async fn track(session: &mut Session, args: TrackArgs) -> Result {
     if args.unset {
         return set(session, Change::Untrack(environment), untracked_message).await;
     }
-    let tracking = get(session, &environment).await?.tracking;
+    let tracking = get(session, &environment, false).await?.tracking;
     let tracking = tracking.as_ref();
     let view = json!({
         "environment": environment,
@@ -88,7 +88,7 @@ pub(super) async fn config(session: &mut Session, verb: GitVerb) -> Result {
             .await
         }
         GitVerb::Repo { .. } => {
-            let remote = get(session, "").await?.remote;
+            let remote = get(session, "", false).await?.remote;
             let (url, key) = remote.map(|remote| (remote.url, remote.host_key)).unzip();
             let view = json!({ "url": url, "host_key": key.filter(|key| !key.is_empty()) });
             show(session, &view, url.as_deref().unwrap_or(not_configured))
@@ -97,14 +97,14 @@ pub(super) async fn config(session: &mut Session, verb: GitVerb) -> Result {
             if rotate {
                 update(session, Change::Rotate(GitCredential::DeployKey.into())).await?;
             }
-            let key = get(session, "").await?.public_key;
+            let key = get(session, "", false).await?.public_key;
             show(session, &json!({ "public_key": key }), &key)
         }
         GitVerb::Webhook { rotate } => {
             if rotate {
                 update(session, Change::Rotate(GitCredential::WebhookSecret.into())).await?;
             }
-            let git = get(session, "").await?;
+            let git = get(session, "", true).await?;
             let (path, secret) = (git.webhook_path, git.webhook_secret);
             let text = format!("path    {path}\nsecret  {secret}");
             show(session, &json!({ "path": path, "secret": secret }), &text)
@@ -119,8 +119,9 @@ fn show(session: &mut Session, view: &Value, text: &str) -> Result {
 }
 
 /// Returns the app's Git settings and the tracked branch of `environment`, if one is named.
-async fn get(session: &mut Session, environment: &str) -> Result<GetGitResponse> {
+async fn get(session: &mut Session, environment: &str, reveal: bool) -> Result<GetGitResponse> {
     let request = GetGitRequest {
+        reveal: Some(reveal),
         app: session.app().await?,
         stale: session.globals.stale,
         environment: environment.to_owned(),

@@ -58,20 +58,23 @@ async fn add(session: &mut Session, options: KeyAdd) -> Result {
             *environment = format!("{}/{environment}", session.app().await?);
         }
     }
-    let message = if environments.is_empty() {
-        format!("Added key {name} for all environments of all apps")
-    } else {
-        format!("Added key {name} for {}", environments.join(", "))
-    };
+    let places = environments.join(", ");
     let request = AddKeyRequest {
         request_id: request_id(),
-        name,
+        name: name.clone(),
+        user: options.user.unwrap_or_default(),
         public_key: read_public_key(session)?,
         no_shell,
         no_push: options.no_push,
         environments,
     };
     let response = session.write(KeysClient::add, request).await?;
+    let message = match (places.as_str(), response.user.as_str()) {
+        ("", "") => format!("Added key {name} for all environments of all apps"),
+        (_, "") => format!("Added key {name} for {places}"),
+        ("", user) => format!("Added key {name} with the roles of {user}"),
+        (_, user) => format!("Added key {name} with the roles of {user} in {places}"),
+    };
     receipt::report(session, response.receipt, &message).await
 }
 

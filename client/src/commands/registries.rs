@@ -8,7 +8,7 @@ use fleet_proto::v1::{AddRegistryRequest, ListRegistriesRequest, RemoveRegistryR
 use super::receipt;
 use crate::args::{RegistryAdd, RegistryVerb};
 use crate::connection::request_id;
-use crate::failure::{Failure, Result};
+use crate::failure::Result;
 use crate::session::Session;
 use crate::view::{AddedRegistries, RegistryList};
 
@@ -75,7 +75,10 @@ fn request(
             );
             password
         }
-        None if username.is_some() => read_password(session)?,
+        None if username.is_some() => session.read_secret(
+            "Password",
+            "fleet registries add SERVER --username USER < FILE",
+        )?,
         None => String::new(),
     };
     Ok(AddRegistryRequest {
@@ -86,23 +89,6 @@ fn request(
         insecure: options.insecure.then_some(true),
         ..AddRegistryRequest::default()
     })
-}
-
-fn read_password(session: &mut Session) -> Result<String> {
-    let text = if session.console.stdin_is_terminal {
-        session.console.read_password()?
-    } else {
-        // Read all lines: the password may be a multi-line JSON key of a service account.
-        session.console.read_all()?
-    };
-    let password = text
-        .trim_start_matches('\u{feff}')
-        .trim_end_matches(['\r', '\n']);
-    if password.is_empty() {
-        return Err(Failure::usage("no password on standard input")
-            .hint("fleet registries add SERVER --username USER < FILE"));
-    }
-    Ok(password.to_owned())
 }
 
 async fn remove(session: &mut Session, server: String) -> Result {

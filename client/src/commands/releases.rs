@@ -57,19 +57,36 @@ async fn list(session: &mut Session, limit: u32) -> Result {
     session.console.print(&list, |list| list.text(now, wide))
 }
 
-async fn get(session: &mut Session, release: String) -> Result<Release> {
-    let request = GetReleaseRequest {
+async fn get_request(session: &mut Session, release: String) -> Result<GetReleaseRequest> {
+    Ok(GetReleaseRequest {
         app: session.app().await?,
         environment: session.environment(),
         release,
         stale: session.globals.stale,
-    };
-    let response = session.read(ReleasesClient::get, request).await?;
-    Ok(response.release.unwrap_or_default())
+        reveal: Some(false),
+    })
+}
+
+async fn get(session: &mut Session, release: String) -> Result<Release> {
+    let request = get_request(session, release).await?;
+    Ok(session
+        .read(ReleasesClient::get, request)
+        .await?
+        .release
+        .unwrap_or_default())
 }
 
 async fn info(session: &mut Session, release: String, reveal: bool) -> Result {
-    let release = get(session, release).await?;
+    let request = get_request(session, release).await?;
+    let request = |reveal| GetReleaseRequest {
+        reveal,
+        ..request.clone()
+    };
+    let release = session
+        .read_revealing(ReleasesClient::get, request)
+        .await?
+        .release
+        .unwrap_or_default();
     let masking = Masking::new(&session.console, &release.masked, reveal);
     let wide = session.console.is_wide();
     let text = |view: &ReleaseView| view.text(&masking, wide);

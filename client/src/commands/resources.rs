@@ -13,6 +13,7 @@ use super::rename::Subject;
 use super::{exec, receipt};
 use crate::args::{Forward, ProxyArgs, ResourceProxyArgs, ResourceVerb};
 use crate::connection::request_id;
+use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::session::Session;
 use crate::view::{ResourceList, ResourceView};
@@ -24,20 +25,20 @@ pub(super) async fn run(session: &mut Session, verb: ResourceVerb) -> Result {
             session.console.print_columns(&view, ResourceList::text)
         }
         ResourceVerb::Info { resource } => {
-            let view = ResourceView::from(&get(session, resource).await?.0);
+            let view = ResourceView::from(&get(session, resource).await?);
             session.console.print(&view, ResourceView::text)
         }
         ResourceVerb::Url { resource } => {
-            let (resource, credentials) = get(session, resource).await?;
+            let (resource, credentials) = fetch(session, resource, true).await?;
             let url = credentials.ok_or_else(|| not_running(&resource))?.url;
             session.console.print_field("url", &url, &url)
         }
         ResourceVerb::Console { resource } => {
-            let (resource, _) = get(session, resource).await?;
+            let resource = get(session, resource).await?;
             data::console(session, &resource, None).await
         }
         ResourceVerb::Export { resource, file } => {
-            let (resource, _) = get(session, resource).await?;
+            let resource = get(session, resource).await?;
             data::export(session, &resource, None, file).await
         }
         ResourceVerb::Import {
@@ -46,7 +47,7 @@ pub(super) async fn run(session: &mut Session, verb: ResourceVerb) -> Result {
             replace,
             no_confirm,
         } => {
-            let (resource, _) = get(session, resource).await?;
+            let resource = get(session, resource).await?;
             if replace && file.is_some() && !no_confirm && session.can_prompt() {
                 session.console.status(
                     "The current data is deleted and not kept. To save it first: fleet snapshot \
@@ -68,7 +69,7 @@ pub(super) async fn run(session: &mut Session, verb: ResourceVerb) -> Result {
             no_confirm,
         } => {
             if !no_confirm {
-                let found = get(session, resource.clone()).await?.0;
+                let found = get(session, resource.clone()).await?;
                 session.console.status(&ResourceView::from(&found).text())?;
                 if found.copies > 0 {
                     super::kept::announce(session).await?;
@@ -92,18 +93,32 @@ async fn list(session: &mut Session) -> Result<Vec<Resource>> {
         .resources)
 }
 
-async fn get(
+async fn get(session: &mut Session, name: String) -> Result<Resource> {
+    Ok(fetch(session, name, false).await?.0)
+}
+
+async fn fetch(
     session: &mut Session,
     name: String,
+    reveal: bool,
 ) -> Result<(Resource, Option<ResourceCredentials>)> {
     let request = GetResourceRequest {
+        reveal: Some(reveal),
         app: session.app().await?,
         environment: session.environment(),
         name,
         stale: session.globals.stale,
     };
     let response = session.read(ResourcesClient::get, request).await?;
-    Ok((response.resource.unwrap_or_default(), response.credentials))
+    let resource = response.resource.unwrap_or_default();
+    if reveal && response.credentials.is_none() && resource.status() == ResourceStatus::External {
+        return Err(Failure::new(
+            Exit::Refused,
+            "WRITE_ONLY",
+            format!("the URL of {} is in a write-only variable", resource.name),
+        ));
+    }
+    Ok((resource, response.credentials))
 }
 
 /// Returns the name of the server's process. An unhealthy server is accepted, because it may still
@@ -137,7 +152,7 @@ async fn proxy(session: &mut Session, options: ResourceProxyArgs) -> Result {
              if an external server needs TLS, turn it on in your client",
         ));
     }
-    let (resource, credentials) = get(session, options.resource).await?;
+    let (resource, credentials) = fetch(session, options.resource, true).await?;
     let (service, host, standard_port) = match (resource.status(), credentials) {
         (ResourceStatus::External, Some(credentials)) => (None, credentials.host, credentials.port),
         _ => {

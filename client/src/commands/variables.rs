@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use fleet_proto::v1::variables_client::VariablesClient;
 use fleet_proto::v1::{
     ChangeVariablesResponse, ListVariablesRequest, ListVariablesResponse, SetVariablesRequest,
-    UnsetVariablesRequest,
+    UnsetVariablesRequest, WhoAmIRequest, users_client::UsersClient,
 };
 
 use super::promotion;
@@ -34,7 +34,20 @@ pub(super) async fn run(session: &mut Session, verb: VariableVerb) -> Result {
 }
 
 async fn list(session: &mut Session, release: Option<String>, reveal: bool) -> Result {
-    let response = fetch(session, release).await?;
+    let request = list_request(session, release).await?;
+    let request = |reveal| ListVariablesRequest {
+        reveal,
+        ..request.clone()
+    };
+    let response = session
+        .read_revealing(VariablesClient::list, request)
+        .await?;
+    if !response.hidden.is_empty() && !session.console.stdout_is_terminal {
+        session.console.notes(&[format!(
+            "the output lacks the values of {}",
+            response.hidden.join(", ")
+        )]);
+    }
     let masking = Masking::new(&session.console, &response.masked, reveal);
     let on_terminal = session.console.stdout_is_terminal;
     session
@@ -60,18 +73,43 @@ async fn list(session: &mut Session, release: Option<String>, reveal: bool) -> R
     Ok(())
 }
 
-async fn fetch(session: &mut Session, release: Option<String>) -> Result<ListVariablesResponse> {
+async fn fetch(
+    session: &mut Session,
+    release: Option<String>,
+    reveal: bool,
+) -> Result<ListVariablesResponse> {
     let request = ListVariablesRequest {
-        app: session.app().await?,
-        environment: session.environment(),
-        release: release.unwrap_or_default(),
-        stale: session.globals.stale,
+        reveal: Some(reveal),
+        ..list_request(session, release).await?
     };
     session.read(VariablesClient::list, request).await
 }
 
+async fn list_request(
+    session: &mut Session,
+    release: Option<String>,
+) -> Result<ListVariablesRequest> {
+    Ok(ListVariablesRequest {
+        app: session.app().await?,
+        environment: session.environment(),
+        release: release.unwrap_or_default(),
+        stale: session.globals.stale,
+        reveal: None,
+    })
+}
+
 async fn get(session: &mut Session, name: String, release: Option<String>) -> Result {
-    let response = fetch(session, release).await?;
+    let response = fetch(session, release, true).await?;
+    if response.hidden.contains(&name) {
+        return Err(Failure::new(
+            crate::exit::Exit::Refused,
+            "WRITE_ONLY",
+            format!("{name} is write-only"),
+        )
+        .hint(format!(
+            "to replace it: fleet env set --secret {name}=VALUE"
+        )));
+    }
     let Some(value) = response.variables.get(&name) else {
         let message = format!("no variable {name} in environment {}", response.environment);
         let failure = Failure::not_found("UNKNOWN_VARIABLE", message);
@@ -95,8 +133,15 @@ async fn set(session: &mut Session, options: SetArgs) -> Result {
     let SetArgs {
         pairs,
         replace,
+        secret,
         change,
     } = options;
+    if secret {
+        // An older node would ignore the field, and store a readable variable. It lacks this method.
+        session
+            .read(UsersClient::who_am_i, WhoAmIRequest::default())
+            .await?;
+    }
     let from_arguments = text::parse_pairs(&pairs)?;
     // `--replace` needs the complete set, which may come from standard input and arguments
     // together.
@@ -121,6 +166,7 @@ async fn set(session: &mut Session, options: SetArgs) -> Result {
         variables,
         replace,
         skip_reserved: from_input,
+        write_only: secret,
         ..SetVariablesRequest::default()
     };
     let response = send(session, request, &change).await?;

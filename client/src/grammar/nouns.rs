@@ -28,7 +28,6 @@ const UNAVAILABLE_NOUNS: &[&str] = &[
     "auth",
     "deploy-debug",
     "limits",
-    "notifications",
     "plan",
     "rack",
     "report",

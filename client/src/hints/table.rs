@@ -111,7 +111,7 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
     ("status", "why [SUBJECT]"),
     ("info", "apps info [NAME]"),
     ("stats", "top"),
-    ("audit|history", "events"),
+    ("history", "events"),
     ("app|alloc|job|machine logs", "logs"),
     ("service|services|compose|container logs", "logs [SERVICE]"),
     ("logs|log tail", "logs --follow"),
@@ -162,16 +162,9 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
     ("rack|swarm|system|server", "cluster status"),
     ("snapshot save", "cluster backup {FILE}"),
     ("registry login", "registries add {SERVER} --username USER"),
-    (
-        "auth login",
-        "context add NAME --address HOST:PORT --ca-fingerprint FINGERPRINT --token-file FILE",
-    ),
-    (
-        "login",
-        "context add NAME --address HOST:PORT --ca-fingerprint FINGERPRINT --token-file FILE",
-    ),
-    ("logout", "context remove {NAME}"),
-    ("whoami", "context list"),
+    ("auth login", "login"),
+    ("auth whoami", "whoami"),
+    ("members|teams", "user list"),
     ("compose|stack|dyno|machine|alloc|container", "--help"),
 ];
 

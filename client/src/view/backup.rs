@@ -172,6 +172,8 @@ pub(crate) struct RestoredView {
     artefacts: u64,
     /// The builds whose artefacts could not be restored.
     pub(super) lost: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
     /// `None` from fleet 0.2.0.
     pub(crate) coverage: Option<CoverageView>,
 }
@@ -188,6 +190,7 @@ impl From<&RestoreResponse> for RestoredView {
             state_hash: response.state_hash.clone(),
             artefacts: response.artefacts,
             lost: response.lost.clone(),
+            warnings: response.warnings.clone(),
             coverage: response.coverage.as_ref().map(CoverageView::from),
         }
     }
@@ -231,6 +234,11 @@ impl RestoredView {
             );
             out.push_str(&bullets(&self.lost));
         }
+        out.extend(
+            self.warnings
+                .iter()
+                .map(|it| format!("\nwarning: {}\n", crate::output::escape(it))),
+        );
         out
     }
 }

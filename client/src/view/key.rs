@@ -18,6 +18,7 @@ pub(crate) struct KeyView {
     /// `None` means all environments.
     environments: Option<Vec<String>>,
     created: Time,
+    user: String,
 }
 
 impl From<&SshKey> for KeyView {
@@ -26,6 +27,7 @@ impl From<&SshKey> for KeyView {
             name: key.name.clone(),
             fingerprint: key.fingerprint.clone(),
             public_key: key.public_key.clone(),
+            user: key.user.clone(),
             shell: key.shell,
             push: key.push,
             environments: (!key.all_environments).then(|| key.environments.clone()),
@@ -38,6 +40,7 @@ impl KeyView {
     pub(crate) fn text(&self) -> String {
         let mut block = Block::default();
         block.row("name", &self.name);
+        block.optional_row("user", &self.user);
         block.row("access", self.access());
         block.row("environments", self.environments());
         block.row("fingerprint", &self.fingerprint);
@@ -72,6 +75,8 @@ impl KeyList {
             .column("access", KeyView::access)
             .column("environments", KeyView::environments)
             .column("fingerprint", |key| &key.fingerprint)
+            .column("user", |key| &key.user)
+            .only_if(self.0.iter().any(|key| !key.user.is_empty()))
             .render()
     }
 }

@@ -98,6 +98,9 @@ pub(crate) struct ReleaseView {
     #[serde(flatten)]
     row: ReleaseRow,
     variables: BTreeMap<String, String>,
+    /// The variables whose values the cluster has left out.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    hidden: Vec<String>,
     /// The names of the variables whose values are hidden on a terminal.
     masked: Vec<String>,
 }
@@ -107,6 +110,7 @@ impl From<&Release> for ReleaseView {
         Self {
             row: ReleaseRow::from(release),
             variables: release.variables.clone(),
+            hidden: release.hidden.clone(),
             masked: release.masked.clone(),
         }
     }
@@ -125,7 +129,11 @@ impl ReleaseView {
             block.optional_row("User", &row.user);
             block.optional_row("Active", row.active_period(Time::to_the_second));
         }
-        let mut pairs = self.variables.iter().map(|(k, v)| masking.pair(k, v));
+        let mut pairs = self
+            .variables
+            .iter()
+            .map(|(k, v)| masking.pair(k, v))
+            .chain(self.hidden.iter().map(|name| format!("{name} (hidden)")));
         block.row("Env", pairs.next().unwrap_or_default());
         pairs.for_each(|pair| block.row("", pair));
         block.render_plain()

@@ -14,6 +14,9 @@ pub(crate) struct VariablesView {
     environment: String,
     release_id: String,
     variables: BTreeMap<String, String>,
+    /// The variables whose values the cluster has left out.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    hidden: Vec<String>,
     /// Names whose values a terminal shows as `****`.
     masked: Vec<String>,
     /// Names whose values in `variables` differ from those of the active release.
@@ -29,6 +32,7 @@ impl From<&ListVariablesResponse> for VariablesView {
             environment: response.environment.clone(),
             release_id: response.release_id.clone(),
             variables: response.variables.clone(),
+            hidden: response.hidden.clone(),
             masked: response.masked.clone(),
             pending: response.pending.clone(),
             running: response.running.clone(),
@@ -41,10 +45,16 @@ impl VariablesView {
     /// pending changes marked. A pipe gets the values after these changes in the format that `env
     /// set` reads: scripts expect to find what they have set.
     pub(crate) fn text(&self, masking: &Masking, on_terminal: bool) -> String {
+        // Comments, so that the output can be read back without changing these.
+        let hidden = String::from_iter(
+            self.hidden
+                .iter()
+                .map(|name| format!("# {} (hidden)\n", escape(name))),
+        );
         if !on_terminal {
-            return dotenv::write(&self.variables);
+            return dotenv::write(&self.variables) + &hidden;
         }
-        let names: BTreeSet<_> = self.variables.keys().chain(&self.pending).collect();
+        let names: BTreeSet<_> = self.variables.keys().chain(self.running.keys()).collect();
         let line = |name: &String| {
             let pair = |values: &BTreeMap<_, String>| Some(masking.pair(name, values.get(name)?));
             let line = match (pair(&self.running), pair(&self.variables)) {
@@ -55,7 +65,7 @@ impl VariablesView {
             };
             escape(&line) + "\n"
         };
-        names.into_iter().map(line).collect()
+        names.into_iter().map(line).chain([hidden]).collect()
     }
 }
 

@@ -8,6 +8,7 @@
 //! - `idle`: the memory and CPU time of a node without apps.
 //! - `images [WORD]`: deploys, requests and density of containers. `WORD` selects measurements.
 //! - `commits [ROW]`: the cost of a Raft commit, compared with etcd. `ROW` selects rows.
+//! - `team`: the cost of users, audit and encryption, compared with an older `fleetd`.
 //! - `data [--scale N] [--rate MBIT/S] [--no-backup]`: moves, compared with rsync, and backups.
 //! - `logs [LINES]`: the cost of storing app output, compared with journald and a JSON file.
 //!
@@ -33,7 +34,7 @@ use fleet_cluster_tests::process::{self, Process, Role};
 use fleet_cluster_tests::programs::installed;
 use fleet_cluster_tests::{
     binaries, commits_bench, data_bench, failover, idle_bench, images, images_bench, ingress_bench,
-    logs_bench, netns, peers, planning, workload,
+    logs_bench, netns, peers, planning, team_bench, workload,
 };
 use fleet_proto::v1;
 use fleet_sim::campaign::{self, Campaign};
@@ -58,6 +59,7 @@ async fn main() -> Result<()> {
         Some("planning") => return planning_cost(),
         Some("failover") => return failovers().await,
         Some("commits") => return commits().await,
+        Some("team") => return team_bench::measure(|line| println!("{line}")).await,
         Some("autoscale") => return autoscale(),
         Some("ingress") => return Box::pin(ingress()).await,
         Some("idle") => return idle().await,

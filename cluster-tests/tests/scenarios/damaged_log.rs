@@ -9,16 +9,18 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::faults::print_recovery;
 use fleet_cluster_tests::node::Node;
 use fleet_cluster_tests::{faults, wait};
+use fleet_trust::ClusterKey;
 
 /// Sizes in RocksDB's write-ahead log. A header is a checksum (4 bytes), a length (2) and a type
 /// (1).
 const BLOCK_BYTES: usize = 32 * 1024;
 const HEADER_BYTES: usize = 7;
 
-const SEARCH_TEXT: &[u8] = b"original";
-/// The variable that the test alters on disk. It contains [`SEARCH_TEXT`] twice, because a block
-/// boundary may split one occurrence.
-const VICTIM: &str = "VICTIM=original-original";
+/// How an encrypted entry begins. Its length follows.
+const SEALED_ENTRY: &[u8] = &[0x08, 3, 0x2a];
+
+/// The variable that the test alters on disk.
+const VICTIM: &str = "VICTIM=original";
 
 #[derive(Clone, Copy, PartialEq)]
 enum Checksum {
@@ -130,14 +132,13 @@ fn durable_index(node: &Node) -> Option<u64> {
 
 /// Changes the value of [`VICTIM`] in the node's write-ahead log.
 fn alter(node: &Node, checksum: Checksum) -> Result<()> {
+    let key = ClusterKey::parse(&fs::read_to_string(node.dir.join("trust/cluster-key"))?)?;
     let mut altered = false;
     for entry in fs::read_dir(node.dir.join("raft"))? {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "log") {
             let mut bytes = fs::read(&path)?;
-            altered |= bytes
-                .chunks_mut(BLOCK_BYTES)
-                .any(|block| alter_block(block, checksum).is_some());
+            altered |= alter_file(&mut bytes, &key, checksum);
             fs::write(path, bytes)?;
         }
     }
@@ -145,23 +146,39 @@ fn alter(node: &Node, checksum: Checksum) -> Result<()> {
     Ok(())
 }
 
-fn alter_block(mut block: &mut [u8], checksum: Checksum) -> Option<()> {
-    loop {
-        let length = u16::from_le_bytes(block.get(4..6)?.try_into().ok()?);
-        let (record, rest) = block.split_at_mut_checked(HEADER_BYTES + usize::from(length))?;
-        if let Some(at) = record
-            .windows(SEARCH_TEXT.len())
-            .position(|text| text == SEARCH_TEXT)
-        {
-            record[at] = b'X';
-            if checksum == Checksum::Valid {
-                let sum = crc32c::crc32c(&record[HEADER_BYTES - 1..]);
-                // RocksDB stores the CRC of the type and the payload in this masked form.
-                let masked = sum.rotate_right(15).wrapping_add(0xa282_ead8);
-                record[..4].copy_from_slice(&masked.to_le_bytes());
-            }
-            return Some(());
+fn alter_file(file: &mut [u8], key: &ClusterKey, checksum: Checksum) -> bool {
+    let mut records = Vec::new();
+    for mut block in file.chunks_mut(BLOCK_BYTES) {
+        while let Some(&[low, high, 1..]) = block.get(4..HEADER_BYTES) {
+            let length = HEADER_BYTES + usize::from(u16::from_le_bytes([low, high]));
+            records.extend(block.split_off_mut(..length.min(block.len())));
         }
-        block = rest;
     }
+    // The end of a block may split an entry.
+    let mut joined = Vec::from_iter(records.iter().flat_map(|it| &it[HEADER_BYTES..]).copied());
+    let altered = (0..joined.len()).any(|at| alter_entry(&mut joined[at..], key).is_some());
+    let mut joined = joined.into_iter();
+    for record in records {
+        record[HEADER_BYTES..].fill_with(|| joined.next().unwrap_or_default());
+        if checksum == Checksum::Valid {
+            let sum = crc32c::crc32c(&record[HEADER_BYTES - 1..]);
+            // RocksDB stores the CRC of the type and the payload in this masked form.
+            let masked = sum.rotate_right(15).wrapping_add(0xa282_ead8);
+            record[..4].copy_from_slice(&masked.to_le_bytes());
+        }
+    }
+    altered
+}
+
+/// Returns `None` unless `bytes` begin with the sealed entry that has [`VICTIM`].
+fn alter_entry(bytes: &mut [u8], key: &ClusterKey) -> Option<()> {
+    let mut rest = bytes.strip_prefix(SEALED_ENTRY)?;
+    let length = prost::decode_length_delimiter(&mut rest).ok()?;
+    let start = bytes.len() - rest.len();
+    let sealed = bytes[start..].get_mut(..length)?;
+    let mut plain = key.open_record("log entry", sealed).ok()?;
+    let at = plain.windows(8).position(|text| text == b"original")?;
+    plain[at] = b'X';
+    sealed.copy_from_slice(&key.seal_record("log entry", &plain));
+    Some(())
 }

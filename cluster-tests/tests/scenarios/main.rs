@@ -73,6 +73,7 @@ mod routing;
 mod sessions;
 mod ssh;
 mod systemd_unit;
+mod team;
 mod timers;
 mod transcripts;
 mod trust;

@@ -130,10 +130,20 @@ async fn the_released_version_is_refused_once_format_level_3_is_in_use() -> Resu
     cluster.cli.retry(&ADD_REGISTRY).await?;
     expect_format_level(&cluster, 2).await?;
     expect_network(&cluster, "open").await?;
+    let secret = "plain-text-of-a-variable";
+    cluster.cli.line("apps create shop").await?;
+    cluster.cli.line(&format!("env set KEY={secret}")).await?;
+    ensure!(cluster.nodes[0].has_in_files(secret)?);
     let finished = cluster.cli.retry(&FINISH).await?;
     ensure!(finished.stdout.contains("format level 3"), "{finished}");
     expect_format_level(&cluster, 3).await?;
     expect_network(&cluster, "private").await?;
+    for node in &cluster.nodes {
+        wait::until_true("the old entries to be erased", async || {
+            matches!(node.has_in_files(secret), Ok(false))
+        })
+        .await?;
+    }
     let dir = cluster.nodes[1].dir.clone();
     wait::until_true("a snapshot", async || {
         let mut files = fs::read_dir(dir.join("snapshots"))

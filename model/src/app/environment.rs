@@ -51,6 +51,9 @@ pub struct Environment {
     /// The variables whose values are hidden on a terminal. This affects display only.
     #[wire(11)]
     pub masked_variables: OrdSet<Arc<str>>,
+    /// The variables whose values no method returns, for any release.
+    #[wire(3400)]
+    pub write_only: OrdSet<Arc<str>>,
     /// A balancer forwards TCP or UDP ports of the ingress to a service. This maps each port that a
     /// balancer of a loaded release requests to the port on which the ingress listens. No two
     /// balancers of the cluster listen on the same port.

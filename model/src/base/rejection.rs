@@ -187,6 +187,12 @@ pub enum Code {
     /// See [`Rejection::stale`].
     #[wire(23)]
     Stale,
+    #[wire(3400)]
+    UnknownUser,
+    #[wire(3401)]
+    Unauthenticated,
+    #[wire(3402)]
+    PermissionDenied,
 }
 
 /// The category of a rejection. It determines the API status and the CLI's exit code.
@@ -221,6 +227,7 @@ impl Code {
             | Self::UnknownVolume
             | Self::UnknownConfig
             | Self::UnknownRegistry
+            | Self::UnknownUser
             | Self::UnknownRule => Class::NotFound,
             _ => Class::Refused,
         }
@@ -274,10 +281,13 @@ impl Code {
             Self::Unsupported => "UNSUPPORTED",
             Self::LimitReached => "LIMIT_REACHED",
             Self::Stale => "STALE",
+            Self::UnknownUser => "UNKNOWN_USER",
+            Self::Unauthenticated => "UNAUTHENTICATED",
+            Self::PermissionDenied => "PERMISSION_DENIED",
         }
     }
 
-    pub const ALL: [Self; 44] = [
+    pub const ALL: [Self; 47] = [
         Self::InvalidName,
         Self::InvalidValue,
         Self::RequestIdReused,
@@ -322,5 +332,8 @@ impl Code {
         Self::Unsupported,
         Self::LimitReached,
         Self::Stale,
+        Self::UnknownUser,
+        Self::Unauthenticated,
+        Self::PermissionDenied,
     ];
 }

@@ -1,6 +1,6 @@
 //! Public keys for SSH and `git push`, and what each may access.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use fleet_wire::Wire;
 
@@ -37,6 +37,9 @@ pub struct SshKey {
     pub environments: Option<BTreeSet<EnvironmentKey>>,
     #[wire(8)]
     pub created: Time,
+    /// The key has at most the rights of this user, and is removed with it.
+    #[wire(9)]
+    pub user: Option<Arc<str>>,
 }
 
 /// Field 6 is true if all environments are allowed. Otherwise, field 7 lists the allowed ones.
@@ -108,7 +111,8 @@ pub enum Denied {
 }
 
 impl Destination {
-    pub(crate) fn parse(user: &str) -> Option<Self> {
+    #[must_use]
+    pub fn parse(user: &str) -> Option<Self> {
         let mut labels = user.rsplitn(3, '.');
         let app = AppName::parse(labels.next()?).ok()?;
         let name = EnvironmentName::parse(labels.next()?).ok()?;

@@ -31,6 +31,31 @@ pub struct Trust {
     pub tokens: OrdMap<Arc<str>, Token>,
     #[wire(5, with = with::keyed)]
     pub node_certificates: OrdMap<NodeId, NodeCertificate>,
+    /// After a rotation: the operator token, from which each control node writes its file.
+    #[wire(6)]
+    pub sealed_operator: Option<Arc<[u8]>>,
+    /// The digest of the token before it, and the time until which that is valid.
+    #[wire(7)]
+    pub previous_operator: Option<(Digest, Time)>,
+    /// The digest of the first token. Sticky cookies are signed with a key that is derived from it.
+    #[wire(8)]
+    pub first_operator: Option<Digest>,
+    /// `None` until the cluster key is rotated.
+    #[wire(9)]
+    pub keys: Option<KeyChoice>,
+}
+
+/// Selects, by id, among the keys in the file of each control node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
+pub struct KeyChoice {
+    #[wire(1)]
+    pub sealing: u64,
+    /// Set after a compromise. Otherwise derived secrets keep their key.
+    #[wire(2)]
+    pub deriving: Option<u64>,
+    /// The log can have values under an older key up to this index.
+    #[wire(3)]
+    pub index: u64,
 }
 
 /// A certificate authority that signs node certificates.
@@ -127,6 +152,16 @@ pub const MAX_TOKENS: usize = 1000;
 pub const TOKEN_RETENTION: Millis = Millis::seconds(86_400);
 
 impl Trust {
+    /// Returns the digests of the valid operator tokens, each with its expiry.
+    pub fn operator_tokens(&self, now: Time) -> impl Iterator<Item = (&Digest, Option<Time>)> {
+        let previous = self
+            .previous_operator
+            .iter()
+            .filter(move |(_, until)| now < *until);
+        let current = self.operator.iter().map(|digest| (digest, None));
+        current.chain(previous.map(|(digest, until)| (digest, Some(*until))))
+    }
+
     /// Returns the authority that currently signs, with its number.
     #[must_use]
     pub fn signing(&self) -> Option<(u64, &Authority)> {

@@ -19,6 +19,7 @@ use crate::{
     cluster::event,
     ids::{AppName, EnvironmentKey, EnvironmentName},
     rules::reference::{self, unknown_app},
+    team::Role,
 };
 
 pub(super) fn create(state: &mut State, name: &str, actor: &Arc<str>) -> Result<Detail, Rejection> {
@@ -112,6 +113,7 @@ fn remove(state: &mut State, name: &AppName, actor: &Arc<str>) {
     state.repositories.remove(name);
     state.remove_builds_of(name);
     state.apps.remove(name);
+    super::team::forget(state, &name.into());
     let event = event::app::deleted(format!("app {name} deleted"));
     state.record_for_app(actor, name, name.as_str(), event);
 }
@@ -178,5 +180,25 @@ pub(super) fn remove_environment(
     let message = format!("environment {} is gone", key.name);
     let event = event::environment::destroyed(message);
     settings::record(state, key, event, &system_actor());
+    Ok(Detail::Done)
+}
+
+pub(super) fn create_owned(
+    state: &mut State,
+    name: &str,
+    owner: &Arc<str>,
+    actor: &Arc<str>,
+) -> Result<Detail, Rejection> {
+    create(state, name, actor)?;
+    let app = AppName::parse(name).map_err(invalid)?;
+    let snapshots = state.snapshots.values().map(|it| &it.environment);
+    let volumes = state.kept_volumes.values().map(|it| &it.volume.environment);
+    // The owner could restore that data.
+    if snapshots.chain(volumes).any(|key| key.app == app) {
+        let message = format!("the data of an earlier app {app} is still kept");
+        return Err(Rejection::new(Code::InUse, message)
+            .hint("choose another name, or ask an admin of the cluster to create it"));
+    }
+    super::team::set_role(state, owner, (&app).into(), Some(Role::Admin), actor)?;
     Ok(Detail::Done)
 }

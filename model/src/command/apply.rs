@@ -2,11 +2,14 @@
 
 use super::data_use::EmptyStart::Refuse;
 use super::{
-    Command, Detail, Entry, Outcome, Rejection, access, app, backup, build, build_step,
-    certificate, clock, cluster, environment, frontend, load, node, promotion, recovery, registry,
-    release, rollout, scale, scaling, settings, trust, variables,
+    Code, Command, Detail, Entry, Outcome, Provenance, Rejection, access, app, backup, build,
+    build_step, certificate, clock, cluster, environment, frontend, load, node, promotion,
+    recovery, registry, release, rollout, scale, scaling, settings, trust, variables,
 };
-use crate::{State, state::RequestFingerprint};
+use crate::{
+    State,
+    team::{Credential, audit},
+};
 
 impl State {
     /// Applies one committed command.
@@ -15,10 +18,10 @@ impl State {
     /// A [`Rejection`] if the command had no effect. Like an [`Outcome`], it is cached for retries,
     /// and the state advances to `entry.index`.
     pub fn apply(&mut self, entry: Entry) -> Result<Outcome, Rejection> {
-        self.apply_request(entry, None)
+        self.apply_request(entry, Provenance::default())
     }
 
-    /// Like [`Self::apply`], for an entry that carries the fingerprint (a hash) of its API request.
+    /// Like [`Self::apply`], for an entry that a call has caused.
     ///
     /// # Errors
     /// As for [`Self::apply`], and also if the request id was used before with a different
@@ -26,7 +29,7 @@ impl State {
     pub fn apply_request(
         &mut self,
         entry: Entry,
-        fingerprint: Option<RequestFingerprint>,
+        Provenance { fingerprint, audit }: Provenance,
     ) -> Result<Outcome, Rejection> {
         self.index = entry.index;
         self.now = self.now.max(entry.time);
@@ -37,16 +40,20 @@ impl State {
         {
             return cached.response_to_retry(fingerprint);
         }
-        let request = entry.request.clone();
+        let (request, actor) = (entry.request.clone(), entry.actor.clone());
         // Takes the existing events out, so that the command adds its own to an empty map instead
         // of one that is shared with the clone below. Commands only add events.
         let earlier_events = std::mem::take(&mut self.events);
         // Keeps a copy to restore if the command is rejected. Cloning costs O(1).
         let before = self.clone();
-        let response = self.dispatch(entry).map(|detail| Outcome {
-            index: self.index,
-            detail,
-        });
+        let response = audit
+            .iter()
+            .try_for_each(|record| self.check_not_revoked(&record.credential))
+            .and_then(|()| self.dispatch(entry))
+            .map(|detail| Outcome {
+                index: self.index,
+                detail,
+            });
         if response.is_err() {
             *self = before;
         } else {
@@ -54,11 +61,29 @@ impl State {
             // tree nodes that the two share.
             drop(before);
         }
+        if let Some(mut record) = audit {
+            let code = response.as_ref().err().map(|rejection| rejection.code);
+            code.map_or(audit::OK, Code::as_str)
+                .clone_into(&mut record.outcome);
+            super::audit::append(self, record, &actor);
+        }
         self.prepend_events(earlier_events);
         if let Some(request) = request {
             self.cache_response(request, fingerprint, &response);
         }
         response
+    }
+
+    /// A revocation can be committed between the check of a call and its command.
+    fn check_not_revoked(&self, credential: &Credential) -> Result<(), Rejection> {
+        let exists = match credential {
+            Credential::Token(id) => self.team.tokens.get(id).is_some_and(|it| !it.revoked),
+            Credential::SshKey(fingerprint) => self.ssh_keys.contains_key(fingerprint),
+            _ => true,
+        };
+        exists.then_some(()).ok_or_else(|| {
+            Rejection::new(Code::Unauthenticated, format!("{credential} was revoked"))
+        })
     }
 
     fn dispatch(&mut self, entry: Entry) -> Result<Detail, Rejection> {
@@ -95,6 +120,16 @@ impl State {
             Command::Logs(change) => super::logs::change(self, *change, actor),
             Command::SetRegistry(change) => registry::set(self, change, actor),
             Command::RemoveRegistry { server } => registry::remove(self, &server, actor),
+            Command::Team(change) => super::team::apply(self, *change, actor),
+            Command::Token(change) => super::token::apply(self, *change),
+            Command::Channel(change) => super::channel::apply(self, *change, actor),
+            Command::Rotate(rotation) => super::rotation::apply(self, *rotation, actor),
+            Command::Audit(record) => {
+                super::audit::append(self, *record, actor);
+                Ok(Detail::Done)
+            }
+            Command::PackAudit(segment) => super::audit::pack(self, segment),
+            Command::CreateOwnApp(name, owner) => app::create_owned(self, &name, &owner, actor),
             Command::CreateApp { name } => app::create(self, &name, actor),
             Command::DeleteApp { app } => app::delete(self, &app, actor),
             Command::SetLocked { app, on } => app::lock(self, &app, on, actor),

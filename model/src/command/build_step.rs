@@ -232,7 +232,7 @@ fn with_images(
 /// Appends the output in the same format as for a failed release.
 fn with_output(mut reason: String, output: &[String]) -> String {
     if !output.is_empty() {
-        reason.push_str("; last output:");
+        reason.push_str(crate::process::health::LAST_OUTPUT);
     }
     for line in output {
         reason.push_str("\n  ");

@@ -8,12 +8,13 @@ use std::{
     sync::Arc,
 };
 
-use super::{Detail, system_actor, update::update};
+use super::{Detail, system_actor};
 use crate::{
     State, Time,
     app::{environment::Loaded, rollout::Phase},
     cluster::event,
     data::{restore, snapshot},
+    maps::update,
     time::Millis,
 };
 

@@ -6,6 +6,7 @@ use crate::{
     app::environment::Environment,
     ids::{EnvironmentKey, ReleaseId, ServiceName},
     manifest::Manifest,
+    team::Provider,
 };
 
 /// Rejects a manifest whose domains are not available in this environment.
@@ -40,11 +41,58 @@ pub(super) fn refuse_if_taken(
             );
             return Err(Rejection::new(Code::InvalidValue, message).hint(hint));
         }
-        if let Some(owner) = owner(state, key, domain) {
+        if state
+            .team
+            .providers
+            .values()
+            .any(|it| names_for(state, it).contains(*domain))
+        {
+            let message = format!(
+                "domain {domain} of service {service} includes the host of the sign-in page"
+            );
+            return Err(Rejection::new(Code::InUse, message)
+                .hint("choose another domain; fleet sso list shows the host"));
+        }
+        if let Some(owner) = owner(state, Some(key), domain) {
             return Err(domain_in_use(domain, service, owner));
         }
     }
     Ok(())
+}
+
+/// An app on the host of the sign-in page could read invitations, with a service worker.
+pub(super) fn check_sign_in_host(state: &State, provider: &Provider) -> Result<(), Rejection> {
+    let (host, domain) = (provider.cluster_host(), &state.cluster.domain);
+    let is_generated = host
+        .strip_suffix(&format!(".{domain}"))
+        .is_some_and(|labels| labels.contains('.'));
+    if is_generated
+        || names_for(state, provider)
+            .iter()
+            .any(|name| owner(state, None, name).is_some())
+    {
+        return Err(Rejection::new(
+            Code::InUse,
+            format!("{host} is a host of apps, which could then read sign-ins"),
+        )
+        .hint(format!(
+            "use another one, such as: --url https://login.{domain}"
+        )));
+    }
+    Ok(())
+}
+
+/// Returns the domains that would route the host of a sign-in page: itself and the wildcards above
+/// it. No custom domain routes a host below the cluster's domain.
+fn names_for(state: &State, provider: &Provider) -> Vec<String> {
+    let host = provider.cluster_host();
+    if host.ends_with(&format!(".{}", state.cluster.domain)) {
+        return Vec::new();
+    }
+    let wildcards = host
+        .match_indices('.')
+        .map(|(at, _)| format!("*{}", &host[at..]));
+    wildcards.chain([host.to_owned()]).collect()
 }
 
 fn domain_in_use(domain: &str, service: &ServiceName, owner: &EnvironmentKey) -> Rejection {
@@ -60,7 +108,11 @@ fn domain_in_use(domain: &str, service: &ServiceName, owner: &EnvironmentKey) ->
 }
 
 /// Returns the other environment that owns a domain.
-fn owner<'a>(state: &'a State, key: &EnvironmentKey, domain: &str) -> Option<&'a EnvironmentKey> {
+fn owner<'a>(
+    state: &'a State,
+    key: Option<&EnvironmentKey>,
+    domain: &str,
+) -> Option<&'a EnvironmentKey> {
     let has_domain = |other: &Environment| {
         let rollout = state.rollouts.get(&other.key);
         let rolling = rollout.iter().filter(|rollout| !rollout.phase.has_ended());
@@ -74,7 +126,7 @@ fn owner<'a>(state: &'a State, key: &EnvironmentKey, domain: &str) -> Option<&'a
             .any(|(_, loaded)| domains(&loaded.manifest).any(|(_, name)| name == domain))
     };
     let mut all = state.environments.values();
-    let owner = all.find(|other| other.key != *key && has_domain(other))?;
+    let owner = all.find(|other| Some(&other.key) != key && has_domain(other))?;
     Some(&owner.key)
 }
 

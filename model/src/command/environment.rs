@@ -104,6 +104,7 @@ pub(super) fn new_environment(state: &mut State, key: EnvironmentKey) {
         cloning: None,
         former_names: imbl::OrdMap::new(),
         masked_variables: imbl::OrdSet::new(),
+        write_only: imbl::OrdSet::new(),
         balancer_ports: imbl::OrdMap::new(),
         destroying: false,
         revision: state.index,
@@ -186,5 +187,6 @@ pub(super) fn forget(state: &mut State, key: &EnvironmentKey) {
     state.rollouts.remove(key);
     state.environments.remove(key);
     super::ssh::forget_environment(state, key);
+    super::team::forget(state, &key.into());
     state.reroute(key);
 }

@@ -34,6 +34,10 @@ impl Command {
         match self {
             Self::RaiseFormatLevel { level, .. } => *level,
             Self::Volume(V::Resize { .. } | V::ObserveSize { .. }) => FormatLevel::V3,
+            Self::Team(_) | Self::Token(_) | Self::Channel(_) | Self::Rotate(_) | Self::Audit(_)
+            | Self::PackAudit(_) | Self::CreateOwnApp(..) => FormatLevel::V3,
+            Self::SetVariables { change, .. } if change.write_only => FormatLevel::V3,
+            Self::Key(K::Add(key)) if key.user.is_some() => FormatLevel::V3,
             Self::Set(setting) => setting.format_level(),
             Self::RestoreCluster(restore) if restore.from_bucket => FormatLevel::V3,
             Self::MakePrivate | Self::ResumeCluster | Self::AdvancePendingData(_) => FormatLevel::V3,

@@ -309,7 +309,7 @@ fn end(state: &mut State, mut job: Job, mut exit: Option<Exit>, reason: String) 
     if job.timer().is_none() || !end.is_success() {
         let event = match end.is_success() {
             true => event::job::succeeded(end.to_string()),
-            false => event::job::failed(&end, end.to_string()),
+            false => event::job::failed(&end, job.timer().unwrap_or_default(), end.to_string()),
         };
         record(state, &job, &system_actor(), event);
     }

@@ -6,12 +6,13 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use fleet_wire::Wire;
 
-use super::{Code, Detail, Rejection, checks::find_node, snapshot::lifecycle, update::update};
+use super::{Code, Detail, Rejection, checks::find_node, snapshot::lifecycle};
 use crate::{
     State,
     cluster::event,
     data::kept::{KEPT_FOR, Kept, MAX_IDS, Reason, Released},
     ids::{EnvironmentName, NodeId, VolumeId},
+    maps::update,
     time::Millis,
 };
 

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use super::{Detail, Rejection, restore, system_actor, update::update};
+use super::{Detail, Rejection, restore, system_actor};
 use crate::{
     State,
     data::pending::{ATTEMPTS, PendingData},
     data::restore::{Item, Purpose, Stage},
     ids::{EnvironmentKey, VolumeId},
+    maps::update,
     rules::pending_data::{self, Step},
 };
 

@@ -77,6 +77,7 @@ pub(super) fn prepare(
         })?;
     reference::check_available(build)?;
     let label = state.release_label(id);
+    crate::rules::write_only::check(environment, &build.manifest, &release.variables)?;
     let mut manifest = manifest_of(state, build, release, &label)?;
     // `fleet env nfs` mounts one shared directory into the environment's services.
     if environment.settings.nfs {

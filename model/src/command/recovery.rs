@@ -10,13 +10,14 @@ use fleet_wire::Wire;
 
 use super::{
     Code, Detail, Registration, Rejection, build, certificate, checks::find_node, node,
-    system_actor, update::update,
+    system_actor,
 };
 use crate::{
     State,
     build::{BuildStatus, LOST_ARTEFACT},
     cluster::{event, format::FormatLevel, node::Role, trust::Trust},
     ids::{Digest, NodeId},
+    maps::update,
     state::Origin,
 };
 
@@ -113,6 +114,7 @@ pub(super) fn restore(state: &mut State, restored: ClusterRestore) -> Result<Det
     state.cluster.origin = Some(origin);
     // The first node creates a new certificate authority. The old certificates are not trusted.
     state.trust = Trust::default();
+    super::token::end_sign_ins(state);
     certificate::reset_after_restore(state);
     // The listed backups are on the nodes of the old cluster.
     state.backups.last = None;

@@ -8,9 +8,7 @@ use fleet_wire::Wire;
 use super::{
     Code, Detail, Rejection,
     checks::{invalid, refuse_if_cloning, refuse_if_protected, writable_environment},
-    data_use, resource,
-    update::update,
-    volume,
+    data_use, resource, volume,
 };
 use crate::{
     State,
@@ -21,6 +19,7 @@ use crate::{
     data::snapshot::{SourceKind, SourceName},
     data::volume::{Kind, SHARED_DIRECTORY},
     ids::{EnvironmentKey, ResourceName},
+    maps::update,
 };
 
 /// Above this number, an environment forgets the former names that no release or job is using.

@@ -61,6 +61,9 @@ fn validate(state: &State, key: &SshKey) -> Result<(), Rejection> {
         );
         return Err(Rejection::new(Code::InvalidName, "invalid key name").hint(hint));
     }
+    key.user
+        .iter()
+        .try_for_each(|user| state.user(user).map(drop))?;
     let conflicts = |other: &&SshKey| other.name == *name || other.fingerprint == key.fingerprint;
     if let Some(other) = state.ssh_keys.values().find(conflicts) {
         let message = if other.name == *name {

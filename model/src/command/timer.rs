@@ -4,13 +4,14 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use fleet_wire::{Field, Fields, Wire, Writer};
 
-use super::{Code, Detail, Rejection, job, system_actor, update::update};
+use super::{Code, Detail, Rejection, job, system_actor};
 use crate::{
     State, Time,
     app::timer::{KEPT_SKIPPED, Skipped, Timers},
     cluster::event::{self, Description},
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, TimerName},
     manifest::{Concurrency, Parallelism},
+    maps::update,
     process::job::{JobOptions, JobSpec, MAX_ACTIVE_PER_ENVIRONMENT, Origin},
     rules::timers::{self, ActiveTimer},
     time::Millis,

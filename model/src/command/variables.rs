@@ -32,6 +32,9 @@ pub struct VariableChange {
     /// changes that are not deployed yet.
     #[wire(5)]
     pub base: Option<String>,
+    /// Makes the variables in `set` write-only.
+    #[wire(6)]
+    pub write_only: bool,
 }
 
 /// The maximum number of variables in a release.
@@ -69,6 +72,7 @@ pub(super) fn set(
         .and_then(|id| state.releases.get(id)?.build.clone());
     let active = &reference::environment(state, key)?.active;
     let inactive_base = base.filter(|id| active.as_ref() != Some(id));
+    update_write_only(state, key, change);
     let release = release::create(state, key, build, after, description.clone(), actor);
     // The event has only the names, because the values may be secrets.
     let event = event::release::variables_changed(description.clone());
@@ -78,6 +82,26 @@ pub(super) fn set(
         description,
         inactive_base,
     })
+}
+
+/// A name stays write-only for as long as any release has a value for it.
+fn update_write_only(state: &mut State, key: &EnvironmentKey, change: &VariableChange) {
+    let Some(environment) = state.environments.get_mut(key) else {
+        return;
+    };
+    let has_value = |name: &&Arc<str>| {
+        let mut releases = state.releases.values().filter(|it| it.environment == *key);
+        environment.variables.contains_key(*name)
+            || releases.any(|it| it.variables.contains_key(*name))
+    };
+    let new = change.set.keys().filter(|_| change.write_only);
+    environment.write_only = environment
+        .write_only
+        .iter()
+        .filter(has_value)
+        .chain(new)
+        .cloned()
+        .collect();
 }
 
 impl VariableChange {
@@ -123,6 +147,7 @@ impl VariableDiff {
             unset,
             replace,
             base,
+            ..
         } = change;
         check(change)?;
         let base_id = match base {
@@ -133,7 +158,10 @@ impl VariableDiff {
         let base_release = explicit_base.and_then(|id| state.releases.get(id));
         let before = base_release.map_or(&environment.variables, |release| &release.variables);
         let mut after = if *replace {
-            Variables::new()
+            // A list that was read from the cluster cannot have the write-only variables.
+            let all = before.clone().into_iter();
+            all.filter(|(name, _)| environment.write_only.contains(name))
+                .collect()
         } else {
             before.clone()
         };

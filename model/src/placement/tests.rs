@@ -176,6 +176,7 @@ fn add_environment(state: &mut State) {
         cloning: None,
         former_names: Default::default(),
         masked_variables: imbl::OrdSet::new(),
+        write_only: imbl::OrdSet::new(),
         balancer_ports: imbl::OrdMap::new(),
         destroying: false,
         revision: 0,

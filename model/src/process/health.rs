@@ -11,6 +11,9 @@ use crate::{Time, time::Millis};
 /// failure may be caused by the machine.
 pub const START_ATTEMPTS: u32 = 3;
 
+/// In a reason, all that follows this is the output of a process. Viewers do not get it.
+pub const LAST_OUTPUT: &str = "; last output:";
+
 /// A release that is still LOADING after this time is FAILED.
 pub const LOAD_DEADLINE: Millis = Millis::seconds(600);
 
@@ -42,14 +45,14 @@ impl Failure {
     #[must_use]
     pub fn summary(text: &str) -> &str {
         let line = text.lines().next().unwrap_or_default();
-        line.trim_end_matches("; last output:")
+        line.trim_end_matches(LAST_OUTPUT)
     }
 
     /// Appends to `what` how the process ended, and its last output.
     pub(crate) fn explain(&self, what: &str) -> String {
         let mut text = format!("{what}: {}", self.reason);
         if !self.output.is_empty() {
-            text.push_str("; last output:");
+            text.push_str(LAST_OUTPUT);
             for line in &self.output {
                 text.push_str("\n  ");
                 text.push_str(line);

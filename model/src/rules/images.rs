@@ -296,7 +296,14 @@ impl Selector<'_> {
     }
 
     fn interpolate(&self, text: &str) -> String {
-        interpolated(text, |name| self.variable(name))
+        // The result is shown, as the name of an image or a path.
+        let environment = self.state.environments.get(self.input.environment);
+        interpolated(text, |name| {
+            match environment.is_some_and(|it| it.write_only.contains(name)) {
+                true => Some(super::write_only::PLACEHOLDER),
+                false => self.variable(name),
+            }
+        })
     }
 
     fn require<'n>(

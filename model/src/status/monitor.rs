@@ -173,6 +173,7 @@ impl Monitor {
         found.extend(super::offsite::problem(state, time));
         found.extend(super::restored::problems(state));
         found.extend(found_volumes(state));
+        found.extend(failed_channel(state));
         self.filter_past_grace_period(found, now)
     }
 
@@ -308,4 +309,17 @@ fn wrong_clock(node: NodeId, offset: i64) -> Option<Problem> {
     let direction = if offset > 0 { "ahead of" } else { "behind" };
     let detail = format!("its clock is {amount} {direction} the other nodes; check NTP");
     Some(Problem::new(node, ProblemKind::ClockOffset, detail))
+}
+
+fn failed_channel(state: &State) -> Option<Problem> {
+    let mut channels = state.team.channels.iter();
+    let (id, reason) = channels.find_map(|(id, it)| Some((id, it.failure.as_ref()?)))?;
+    Some(Problem {
+        node: None,
+        kind: ProblemKind::NotificationFailed,
+        detail: format!(
+            "channel {id} receives no notifications: {reason}; see: fleet notifications"
+        ),
+        age: Millis(0),
+    })
 }

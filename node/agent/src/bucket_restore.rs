@@ -57,7 +57,8 @@ pub(super) async fn restore(
         fetched = fetch => fetched?,
         () = responses.closed() => return Err(MembershipError::Interrupted),
     };
-    let (identity, mut restored) = write_log(agent, &request.name, backup).await?;
+    let (identity, mut restored) =
+        write_log(agent, &request.name, backup, stored.cluster_key.clone()).await?;
     restored.artefacts = stored.artefacts;
     restored.founded = Some(InitResponse {
         cluster_id: identity.cluster_id.clone(),

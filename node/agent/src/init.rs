@@ -5,8 +5,8 @@ use std::{sync::Arc, time::SystemTime};
 use fleet_local::{
     config::{FirstStart, Identity, Node},
     trust::{
-        AUTHORITY_KEY_PURPOSE, CertificateWithKey, InitialAuthority, write_cluster_key,
-        write_operator_token,
+        AUTHORITY_KEY_PURPOSE, CertificateWithKey, InitialAuthority, read_or_generate_cluster_key,
+        write_cluster_key, write_operator_token,
     },
 };
 use fleet_model::{cluster::node::Role, manifest::check};
@@ -63,7 +63,7 @@ pub(super) async fn init(
     create_cluster(
         agent,
         identity,
-        &ClusterKey::generate(),
+        &read_or_generate_cluster_key(&agent.paths)?,
         FirstStart::Bootstrap,
     )
 }

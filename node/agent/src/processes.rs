@@ -126,6 +126,10 @@ impl ManagedProcesses {
                 .context("failed starting the ingress")?;
             self.close_unused_https_port(node).await;
         }
+        if node.settings.roles.has(Role::Control) {
+            // Control exits without the key, and only its own log would have the reason.
+            fleet_local::trust::read_cluster_key(&node.paths()).context("control cannot start")?;
+        }
         gateway.context("failed starting the gateway")
     }
 
@@ -361,7 +365,7 @@ fn environment(settings: &str) -> BTreeMap<String, String> {
         ),
         ("FLEETD_SETTINGS".to_owned(), digest),
     ]);
-    for name in ["FLEETD_LOG", "RUST_BACKTRACE"] {
+    for name in ["FLEETD_LOG", "RUST_BACKTRACE", "CREDENTIALS_DIRECTORY"] {
         if let Ok(value) = std::env::var(name) {
             environment.insert(name.to_owned(), value);
         }

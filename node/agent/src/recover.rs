@@ -69,8 +69,11 @@ async fn start_new_epoch(
     let log = {
         let node = node.clone();
         blocking(move || {
-            recovery::read_surviving_log(&node)
-                .map_err(|error| MembershipError::NewLog(error.into()))
+            recovery::read_surviving_log(
+                &node,
+                fleet_local::trust::read_cluster_key(&node.paths())?,
+            )
+            .map_err(|error| MembershipError::NewLog(error.into()))
         })
         .await?
     };

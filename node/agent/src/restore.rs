@@ -8,7 +8,7 @@ use fleet_control::{
 };
 use fleet_local::{
     config::{FirstStart, Identity, Node},
-    trust::read_cluster_key,
+    trust::read_or_generate_cluster_key,
 };
 use fleet_model::cluster::node::Role;
 use fleet_proto::v1::{RestoreRequest, RestoreResponse, restore_request::Part};
@@ -21,6 +21,9 @@ use super::{
     init::{create_cluster, new_cluster_id},
     membership::{MembershipError, already_member, check_name},
 };
+
+const REVIVED_ACCESS: &str = "all users must sign in again, but users, API tokens and SSH keys that were \
+    removed after the backup are back; check: fleet user list, fleet token list, fleet key list";
 
 pub(super) struct RestoredCluster {
     pub(super) node: Arc<Node>,
@@ -90,15 +93,15 @@ async fn restore_file(
     check_name(name)?;
     let file = file.to_owned();
     let backup = blocking(move || Ok(Backup::open(&file)?)).await?;
-    let (identity, response) = write_log(agent, name, backup).await?;
+    // The new cluster has its own id and CA, so it trusts no node of the old one. If the operator
+    // has copied the old cluster key here, it is kept, because it decrypts the certificate keys in
+    // the backup.
+    let cluster_key = read_or_generate_cluster_key(&agent.paths)?;
+    let (identity, response) = write_log(agent, name, backup, cluster_key.clone()).await?;
     let first_start = FirstStart::Recovery {
         log_epoch: identity.log_epoch,
         from_bucket: false,
     };
-    // The new cluster has its own id and CA, so it trusts no node of the old one. If the operator
-    // has copied the old cluster key here, it is kept, because it decrypts the certificate keys in
-    // the backup.
-    let cluster_key = read_cluster_key(&agent.paths).unwrap_or_else(|_| ClusterKey::generate());
     let node = create_cluster(agent, identity, &cluster_key, first_start)?;
     Ok(RestoredCluster { node, response })
 }
@@ -118,6 +121,7 @@ pub(super) async fn write_log(
     agent: &Agent,
     name: &str,
     mut backup: Backup,
+    key: ClusterKey,
 ) -> Result<(Identity, RestoreResponse), MembershipError> {
     let settings = agent.settings.clone();
     let name = match name {
@@ -127,10 +131,13 @@ pub(super) async fn write_log(
     blocking(move || {
         let roles = settings.roles.names();
         let identity = recovery::first_node_identity(&backup, new_cluster_id(), name, roles);
-        let restored = recovery::restore(&settings, &identity, &mut backup);
+        let restored = recovery::restore(&settings, &identity, &mut backup, key);
         let restored = restored.map_err(MembershipError::NewLog)?;
         let response = RestoreResponse {
             founded: None,
+            warnings: Vec::from_iter(
+                (!backup.state.team.users.is_empty()).then(|| REVIVED_ACCESS.to_owned()),
+            ),
             restored_from: backup.header.cluster_id,
             index: restored.new_log.index,
             taken_ms: backup.header.taken_ms,

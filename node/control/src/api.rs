@@ -1,11 +1,16 @@
 //! The public API, package `fleet.v1`. Handlers turn requests into commands or reads.
 //!
+//! `gate` checks each call against its row in `methods`, and gives the handler an [`Api`] for that
+//! caller.
+//!
 //! Handlers validate only the form of a request; the Raft state machine (`fleet_model`) decides
 //! whether a command is allowed. Every control node serves the API: Raft forwards commands to the
 //! leader, and reads wait until the node has applied the leader's commit index, unless the request
 //! sets `stale`.
 
+mod access_tokens;
 mod apps;
+mod audit;
 mod autoscaling;
 mod balancers;
 mod blobs;
@@ -19,121 +24,92 @@ mod empty_start;
 mod environments;
 mod events;
 mod exec;
+mod gate;
 mod git;
+mod grants;
+mod handle;
+mod input;
 mod kept;
 mod keys;
 mod logs;
 pub(super) mod membership;
+mod methods;
 mod moves;
 mod nodes;
+mod notifications;
 mod offsite;
 mod overview;
 mod page;
 mod problems;
 mod processes;
 mod progress;
+mod providers;
 mod receipt;
 mod registries;
 mod releases;
 mod resolve;
 mod resources;
+mod rule;
+mod secrets;
 mod services;
+mod sign_in;
 mod snapshots;
 mod sql_scripts;
 mod timers;
 mod trust;
 mod upgrades;
+mod users;
 mod variables;
 mod volumes;
 mod whitelists;
 
 use std::sync::Arc;
 
-use fleet_model::{
-    Command, State,
-    ids::{AppName, EnvironmentKey, RequestId},
-};
+use fleet_model::{Command, State, ids::RequestId};
 use fleet_proto::v1;
 use tonic::{Request, Response, Status, service::Routes};
 
+pub(crate) use self::gate::Gate;
+use self::handle::Api;
 use crate::{
-    auth::user::actor,
-    context::{CommandOutcome, Context},
-    errors::invalid_field,
-    limits::MAX_MESSAGE_BYTES,
+    context::Context,
+    errors::{invalid, invalid_field},
+    outbound,
 };
-
-/// Implements every service of `fleet.v1`, one per module.
-pub(crate) struct Api(pub(crate) Arc<Context>);
 
 type Reply<T> = Result<Response<T>, Status>;
 
 impl Api {
-    /// Commits `command` through Raft on behalf of the calling user.
-    async fn commit(&self, id: &RequestId, command: Command) -> Result<CommandOutcome, Status> {
-        Ok(self.0.submit(id, &actor(), &command).await?)
+    /// Commits a command whose response is only its receipt.
+    async fn change(&self, id: &str, command: impl Into<Command>) -> Reply<v1::ChangeResponse> {
+        let outcome = self.commit(&request_id(id)?, command.into()).await?;
+        reply(v1::ChangeResponse {
+            receipt: Some(receipt::new(&outcome)),
+        })
     }
 
-    /// Reads the current state and resolves the app of a mutation.
-    async fn target_app(&self, app: &str) -> Result<(State, AppName), Status> {
-        let state = self.0.quorum_read().await?;
-        let app = resolve::app(&state, app)?;
-        Ok((state, app))
-    }
-
-    /// Reads the current state and resolves the named or default environment of a mutation.
-    async fn target_environment(
-        &self,
-        app: &str,
-        name: &str,
-    ) -> Result<(State, EnvironmentKey), Status> {
-        let state = self.0.quorum_read().await?;
-        let key = resolve::environment_or_default(&state, app, name)?;
-        Ok((state, key))
+    /// Only an admin of the cluster can make nodes connect to a private address.
+    async fn check_destination(&self, state: &State, url: &str) -> Result<(), Status> {
+        if !self.is_cluster_admin() {
+            let checked = async { outbound::public_addresses(state, &outbound::parse(url)?).await };
+            checked.await.map_err(|error| invalid(error, ""))?;
+        }
+        Ok(())
     }
 }
 
-/// Returns all public services.
+/// Returns the public API and reflection.
 pub(super) fn routes(context: &Arc<Context>) -> Routes {
-    let api = || Api(context.clone());
     let reflection = || {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(fleet_proto::V1_DESCRIPTORS)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
     };
-    let blobs = v1::blobs_server::BlobsServer::new(api());
-    let mut routes = Routes::new(blobs.max_decoding_message_size(MAX_MESSAGE_BYTES))
-        .add_service(v1::apps_server::AppsServer::new(api()))
-        .add_service(v1::balancers_server::BalancersServer::new(api()))
-        .add_service(v1::builds_server::BuildsServer::new(api()))
-        .add_service(v1::certificates_server::CertificatesServer::new(api()))
-        .add_service(v1::clones_server::ClonesServer::new(api()))
-        .add_service(v1::cluster_server::ClusterServer::new(api()))
-        .add_service(v1::configs_server::ConfigsServer::new(api()))
-        .add_service(v1::environments_server::EnvironmentsServer::new(api()))
-        .add_service(v1::events_server::EventsServer::new(api()))
-        .add_service(v1::exec_server::ExecServer::new(api()))
-        .add_service(v1::git_server::GitServer::new(api()))
-        .add_service(v1::kept_server::KeptServer::new(api()))
-        .add_service(v1::keys_server::KeysServer::new(api()))
-        .add_service(v1::logs_server::LogsServer::new(api()))
-        .add_service(v1::nodes_server::NodesServer::new(api()))
-        .add_service(v1::offsite_server::OffsiteServer::new(api()))
-        .add_service(v1::overview_server::OverviewServer::new(api()))
-        .add_service(v1::processes_server::ProcessesServer::new(api()))
-        .add_service(v1::progress_server::ProgressServer::new(api()))
-        .add_service(v1::registries_server::RegistriesServer::new(api()))
-        .add_service(v1::releases_server::ReleasesServer::new(api()))
-        .add_service(v1::resources_server::ResourcesServer::new(api()))
-        .add_service(v1::services_server::ServicesServer::new(api()))
-        .add_service(v1::snapshots_server::SnapshotsServer::new(api()))
-        .add_service(v1::sql_scripts_server::SqlScriptsServer::new(api()))
-        .add_service(v1::timers_server::TimersServer::new(api()))
-        .add_service(v1::upgrades_server::UpgradesServer::new(api()))
-        .add_service(v1::trust_server::TrustServer::new(api()))
-        .add_service(v1::variables_server::VariablesServer::new(api()))
-        .add_service(v1::volumes_server::VolumesServer::new(api()))
-        .add_service(v1::whitelists_server::WhitelistsServer::new(api()));
+    let gate = Gate {
+        context: context.clone(),
+        caller: None,
+    };
+    let mut routes = Routes::from(Routes::default().into_axum_router().fallback_service(gate));
     // The descriptors are compiled in, so an error here means a broken build.
     match (reflection().build_v1(), reflection().build_v1alpha()) {
         (Ok(v1), Ok(v1alpha)) => routes = routes.add_service(v1).add_service(v1alpha),

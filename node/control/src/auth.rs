@@ -2,9 +2,12 @@
 
 pub(crate) mod access_control;
 pub(crate) mod authority;
+pub(crate) mod call;
+pub(crate) mod caller;
 pub(crate) mod git_credentials;
 pub(crate) mod join_rate_limit;
 pub(crate) mod registries;
+pub(crate) mod rotation;
 pub(crate) mod self_renewal;
 pub(crate) mod ssh_host_key;
-pub(crate) mod user;
+pub(crate) mod tokens;

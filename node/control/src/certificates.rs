@@ -56,16 +56,11 @@ pub(super) fn encrypt_key(
 
 /// Decrypts keys for the connection to one ingress. It holds the cluster key: the secret of the
 /// control nodes that encrypts keys in the state.
-pub(super) struct KeyDecryptor(Option<ClusterKey>);
+pub(super) struct KeyDecryptor(watch::Receiver<ClusterKey>);
 
 impl KeyDecryptor {
-    /// Without the cluster key nothing can be decrypted, but ingresses still serve plain HTTP.
     pub(super) fn new(context: &Context) -> Self {
-        let cluster_key = context.cluster_key();
-        let cluster_key = cluster_key.inspect_err(
-            |error| tracing::error!(%error, "cannot read the cluster key; TLS is unavailable"),
-        );
-        Self(cluster_key.ok())
+        Self(context.keys.subscribe())
     }
 
     /// Returns everything that an ingress needs for TLS.
@@ -131,7 +126,7 @@ impl KeyDecryptor {
 
     /// A key that cannot be decrypted is omitted, so that the ingress still gets its routes.
     fn decrypt(&self, purpose: &str, sealed: &[u8], name: &str) -> Option<Vec<u8>> {
-        let decrypted = self.0.as_ref()?.open(purpose, sealed);
+        let decrypted = self.0.borrow().open(purpose, sealed);
         decrypted
             .inspect_err(|error| tracing::error!(%error, name, "cannot decrypt a key"))
             .ok()
@@ -208,7 +203,7 @@ fn due_change(
     state: &State,
     now: Time,
 ) -> Result<Option<CertificateChange>, GenerateError> {
-    let cluster_key = context.cluster_key()?;
+    let cluster_key = context.cluster_key();
     let date = certificate_time(now);
     if state.self_signed_due(date) {
         let domain = state.cluster.domain.clone();

@@ -1,5 +1,6 @@
 //! The state that all parts of the control process share.
 
+pub(crate) mod access_notes;
 pub(crate) mod build_output;
 pub(crate) mod fingerprint;
 pub(crate) mod format;
@@ -19,15 +20,14 @@ use std::{
     time::Duration,
 };
 
-use fleet_local::{
-    clock, config,
-    status::Alarms,
-    trust::{FilesError, read_cluster_key},
-};
+use fleet_local::{clock, config, status::Alarms};
 use fleet_model::{
     Command, Detail, Outcome, State,
+    cluster::format::FormatLevel,
+    command::Provenance,
     ids::{NodeId, RequestId},
     rules::report::Waiting,
+    team::audit,
 };
 use fleet_proto::internal::Fence;
 use fleet_raft::ProposeError;
@@ -40,7 +40,7 @@ use self::{
 };
 use crate::{
     errors::{CommandError, NoQuorum},
-    store::codec,
+    store::{codec, sealed},
 };
 
 /// The time after which the outcome of a proposal is reported as unknown.
@@ -70,13 +70,14 @@ pub(crate) struct Context {
     pub(crate) upload_progress: watch::Sender<(u64, u64)>,
     pub(super) git_cache_locks: CacheLocks,
     pub(crate) blobs: fleet_blobs::Store,
-    pub(super) ssh_server: OnceLock<fleet_ssh::Server>,
+    pub(super) ssh_server: watch::Sender<Option<Arc<fleet_ssh::Server>>>,
     /// Set once this node listens for SSH.
     pub(super) ssh_port: OnceLock<u16>,
     pub(crate) clock: clock::ClusterClock,
-    /// The key for hashing API requests. The hash reveals a request id that is reused for a
-    /// different request.
-    fingerprint_key: Option<fingerprint::Key>,
+    pub(crate) keys: watch::Sender<ClusterKey>,
+    /// Locked while the file of the cluster key or of the operator token is written.
+    pub(crate) key_file: Mutex<()>,
+    pub(crate) access_notes: access_notes::AccessNotes,
 }
 
 /// The result of a command that took effect.
@@ -96,10 +97,13 @@ impl Context {
         state: watch::Receiver<State>,
         blobs: fleet_blobs::Store,
         clock: clock::ClusterClock,
+        keys: watch::Sender<ClusterKey>,
     ) -> Self {
         let (waiting, _) = watch::channel(Arc::default());
         Self {
-            fingerprint_key: fingerprint::Key::read(&node),
+            keys,
+            key_file: Mutex::default(),
+            access_notes: Default::default(),
             node,
             consensus,
             state,
@@ -112,7 +116,7 @@ impl Context {
             upload_progress: watch::Sender::default(),
             git_cache_locks: CacheLocks::default(),
             blobs,
-            ssh_server: OnceLock::new(),
+            ssh_server: watch::Sender::default(),
             ssh_port: OnceLock::new(),
             clock,
         }
@@ -133,9 +137,8 @@ impl Context {
             && state.trust.operator.is_some()
     }
 
-    /// Reads the key that all control nodes share. It encrypts the secrets in the state.
-    pub(crate) fn cluster_key(&self) -> Result<ClusterKey, FilesError> {
-        read_cluster_key(&self.node.paths())
+    pub(crate) fn cluster_key(&self) -> ClusterKey {
+        self.keys.borrow().clone()
     }
 
     pub(crate) fn is_leader(&self) -> bool {
@@ -169,21 +172,6 @@ impl Context {
         Ok(self.local_state())
     }
 
-    /// Like [`Self::quorum_read`], but with `stale` it returns the local state at once.
-    pub(crate) async fn read(&self, stale: bool) -> Result<State, NoQuorum> {
-        match stale {
-            true => Ok(self.local_state()),
-            false => self.quorum_read().await,
-        }
-    }
-
-    /// Reads the state for the response to a committed command. Falls back to the local state
-    /// without a quorum, because an error would tell the client that nothing has changed.
-    pub(crate) async fn read_after_commit(&self) -> State {
-        let read = self.quorum_read().await;
-        read.unwrap_or_else(|_| self.local_state())
-    }
-
     /// Proposes without checking that the cluster's format level supports the command. Use
     /// [`Self::propose`] unless the command raises that level. `actor` names the user or node that
     /// issued the command.
@@ -191,15 +179,27 @@ impl Context {
         &self,
         request: Option<&RequestId>,
         actor: &str,
+        audit: Option<audit::Record>,
         command: &Command,
     ) -> Result<CommandOutcome, CommandError> {
         if self.consensus.has_diverged() {
             let reason = "this node's state has diverged".to_owned();
             return Err(ProposeError::Unavailable { reason }.into());
         }
-        let key = request.and(self.fingerprint_key.as_ref());
-        let fingerprint = key.and_then(fingerprint::Key::current);
-        let payload = codec::encode_request(request, fingerprint, actor, command);
+        // The level of the command counts too, because this node may not have applied its raise.
+        let is_raise = matches!(command, Command::RaiseFormatLevel { .. });
+        let is_v3 = self.state.borrow().format >= FormatLevel::V3
+            || !is_raise && command.format_level() >= FormatLevel::V3;
+        let credential = audit.as_ref().map(|record| &record.credential);
+        let provenance = Provenance {
+            fingerprint: request
+                .and_then(|_| fingerprint::current(&self.keys.borrow(), credential)),
+            audit: audit.filter(|_| is_v3),
+        };
+        let mut payload = codec::encode_request(request, provenance, actor, command);
+        if is_v3 {
+            payload = sealed::seal_entry(&self.keys.borrow(), &payload);
+        }
         let applied = self.consensus.propose(payload, PROPOSAL_TIMEOUT).await?;
         let Outcome { index, detail } = codec::decode_result(&applied.answer)??;
         Ok(CommandOutcome {

@@ -64,6 +64,8 @@ fn status_code(code: Code) -> tonic::Code {
     match code {
         Code::AlreadyExists => tonic::Code::AlreadyExists,
         Code::RolloutInProgress | Code::Stale => tonic::Code::Aborted,
+        Code::Unauthenticated => tonic::Code::Unauthenticated,
+        Code::PermissionDenied => tonic::Code::PermissionDenied,
         Code::LimitReached => tonic::Code::ResourceExhausted,
         other => match other.class() {
             Class::Invalid => tonic::Code::InvalidArgument,

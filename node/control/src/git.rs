@@ -17,11 +17,18 @@ use fleet_model::{
     Command, State,
     command::GitChange,
     ids::{AppName, RequestId},
+    rules::permission,
+    team::Credential,
 };
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use crate::{context::Context, errors::describe, workers::exec};
+use crate::{
+    auth::{call::Call, caller::Caller},
+    context::Context,
+    errors::describe,
+    workers::exec,
+};
 
 pub(super) use self::push::receive_pack;
 
@@ -41,14 +48,9 @@ async fn read(context: &Context) -> anyhow::Result<State> {
 }
 
 /// Commits a change, and returns its log index.
-async fn propose(
-    context: &Context,
-    user: &str,
-    app: &AppName,
-    change: GitChange,
-) -> anyhow::Result<u64> {
+async fn propose(call: &Call, app: &AppName, change: GitChange) -> anyhow::Result<u64> {
     let (id, command) = (request_id(), Command::Git(app.clone(), Box::new(change)));
-    let submit = || async { Ok::<_, Status>(context.submit(&id, user, &command).await?) };
+    let submit = || async { Ok::<_, Status>(call.submit(&id, &command).await?) };
     Ok(retry(submit).await?.index)
 }
 
@@ -72,4 +74,19 @@ async fn retry<T, F: Future<Output = Result<T, Status>>>(
 
 fn is_transient(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
+}
+
+/// Begins a call as the repository of `app`, which is a deployer of the tracking environments.
+fn repository_call(
+    context: &Arc<Context>,
+    app: &AppName,
+    address: &str,
+    action: &'static str,
+) -> Result<Call, Status> {
+    let caller = Caller {
+        credential: Credential::Git(app.clone()),
+        address: address.to_owned(),
+        label: permission::GIT.into(),
+    };
+    Call::new(context, caller, action).inspect(|call| call.set_scope(app.into()))
 }

@@ -10,8 +10,8 @@
 //!
 //! | Layer | Modules |
 //! |---|---|
-//! | Shared | [`store`], `errors`, `limits`, `context` |
-//! | Parts of a node | `cluster`, `auth`, `blobs`, `certificates`, `offsite`, `workers`, `monitor` |
+//! | Shared | [`store`], `errors`, `limits`, `outbound`, `context` |
+//! | Parts of a node | `cluster`, `auth`, `identity`, `notify`, `blobs`, `certificates`, `offsite`, `workers`, `monitor` |
 //! | The leader | `sessions`, `leader` |
 //! | Ways in | `api`, `git`, `ssh` |
 //! | The process | `server`, `start` |
@@ -24,10 +24,13 @@ mod cluster;
 mod context;
 mod errors;
 mod git;
+mod identity;
 mod leader;
 mod limits;
 mod monitor;
+mod notify;
 pub mod offsite;
+mod outbound;
 mod server;
 mod sessions;
 mod ssh;
@@ -48,7 +51,7 @@ use futures::future::BoxFuture;
 use rustix::{fs::Mode, process::umask};
 use tokio::sync::watch;
 
-use fleet_local::{clock, config};
+use fleet_local::{clock, config, trust};
 
 use self::{
     auth::self_renewal,
@@ -85,7 +88,10 @@ async fn run_control(node: &config::Node) -> anyhow::Result<()> {
     umask(Mode::from_raw_mode(0o077));
     restrict_permissions(&paths, node.identity.log_epoch)
         .context("failed restricting the permissions of the log and the artefacts")?;
-    let (mut machine, state) = state_machine::ReplicatedState::new();
+    let key = trust::read_cluster_key(&paths).context("the log cannot be opened without the cluster key; `fleet cluster key export` gets it from another control node")?;
+    trust::protect_cluster_key(&paths, &key)?;
+    let keys = watch::Sender::new(key);
+    let (mut machine, state) = state_machine::ReplicatedState::new(keys.subscribe());
     machine.limit_wakeups();
     let (consensus, first_start) =
         Box::pin(start::open(node, machine, state.clone(), &clock)).await?;
@@ -97,7 +103,14 @@ async fn run_control(node: &config::Node) -> anyhow::Result<()> {
             )
         })?;
     let handle = consensus.handle();
-    let context = Arc::new(Context::new(node.clone(), handle, state, blobs, clock));
+    let context = Arc::new(Context::new(
+        node.clone(),
+        handle,
+        state,
+        blobs,
+        clock,
+        keys,
+    ));
 
     let (stop, stopped) = watch::channel(false);
     let listener = server::bind(&context).await?;
@@ -113,6 +126,10 @@ async fn run_control(node: &config::Node) -> anyhow::Result<()> {
         tokio::spawn(git::run(context.clone())),
         tokio::spawn(self_renewal::run(context.clone())),
         tokio::spawn(format::exclude_older_versions(context.clone())),
+        tokio::spawn(auth::call::commit_notes(context.clone())),
+        tokio::spawn(auth::rotation::run(context.clone())),
+        tokio::spawn(leader::notifications::run(context.clone())),
+        tokio::spawn(leader::team::run(context.clone())),
         tokio::spawn(logs::run(context.clone())),
         tokio::spawn(copies::run(context.clone(), stopped.clone())),
         tokio::spawn(retention::run(context.clone(), stopped.clone())),

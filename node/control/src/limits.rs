@@ -7,3 +7,6 @@ pub(super) const MAX_MESSAGE_BYTES: usize = 16 * 1024 * 1024;
 /// The size limit for services that accept anonymous calls, whose messages are buffered before
 /// authentication. The largest is a join request with labels.
 pub(super) const MAX_ANONYMOUS_MESSAGE_BYTES: usize = 16 * 1024;
+
+/// The size limit of a public request that is not part of a stream.
+pub(super) const MAX_REQUEST_BYTES: usize = 4 * 1024 * 1024;

@@ -53,6 +53,7 @@ pub(super) async fn run(
         )))
         .add_service(super::ssh::relay_service(context.clone()))
         .add_service(super::git::webhook::service(context.clone()))
+        .add_service(crate::auth::rotation::service(context.clone()))
         .add_service(context.consensus.service());
     let incoming = context.node.trust.incoming(listener);
     Server::builder()

@@ -18,10 +18,20 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::{auth::ssh_host_key::host_key, context::Context};
 
 pub(super) async fn run(context: Arc<Context>) {
-    match host_key(&context) {
-        Ok(key) => context.ssh_server.get_or_init(|| Server::new(key)),
-        Err(error) => return tracing::error!(error = error.message(), "SSH is off"),
-    };
+    tokio::join!(follow_host_key(&context), listen(&context));
+}
+
+/// The host key changes when a compromised cluster key is replaced.
+async fn follow_host_key(context: &Context) {
+    let mut keys = context.keys.subscribe();
+    keys.mark_changed();
+    while keys.changed().await.is_ok() {
+        let server = Server::new(host_key(&keys.borrow_and_update()));
+        context.ssh_server.send_replace(Some(server.into()));
+    }
+}
+
+async fn listen(context: &Arc<Context>) {
     if let Some(address) = context.node.settings.ssh_listen {
         let listener = ssh::bind(address).await;
         context.ssh_port.get_or_init(|| address.port());
@@ -36,7 +46,8 @@ async fn serve<S>(context: Arc<Context>, stream: S, client: IpAddr)
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    if let Some(server) = context.ssh_server.get() {
+    let server = context.ssh_server.borrow().clone();
+    if let Some(server) = server {
         let connection = connection::Connection::new(context.clone(), client);
         server.serve(stream, client, connection).await;
     }
@@ -62,7 +73,7 @@ impl SshRelay for Relay {
             .and_then(|address| address.to_str().ok()?.parse().ok())
             .ok_or_else(|| Status::invalid_argument("the client's address is missing"))?;
         // After this error, the node that relays the connection tries another control node.
-        if self.0.ssh_server.get().is_none()
+        if self.0.ssh_server.borrow().is_none()
             || self.0.consensus.leadership().borrow().leader.is_none()
         {
             return Err(Status::unavailable("this node cannot serve SSH now"));

@@ -1,6 +1,8 @@
 //! The replicated state as bytes: in the Raft log, in Raft snapshots and in backups.
 
+pub(crate) mod audit;
 pub mod backup;
 pub mod codec;
 pub mod coverage;
+pub(crate) mod sealed;
 pub mod state_machine;

@@ -4,6 +4,7 @@
 //! process polls the files and uses new ones for new connections. `fleet_trust` implements TLS, and
 //! the control process authorises calls. See docs/reference/security.md.
 
+mod cluster_key;
 mod files;
 mod renewal;
 mod sync;
@@ -16,10 +17,12 @@ use fleet_trust::{CertificateDer, Credentials, ExpectedPeer, Incoming, connector
 use tokio::net::TcpListener;
 use tonic::transport::{Channel, Endpoint};
 
+pub use cluster_key::{
+    protect_cluster_key, read_cluster_key, read_or_generate_cluster_key, write_cluster_key,
+};
 pub use files::{
-    CertificateWithKey, FilesError, InitialAuthority, TrustError, read_cluster_key,
-    read_operator_token, read_or_create_joining_key, write_authorities, write_cluster_key,
-    write_operator_token,
+    CertificateWithKey, FilesError, InitialAuthority, TrustError, read_operator_token,
+    read_or_create_joining_key, write_authorities, write_operator_token,
 };
 pub use sync::sync_with_cluster;
 
@@ -34,6 +37,23 @@ pub const TLS_KEY_PURPOSE: &str = "web certificate key";
 pub const ACME_ACCOUNT_PURPOSE: &str = "acme account";
 /// The purpose under which TLS session ticket keys are sealed.
 pub const TICKET_KEY_PURPOSE: &str = "ticket key";
+pub const REGISTRY_PASSWORD_PURPOSE: &str = "fleet registry password";
+pub const SECRET_KEY_PURPOSE: &str = "fleet bucket secret key";
+pub const RECOVERY_KEY_PURPOSE: &str = "fleet recovery key";
+pub const COLLECTOR_HEADERS_PURPOSE: &str = "fleet log collector headers";
+pub const OPERATOR_TOKEN_PURPOSE: &str = "operator token";
+/// The purposes of all sealed values in the state. A rotation of the cluster key tries each.
+pub const PURPOSES: [&str; 9] = [
+    AUTHORITY_KEY_PURPOSE,
+    TLS_KEY_PURPOSE,
+    ACME_ACCOUNT_PURPOSE,
+    TICKET_KEY_PURPOSE,
+    REGISTRY_PASSWORD_PURPOSE,
+    SECRET_KEY_PURPOSE,
+    RECOVERY_KEY_PURPOSE,
+    COLLECTOR_HEADERS_PURPOSE,
+    OPERATOR_TOKEN_PURPOSE,
+];
 
 /// How often the files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -45,6 +45,7 @@ pub(super) struct Core {
     /// entries that it had lost.
     pub(super) repair: Option<RaftRepair>,
     pub(super) counter_reader: CounterReader,
+    pub(super) compactor: super::log_store::Compactor,
     pub(super) applied: watch::Receiver<u64>,
     pub(super) leadership: watch::Receiver<Leadership>,
     pub(super) failed: watch::Receiver<Option<FailedReason>>,
@@ -136,6 +137,21 @@ impl Handle {
     pub async fn trigger_snapshot(&self) {
         // Fails only if Raft has stopped, which `failed` reports.
         let _ = self.0.raft.trigger().snapshot().await;
+    }
+
+    /// Takes the next step to remove the entries up to `index` from this node's files: a snapshot,
+    /// a purge or a compaction. Returns `true` after the last one.
+    pub async fn erase_through(&self, index: u64) -> std::io::Result<bool> {
+        let Some(snapshot) = self.snapshot_index().filter(|snapshot| *snapshot >= index) else {
+            self.trigger_snapshot().await;
+            return Ok(false);
+        };
+        let compactor = self.0.compactor.clone();
+        let is_erased = tokio::task::spawn_blocking(move || compactor.compact(index)).await??;
+        if !is_erased {
+            let _ = self.0.raft.trigger().purge_log(snapshot).await;
+        }
+        Ok(is_erased)
     }
 
     /// The last index covered by a durable snapshot.

@@ -126,6 +126,21 @@ impl CounterReader {
     }
 }
 
+/// Removes purged entries from the disk. It may outlive the store.
+#[derive(Clone)]
+pub(super) struct Compactor(std::sync::Weak<Shared>);
+
+impl Compactor {
+    /// Returns `false` if entry `index` is not purged yet. Blocks.
+    pub(super) fn compact(&self, index: u64) -> Result<bool> {
+        let shared = self
+            .0
+            .upgrade()
+            .filter(|it| it.lock().purged.is_some_and(|id| id.index >= index));
+        shared.map_or(Ok(false), |shared| shared.io.io.compact().map(|()| true))
+    }
+}
+
 impl LogStore {
     /// Loads the log from `io` and starts the flusher.
     ///
@@ -172,6 +187,10 @@ impl LogStore {
 
     pub(super) fn counter_reader(&self) -> CounterReader {
         CounterReader(self.shared.status.clone())
+    }
+
+    pub(super) fn compactor(&self) -> Compactor {
+        Compactor(Arc::downgrade(&self.shared))
     }
 
     /// Writes `ops`. After a failure the store refuses all writes, because a batch that failed

@@ -57,9 +57,7 @@ pub trait SnapshotView: Send + Sync {
 
 /// A committed entry that this version cannot decode.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "cannot decode log entry {index}: {reason}; install the version of fleet that the other control nodes run"
-)]
+#[error("cannot decode log entry {index}: {reason}")]
 pub struct ApplyError {
     pub index: u64,
     pub reason: String,

@@ -184,7 +184,7 @@ async fn start_raft(
         append_timeout: options.timers.election_max,
         snapshot_bytes_per_second: options.snapshot_bytes_per_second,
     };
-    let counter_reader = store.counter_reader();
+    let (counter_reader, compactor) = (store.counter_reader(), store.compactor());
     let (applied_tx, applied) = watch::channel(0);
     let applier = Applier::new(machine, snapshots.clone(), applied_tx);
     let checkpoints = applier.checkpoints();
@@ -213,6 +213,7 @@ async fn start_raft(
         fault: watch::Sender::new(None),
         repair,
         counter_reader,
+        compactor,
         applied,
         leadership: status.leadership,
         failed: status.failed,

@@ -59,13 +59,7 @@ async fn download(url: &str, timeout: Duration) -> anyhow::Result<Vec<u8>> {
         is_https || url.scheme() == "http",
         "the URL must begin with http or https"
     );
-    // This fails only if a provider is installed already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let client = reqwest::Client::builder()
-        .user_agent(concat!("fleet/", env!("CARGO_PKG_VERSION")))
-        .https_only(is_https)
-        .timeout(timeout)
-        .build()?;
+    let client = crate::web::client(timeout).https_only(is_https).build()?;
     let response = client.get(url).send().await;
     let response = response.and_then(reqwest::Response::error_for_status);
     let mut response = response.map_err(reqwest::Error::without_url)?;

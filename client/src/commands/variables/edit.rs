@@ -16,7 +16,9 @@ use crate::session::Session;
 pub(super) async fn run(session: &mut Session, change: ChangeOptions) -> Result {
     let editor = session.invocation.variable("EDITOR");
     let editor = editor.unwrap_or("vi").to_owned();
-    let before = fetch(session, change.release.clone()).await?.variables;
+    let before = fetch(session, change.release.clone(), true)
+        .await?
+        .variables;
     let (text, multi_line) = editable_text(&before);
     let directory = ScratchDirectory::create()?;
     let file = directory.path().join("variables.env");

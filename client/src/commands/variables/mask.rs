@@ -34,7 +34,7 @@ pub(super) async fn run(session: &mut Session, verb: Option<MaskVerb>) -> Result
 }
 
 async fn list(session: &mut Session) -> Result {
-    let masked = fetch(session, None).await?.masked;
+    let masked = fetch(session, None, false).await?.masked;
     session.console.print(&masked, |names| {
         names.iter().map(|name| escape(name) + "\n").collect()
     })

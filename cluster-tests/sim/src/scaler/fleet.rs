@@ -203,6 +203,7 @@ fn initial_state(key: &LoadedKey, service: &ServiceName) -> State {
         cloning: None,
         former_names: Default::default(),
         masked_variables: Default::default(),
+        write_only: Default::default(),
         balancer_ports: Default::default(),
         destroying: false,
         revision: 1,

@@ -99,7 +99,7 @@ async fn check_refused_and_ignored_webhooks(hook: &WebhookSender<'_>, push: &str
     hook.post("Content-Length: 8388609", "", 413).await
 }
 
-fn push_event(reference: &str, commit: &str) -> String {
+pub(super) fn push_event(reference: &str, commit: &str) -> String {
     json!({ "ref": reference, "after": format!("{commit:0<40}") }).to_string()
 }
 
@@ -107,7 +107,7 @@ fn form_encoded(json: &str) -> String {
     format!("payload={}", json.replace('"', "%22").replace(':', "%3A"))
 }
 
-async fn field(cluster: &Cluster, command: &str, name: &str) -> Result<String> {
+pub(super) async fn field(cluster: &Cluster, command: &str, name: &str) -> Result<String> {
     let view: Value = serde_json::from_str(&fleet(cluster, &format!("{command} -o json")).await?)?;
     Ok(view[name]
         .as_str()
@@ -124,9 +124,9 @@ async fn wait_for_events(cluster: &Cluster, text: &str, count: usize) -> Result<
     .await
 }
 
-struct WebhookSender<'a> {
-    cluster: &'a Cluster,
-    secret: String,
+pub(super) struct WebhookSender<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) secret: String,
 }
 
 impl WebhookSender<'_> {
@@ -137,7 +137,7 @@ impl WebhookSender<'_> {
         header.to_owned() + &digits.collect::<String>()
     }
 
-    async fn github(&self, body: &str, status: u16) -> Result<()> {
+    pub(super) async fn github(&self, body: &str, status: u16) -> Result<()> {
         self.post(&self.sign(GITHUB, body), body, status).await
     }
 

@@ -33,6 +33,7 @@ types! {
     cluster: Cluster {
         created(), restored(from), recovered(node), format_raised(level), clock_set(direction, by),
         rebalancing_changed(per_minute), mass_failure(), resumed(), made_private(),
+        key_rotated(compromised),
     }
     backup: Cluster {
         schedule_changed(), taken(node, path), failed(node, reason), bucket_set(url),
@@ -41,6 +42,12 @@ types! {
     authority: Cluster { created(), issuing(), replaced() }
     registry: Cluster { saved(), removed() }
     key: Cluster { added(fingerprint), removed(fingerprint) }
+    user: Cluster { added(kind), access_changed(), removed() }
+    token: Cluster { expiring() }
+    provider: Cluster { saved(), removed() }
+    operator: Cluster { used(), rotated() }
+    audit: Cluster { truncated() }
+    notification: Cluster { sent(topic) }
     node: Node {
         joined(address), new(), ready(), suspect(), lost(), draining(), drained(), undrained(),
         vote_changed(), labels_changed(), address_changed(address), unreachable(), reachable(),
@@ -102,7 +109,7 @@ types! {
         withdrawn(reason), stopping(reason), stopped(), evicted(reason), failed(reason),
         session_opened(action),
     }
-    job: Frontend { created(release), succeeded(), failed(reason) }
+    job: Frontend { created(release), succeeded(), failed(reason, timer) }
     resource: Resource {
         created(), changed(), reverted(), starting(node), ready(), unhealthy(reason), restarting(),
         stopped(), failed(reason), lost(node), emptied(), destroyed(), renamed(from),

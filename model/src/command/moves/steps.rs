@@ -8,11 +8,12 @@ use fleet_wire::Wire;
 use crate::{
     State,
     cluster::event,
-    command::{Action, Step, frontend, job, resource, update::update},
+    command::{Action, Step, frontend, job, resource},
     data::kept::{Doubt, Reason},
     data::moves::{Item, Move, PAUSE_DEADLINE, Phase, Space},
     data::volume::{Attachment, Directory, Kind, Volume},
     ids::NodeId,
+    maps::update,
     placement::{moves::VolumeGroup, volumes::ties_to_node},
     process::frontend::Desired,
     rules::moves,

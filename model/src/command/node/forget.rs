@@ -6,8 +6,8 @@ use imbl::OrdSet;
 
 use crate::{
     State,
-    command::update::update,
     ids::{EnvironmentKey, NodeId},
+    maps::update,
 };
 
 /// Removes nodes regardless of what runs on them.

@@ -56,7 +56,7 @@ impl<'a> Inheritance<'a> {
 
     pub(crate) fn variables(&self) -> Variables {
         let mut variables = self.source.variables.clone();
-        for name in self.domain_variables() {
+        for name in self.domain_variables().chain(&self.source.write_only) {
             variables.remove(name);
         }
         variables
@@ -93,6 +93,7 @@ impl<'a> Inheritance<'a> {
         variables
             .filter(move |(name, value)| is_data_url(value) || replaces_resource(name))
             .map(|(name, _)| name)
+            .filter(|name| !self.source.write_only.contains(*name))
     }
 
     fn manifest(&self) -> Option<&Manifest> {

@@ -19,8 +19,15 @@ impl Apps for Api {
         let request = message(call);
         let id = request_id(&request.request_id)?;
         let name = request.name.clone();
-        let outcome = self.commit(&id, Command::CreateApp { name }).await?;
-        let state = self.0.quorum_read().await?;
+        if let Ok(app) = AppName::parse(&name) {
+            self.set_scope((&app).into());
+        }
+        let command = match self.is_cluster_admin() {
+            true => Command::CreateApp { name },
+            false => Command::CreateOwnApp(name, self.user.clone()),
+        };
+        let outcome = self.commit(&id, command).await?;
+        let state = self.quorum_read().await?;
         let created = state
             .apps
             .values()
@@ -35,7 +42,7 @@ impl Apps for Api {
 
     async fn list(&self, call: Request<v1::ListAppsRequest>) -> Reply<v1::ListAppsResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let rows = state
             .apps
             .values()
@@ -49,7 +56,7 @@ impl Apps for Api {
 
     async fn get(&self, call: Request<v1::GetAppRequest>) -> Reply<v1::GetAppResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let name = resolve::app(&state, &request.app)?;
         let app = state.apps.get(&name).map(|record| app(&state, record));
         reply(v1::GetAppResponse { app })
@@ -58,7 +65,7 @@ impl Apps for Api {
     async fn delete(&self, call: Request<v1::DeleteAppRequest>) -> Reply<v1::DeleteAppResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let state = self.0.quorum_read().await?;
+        let state = self.quorum_read().await?;
         // Accept the name of an unknown app: on a retry the app is already gone, but the state
         // still has the result of the first request.
         let name = match AppName::parse(&request.app) {
@@ -72,7 +79,7 @@ impl Apps for Api {
         };
         let has_data = state.volumes.values().any(|it| it.environment.app == name);
         let outcome = self.commit(&id, command).await?;
-        let state = self.0.read_after_commit().await;
+        let state = self.read_after_commit().await;
         // The app is removed together with its environments, so the receipt tells the client to
         // wait until one of those environments is gone.
         let environment_to_await = state

@@ -3,8 +3,6 @@
 
 mod scaled;
 
-use std::sync::Arc;
-
 use fleet_model::{
     State,
     app::autoscaling::{Autoscaling, Policy, PolicyKind},
@@ -20,7 +18,7 @@ use tonic::Status;
 
 use super::{Reply, instant, reply, resolve};
 use crate::{
-    context::{Context, forward},
+    api::Api,
     errors::{invalid, rejected},
 };
 
@@ -70,26 +68,21 @@ fn targets_change(targets: &v1::AutoscalingTargets) -> TargetsChange {
 
 /// Returns the measurements and the past and next decisions. Only the leader has them.
 pub(super) async fn describe(
-    context: &Arc<Context>,
+    api: &Api,
     request: v1::DescribeAutoscalingRequest,
 ) -> Reply<v1::DescribeAutoscalingResponse> {
-    if let Some(peer) = forward::leader(context).await? {
-        let mut client = v1::environments_client::EnvironmentsClient::new(peer);
-        let response = client.describe_autoscaling(request).await;
-        return response.map_err(forward::relayed);
-    }
-    let state = context.quorum_read().await?;
+    let state = api.quorum_read().await?;
     let key = resolve::environment(&state, &request.app, &request.environment)?;
     let environment = reference::environment(&state, &key).map_err(rejected)?;
     let release_filter = match request.release.as_str() {
         "" => None,
         release => Some(resolve::loaded(&state, &key, release)?),
     };
-    let now = context.now();
+    let now = api.now();
     let settings = &environment.settings;
     let view = View {
         state: &state,
-        observations: &context.observations.snapshot(),
+        observations: &api.observations().snapshot(),
         environment,
         now,
     };

@@ -4,16 +4,11 @@ use fleet_model::{
     Command, State, app::environment::Environment, command::MoveBalancerPort, manifest::Manifest,
     port::PortError, route,
 };
-use fleet_proto::v1::{
-    self, WaitGoal, balancers_client::BalancersClient, balancers_server::Balancers,
-};
+use fleet_proto::v1::{self, WaitGoal, balancers_server::Balancers};
 use tonic::Request;
 
 use super::{Api, Reply, message, receipt, reply, request_id, resolve, services::current_release};
-use crate::{
-    context::{forward, route_failures::RouteFailures},
-    errors::invalid_field,
-};
+use crate::{context::route_failures::RouteFailures, errors::invalid_field};
 
 #[tonic::async_trait]
 impl Balancers for Api {
@@ -22,20 +17,12 @@ impl Balancers for Api {
         call: Request<v1::ListBalancersRequest>,
     ) -> Reply<v1::ListBalancersResponse> {
         let request = message(call);
-        // Only the leader knows whether the ingresses have opened the ports. A stale read uses this
-        // node's state instead, and leaves `problems` empty.
-        if !request.stale
-            && let Some(peer) = forward::leader(&self.0).await?
-        {
-            let mut client = BalancersClient::new(peer);
-            return client.list(request).await.map_err(forward::relayed);
-        }
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let environment =
             resolve::existing_environment(&state, &request.app, &request.environment)?;
         let failures = match request.stale {
             true => RouteFailures::default(),
-            false => self.0.observations.route_failures(),
+            false => self.observations().route_failures(),
         };
         let ports = current_release(&state, environment)
             .map(|(_, loaded)| ports(&state, environment, &loaded.manifest, &failures))

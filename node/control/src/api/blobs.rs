@@ -11,10 +11,7 @@ use fleet_proto::v1::{self, blobs_server::Blobs, upload_blob_request::Part};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{Api, Reply, message, reply};
-use crate::{
-    context::Context,
-    errors::{invalid, with_reason},
-};
+use crate::errors::{invalid, with_reason};
 
 /// How often an upload checks whether a concurrent upload of the same blob has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -25,7 +22,7 @@ impl Blobs for Api {
         &self,
         call: Request<Streaming<v1::UploadBlobRequest>>,
     ) -> Reply<v1::UploadBlobResponse> {
-        let to_status = |error| store_status(&self.0, &error);
+        let to_status = |error| store_status(self, &error);
         let mut parts = call.into_inner();
         let header = match parts.message().await?.and_then(|part| part.part) {
             Some(Part::Header(header)) => header,
@@ -39,17 +36,17 @@ impl Blobs for Api {
         // `touch_if_present` restarts the grace period of garbage collection, so the blob is not
         // deleted before its build exists.
         loop {
-            if self.0.blobs.touch_if_present(&digest).map_err(to_status)? {
-                let size = self.0.blobs.size(&digest).map_err(to_status)?;
+            if self.blobs().touch_if_present(&digest).map_err(to_status)? {
+                let size = self.blobs().size(&digest).map_err(to_status)?;
                 return Ok(response(&digest, size.unwrap_or(header.size), true));
             }
-            if !self.0.blobs.is_uploading(&digest) {
+            if !self.blobs().is_uploading(&digest) {
                 break;
             }
             // Another client is uploading the same content. Wait until it finishes or disconnects.
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        let check_size = |is_layer| match self.0.blobs.size_limit(is_layer) {
+        let check_size = |is_layer| match self.blobs().size_limit(is_layer) {
             largest if header.size > largest => Err(to_status(store::Error::TooLarge { largest })),
             _ => Ok(()),
         };
@@ -57,8 +54,8 @@ impl Blobs for Api {
         // whether this is a layer, the higher limit applies.
         check_size(true)?;
         let remaining = header.size.saturating_sub(header.offset);
-        self.0.blobs.ensure_space(remaining).map_err(to_status)?;
-        let mut incoming = Incoming::resume(&self.0.blobs, digest.clone(), header.offset)
+        self.blobs().ensure_space(remaining).map_err(to_status)?;
+        let mut incoming = Incoming::resume(self.blobs(), digest.clone(), header.offset)
             .await
             .map_err(to_status)?;
         while let Some(part) = parts.message().await? {
@@ -88,15 +85,15 @@ impl Blobs for Api {
 
     async fn has(&self, call: Request<v1::HasBlobRequest>) -> Reply<v1::HasBlobResponse> {
         let digest = parse(&message(call).sha256)?;
-        let to_status = |error| store_status(&self.0, &error);
+        let to_status = |error| store_status(self, &error);
         // Restart the grace period of garbage collection. The client will skip the upload, so the
         // blob must stay until its build is created.
-        self.0.blobs.touch_if_present(&digest).map_err(to_status)?;
-        let size = self.0.blobs.size(&digest).map_err(to_status)?;
+        self.blobs().touch_if_present(&digest).map_err(to_status)?;
+        let size = self.blobs().size(&digest).map_err(to_status)?;
         let received = match size {
             Some(_) => 0,
             None => {
-                let store = self.0.blobs.clone();
+                let store = self.blobs().clone();
                 blocking(move || store.partial_upload_size(&digest))
                     .await
                     .map_err(to_status)?
@@ -124,8 +121,8 @@ pub(super) fn parse(sha256: &str) -> Result<Digest, Status> {
         .ok_or_else(|| invalid(format!("{sha256:?} is not a SHA-256 digest"), hint))
 }
 
-fn store_status(context: &Context, error: &store::Error) -> Status {
-    let node = &context.node.identity.name;
+fn store_status(api: &Api, error: &store::Error) -> Status {
+    let node = &api.config().identity.name;
     let disk_hint = format!("see what uses the space: fleet node disk (on node {node})");
     let (code, reason, hint) = match error {
         store::Error::TooLarge { .. } => (

@@ -19,16 +19,14 @@ use fleet_model::{
     manifest::Manifest,
     plan::builds::queue_reason,
     rules::images::{BuildInput, BuildOptions, Selection},
+    rules::privileges,
     rules::reference,
 };
 use fleet_proto::v1::{self, WaitGoal, builds_server::Builds};
 use tonic::{Request, Response, Status};
 
 use super::{Api, Reply, instant, message, or_empty, page, receipt, reply, request_id, resolve};
-use crate::{
-    blobs::copies,
-    errors::{failed_precondition, invalid, rejected},
-};
+use crate::errors::{failed_precondition, invalid, rejected};
 
 #[tonic::async_trait]
 impl Builds for Api {
@@ -49,6 +47,10 @@ impl Builds for Api {
         let environment = environment_name.map(|_| key.clone());
         let size = self.fetch_blob(&state, &digest).await?;
         let source = Arc::new(self.inspect(&digest, &request.manifest_path).await?);
+        if !self.is_cluster_admin() {
+            privileges::check(&state, &app, &source.manifest)
+                .map_err(|refusal| self.refuse(refusal))?;
+        }
         let mut options = images::options(request.options)?;
         options.commit = CommitId::parse(&request.commit);
         // The first selection finds the Dockerfiles, and the second one passes their arguments.
@@ -56,7 +58,7 @@ impl Builds for Api {
         options.declared = self.declared_arguments(&digest, &source, selection).await?;
         let selection = images::accept(&state, &source.input(&key, &options))?;
         let mut layers = Vec::new();
-        for layer in images::new_layers(&self.0, &state, &options) {
+        for layer in images::new_layers(self, &state, &options) {
             layers.push((layer.clone(), self.fetch_blob(&state, layer).await?));
         }
         let command = Command::CreateBuild(NewBuild {
@@ -66,7 +68,7 @@ impl Builds for Api {
             digest,
             size,
             manifest: Arc::new(selection.manifest),
-            stored_on: self.0.id(),
+            stored_on: self.id(),
             environment: environment.as_ref().map(|key| key.name.clone()),
             description: request.description,
             images: selection.images,
@@ -76,7 +78,7 @@ impl Builds for Api {
                 .filter(|_| state.format_level() >= FormatLevel::V3),
         });
         let outcome = self.commit(&id, command).await?;
-        let state = self.0.quorum_read().await?;
+        let state = self.quorum_read().await?;
         let Detail::Build { id, name, release } = &outcome.detail else {
             return Err(Status::internal("unexpected result of creating a build"));
         };
@@ -102,10 +104,10 @@ impl Builds for Api {
     }
 
     async fn check(&self, call: Request<v1::CheckBuildRequest>) -> Reply<v1::CheckBuildResponse> {
-        let state = self.0.quorum_read().await?;
-        let context = self.0.clone();
+        let state = self.quorum_read().await?;
+        let api = self.clone();
         let checked =
-            tokio::task::spawn_blocking(move || check::check(&context, &state, message(call)));
+            tokio::task::spawn_blocking(move || check::check(&api, &state, message(call)));
         let checked = checked
             .await
             .map_err(|_| Status::internal("checking the build panicked"))?;
@@ -114,7 +116,7 @@ impl Builds for Api {
 
     async fn list(&self, call: Request<v1::ListBuildsRequest>) -> Reply<v1::ListBuildsResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let app = resolve::app(&state, &request.app)?;
         let builds = state.builds.values().filter(|build| build.app == app);
         // Newest first, so the key counts down.
@@ -133,7 +135,7 @@ impl Builds for Api {
 
     async fn get(&self, call: Request<v1::GetBuildRequest>) -> Reply<v1::GetBuildResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let app = resolve::app(&state, &request.app)?;
         let record = reference::build(&state, &app, &request.build).map_err(rejected)?;
         reply(v1::GetBuildResponse {
@@ -144,7 +146,7 @@ impl Builds for Api {
     type LogsStream = logs::Lines;
 
     async fn logs(&self, call: Request<v1::BuildLogsRequest>) -> Reply<Self::LogsStream> {
-        reply(logs::follow(&self.0, message(call)).await?)
+        reply(logs::follow(self, message(call)).await?)
     }
 
     async fn destroy(
@@ -180,13 +182,13 @@ impl Api {
     async fn fetch_blob(&self, state: &State, digest: &Digest) -> Result<u64, Status> {
         // Resets the blob's age, so that garbage collection does not remove it before the command
         // that refers to it is committed.
-        let (store, blob) = (self.0.blobs.clone(), digest.clone());
+        let (store, blob) = (self.blobs().clone(), digest.clone());
         let present = fleet_blobs::receive::blocking(move || store.touch_if_present(&blob)).await;
         if !present.map_err(|error| unreadable(digest, &error))? {
             // Fetch in a separate task, which survives a client retry. A large layer takes longer
             // than the client waits.
-            let (context, state, blob) = (self.0.clone(), state.clone(), digest.clone());
-            tokio::spawn(async move { copies::fetch(&context, &state, &blob).await })
+            let (api, state, blob) = (self.clone(), state.clone(), digest.clone());
+            tokio::spawn(async move { api.copy_blob(&state, &blob).await })
                 .await
                 .map_err(|_| Status::internal("fetching the artefact panicked"))?
                 .map_err(|error| {
@@ -196,14 +198,14 @@ impl Api {
                     failed_precondition("BLOB_MISSING", message, hint)
                 })?;
         }
-        let size = self.0.blobs.size(digest);
+        let size = self.blobs().size(digest);
         size.map_err(|error| unreadable(digest, &error))?
             .ok_or_else(|| missing(digest))
     }
 
     /// Reads the manifest and file list of an artefact, which is untrusted input.
     async fn inspect(&self, digest: &Digest, manifest: &str) -> Result<InspectedSource, Status> {
-        let (store, digest) = (self.0.blobs.clone(), digest.clone());
+        let (store, digest) = (self.blobs().clone(), digest.clone());
         let manifest = manifest.trim_start_matches("./").to_owned();
         let inspected =
             tokio::task::spawn_blocking(move || inspect(&store, &digest, &manifest)).await;
@@ -216,7 +218,7 @@ impl Api {
         source: &Arc<InspectedSource>,
         selection: Selection,
     ) -> Result<BTreeMap<String, BTreeSet<String>>, Status> {
-        let (store, digest, source) = (self.0.blobs.clone(), digest.clone(), source.clone());
+        let (store, digest, source) = (self.blobs().clone(), digest.clone(), source.clone());
         // `inspect` has just verified the artefact.
         let open = move || match store.open_unverified(&digest) {
             Ok(file) => file.ok_or_else(|| missing(&digest)),

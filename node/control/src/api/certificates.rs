@@ -38,7 +38,7 @@ impl Certificates for Api {
         };
         let command = Command::Certificate(Box::new(change));
         let outcome = self.commit(&id, command).await?;
-        let state = self.0.read_after_commit().await;
+        let state = self.read_after_commit().await;
         let added = state.certificates.get(&*request.name);
         let notices = added.map(|added| warnings(&state, added));
         reply(v1::AddCertificateResponse {
@@ -54,7 +54,7 @@ impl Certificates for Api {
         &self,
         call: Request<v1::ListCertificatesRequest>,
     ) -> Reply<v1::ListCertificatesResponse> {
-        let state = self.0.read(message(call).stale).await?;
+        let state = self.read(message(call).stale).await?;
         let all = state.certificates.values();
         reply(v1::ListCertificatesResponse {
             certificates: all.map(|one| to_api(&state, one)).collect(),
@@ -66,7 +66,7 @@ impl Certificates for Api {
         call: Request<v1::GetCertificateRequest>,
     ) -> Reply<v1::GetCertificateResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let Some(certificate) = state.certificates.get(&*request.name) else {
             let names = state.certificates.keys().map(|name| &**name);
             let code = Code::UnknownCertificate;
@@ -104,10 +104,7 @@ impl Api {
             key: request.private_key.to_vec(),
         };
         let parsed = WebCertificate::read(&blocks).map_err(|error| bad_certificate(&error))?;
-        let cluster_key = self.0.cluster_key().map_err(|error| {
-            tracing::error!(%error, "cannot read the cluster key");
-            Status::internal("this node cannot encrypt keys; see its log")
-        })?;
+        let cluster_key = self.cluster_key();
         Ok(CertificateChange::Add(NewCertificate {
             name: request.name.as_str().into(),
             issued: encrypt_key(parsed, &cluster_key),

@@ -7,12 +7,14 @@ use fleet_model::{
     ids::{AppName, EnvironmentKey},
     route,
     rules::cloning::{Inheritance, NewClone, Origin},
+    rules::permission::Need,
+    team::Role,
 };
 use fleet_proto::v1::{self, WaitGoal, clones_server::Clones};
 use tonic::{Request, Status};
 
 use super::{Api, Reply, base_url, message, non_empty, receipt, reply, request_id, resolve};
-use crate::errors::invalid;
+use crate::errors::{invalid, rejected};
 
 #[tonic::async_trait]
 impl Clones for Api {
@@ -26,6 +28,7 @@ impl Clones for Api {
         let (state, app) = self.target_app(&environment.app).await?;
         let key = resolve::environment(&state, app.as_str(), &environment.name)?;
         let origin = origin(&state, &app, &request)?;
+        self.check_origin(&state, &key, &origin)?;
         // A source that does not exist is not an error here, because this may be a retry of a
         // request that succeeded. If it is not a retry, the Raft state machine rejects the command.
         let source = origin.settings(&state, &app).ok().flatten();
@@ -43,7 +46,7 @@ impl Clones for Api {
             name: environment.name,
             origin,
             scripts: chooses_scripts.then_some(request.sql_scripts),
-            base_url: base_url(&host, https, &self.0.node.settings),
+            base_url: base_url(&host, https, &self.config().settings),
         });
         let options = EnvironmentOptions {
             protected: environment.protected,
@@ -66,6 +69,27 @@ impl Clones for Api {
         }
         let receipt = Some(receipt);
         reply(v1::EnvironmentResponse { receipt })
+    }
+}
+
+impl Api {
+    /// A clone has the data and the variables of its sources.
+    fn check_origin(
+        &self,
+        state: &State,
+        key: &EnvironmentKey,
+        origin: &Origin,
+    ) -> Result<(), Status> {
+        if self.allows(&Need::All(Role::Admin, (&key.app).into())) {
+            return Ok(());
+        }
+        if let Some(source) = &origin.environment {
+            self.require_environment(&key.app, source.as_str())?;
+        }
+        for name in origin.snapshot.iter().chain(&origin.volume_snapshot) {
+            state.snapshot_named(&key.app, name).map_err(rejected)?;
+        }
+        Ok(())
     }
 }
 
@@ -128,6 +152,17 @@ fn add_notices(receipt: &mut v1::Receipt, key: &EnvironmentKey, inheritance: &In
             format!("{variable} is not copied, because it has a domain of {source}")
         }),
     );
+    for variable in inheritance
+        .source
+        .write_only
+        .iter()
+        .filter(|it| inheritance.source.variables.contains_key(*it))
+    {
+        let warning = format!(
+            "{variable} is write-only, and is not copied; set it: fleet env set --secret {variable}=VALUE -e {name} -a {app}"
+        );
+        receipt::warn(receipt, Some(warning));
+    }
     if inheritance.build.is_some() {
         receipt.notices.push(format!(
             "to run the code of {source} in it: fleet releases promote -e {name} -a {app}"

@@ -28,15 +28,15 @@ impl Cluster for Api {
         &self,
         _call: Request<v1::UpgradeClusterRequest>,
     ) -> Reply<v1::UpgradeClusterResponse> {
-        reply(upgrade::finish(&self.0).await?)
+        reply(upgrade::finish(self.cluster()?, &self.actor).await?)
     }
 
     async fn get_restored_data(
         &self,
         _call: Request<v1::GetRestoredDataRequest>,
     ) -> Reply<v1::GetRestoredDataResponse> {
-        let state = self.0.read(false).await?;
-        reply(restored::data(&state, self.0.now()))
+        let state = self.read(false).await?;
+        reply(restored::data(&state, self.now()))
     }
 
     async fn resume(
@@ -45,7 +45,7 @@ impl Cluster for Api {
     ) -> Reply<v1::ResumeClusterResponse> {
         let id = request_id(&message(call).request_id)?;
         // The command would raise the format level of a cluster that has never been paused.
-        if self.0.quorum_read().await?.is_paused() {
+        if self.quorum_read().await?.is_paused() {
             self.commit(&id, Command::ResumeCluster).await?;
         }
         reply(v1::ResumeClusterResponse {})
@@ -56,7 +56,7 @@ impl Cluster for Api {
         call: Request<v1::GetConfigRequest>,
     ) -> Reply<v1::GetConfigResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let config = Some(config(&state, &request.app)?);
         reply(v1::GetConfigResponse { config })
     }
@@ -79,7 +79,7 @@ impl Cluster for Api {
             environment: key.clone(),
         };
         let outcome = self.commit(&id, command).await?;
-        let state = self.0.quorum_read().await?;
+        let state = self.quorum_read().await?;
         reply(v1::SetConfigResponse {
             receipt: Some(receipt::of_environment(&outcome, &key)),
             config: Some(config(&state, key.app.as_str())?),
@@ -90,31 +90,31 @@ impl Cluster for Api {
         &self,
         _call: Request<v1::ClusterStatusRequest>,
     ) -> Reply<v1::ClusterStatusResponse> {
-        let state = self.0.local_state();
-        let leadership = self.0.consensus.leadership().borrow().clone();
-        let matched = self.0.consensus.members().matched;
+        let (context, state) = (self.cluster()?, self.local_state());
+        let leadership = self.leadership().borrow().clone();
+        let matched = context.consensus.members().matched;
         let member = |node: &fleet_model::cluster::node::Node| v1::ClusterMember {
             node_id: node.id.0,
             name: node.name.clone(),
             address: node.address.clone(),
-            raft_role: membership::raft_role(&self.0, node.id).into(),
+            raft_role: membership::raft_role(context, node.id).into(),
             matched_index: matched.get(&node.id.0).copied().unwrap_or_default(),
         };
         let members = state.nodes_with(Role::Control).map(member).collect();
         let hash = codec::hash(&state);
         let leader = leadership.leader;
-        let problems = problems::current(&self.0, &state);
+        let problems = problems::current(self, &state);
         // The state becomes visible before Raft announces its index.
-        let applied = state.index.max(*self.0.consensus.applied().borrow());
+        let applied = state.index.max(*context.consensus.applied().borrow());
         reply(v1::ClusterStatusResponse {
             cluster_id: state.cluster.id.clone(),
-            node_id: self.0.id().0,
+            node_id: self.id().0,
             leader_id: leader.as_ref().map_or(0, |peer| peer.id),
             leader_address: leader.map(|peer| peer.address).unwrap_or_default(),
             term: leadership.term,
             committed_index: applied,
             applied_index: applied,
-            snapshot_index: self.0.consensus.snapshot_index().unwrap_or_default(),
+            snapshot_index: context.consensus.snapshot_index().unwrap_or_default(),
             state_hash: hex(&hash),
             route_generation: state.route_version,
             members,
@@ -123,7 +123,7 @@ impl Cluster for Api {
             problem_details: problems,
             notes: fleet_model::status::offsite::notes(&state),
             network: state.privacy().as_str().to_owned(),
-            indirect_paths: indirect_paths(&state, &self.0.monitor.gateways.reports()),
+            indirect_paths: indirect_paths(&state, &self.monitor().gateways.reports()),
             version: fleet_local::version::get().to_owned(),
             supported_format_level: FormatLevel::LATEST.0,
             authorities: strings(fingerprints(&state).map(|(_, fingerprint)| fingerprint)),
@@ -137,7 +137,7 @@ impl Cluster for Api {
     type BackupStream = backup::Parts;
 
     async fn backup(&self, call: Request<v1::BackupRequest>) -> Reply<Self::BackupStream> {
-        reply(backup::take(&self.0, message(call).with_artefacts).await?)
+        reply(backup::take(self.cluster()?, message(call).with_artefacts).await?)
     }
 
     async fn set_backup_schedule(
@@ -156,7 +156,7 @@ impl Cluster for Api {
         &self,
         call: Request<v1::ListBackupsRequest>,
     ) -> Reply<v1::ListBackupsResponse> {
-        let state = self.0.read(message(call).stale).await?;
+        let state = self.read(message(call).stale).await?;
         reply(backup::list(&state))
     }
 }

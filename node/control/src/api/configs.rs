@@ -8,6 +8,7 @@ use fleet_model::{
     command::Code,
     manifest::{Manifest, Service},
     rules::mounts,
+    rules::write_only,
 };
 use fleet_proto::v1::{self, configs_server::Configs};
 use tonic::Request;
@@ -22,7 +23,7 @@ impl Configs for Api {
         call: Request<v1::ListConfigFilesRequest>,
     ) -> Reply<v1::ListConfigFilesResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let environment =
             resolve::existing_environment(&state, &request.app, &request.environment)?;
         let manifest = active_manifest(&state, environment);
@@ -44,7 +45,7 @@ impl Configs for Api {
         call: Request<v1::GetConfigFileRequest>,
     ) -> Reply<v1::GetConfigFileResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let environment =
             resolve::existing_environment(&state, &request.app, &request.environment)?;
         let (id, key) = (request.id, &environment.key);
@@ -60,7 +61,12 @@ impl Configs for Api {
             }
             return Err(rejected(unknown));
         }
-        let content = mounts::config(&state, key, manifest, &id).to_owned();
+        let mut content = mounts::config(&state, key, manifest, &id).to_owned();
+        // Only the content from the manifest has variables.
+        let active = resolve::active_key(environment).and_then(|key| state.loaded.get(&key));
+        if let Some(active) = active.filter(|_| !environment.settings.configs.contains_key(&id)) {
+            content = write_only::mask(environment, &active.variables, &content);
+        }
         reply(v1::GetConfigFileResponse { id, content })
     }
 

@@ -1,7 +1,5 @@
 //! Converts environments to API messages.
 
-use std::sync::Arc;
-
 use fleet_model::{
     State,
     app::environment::{Environment, Loaded, LoadedStatus, Previous},
@@ -17,7 +15,7 @@ use fleet_proto::v1::{
 };
 
 use super::{autoscaling, instant, or_empty, resolve::active_key};
-use crate::context::{Context, forward};
+use crate::api::Api;
 
 /// Returns a row of `env list`.
 pub(super) fn environment(state: &State, environment: &Environment) -> v1::Environment {
@@ -54,6 +52,7 @@ fn status(state: &State, environment: &Environment) -> EnvironmentStatus {
 
 /// Returns the output of `env describe`.
 pub(super) fn description(
+    api: &Api,
     state: &State,
     environment: &Environment,
     waiting: Vec<v1::Waiting>,
@@ -69,7 +68,7 @@ pub(super) fn description(
     v1::EnvironmentDescription {
         environment: Some(self::environment(state, environment)),
         whitelist: settings.whitelist.clone(),
-        resources: super::resources::list(state, key),
+        resources: super::resources::list(api, state, key),
         // Whether unhealthy frontends are replaced.
         recycling: settings.recycling,
         maintenance: settings.maintenance,
@@ -286,30 +285,16 @@ pub(super) fn build_name(state: &State, release: &Release) -> String {
 /// Returns the conditions that the planner is waiting for in an environment, such as frontends that
 /// are starting. Only the leader has this list, so it is empty without a leader, and on a follower
 /// if `stale` (answer from the local state only) is set.
-pub(super) async fn waiting_of(
-    context: &Arc<Context>,
-    key: &EnvironmentKey,
-    stale: bool,
-) -> Vec<v1::Waiting> {
-    match forward::leader(context).await {
-        Ok(None) => local_waiting(context, key),
-        Ok(Some(peer)) if !stale => {
-            let mut client = v1::environments_client::EnvironmentsClient::new(peer);
-            let request = v1::DescribeEnvironmentRequest {
-                app: key.app.to_string(),
-                environment: key.name.to_string(),
-                stale: true,
-            };
-            let response = client.describe(request).await.ok();
-            let description = response.and_then(|response| response.into_inner().description);
-            description.unwrap_or_default().waiting
-        }
-        Ok(Some(_)) | Err(_) => Vec::new(),
+pub(super) async fn waiting_of(api: &Api, key: &EnvironmentKey, stale: bool) -> Vec<v1::Waiting> {
+    match (api.is_leader(), stale) {
+        (true, _) => local_waiting(api, key),
+        (false, true) => Vec::new(),
+        (false, false) => api.waiting_on_leader(key).await.unwrap_or_default(),
     }
 }
 
-fn local_waiting(context: &Context, key: &EnvironmentKey) -> Vec<v1::Waiting> {
-    let waiting = context.waiting.borrow().clone();
+fn local_waiting(api: &Api, key: &EnvironmentKey) -> Vec<v1::Waiting> {
+    let waiting = api.waiting().borrow().clone();
     waiting
         .iter()
         .filter(|w| w.environment.as_ref() == Some(key))

@@ -61,7 +61,7 @@ impl Environments for Api {
         call: Request<v1::ListEnvironmentsRequest>,
     ) -> Reply<v1::ListEnvironmentsResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let app = resolve::app(&state, &request.app)?;
         let rows = state
             .environments_of(&app)
@@ -79,13 +79,14 @@ impl Environments for Api {
         call: Request<v1::DescribeEnvironmentRequest>,
     ) -> Reply<v1::DescribeEnvironmentResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let key = resolve::environment(&state, &request.app, &request.environment)?;
         let environment = reference::environment(&state, &key).map_err(rejected)?;
-        let waiting = describe::waiting_of(&self.0, &key, request.stale).await;
-        let ssh_port = self.0.ssh_port.get().copied();
+        let waiting = describe::waiting_of(self, &key, request.stale).await;
+        let ssh_port = self.ssh_port().copied();
         reply(v1::DescribeEnvironmentResponse {
             description: Some(describe::description(
+                self,
                 &state,
                 environment,
                 waiting,
@@ -97,18 +98,13 @@ impl Environments for Api {
 
     async fn destroy(&self, call: Request<v1::EnvironmentRequest>) -> EnvironmentReply {
         let (request, environment, change) = self.begin(call).await?;
-        let command = match request.no_snapshot && self.0.local_state().has_format_level_2() {
+        let command = match request.no_snapshot && self.local_state().has_format_level_2() {
             true => SnapshotCommand::DestroyEnvironment(environment).into(),
             false => Command::DestroyEnvironment { environment },
         };
-        let has_data = self
-            .0
-            .local_state()
-            .volumes_of(&change.key)
-            .next()
-            .is_some();
+        let has_data = self.local_state().volumes_of(&change.key).next().is_some();
         let mut receipt = change.receipt(&change.submit(command).await?, Wait::REMOVAL);
-        let state = self.0.read_after_commit().await;
+        let state = self.read_after_commit().await;
         if state.awaits_final_snapshot(&change.key) {
             let EnvironmentKey { app, name } = &change.key;
             receipt.notices.push(format!(
@@ -130,7 +126,7 @@ impl Environments for Api {
             reference: request.release,
         };
         let command =
-            super::empty_start::command(&self.0.local_state(), command, request.start_empty)?;
+            super::empty_start::command(&self.local_state(), command, request.start_empty)?;
         change.commit(command, Wait::Release(Loaded)).await
     }
 
@@ -141,7 +137,7 @@ impl Environments for Api {
             reference: request.release,
             now: request.now,
         };
-        let before = self.0.local_state();
+        let before = self.local_state();
         let outcome = change.submit(command).await?;
         let (goal, release) = match &outcome.detail {
             Detail::Rollout { release, .. } => (Active, release.as_ref()),
@@ -162,7 +158,7 @@ impl Environments for Api {
 
     async fn unload(&self, call: Request<v1::UnloadRequest>) -> EnvironmentReply {
         let (request, environment, change) = self.begin(call).await?;
-        let state = self.0.quorum_read().await?;
+        let state = self.quorum_read().await?;
         let offline = offline_warning(&state, &environment, &request.release);
         if let Some(warning) = offline.as_ref().filter(|_| request.refuse_active) {
             let hint = "activate another release first";
@@ -181,7 +177,7 @@ impl Environments for Api {
     async fn cancel(&self, call: Request<v1::EnvironmentRequest>) -> EnvironmentReply {
         let (_, environment, change) = self.begin(call).await?;
         let command = Command::CancelRollout { environment };
-        let before = self.0.local_state();
+        let before = self.local_state();
         let outcome = change.submit(command).await?;
         let mut receipt = change.receipt(&outcome, Wait::Release(RolloutOver));
         let outgoing = before.rollouts.get(&change.key);
@@ -201,7 +197,7 @@ impl Environments for Api {
             limits: Limits { min, max },
         };
         let mut receipt = change.receipt(&change.submit(command).await?, Wait::None);
-        let state = self.0.read_after_commit().await;
+        let state = self.read_after_commit().await;
         receipt
             .notices
             .extend(notes::own_limits(&state, &change.key));
@@ -220,7 +216,7 @@ impl Environments for Api {
         };
         let outcome = change.submit(command).await?;
         let mut receipt = change.receipt(&outcome, Wait::Release(CountReached));
-        let state = self.0.local_state();
+        let state = self.local_state();
         receipt
             .notices
             .extend(notes::own_limits(&state, &change.key));
@@ -240,7 +236,7 @@ impl Environments for Api {
         &self,
         call: Request<v1::DescribeAutoscalingRequest>,
     ) -> Reply<v1::DescribeAutoscalingResponse> {
-        autoscaling::describe(&self.0, message(call)).await
+        autoscaling::describe(self, message(call)).await
     }
 
     async fn set_protected(&self, call: Request<v1::SwitchRequest>) -> EnvironmentReply {
@@ -260,7 +256,7 @@ impl Environments for Api {
         let (request, environment, change) = self.begin(call).await?;
         let command = Command::Set(Setting::Nfs(environment, request.on));
         let mut receipt = change.receipt(&change.submit(command).await?, Wait::None);
-        let state = self.0.read_after_commit().await;
+        let state = self.read_after_commit().await;
         let no_nfs_reason = state.lacks_capability(NFS_SERVER_CAPABILITY);
         let warning = no_nfs_reason
             .filter(|_| request.on)
@@ -275,7 +271,7 @@ impl Environments for Api {
         let command =
             Command::Certificate(Box::new(CertificateChange::Choose { environment, name }));
         let mut receipt = change.receipt(&change.submit(command).await?, Wait::ROUTES);
-        let state = self.0.read_after_commit().await;
+        let state = self.read_after_commit().await;
         let notice = uncovered_hosts_warning(&state, &change.key, &request.certificate);
         receipt.notices.extend(notice);
         respond(receipt)

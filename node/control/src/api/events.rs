@@ -25,7 +25,7 @@ const QUEUE_CAPACITY: usize = 64;
 impl Events for Api {
     async fn list(&self, call: Request<v1::ListEventsRequest>) -> Reply<v1::ListEventsResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let filter = request.filter.unwrap_or_default();
         let filter = Filter::new(&state, &filter);
         let before = page::number(&request.page_token)?.unwrap_or(u64::MAX);
@@ -60,11 +60,11 @@ impl Events for Api {
         let request = message(call);
         let filter = request.filter.unwrap_or_default();
         let (events, receiver) = mpsc::channel(QUEUE_CAPACITY);
-        let mut states = self.0.state.clone();
+        let mut states = self.states();
         tokio::spawn(async move {
             let mut after = request.after_index;
             loop {
-                let state = states.borrow_and_update().clone();
+                let state = states.latest();
                 let filter = Filter::new(&state, &filter);
                 for event in since(&state, after).filter(|event| filter.matches(event)) {
                     if events.send(Ok(self::event(&state, event))).await.is_err() {

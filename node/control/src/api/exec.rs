@@ -2,7 +2,10 @@
 //! clients and workers.
 
 use fleet_exec::{client::Responses, tools::Tool};
-use fleet_model::{ids::FrontendId, rules::session::environment_for, status::notes};
+use fleet_model::{
+    ids::FrontendId, rules::permission::Need, rules::session::Process,
+    rules::session::environment_for, status::notes, team::Role,
+};
 use fleet_proto::v1::{self, exec_response::Kind, exec_server::Exec, session_request};
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
@@ -10,7 +13,6 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{Api, Reply, reply, request_id, resolve};
 use crate::{
-    auth::user::actor,
     errors::{invalid, rejected},
     workers::exec,
 };
@@ -28,22 +30,31 @@ impl Exec for Api {
             parse_first_message(requests.message().await?.unwrap_or_default())?;
         let process = match target.process.take() {
             // A client that reconnects names the process that it received in the first response.
-            // That needs no read of the state, so sessions continue without a quorum.
-            Some(process) if !exec::starts_command(&open) => process,
+            // That needs only the local state, so sessions continue without a quorum.
+            Some(process) if !exec::starts_command(&open) => {
+                if !self.is_cluster_admin() {
+                    let state = self.local_state();
+                    let found = Process::by_id(&state, FrontendId(process.id)).map_err(rejected)?;
+                    self.require(Need::All(Role::Developer, found.environment().into()))?;
+                }
+                process
+            }
             _ => {
                 let request = self.exec_request(target, &open).await?;
-                exec::admit(&self.0, &request, &mut open).await?
+                self.admit_session(&request, &mut open).await?
             }
         };
         let mut notices = Vec::new();
         if exec::starts_command(&open) && exec::tool(&open).is_none() {
-            let state = self.0.local_state();
+            let state = self.local_state();
             let frontend = state.frontends.get(&FrontendId(process.id));
             let release = frontend.map(|frontend| &frontend.loaded.release);
             notices.extend(release.and_then(|id| notes::pending_variables(&state, id)));
         }
         let requests = requests.map_while(|request| request.ok()?.request);
-        let responses = exec::connect(&self.0, &process, open, Box::pin(requests)).await?;
+        let responses = self
+            .connect_session(&process, open, Box::pin(requests))
+            .await?;
         let (sender, receiver) = mpsc::channel(4);
         let first = v1::ExecResponse {
             kind: Some(Kind::Process(process)),
@@ -56,7 +67,7 @@ impl Exec for Api {
     async fn resolve(&self, call: Request<v1::ExecRequest>) -> Reply<v1::ExecProcess> {
         let (target, mut open) = parse_first_message(call.into_inner())?;
         let request = self.exec_request(target, &open).await?;
-        let state = self.0.local_state();
+        let state = self.local_state();
         let process = exec::locate(&state, exec::select(&state, &request, &mut open)?);
         process.map(Response::new).map_err(rejected)
     }
@@ -69,13 +80,16 @@ impl Api {
         open: &v1::SessionOpen,
     ) -> Result<exec::Request, Status> {
         request_id(&target.request_id)?;
-        let state = self.0.quorum_read().await?;
+        let state = self.quorum_read().await?;
         // The client guesses `preferred_app` from its directory name. Use it if that app exists.
-        let mut apps = state.apps.keys().map(|app| app.as_str());
-        let app = apps
-            .find(|app| *app == target.preferred_app)
-            .unwrap_or(&target.app);
-        let mut environment = resolve::environment_or_default(&state, app, &target.environment)?;
+        let preferred = Some(&target.preferred_app).filter(|name| !name.is_empty());
+        let preferred = preferred.and_then(|name| self.visible_app(name).ok());
+        let app = preferred.map_or_else(|| self.visible_app(&target.app), Ok)?;
+        if !state.apps.contains_key(&app) {
+            self.require_environment(&app, &target.environment)?;
+        }
+        let mut environment =
+            resolve::environment_or_default(&state, app.as_str(), &target.environment)?;
         if target.environment.is_empty() {
             // If the target, or the host of a port forward, names a process in another environment
             // of the app, use that environment.
@@ -84,8 +98,9 @@ impl Api {
                 environment = environment_for(&state, environment, &host);
             }
         }
+        self.require(Need::All(Role::Developer, (&environment).into()))?;
         Ok(exec::Request {
-            user: actor(),
+            call: self.call(),
             environment,
             target: target.name,
             // Only sessions that arrive over SSH name a protocol in their event.

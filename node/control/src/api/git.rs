@@ -24,9 +24,9 @@ use crate::{
 impl Git for Api {
     async fn get(&self, call: Request<v1::GetGitRequest>) -> Reply<v1::GetGitResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let app = resolve::app(&state, &request.app)?;
-        let credentials = Credentials::derive(&self.0, &state, &app)?;
+        let credentials = Credentials::derive(&self.cluster_key(), &state, &app)?;
         let remote = state.repository(&app).remote;
         reply(v1::GetGitResponse {
             remote: remote.map(|remote| v1::GitRemote {
@@ -35,7 +35,7 @@ impl Git for Api {
             }),
             public_key: format!("{} fleet-{app}", credentials.deploy_key().public_openssh()),
             webhook_path: format!("{WEBHOOK_PATH}{app}"),
-            webhook_secret: credentials.webhook_secret,
+            webhook_secret: super::or_empty(self.reveals().then_some(credentials.webhook_secret)),
             tracking: tracking(&state, &app, request.environment)?,
         })
     }
@@ -45,6 +45,11 @@ impl Git for Api {
         let id = request_id(&request.request_id)?;
         let (state, app) = self.target_app(&request.app).await?;
         let change = change(&state, &app, request.change)?;
+        if let GitChange::SetRemote(Remote { url, .. }) = &change {
+            let scp_form = format!("ssh://{}", url.replacen(':', "/", 1));
+            self.check_destination(&state, if url.contains("://") { url } else { &scp_form })
+                .await?;
+        }
         let environment = match &change {
             GitChange::Track(name, ..) | GitChange::Untrack(name) => name.to_string(),
             _ => String::new(),

@@ -8,12 +8,14 @@ use fleet_model::{
     data::kept::{KEPT_FOR, Kept, MAX_IDS, Reason},
     data::volume::Kind,
     ids::{EnvironmentKey, EnvironmentName, VolumeId},
+    rules::permission::Need,
+    team::Role,
 };
 use fleet_proto::v1::{self, KeptReason, KeptType, Receipt, WaitGoal, kept_server};
 use tonic::{Request, Status};
 
 use super::{Api, Reply, instant, message, page, receipt, reply, request_id};
-use crate::errors::invalid_field;
+use crate::errors::{invalid_field, not_found};
 
 const DAYS: u64 = KEPT_FOR.0 / 86_400_000;
 
@@ -21,7 +23,7 @@ const DAYS: u64 = KEPT_FOR.0 / 86_400_000;
 impl kept_server::Kept for Api {
     async fn list(&self, call: Request<v1::ListKeptRequest>) -> Reply<v1::ListKeptResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let matches = |kept: &Kept<'_>| {
             let EnvironmentKey { app, name } = kept.environment();
             ["", app.as_str()].contains(&request.app.as_str())
@@ -56,7 +58,7 @@ impl kept_server::Kept for Api {
             to,
         };
         let outcome = self.commit(&id, Command::Kept(command)).await?;
-        let state = self.0.read_after_commit().await;
+        let state = self.read_after_commit().await;
         let mut receipt = receipt::new(&outcome);
         let types = [
             "app.created",
@@ -101,9 +103,24 @@ impl Api {
             return Err(invalid_field("ids", message, hint));
         }
         // The command would raise the format level, only to be rejected.
-        if !self.0.quorum_read().await?.keeps_deleted_data() {
+        let state = self.quorum_read().await?;
+        if !state.keeps_deleted_data() {
             let message = "a cluster below format level 3 keeps no data";
             return Err(invalid_field("ids", message, hint));
+        }
+        for id in ids.iter().filter(|_| !self.is_cluster_admin()) {
+            let unknown = || {
+                not_found(
+                    "UNKNOWN_VOLUME",
+                    format!("there is no kept data {id}"),
+                    hint,
+                )
+            };
+            let kept = state
+                .kept()
+                .find(|kept| kept.id() == *id)
+                .ok_or_else(unknown)?;
+            self.require(Need::All(Role::Admin, (&kept.environment().app).into()))?;
         }
         Ok(ids.iter().copied().collect())
     }

@@ -20,29 +20,29 @@ impl Logs for Api {
     type ReadLogsStream = read::Responses;
 
     async fn list_logs(&self, call: Request<v1::ListLogsRequest>) -> Reply<v1::ListLogsResponse> {
-        reply(groups::list(&self.0, message(call)).await?)
+        reply(groups::list(self, message(call)).await?)
     }
 
     /// Returns only the log of autoscaling decisions. `read_logs` returns the output of processes.
     async fn view_log(&self, call: Request<v1::ViewLogRequest>) -> Reply<v1::ViewLogResponse> {
-        reply(autoscaling::view(&self.0, message(call)).await?)
+        reply(autoscaling::view(self, message(call)).await?)
     }
 
     async fn read_logs(&self, call: Request<v1::ReadLogsRequest>) -> Reply<read::Responses> {
-        reply(read::open(&self.0, message(call)).await?)
+        reply(read::open(self, message(call)).await?)
     }
 
     async fn get_log_settings(
         &self,
         call: Request<v1::GetLogSettingsRequest>,
     ) -> Reply<v1::GetLogSettingsResponse> {
-        reply(settings::get(&self.0, message(call)).await?)
+        reply(settings::get(self, message(call)).await?)
     }
 
     async fn set_log_settings(
         &self,
         call: Request<v1::SetLogSettingsRequest>,
     ) -> Reply<v1::SetLogSettingsResponse> {
-        reply(settings::set(&self.0, message(call)).await?)
+        reply(settings::set(self, message(call)).await?)
     }
 }

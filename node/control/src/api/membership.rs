@@ -29,7 +29,7 @@ use tonic::{Request, Response, Status};
 use super::{Reply, message, reply, request_id};
 use crate::{
     auth::access_control::{calling_node, not_a_member, wrong_node_id},
-    auth::authority::{SignError, digest, fingerprints, key_digest, sign, to_model_time},
+    auth::authority::{digest, fingerprints, key_digest, sign, to_model_time},
     auth::join_rate_limit::JoinRateLimit,
     cluster::discovery,
     context::{Context, control_addresses, fingerprint},
@@ -76,7 +76,13 @@ impl Membership for Service {
         };
         // Check again: the cluster's format level may have been raised between the first check and
         // the registration.
-        check_level(&context.read_after_commit().await).map_err(|rejection| {
+        check_level(
+            &context
+                .quorum_read()
+                .await
+                .unwrap_or_else(|_| context.local_state()),
+        )
+        .map_err(|rejection| {
             rejected(rejection.hint(format!("first: fleet node remove {}", request.name)))
         })?;
         self.register_response(node, &key).await
@@ -258,7 +264,7 @@ impl Service {
         let now = SystemTime::now();
         let certificate = sign(context, &state, node.0, &known.roles, key, now)?;
         let (cluster_key, operator_token) = match known.has(Role::Control) {
-            true => secrets(context)?,
+            true => secrets(context),
             false => (String::new(), String::new()),
         };
         reply(RegisterResponse {
@@ -287,10 +293,9 @@ impl Service {
 
 /// Returns the secrets of control nodes: the cluster key, which decrypts the CA key, and the
 /// operator token, with which the CLI authenticates.
-fn secrets(context: &Context) -> Result<(String, String), Status> {
-    let key = context.cluster_key().map_err(SignError::from)?;
+fn secrets(context: &Context) -> (String, String) {
     let token = read_operator_token(&context.node.paths());
-    Ok((key.reveal(), token.unwrap_or_default()))
+    (context.cluster_key().reveal(), token.unwrap_or_default())
 }
 
 fn role(role: NodeRole) -> Option<Role> {

@@ -1,7 +1,7 @@
 //! The parts of the API that begin, cancel and show moves of data.
 
 use fleet_model::{
-    Command, Detail, State,
+    Command, Detail, State, Time,
     command::MoveCommand,
     data::moves::{Move, Phase, Space},
     data::volume::Volume,
@@ -9,22 +9,19 @@ use fleet_model::{
     rules::moves::describe,
     status::Source,
 };
-use fleet_proto::v1::{self, MovePhase, WaitGoal, volumes_client::VolumesClient};
+use fleet_proto::v1::{self, MovePhase, WaitGoal};
 use tonic::Status;
 
 use super::{Api, Reply, instant, receipt, reply, request_id, resolve};
-use crate::context::{CommandOutcome, Context, forward};
+use crate::context::{
+    CommandOutcome, Context, observations::ObservationStore, status_reports::Monitor,
+};
 
 impl Api {
     pub(super) async fn begin_move(
         &self,
         request: v1::MoveVolumeRequest,
     ) -> Reply<v1::MoveVolumeResponse> {
-        // Only the leader knows how large volumes are.
-        if let Some(peer) = forward::leader(&self.0).await? {
-            let response = VolumesClient::new(peer).move_volume(request).await;
-            return response.map_err(forward::relayed);
-        }
         let id = request_id(&request.request_id)?;
         let (state, key) = self
             .target_environment(&request.app, &request.environment)
@@ -34,14 +31,16 @@ impl Api {
             environment: key.clone(),
             name: request.name,
             to: to.map(|to| resolve::node(&state, to)).transpose()?,
-            space: space(&self.0, &state, |volume| volume.environment == key),
+            space: space(self.monitor(), self.observations(), &state, |volume| {
+                volume.environment == key
+            }),
         };
         let outcome = self.commit(&id, Command::MoveData(command)).await?;
-        let state = self.0.quorum_read().await?;
+        let state = self.quorum_read().await?;
         let started = ids(&outcome).first().and_then(|id| state.moves.get(id));
         reply(v1::MoveVolumeResponse {
             receipt: Some(receipt(&outcome, &key)),
-            started: started.map(|it| to_api(&self.0, &state, it)),
+            started: started.map(|it| to_api(self.observations(), self.now(), &state, it)),
         })
     }
 
@@ -65,14 +64,21 @@ impl Api {
 
 /// Returns the command that moves all data off a node. It must be built on the leader.
 pub(super) fn evacuation(context: &Context, state: &State, node: NodeId) -> Command {
-    let space = space(context, state, |volume| volume.node == Some(node));
+    let space = space(&context.monitor, &context.observations, state, |volume| {
+        volume.node == Some(node)
+    });
     Command::MoveData(MoveCommand::Evacuate { node, space })
 }
 
 /// Returns the free space of all nodes, and the size of the volumes that may move or are moving.
-fn space(context: &Context, state: &State, may_move: impl Fn(&Volume) -> bool) -> Space {
+fn space(
+    monitor: &Monitor,
+    observations: &ObservationStore,
+    state: &State,
+    may_move: impl Fn(&Volume) -> bool,
+) -> Space {
     let free = state.nodes.keys().filter_map(|node| {
-        let disk = context.monitor.report(*node, Source::Agent)?.disk?;
+        let disk = monitor.report(*node, Source::Agent)?.disk?;
         let free = disk.free_bytes.saturating_sub(disk.reserve());
         (disk.total_bytes > 0).then_some((*node, free))
     });
@@ -80,7 +86,7 @@ fn space(context: &Context, state: &State, may_move: impl Fn(&Volume) -> bool) -
     let volumes = state.volumes.values();
     let volumes = volumes.filter(|volume| may_move(volume) || is_moving(volume));
     let used = volumes.filter_map(|volume| {
-        let report = context.observations.volume(volume.id.0);
+        let report = observations.volume(volume.id.0);
         Some((volume.id, report?.used_bytes?))
     });
     Space {
@@ -115,10 +121,15 @@ fn receipt(outcome: &CommandOutcome, key: &EnvironmentKey) -> v1::Receipt {
     }
 }
 
-pub(super) fn to_api(context: &Context, state: &State, it: &Move) -> v1::DataMove {
-    let percent = context.observations.copied_percent(it.id);
+pub(super) fn to_api(
+    observations: &ObservationStore,
+    now: Time,
+    state: &State,
+    it: &Move,
+) -> v1::DataMove {
+    let percent = observations.copied_percent(it.id);
     v1::DataMove {
-        text: describe(state, it, percent, context.now()),
+        text: describe(state, it, percent, now),
         ..from_state(state, it)
     }
 }

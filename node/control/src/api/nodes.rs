@@ -15,13 +15,13 @@ use fleet_model::{
     time::Millis,
 };
 use fleet_proto::v1::{self, CapabilityLevel, NodeRole, NodeState, nodes_server::Nodes};
-use tonic::Request;
+use tonic::{Request, Status};
 
 use super::{
     Api, Reply, instant, message, moves, page, problems, receipt, reply, request_id, resolve,
     strings,
 };
-use crate::{cluster::membership, context::forward, monitor};
+use crate::{cluster::membership, monitor};
 
 type NodeReply = Reply<v1::ChangeNodeResponse>;
 
@@ -29,6 +29,7 @@ type NodeReply = Reply<v1::ChangeNodeResponse>;
 struct Health {
     problems: Vec<Problem>,
     clock_offsets: BTreeMap<NodeId, i64>,
+    raft_roles: BTreeMap<NodeId, v1::RaftRole>,
 }
 
 /// The capabilities whose absence is not reported as a problem.
@@ -43,15 +44,8 @@ const OPTIONAL_CAPABILITIES: [&str; 4] = [
 impl Nodes for Api {
     async fn list(&self, call: Request<v1::ListNodesRequest>) -> Reply<v1::ListNodesResponse> {
         let request = message(call);
-        // Only the leader has the time of a node's last heartbeat.
-        if !request.stale
-            && let Some(peer) = forward::leader(&self.0).await?
-        {
-            let mut client = v1::nodes_client::NodesClient::new(peer);
-            return client.list(request).await.map_err(forward::relayed);
-        }
-        let state = self.0.read(request.stale).await?;
-        let health = self.health(&state);
+        let state = self.read(request.stale).await?;
+        let health = self.health(&state)?;
         let rows = state
             .nodes
             .values()
@@ -68,17 +62,11 @@ impl Nodes for Api {
         call: Request<v1::DescribeNodeRequest>,
     ) -> Reply<v1::DescribeNodeResponse> {
         let request = message(call);
-        if !request.stale
-            && let Some(peer) = forward::leader(&self.0).await?
-        {
-            let mut client = v1::nodes_client::NodesClient::new(peer);
-            return client.describe(request).await.map_err(forward::relayed);
-        }
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let id = resolve::node(&state, &request.node)?;
-        let node = state.nodes.get(&id);
+        let (node, health) = (state.nodes.get(&id), self.health(&state)?);
         reply(v1::DescribeNodeResponse {
-            description: node.map(|node| self.description(&state, node)),
+            description: node.map(|node| self.description(&state, &health, node)),
         })
     }
 
@@ -149,7 +137,7 @@ impl Nodes for Api {
 impl Api {
     async fn change_node(&self, id: &str, name_or_id: &str, change: NodeChange) -> NodeReply {
         let id = request_id(id)?;
-        let state = self.0.quorum_read().await?;
+        let state = self.quorum_read().await?;
         // The id of a removed node is accepted, so that a retry of the removal gets its first
         // result.
         let node = resolve::node(&state, name_or_id)
@@ -183,11 +171,7 @@ impl Api {
 
     /// Begins the moves first, so that a node whose data has no destination is not drained.
     async fn drain_with_data(&self, request: v1::DrainNodeRequest, drain: NodeChange) -> NodeReply {
-        if let Some(peer) = forward::leader(&self.0).await? {
-            let mut client = v1::nodes_client::NodesClient::new(peer);
-            return client.drain(request).await.map_err(forward::relayed);
-        }
-        let state = self.0.quorum_read().await?;
+        let state = self.quorum_read().await?;
         let node = resolve::node(&state, &request.node)?;
         let mut wait = v1::WaitTarget {
             goal: v1::WaitGoal::Moved.into(),
@@ -196,7 +180,7 @@ impl Api {
         // Without data, the command must not raise the format level.
         if state.movable_volumes_on(node).next().is_some() {
             let id = RequestId(format!("{}+move", request_id(&request.request_id)?.0).into());
-            let outcome = self.commit(&id, moves::evacuation(&self.0, &state, node));
+            let outcome = self.commit(&id, moves::evacuation(self.cluster()?, &state, node));
             wait = moves::wait_target(&outcome.await?);
         }
         wait.node = node.to_string();
@@ -208,18 +192,24 @@ impl Api {
         Ok(response)
     }
 
-    fn health(&self, state: &State) -> Health {
-        Health {
-            problems: monitor::problems(&self.0),
-            clock_offsets: monitor::clock_offsets(&self.0, state),
-        }
+    fn health(&self, state: &State) -> Result<Health, Status> {
+        let context = self.cluster()?;
+        Ok(Health {
+            raft_roles: state
+                .nodes
+                .keys()
+                .map(|id| (*id, membership::raft_role(context, *id)))
+                .collect(),
+            problems: self.problems(),
+            clock_offsets: monitor::clock_offsets(context, state),
+        })
     }
 
     fn node(&self, state: &State, health: &Health, node: &Node) -> v1::Node {
         let own_problems = || health.problems.iter().filter(|p| p.node == Some(node.id));
         let degraded = own_problems().any(|problem| problem.kind.degrades_node());
         // `build` is the version of fleetd in the node's last status report.
-        let build = |source| Some(self.0.monitor.report(node.id, source)?.build);
+        let build = |source| Some(self.monitor().report(node.id, source)?.build);
         let build = build(Source::Control).or_else(|| build(Source::Agent));
         // Only workers have a `lease`. A node without the worker role is ready if it sends status
         // reports.
@@ -234,8 +224,13 @@ impl Api {
             address: node.address.clone(),
             roles: roles_to_api(&node.roles),
             state: state_of(node, lease, degraded).into(),
-            raft_role: membership::raft_role(&self.0, node.id).into(),
-            last_seen: self.0.observations.worker_last_seen(node.id).map(instant),
+            raft_role: health
+                .raft_roles
+                .get(&node.id)
+                .copied()
+                .unwrap_or_default()
+                .into(),
+            last_seen: self.observations().worker_last_seen(node.id).map(instant),
             joined: Some(instant(node.joined)),
             frontends: state.frontends_on(node.id).count() as u32,
             version: version.unwrap_or_default(),
@@ -250,7 +245,7 @@ impl Api {
     }
 
     fn public_listeners(&self, state: &State, node: &Node) -> Vec<v1::PublicListener> {
-        let report = self.0.monitor.report(node.id, Source::Agent);
+        let report = self.monitor().report(node.id, Source::Agent);
         let mut listeners = report.unwrap_or_default().listeners.to_vec();
         fleet_model::status::network::explain_listeners(state, node, &mut listeners);
         let listeners = listeners.into_iter().map(|it| v1::PublicListener {
@@ -261,23 +256,23 @@ impl Api {
         listeners.collect()
     }
 
-    fn description(&self, state: &State, node: &Node) -> v1::NodeDescription {
+    fn description(&self, state: &State, health: &Health, node: &Node) -> v1::NodeDescription {
         // `facts` has the version, hardware and capabilities that the worker has reported.
         let facts = node.facts.clone().unwrap_or_default();
         let requested = Requested::on(state, node.id);
-        let ingress = self.0.observations.ingress_status(node.id);
+        let ingress = self.observations().ingress_status(node.id);
         // An advisory capability is one that the machine cannot enforce.
         let advisory = facts
             .capabilities
             .iter()
             .filter(|c| !c.enforced && !OPTIONAL_CAPABILITIES.contains(&c.name.as_str()))
             .map(|c| format!("{} is advisory: {}", c.name, c.detail));
-        let summary = self.node(state, &self.health(state), node);
+        let summary = self.node(state, health, node);
         let messages = summary.problem_details.iter().map(|p| p.message.clone());
         let problems = messages.chain(advisory).collect();
         v1::NodeDescription {
             node: Some(summary),
-            gateway: (self.0.monitor.gateways.reports().get(&node.id))
+            gateway: (self.monitor().gateways.reports().get(&node.id))
                 .map(|it| it.address.clone())
                 .unwrap_or_default(),
             public_listeners: self.public_listeners(state, node),
@@ -303,7 +298,7 @@ impl Api {
             },
             moves: (state.running_moves())
                 .filter(|it| it.from.node == node.id || it.to.node == node.id)
-                .map(|it| moves::to_api(&self.0, state, it))
+                .map(|it| moves::to_api(self.observations(), self.now(), state, it))
                 .collect(),
             drain_until: node.drain_until.map(instant),
             certificate_expires: state

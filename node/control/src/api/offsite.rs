@@ -10,16 +10,16 @@ use fleet_model::{
     status,
 };
 use fleet_offsite::{Error, Listed, RecoveryKey, Repository};
-use fleet_proto::v1::{self, offsite_client::OffsiteClient, offsite_server};
+use fleet_proto::v1::{self, offsite_server};
 use futures::{
-    StreamExt as _, TryStreamExt as _,
+    StreamExt as _,
     stream::{self, BoxStream},
 };
 use tonic::{Request, Status};
 
 use super::{Api, Reply, instant, message, or_empty, reply, request_id, strings};
 use crate::{
-    context::{Context, forward},
+    context::Context,
     errors::{failed_precondition, leader_changed},
     offsite::{settings, summary},
 };
@@ -34,12 +34,12 @@ impl offsite_server::Offsite for Api {
         &self,
         call: Request<v1::GetBucketRequest>,
     ) -> Reply<v1::GetBucketResponse> {
-        let state = self.0.read(message(call).stale).await?;
+        let state = self.read(message(call).stale).await?;
         let Some(offsite) = &state.backups.offsite else {
             return reply(v1::GetBucketResponse::default());
         };
-        let recovery_key = settings::recovery_key(&settings::cluster_key(&self.0)?, &state);
-        let now = self.0.now();
+        let recovery_key = settings::recovery_key(&self.cluster_key(), &state);
+        let now = self.now();
         reply(v1::GetBucketResponse {
             location: Some(settings::location_to_api(&offsite.bucket.location)),
             access_key_id: offsite.bucket.access_key_id.clone(),
@@ -63,8 +63,8 @@ impl offsite_server::Offsite for Api {
     ) -> Reply<v1::SetBucketResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let state = self.0.quorum_read().await?;
-        let (command, repository) = prepare(&self.0, &state, &request, &id.0)?;
+        let state = self.quorum_read().await?;
+        let (command, repository) = prepare(self.cluster()?, &state, &request, &id.0)?;
         // The command is rejected in a paused cluster, which must not write even a test object.
         let refusal = match state.is_paused() {
             true => None,
@@ -72,8 +72,8 @@ impl offsite_server::Offsite for Api {
         };
         let outcome = self.commit(&id, command.into()).await?;
         // From the state, because the outcome may be that of an earlier attempt with another key.
-        let state = self.0.quorum_read().await?;
-        let stored = settings::recovery_key(&settings::cluster_key(&self.0)?, &state);
+        let state = self.quorum_read().await?;
+        let stored = settings::recovery_key(&self.cluster_key(), &state);
         let created = stored.filter(|(_, creator)| **creator == *id.0);
         reply(v1::SetBucketResponse {
             recovery_key: or_empty(created.map(|(key, _)| key.reveal())),
@@ -88,7 +88,7 @@ impl offsite_server::Offsite for Api {
     ) -> Reply<v1::RemoveBucketResponse> {
         let id = request_id(&message(call).request_id)?;
         // A command without effect must not raise the format level.
-        if self.0.quorum_read().await?.backups.offsite.is_some() {
+        if self.quorum_read().await?.backups.offsite.is_some() {
             self.commit(&id, OffsiteCommand::TurnOff.into()).await?;
         }
         reply(v1::RemoveBucketResponse {})
@@ -103,7 +103,7 @@ impl offsite_server::Offsite for Api {
             with_snapshots,
         } = message(call);
         let id = request_id(&id)?;
-        configured(&self.0.quorum_read().await?)?;
+        configured(&self.quorum_read().await?)?;
         let command = OffsiteCommand::Request { with_snapshots };
         let request = self.commit(&id, command.into()).await?.index;
         reply(v1::RequestBackupResponse { request })
@@ -116,12 +116,6 @@ impl offsite_server::Offsite for Api {
         call: Request<v1::WatchBackupRequest>,
     ) -> Reply<Self::WatchBackupStream> {
         let request = message(call);
-        // Only the leader knows the progress.
-        if let Some(leader) = forward::leader(&self.0).await? {
-            let response = OffsiteClient::new(leader).watch_backup(request).await;
-            let stream = response.map_err(forward::relayed)?.into_inner();
-            return reply(stream.map_err(forward::relayed).boxed());
-        }
         let next = move |context: Option<Arc<Context>>| async move {
             let Some(context) = context else {
                 return Ok(None);
@@ -131,14 +125,14 @@ impl offsite_server::Offsite for Api {
             let context = response.backup.is_none().then_some(context);
             Ok(Some((response, context)))
         };
-        reply(stream::try_unfold(Some(self.0.clone()), next).boxed())
+        reply(stream::try_unfold(Some(self.cluster()?.clone()), next).boxed())
     }
 
     async fn list_bucket(
         &self,
         _call: Request<v1::ListBucketRequest>,
     ) -> Reply<v1::ListBucketResponse> {
-        let repository = repository(&self.0, &self.0.quorum_read().await?)?;
+        let repository = repository(self.cluster()?, &self.quorum_read().await?)?;
         let backups = within_timeout(repository.list()).await?;
         let backups = backups.iter().map(summary::listed_to_api).collect();
         reply(v1::ListBucketResponse { backups })
@@ -152,7 +146,7 @@ fn prepare(
     request: &v1::SetBucketRequest,
     request_id: &str,
 ) -> Result<(OffsiteCommand, Repository), Status> {
-    let cluster_key = settings::cluster_key(context)?;
+    let cluster_key = context.cluster_key();
     let stored = || configured(state).map(|offsite| &offsite.bucket);
     let location = match &request.location {
         Some(location) => location.clone(),
@@ -251,7 +245,7 @@ fn configured(state: &State) -> Result<&Offsite, Status> {
 }
 
 fn repository(context: &Context, state: &State) -> Result<Repository, Status> {
-    let (key, bucket) = (settings::cluster_key(context)?, &configured(state)?.bucket);
+    let (key, bucket) = (context.cluster_key(), &configured(state)?.bucket);
     Ok(settings::repository(&key, state, bucket)?)
 }
 

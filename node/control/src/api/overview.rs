@@ -14,11 +14,11 @@ use fleet_model::{
     status::overview::explain::{Explanation, Subject},
     status::overview::{self, RATE_WINDOW},
 };
-use fleet_proto::v1::{self, overview_client::OverviewClient, overview_server::Overview};
-use tonic::{Request, Status, transport::Channel};
+use fleet_proto::v1::{self, overview_server::Overview};
+use tonic::{Request, Status};
 
 use super::{Api, Reply, describe, instant, message, or_empty, page, problems, reply, resolve};
-use crate::{context::forward, errors::rejected, limits::MAX_MESSAGE_BYTES, monitor};
+use crate::errors::rejected;
 
 const DEFAULT_LIMIT: usize = 20;
 const MAX_LIMIT: usize = 1000;
@@ -34,14 +34,9 @@ impl Overview for Api {
         call: Request<v1::GetOverviewRequest>,
     ) -> Reply<v1::GetOverviewResponse> {
         let request = message(call);
-        let copy = request.clone();
-        let call = |mut leader: OverviewClient<_>| async move { leader.get_overview(copy).await };
-        if let Some(response) = self.try_leader(request.stale, call).await {
-            return Ok(response);
-        }
         let (state, stale) = self.read_or_stale(request.stale).await;
         let selected = filter(&state, &request.app, &request.environment)?;
-        let signals = self.0.observations.snapshot().signals;
+        let signals = self.observations().snapshot().signals;
         let environments = state
             .environments
             .values()
@@ -51,25 +46,23 @@ impl Overview for Api {
             environments: environments
                 .map(|e| self.row(&state, &signals, e))
                 .collect(),
-            problems: problems::current(&self.0, &state),
-            notes: fleet_model::status::offsite::notes(&state),
+            problems: problems::current(self, &state),
+            notes: match self.sees_cluster() {
+                true => fleet_model::status::offsite::notes(&state),
+                false => Vec::new(),
+            },
             stale,
         })
     }
 
     async fn explain(&self, call: Request<v1::ExplainRequest>) -> Reply<v1::ExplainResponse> {
         let request = message(call);
-        let copy = request.clone();
-        let call = |mut leader: OverviewClient<_>| async move { leader.explain(copy).await };
-        if let Some(response) = self.try_leader(request.stale, call).await {
-            return Ok(response);
-        }
         let (state, stale) = self.read_or_stale(request.stale).await;
         let selected = filter(&state, &request.app, &request.environment)?;
         let subject = Subject::find(&state, &request.subject).map_err(rejected)?;
         let limit = page::size(request.limit, DEFAULT_LIMIT, MAX_LIMIT);
-        let (waiting, problems) = (self.0.waiting.borrow().clone(), monitor::problems(&self.0));
-        let current = subject.current(&state, &waiting, &problems, self.0.now());
+        let (waiting, problems) = (self.waiting().borrow().clone(), self.problems());
+        let current = subject.current(&state, &waiting, &problems, self.now());
         let explanations = (current.into_iter().chain(subject.past(&state)))
             .filter(|item| selected(item.environment.as_ref()))
             .take(limit)
@@ -83,32 +76,13 @@ impl Overview for Api {
 }
 
 impl Api {
-    /// Forwards a call to the leader. Returns `None` if this node must handle it, including after
-    /// an error: a request that the leader rejected is rejected here too.
-    async fn try_leader<T, F: Future<Output = Result<T, Status>>>(
-        &self,
-        stale: bool,
-        call: impl FnOnce(OverviewClient<Channel>) -> F,
-    ) -> Option<T> {
-        if stale {
-            return None;
-        }
-        let forwarded = async {
-            let leader = OverviewClient::new(forward::leader(&self.0).await.ok()??);
-            call(leader.max_decoding_message_size(MAX_MESSAGE_BYTES))
-                .await
-                .ok()
-        };
-        tokio::time::timeout(TIMEOUT, forwarded).await.ok()?
-    }
-
     /// Returns the state, and whether the response may be outdated or incomplete.
     async fn read_or_stale(&self, stale: bool) -> (State, bool) {
-        let is_leader = self.0.is_leader();
+        let is_leader = self.is_leader();
         let stale = stale || !is_leader;
-        match tokio::time::timeout(TIMEOUT, self.0.read(stale)).await {
+        match tokio::time::timeout(TIMEOUT, self.read(stale)).await {
             Ok(Ok(state)) => (state, stale),
-            _ => (self.0.local_state(), true),
+            _ => (self.local_state(), true),
         }
     }
 
@@ -120,11 +94,11 @@ impl Api {
     ) -> v1::EnvironmentOverview {
         let (key, active) = (&environment.key, environment.active.as_ref());
         let readiness = overview::readiness(state, environment);
-        let traffic = overview::traffic(state, signals, key, self.0.now());
+        let traffic = overview::traffic(state, signals, key, self.now());
         let rate = |count: u64| count as f64 * 1000.0 / RATE_WINDOW.0 as f64;
         let rollout = state.rollouts.get(key);
-        let mut problems = overview::problems(state, &self.0.waiting.borrow(), environment);
-        let report = |volume: &_| self.0.observations.volume_size(volume);
+        let mut problems = overview::problems(state, &self.waiting().borrow(), environment);
+        let report = |volume: &_| self.observations().volume_size(volume);
         problems.extend(fleet_model::status::sizes::problems(state, key, report));
         v1::EnvironmentOverview {
             app: key.app.to_string(),

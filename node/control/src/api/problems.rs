@@ -4,7 +4,7 @@ use fleet_local::clock;
 use fleet_model::{State, status::Problem};
 use fleet_proto::v1;
 
-use crate::{context::Context, monitor};
+use crate::api::Api;
 
 pub(super) fn to_api(state: &State, problem: &Problem) -> v1::Problem {
     let unix_ms = clock::unix_ms().saturating_sub(problem.age.0);
@@ -16,7 +16,7 @@ pub(super) fn to_api(state: &State, problem: &Problem) -> v1::Problem {
     }
 }
 
-pub(super) fn current(context: &Context, state: &State) -> Vec<v1::Problem> {
-    let problems = monitor::problems(context);
+pub(super) fn current(api: &Api, state: &State) -> Vec<v1::Problem> {
+    let problems = api.problems();
     problems.iter().map(|p| to_api(state, p)).collect()
 }

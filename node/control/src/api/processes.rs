@@ -28,7 +28,7 @@ impl Processes for Api {
         call: Request<v1::ListProcessesRequest>,
     ) -> Reply<v1::ListProcessesResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let app = resolve::app(&state, &request.app)?;
         let environment = match request.environment.as_str() {
             "" => None,
@@ -90,7 +90,7 @@ impl Processes for Api {
 
     async fn get(&self, call: Request<v1::GetProcessRequest>) -> Reply<v1::GetProcessResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let process = Some(
             match find(&state, &request.app, &request.environment, &request.id)? {
                 session::Process::Frontend(frontend) => process(&state, frontend),
@@ -111,7 +111,7 @@ impl Processes for Api {
         let command = Command::Job(Box::new(job::command(&key, &request)?));
         let id = request_id(&request.request_id)?;
         let outcome = self.commit(&id, command).await?;
-        let state = self.0.read_after_commit().await;
+        let state = self.read_after_commit().await;
         let job = match &outcome.detail {
             Detail::Placed(ids) => ids.first().and_then(|id| state.jobs.get(*id)),
             _ => None,
@@ -131,8 +131,9 @@ impl Processes for Api {
 
     async fn stop(&self, call: Request<v1::StopProcessRequest>) -> Reply<v1::StopProcessResponse> {
         let request = message(call);
-        let state = self.0.quorum_read().await?;
+        let state = self.quorum_read().await?;
         let process = find(&state, &request.app, &request.environment, &request.id)?;
+        self.set_scope(process.environment().into());
         let command = Command::Job(Box::new(JobCommand::Stop(process.id())));
         let id = request_id(&request.request_id)?;
         let outcome = self.commit(&id, command).await?;

@@ -7,31 +7,27 @@ mod scope;
 mod steps;
 mod target;
 
-use std::{pin::Pin, sync::Arc};
+use std::pin::Pin;
 
 use fleet_model::{
     State,
     cluster::event::Event,
     plan::builds::queue_reason,
+    rules::permission::Need,
     rules::report::{Reason, Waiting},
     status::goal::Progress,
+    team::Role,
 };
-use fleet_proto::v1::{
-    self, ProgressLine, ProgressOutcome, progress_client::ProgressClient, progress_server,
-};
+use fleet_proto::v1::{self, ProgressLine, ProgressOutcome, progress_server};
 use fleet_raft::Leadership;
-use futures::{Stream, StreamExt as _};
+use futures::Stream;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status};
 
 use self::{scope::Scope, steps::StartSteps, target::Target};
 use super::{Api, Reply, events, instant, message, reply};
-use crate::{
-    context::{Context, forward},
-    errors::leader_changed,
-    sessions::builds::log::Reader,
-};
+use crate::{errors::leader_changed, sessions::builds::log::Reader};
 
 /// The number of lines buffered for a slow client.
 const QUEUE_CAPACITY: usize = 64;
@@ -44,34 +40,29 @@ impl progress_server::Progress for Api {
 
     async fn wait(&self, call: Request<v1::WaitRequest>) -> Reply<Self::WaitStream> {
         let request = message(call);
-        // Forward the call, because only the leader's planner knows what a rollout is waiting for.
-        if let Some(peer) = forward::leader(&self.0).await? {
-            let lines = ProgressClient::new(peer).wait(request).await;
-            let lines = lines.map_err(forward::relayed)?.into_inner();
-            let lines = lines.map(|line| line.map_err(forward::relayed));
-            return reply(Box::pin(lines));
-        }
-        let state = self.0.quorum_read().await?;
+        let state = self.quorum_read().await?;
         let target = request.target.unwrap_or_default();
         if target.goal() == v1::WaitGoal::Routed {
             let (lines, receiver) = mpsc::channel(QUEUE_CAPACITY);
             tokio::spawn(routed::send_progress(
-                self.0.clone(),
+                self.clone(),
                 state.route_version,
                 lines,
             ));
             return reply(Box::pin(ReceiverStream::new(receiver)));
         }
         let goal = Target::find(&state, &target)?;
+        self.check_goal(&state, &target, &goal)?;
         let log = goal
             .build()
-            .map(|build| Reader::new(self.0.clone(), build.clone(), target.log_offset));
+            .filter(|_| self.shows_output())
+            .map(|build| self.build_log(build.clone(), target.log_offset));
         let since = match target.since_index {
             0 => state.index,
             since => since,
         };
         let (lines, receiver) = mpsc::channel(QUEUE_CAPACITY);
-        tokio::spawn(send_progress(self.0.clone(), goal, log, since, lines));
+        tokio::spawn(send_progress(self.clone(), goal, log, since, lines));
         reply(Box::pin(ReceiverStream::new(receiver)))
     }
 }
@@ -80,22 +71,22 @@ impl progress_server::Progress for Api {
 /// start steps (a frontend fetches its files, or starts) are sent if they come after the Raft log
 /// index `since`. `log` reads the output of the awaited build, if any.
 async fn send_progress(
-    context: Arc<Context>,
+    api: Api,
     goal: Target,
     mut log: Option<Reader>,
     mut since: u64,
     lines: mpsc::Sender<Result<ProgressLine, Status>>,
 ) {
-    let mut states = context.state.clone();
-    let mut reports = context.waiting.subscribe();
-    let mut output_changes = context.observations.output_changes();
-    let mut leadership = context.consensus.leadership();
+    let mut states = api.states();
+    let mut reports = api.waiting().subscribe();
+    let mut output_changes = api.observations().output_changes();
+    let mut leadership = api.leadership();
     let mut last_sent: Option<(Vec<String>, u32, String)> = None;
     let mut scope = Scope::default();
-    let mut start_steps = StartSteps::new(&goal, &context.local_state(), since);
+    let mut start_steps = StartSteps::new(&goal, &api.local_state(), since);
     loop {
         output_changes.borrow_and_update();
-        let state = states.borrow_and_update().clone();
+        let state = states.latest();
         let waiting = reports.borrow_and_update().clone();
         let progress = goal.progress(&state, &waiting);
         scope.update(&goal, &state);
@@ -119,14 +110,14 @@ async fn send_progress(
         {
             return;
         }
-        let mut line = final_line(&context, &state, &progress)
-            .unwrap_or_else(|| waiting_line(&context, &state, &goal, &progress, &waiting));
+        let mut line = final_line(&api, &state, &progress)
+            .unwrap_or_else(|| waiting_line(&api, &state, &goal, &progress, &waiting));
         let current = Some((line.waiting_for.clone(), line.done, line.phase.clone()));
         if line.r#final || last_sent != current {
             last_sent = current;
             let is_final = line.r#final;
             let promotion = goal.promotion(&state);
-            line.rollout = promotion.and_then(|p| rollout::progress(&context, &state, p));
+            line.rollout = promotion.and_then(|p| rollout::progress(&api, &state, p));
             if lines.send(Ok(line)).await.is_err() || is_final {
                 return;
             }
@@ -194,7 +185,7 @@ fn event_line(event: &Event, goal: &Target, progress: &Progress) -> ProgressLine
 }
 
 fn waiting_line(
-    context: &Context,
+    api: &Api,
     state: &State,
     goal: &Target,
     progress: &Progress,
@@ -218,7 +209,7 @@ fn waiting_line(
         Progress::Reached(_) | Progress::Failed(_) => (0, 0),
     };
     ProgressLine {
-        at: Some(instant(context.now())),
+        at: Some(instant(api.now())),
         text: waiting_for.first().cloned().unwrap_or_default(),
         phase: queued.map_or(phase(progress), |_| "queued").to_owned(),
         waiting_for,
@@ -229,14 +220,14 @@ fn waiting_line(
     }
 }
 
-fn final_line(context: &Context, state: &State, progress: &Progress) -> Option<ProgressLine> {
+fn final_line(api: &Api, state: &State, progress: &Progress) -> Option<ProgressLine> {
     let (outcome, text) = match progress {
         Progress::Pending { .. } => return None,
         Progress::Reached(text) => (ProgressOutcome::Ok, text),
         Progress::Failed(reason) => (ProgressOutcome::Failed, reason),
     };
     Some(ProgressLine {
-        at: Some(instant(context.now())),
+        at: Some(instant(api.now())),
         text: text.clone(),
         r#final: true,
         outcome: outcome.into(),
@@ -249,5 +240,32 @@ fn phase(progress: &Progress) -> &'static str {
     match progress {
         Progress::Pending { phase, .. } => phase,
         Progress::Reached(_) | Progress::Failed(_) => "",
+    }
+}
+
+impl Api {
+    /// In a view, a goal about something hidden would look reached.
+    fn check_goal(
+        &self,
+        state: &State,
+        target: &v1::WaitTarget,
+        goal: &Target,
+    ) -> Result<(), Status> {
+        if !target.node.is_empty() {
+            self.cluster()?;
+        }
+        let build = goal.build().and_then(|id| state.builds.get(id));
+        self.show_output_with(&match (goal.environment(), build) {
+            (Some(key), _) => Need::All(Role::Deployer, key.into()),
+            (_, Some(build)) => Need::Part(Role::Deployer, (&build.app).into()),
+            _ => Need::CLUSTER_ADMIN,
+        });
+        // The grants of an environment end with it.
+        let key = goal
+            .environment()
+            .filter(|_| target.goal() != v1::WaitGoal::EnvironmentGone);
+        key.map_or(Ok(()), |key| {
+            self.require(Need::All(Role::Viewer, key.into()))
+        })
     }
 }

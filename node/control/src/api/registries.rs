@@ -31,7 +31,7 @@ impl Registries for Api {
         let mut receipt = receipt::new(&self.commit(&id, command).await?);
         receipt::warn(&mut receipt, warning);
         let receipt = Some(receipt);
-        let state = self.0.read_after_commit().await;
+        let state = self.read_after_commit().await;
         let registry = state.registries.get(&server).map(to_api);
         reply(v1::AddRegistryResponse { receipt, registry })
     }
@@ -40,7 +40,7 @@ impl Registries for Api {
         &self,
         call: Request<v1::ListRegistriesRequest>,
     ) -> Reply<v1::ListRegistriesResponse> {
-        let state = self.0.read(message(call).stale).await?;
+        let state = self.read(message(call).stale).await?;
         let registries = state.registries.values().map(to_api).collect();
         reply(v1::ListRegistriesResponse { registries })
     }
@@ -70,10 +70,11 @@ impl Api {
                 "fleet registries add SERVER --username USER < password-file",
             ));
         }
-        let login = registries::encrypt(&self.0, username, password);
-        login
-            .map(Some)
-            .map_err(|error| Status::internal(format!("cannot encrypt the password: {error:#}")))
+        Ok(Some(registries::encrypt(
+            &self.cluster_key(),
+            username,
+            password,
+        )))
     }
 }
 

@@ -43,7 +43,7 @@ impl Releases for Api {
         call: Request<v1::ListReleasesRequest>,
     ) -> Reply<v1::ListReleasesResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let environment =
             resolve::existing_environment(&state, &request.app, &request.environment)?;
         let key = &environment.key;
@@ -65,13 +65,13 @@ impl Releases for Api {
 
     async fn get(&self, call: Request<v1::GetReleaseRequest>) -> Reply<v1::GetReleaseResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let environment =
             resolve::existing_environment(&state, &request.app, &request.environment)?;
         let id = reference::release(&state, environment, &request.release).map_err(rejected)?;
         let record = state.releases.get(&id);
         reply(v1::GetReleaseResponse {
-            release: record.map(|record| release_details(&state, environment, record)),
+            release: record.map(|record| release_details(self, &state, environment, record)),
         })
     }
 
@@ -96,7 +96,7 @@ impl Releases for Api {
         let command = empty_start::command(&state, command, request.start_empty)?;
         let outcome = self.commit(&id, command).await?;
         let mut receipt = receipt::of_release(&outcome, &key, WaitGoal::Promoted);
-        receipt::warn_of_outdated_build(&mut receipt, &self.0.local_state(), |_| true);
+        receipt::warn_of_outdated_build(&mut receipt, &self.local_state(), |_| true);
         // Whether the client follows a rollout that this request did not start.
         let mut attached = false;
         match &outcome.detail {
@@ -104,7 +104,7 @@ impl Releases for Api {
             Detail::Rollout { id, release, .. } => {
                 attached = Some(*id) == before;
                 receipt::note_switch(&mut receipt, &state, release.as_ref());
-                let after = self.0.read_after_commit().await;
+                let after = self.read_after_commit().await;
                 receipt.notices.extend(notes::scale_conflicts(&after, &key));
                 let renamed = release
                     .iter()
@@ -154,7 +154,7 @@ impl Releases for Api {
             ..receipt::of_environment(&outcome, &key)
         };
         receipt::note_switch(&mut receipt, &before, Some(source));
-        let after = self.0.read_after_commit().await;
+        let after = self.read_after_commit().await;
         receipt.notices.extend(notes::scale_conflicts(&after, &key));
         receipt.notices.extend(notes::former_names(&after, copy));
         reply(v1::RollbackResponse {
@@ -187,7 +187,7 @@ impl Releases for Api {
         };
         let mut receipt = receipt::of_environment(&outcome, &key);
         receipt.release_id = release.to_string();
-        let after = self.0.read_after_commit().await;
+        let after = self.read_after_commit().await;
         let created = after.releases.get(release);
         let dropped = created.and_then(|new| notes::dropped_variables(&before, new, &[].into()));
         receipt::warn(&mut receipt, dropped);
@@ -304,14 +304,17 @@ fn release(state: &State, environment: &Environment, release: &Release) -> v1::R
     }
 }
 
-fn release_details(state: &State, environment: &Environment, record: &Release) -> v1::Release {
+fn release_details(
+    api: &Api,
+    state: &State,
+    environment: &Environment,
+    record: &Release,
+) -> v1::Release {
     let build = record.build.as_ref().and_then(|id| state.builds.get(id));
+    let (variables, hidden) = api.split_variables(environment, &record.variables);
     v1::Release {
-        variables: record
-            .variables
-            .iter()
-            .map(|(name, value)| (name.to_string(), value.to_string()))
-            .collect(),
+        variables,
+        hidden,
         masked: strings(&environment.masked_variables),
         manifest: build.map(|b| b.manifest.text.clone()).unwrap_or_default(),
         ..release(state, environment, record)

@@ -6,6 +6,7 @@ use fleet_model::{
     command::Code,
     ids::{AppName, EnvironmentKey, EnvironmentName, LoadedKey, NodeId},
     rules::reference,
+    team::Scope,
 };
 use tonic::Status;
 
@@ -14,10 +15,10 @@ use crate::errors::rejected;
 /// Returns the named app, or the only app if `name` is empty.
 pub(super) fn app(state: &State, name: &str) -> Result<AppName, Status> {
     if !name.is_empty() {
-        let found = state.apps.keys().find(|app| app.as_str() == name);
-        return found
-            .cloned()
-            .ok_or_else(|| rejected(reference::unknown_app(state, name)));
+        let found = AppName::parse(name)
+            .ok()
+            .filter(|app| state.apps.contains_key(app));
+        return found.ok_or_else(|| rejected(reference::unknown_app(state, name)));
     }
     let mut apps = state.apps.keys();
     match (apps.next(), apps.next()) {
@@ -134,4 +135,9 @@ pub(super) fn active_key(environment: &Environment) -> Option<LoadedKey> {
         release: environment.active.clone()?,
         environment: environment.key.clone(),
     })
+}
+
+/// An empty text selects the whole cluster.
+pub(super) fn scope(text: &str) -> Result<Scope, Status> {
+    Scope::parse(if text.is_empty() { "*" } else { text }).map_err(rejected)
 }

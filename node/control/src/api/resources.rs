@@ -12,8 +12,10 @@ use fleet_model::{
     manifest::ResourceSpec,
     placement::Placer,
     process::frontend::Phase,
+    rules::permission::Need,
     rules::report::Reason,
     state::resource_status::Status as Condition,
+    team::Role,
 };
 use fleet_proto::v1::{self, ProcessStatus, ResourceStatus, resources_server::Resources};
 use tonic::{Request, Status};
@@ -28,27 +30,33 @@ impl Resources for Api {
         call: Request<v1::ListResourcesRequest>,
     ) -> Reply<v1::ListResourcesResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let key = resolve::environment_or_default(&state, &request.app, &request.environment)?;
-        let resources = list(&state, &key);
+        let resources = list(self, &state, &key);
         reply(v1::ListResourcesResponse { resources })
     }
 
     async fn get(&self, call: Request<v1::GetResourceRequest>) -> Reply<v1::GetResourceResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let key = key(&state, &request.app, &request.environment, &request.name)?;
-        let external = externals(&state, &key.environment).find(|e| *e.name == key.name);
+        let external = externals(self, &state, &key.environment).find(|e| *e.name == key.name);
         if let Some(external) = external {
             return reply(v1::GetResourceResponse {
                 resource: Some(external.to_api()),
-                credentials: Some(credentials_to_api(Credentials::from_url(external.url))),
+                credentials: external
+                    .url
+                    .filter(|_| self.reveals())
+                    .map(Credentials::from_url)
+                    .map(credentials_to_api),
             });
         }
         let resource = state.resource(&key).map_err(rejected)?;
         reply(v1::GetResourceResponse {
             resource: Some(to_api(&state, resource)),
-            credentials: credentials(&state, resource).map(credentials_to_api),
+            credentials: credentials(&state, resource)
+                .filter(|_| self.reveals())
+                .map(credentials_to_api),
         })
     }
 
@@ -58,7 +66,7 @@ impl Resources for Api {
     ) -> Reply<v1::RestartResourceResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let state = self.0.quorum_read().await?;
+        let state = self.quorum_read().await?;
         let key = key(&state, &request.app, &request.environment, &request.name)?;
         let command = Command::Resource(key.clone(), ResourceCommand::Restart);
         let outcome = self.commit(&id, command).await?;
@@ -104,7 +112,7 @@ impl Resources for Api {
     ) -> Reply<v1::DestroyResourceResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let state = self.0.quorum_read().await?;
+        let state = self.quorum_read().await?;
         let key = key(&state, &request.app, &request.environment, &request.name)?;
         let force = request.force;
         let command = Command::Resource(key.clone(), ResourceCommand::Destroy { force });
@@ -114,7 +122,7 @@ impl Resources for Api {
             let notice = format!("{release_or_job} uses it, so an empty instance replaces it");
             receipt.notices.push(notice);
         }
-        super::kept::note_kept(&mut receipt, &self.0.read_after_commit().await);
+        super::kept::note_kept(&mut receipt, &self.read_after_commit().await);
         if state
             .resources
             .get(&key)
@@ -143,9 +151,9 @@ pub(super) fn key(
 }
 
 /// Returns the instances and the external resources of an environment, sorted by name.
-pub(super) fn list(state: &State, key: &EnvironmentKey) -> Vec<v1::Resource> {
+pub(super) fn list(api: &Api, state: &State, key: &EnvironmentKey) -> Vec<v1::Resource> {
     let instances = state.visible_resources(key).map(|r| to_api(state, r));
-    let externals = externals(state, key).map(|external| external.to_api());
+    let externals = externals(api, state, key).map(|external| external.to_api());
     let mut all: Vec<_> = instances.chain(externals).collect();
     all.sort_by(|a, b| a.name.cmp(&b.name));
     all
@@ -257,7 +265,8 @@ fn credentials_to_api(credentials: Credentials) -> v1::ResourceCredentials {
 struct External<'a> {
     name: &'a ResourceName,
     spec: &'a ResourceSpec,
-    url: &'a str,
+    /// `None` if the caller cannot read the variable.
+    url: Option<&'a str>,
     services: Vec<String>,
 }
 
@@ -266,7 +275,15 @@ fn active_release<'a>(state: &'a State, key: &EnvironmentKey) -> Option<&'a Load
     state.loaded.get(&active)
 }
 
-fn externals<'a>(state: &'a State, key: &'a EnvironmentKey) -> impl Iterator<Item = External<'a>> {
+fn externals<'a>(
+    api: &Api,
+    state: &'a State,
+    key: &'a EnvironmentKey,
+) -> impl Iterator<Item = External<'a>> + use<'a> {
+    let readable = state
+        .environments
+        .get(key)
+        .filter(|_| api.allows(&Need::All(Role::Developer, key.into())));
     let active = active_release(state, key);
     active.into_iter().flat_map(move |loaded| {
         let manifest = &loaded.manifest;
@@ -277,7 +294,9 @@ fn externals<'a>(state: &'a State, key: &'a EnvironmentKey) -> impl Iterator<Ite
             (!has_instance).then(|| External {
                 name,
                 spec,
-                url,
+                url: readable
+                    .filter(|it| !it.write_only.contains(&*name.url_variable()))
+                    .map(|_| url),
                 services: super::strings(services),
             })
         })
@@ -291,7 +310,7 @@ impl External<'_> {
             r#type: self.spec.kind.clone(),
             status: ResourceStatus::External.into(),
             reason: format!("{} is set", self.name.url_variable()),
-            url: Credentials::from_url(self.url).masked_url(),
+            url: or_empty(self.url.map(|url| Credentials::from_url(url).masked_url())),
             services: self.services.clone(),
             ..v1::Resource::default()
         }

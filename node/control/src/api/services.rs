@@ -26,7 +26,7 @@ impl Services for Api {
         call: Request<v1::ListServicesRequest>,
     ) -> Reply<v1::ListServicesResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let environment =
             resolve::existing_environment(&state, &request.app, &request.environment)?;
         let key = &environment.key;
@@ -93,7 +93,7 @@ impl Api {
         note: impl FnOnce(&State) -> Option<String>,
     ) -> Reply<v1::ServicesResponse> {
         let outcome = self.commit(&request_id(id)?, command).await?;
-        let state = self.0.read_after_commit().await;
+        let state = self.read_after_commit().await;
         let active = state.environments.get(key).and_then(|e| e.active.as_ref());
         let mut receipt = receipt::of_environment(&outcome, key);
         receipt.release_id = or_empty(active);

@@ -8,7 +8,9 @@ use fleet_model::{
     command::{ScheduleChange, SnapshotCommand},
     data::snapshot::{Filter, Schedule, Snapshot, SourceKind},
     ids::{AppName, EnvironmentKey, SnapshotName},
+    rules::permission::Need,
     rules::restores::{self, Selection},
+    team::Role,
 };
 use fleet_proto::v1::{self, SnapshotType, WaitGoal, snapshots_server::Snapshots};
 use tonic::{Request, Status};
@@ -27,7 +29,7 @@ impl Snapshots for Api {
         call: Request<v1::ListSnapshotsRequest>,
     ) -> Reply<v1::ListSnapshotsResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let (app, kind) = (app(&state, &request.app)?, kind(request.r#type)?);
         let matches = |snapshot: &&Snapshot| {
             let mut kinds = snapshot.parts.iter().map(|part| part.source.name.kind);
@@ -64,7 +66,7 @@ impl Snapshots for Api {
             filter: filter.clone(),
         };
         let outcome = self.commit(&id, command.into()).await?;
-        let state = self.0.read_after_commit().await;
+        let state = self.read_after_commit().await;
         let snapshot = match outcome.detail {
             Detail::Snapshot(id) => state.snapshots.get(&id),
             _ => None,
@@ -107,7 +109,7 @@ impl Snapshots for Api {
         };
         let outcome = self.commit(&id, command.into()).await?;
         let mut receipt = receipt::of_app(&outcome, &app);
-        let state = self.0.read_after_commit().await;
+        let state = self.read_after_commit().await;
         super::kept::note_kept(&mut receipt, &state);
         super::kept::warn_if_not_kept(&mut receipt, &state);
         let receipt = Some(receipt);
@@ -131,13 +133,24 @@ impl Snapshots for Api {
             let snapshot = state.snapshot_named(&key.app, name.as_str());
             key = snapshot.map_err(rejected)?.environment.clone();
         }
+        self.require(Need::All(Role::Admin, (&key).into()))?;
+        // The snapshot can be one of another environment.
+        if let Some(name) = selection
+            .snapshot
+            .as_ref()
+            .filter(|_| !self.is_cluster_admin())
+        {
+            state
+                .snapshot_named(&key.app, name.as_str())
+                .map_err(rejected)?;
+        }
         let warnings = [
             skipped_scripts_warning(&state, &key, &request.name),
             // Selected data that stays lost, because no snapshot has it.
             restores::unrestorable_data_warning(&state, &key, &selection),
-            restores::initial_snapshot_warning(&state, &key, &selection, self.0.now()),
+            restores::initial_snapshot_warning(&state, &key, &selection, self.now()),
         ];
-        let lost_nodes = restores::lost_node_warnings(&state, &key, &selection, self.0.now());
+        let lost_nodes = restores::lost_node_warnings(&state, &key, &selection, self.now());
         let warnings = warnings.into_iter().chain(lost_nodes.into_iter().map(Some));
         if request.dry_run {
             let items = restores::replacing(&state, &key, &selection).map_err(rejected)?;
@@ -174,7 +187,7 @@ impl Snapshots for Api {
             restore: restore.0,
             ..receipt::wait_from(&outcome, WaitGoal::Restored, &key, "")
         });
-        let state = self.0.read_after_commit().await;
+        let state = self.read_after_commit().await;
         let items = state
             .restores
             .get(&restore)
@@ -221,7 +234,7 @@ impl Snapshots for Api {
         };
         let command = SnapshotCommand::SetSchedule(key.clone(), change);
         let outcome = self.commit(&id, command.into()).await?;
-        let state = self.0.read_after_commit().await;
+        let state = self.read_after_commit().await;
         let environment = state.environments.get(&key);
         let mut receipt = receipt::of_environment(&outcome, &key);
         super::kept::note_kept(&mut receipt, &state);

@@ -48,7 +48,7 @@ impl SqlScripts for Api {
         call: Request<v1::ListSqlScriptsRequest>,
     ) -> Reply<v1::ListSqlScriptsResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let app = state.apps.get(&resolve::app(&state, &request.app)?);
         let scripts = app.iter().flat_map(|app| app.sql_scripts.values());
         let scripts = scripts.map(|script| to_api(script, "")).collect();
@@ -57,7 +57,7 @@ impl SqlScripts for Api {
 
     async fn get(&self, call: Request<v1::GetSqlScriptRequest>) -> Reply<v1::SqlScript> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let app = resolve::app(&state, &request.app)?;
         let script = reference::sql_script(&state, &app, &request.name).map_err(rejected)?;
         reply(to_api(script, &script.text))

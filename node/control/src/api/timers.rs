@@ -19,7 +19,7 @@ use crate::errors::{invalid_field, rejected};
 impl Timers for Api {
     async fn list(&self, call: Request<v1::ListTimersRequest>) -> Reply<v1::ListTimersResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let key = resolve::environment_or_default(&state, &request.app, &request.environment)?;
         let history = history(&state, &key);
         let timers = timers::active(&state, &key)
@@ -44,7 +44,7 @@ impl Timers for Api {
         let Detail::Placed(jobs) = &outcome.detail else {
             return Err(Status::internal("the timer returned no jobs"));
         };
-        let state = self.0.quorum_read().await?;
+        let state = self.quorum_read().await?;
         let runs = jobs
             .iter()
             .filter_map(|id| run(&state, state.jobs.get(*id)?));
@@ -63,7 +63,7 @@ impl Timers for Api {
         call: Request<v1::TimerHistoryRequest>,
     ) -> Reply<v1::TimerHistoryResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let key = resolve::environment_or_default(&state, &request.app, &request.environment)?;
         let mut runs = history(&state, &key);
         if !request.name.is_empty() {

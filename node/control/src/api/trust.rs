@@ -32,7 +32,7 @@ impl Trust for Api {
     ) -> Reply<v1::CreateTokenResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let state = self.0.quorum_read().await?;
+        let state = self.quorum_read().await?;
         let mut roles: BTreeSet<Role> = request.roles().filter_map(role).collect();
         if roles.is_empty() {
             roles = Role::ALL.into();
@@ -56,7 +56,7 @@ impl Trust for Api {
         };
         let command = Command::Trust(Box::new(TrustChange::CreateToken(new)));
         let outcome = self.commit(&id, command).await?;
-        let state = self.0.quorum_read().await?;
+        let state = self.quorum_read().await?;
         let stored = state.trust.tokens.get(token.id.as_str());
         reply(v1::CreateTokenResponse {
             about: stored.map(|stored| to_api(&token.id, stored)),
@@ -74,7 +74,7 @@ impl Trust for Api {
         &self,
         call: Request<v1::ListTokensRequest>,
     ) -> Reply<v1::ListTokensResponse> {
-        let state = self.0.read(message(call).stale).await?;
+        let state = self.read(message(call).stale).await?;
         let tokens = state.trust.tokens.iter();
         reply(v1::ListTokensResponse {
             tokens: tokens.map(|(id, token)| to_api(id, token)).collect(),
@@ -100,7 +100,7 @@ impl Trust for Api {
         &self,
         call: Request<v1::ListAuthoritiesRequest>,
     ) -> Reply<v1::ListAuthoritiesResponse> {
-        let state = self.0.read(message(call).stale).await?;
+        let state = self.read(message(call).stale).await?;
         let authorities = state.trust.authorities.values().map(|authority| {
             let certificate = CertificateDer::from(authority.certificate.to_vec());
             v1::CaCertificate {
@@ -118,11 +118,11 @@ impl Trust for Api {
         call: Request<v1::RotateAuthorityRequest>,
     ) -> Reply<v1::RotateAuthorityResponse> {
         let id = request_id(&message(call).request_id)?;
-        let state = self.0.quorum_read().await?;
-        let (authority, _) = generate(&self.0, &state)?;
+        let state = self.quorum_read().await?;
+        let (authority, _) = generate(&self.cluster_key(), &state)?;
         let command = Command::Trust(Box::new(TrustChange::Rotate { authority }));
         let outcome = self.commit(&id, command).await?;
-        let state = self.0.quorum_read().await?;
+        let state = self.quorum_read().await?;
         let newest = fingerprints(&state).last();
         reply(v1::RotateAuthorityResponse {
             receipt: Some(receipt::new(&outcome)),

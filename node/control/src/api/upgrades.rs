@@ -9,15 +9,12 @@ use fleet_model::{
     ids::NodeId,
     status::{Source, Upgrade, UpgradeStep, UpgradeView},
 };
-use fleet_proto::v1::{
-    self, next_upgrade_step_response::Step, upgrades_client::UpgradesClient,
-    upgrades_server::Upgrades,
-};
+use fleet_proto::v1::{self, next_upgrade_step_response::Step, upgrades_server::Upgrades};
 use tokio::time::{sleep, timeout};
 use tonic::Request;
 
 use super::{Api, Reply, message, or_empty, reply, resolve};
-use crate::{context::forward, errors::unavailable, monitor};
+use crate::errors::unavailable;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -28,18 +25,13 @@ impl Upgrades for Api {
         call: Request<v1::NextUpgradeStepRequest>,
     ) -> Reply<v1::NextUpgradeStepResponse> {
         let request = message(call);
-        // Only the leader knows which ingresses are connected.
-        if let Some(peer) = forward::leader(&self.0).await? {
-            let mut client = UpgradesClient::new(peer);
-            return client.next_step(request).await.map_err(forward::relayed);
-        }
-        self.wait_for_new_reports(&self.0.local_state()).await;
-        let state = self.0.quorum_read().await?;
-        let report = |node, source| self.0.monitor.report(node, source);
-        let ingress = |node| self.0.observations.is_ingress_connected(node);
+        self.wait_for_new_reports(&self.local_state()).await;
+        let state = self.quorum_read().await?;
+        let report = |node, source| self.monitor().report(node, source);
+        let ingress = |node| self.observations().is_ingress_connected(node);
         let view = UpgradeView {
-            leader: self.0.id(),
-            problems: &monitor::problems(&self.0),
+            leader: self.id(),
+            problems: &self.problems(),
             report: &report,
             has_ingress: &ingress,
         };
@@ -62,7 +54,7 @@ impl Upgrades for Api {
         &self,
         call: Request<v1::RestartNodeRequest>,
     ) -> Reply<v1::RestartNodeResponse> {
-        let (node, monitor) = (NodeId(message(call).node_id), &self.0.monitor);
+        let (node, monitor) = (NodeId(message(call).node_id), self.monitor());
         let report = monitor.report(node, Source::Agent);
         let report = report.ok_or_else(|| unavailable("the node's agent does not report"))?;
         // `Installed`: the agent runs another binary than the installed one. In all other states,
@@ -82,7 +74,7 @@ impl Api {
     /// installed before this call is known. If an agent does not report in time, this returns
     /// anyway, and `UpgradeView::next` decides how to continue.
     async fn wait_for_new_reports(&self, state: &State) {
-        let received = |node| self.0.monitor.last_agent_report(node);
+        let received = |node| self.monitor().last_agent_report(node);
         let nodes = state.nodes.keys().copied();
         let mut last_received: BTreeMap<_, _> = nodes.map(|node| (node, received(node))).collect();
         let all_new = async {

@@ -1,13 +1,18 @@
 //! `fleet.v1.Variables`: the environment variables of apps. Each change creates a release from an
 //! existing one, its base. The value of a masked variable is hidden on a terminal.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use fleet_model::{
     Command, Detail, State,
+    app::environment::Environment,
     app::release::differing,
     command::VariableChange,
     ids::{EnvironmentKey, ReleaseId},
+    manifest,
     rules::reference,
     status::notes,
 };
@@ -26,7 +31,7 @@ impl Variables for Api {
         call: Request<v1::ListVariablesRequest>,
     ) -> Reply<v1::ListVariablesResponse> {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let environment =
             resolve::existing_environment(&state, &request.app, &request.environment)?;
         let key = &environment.key;
@@ -51,19 +56,21 @@ impl Variables for Api {
             .collect();
         // The value of a variable in the active release.
         let running = |name: &&Arc<str>| {
-            let value = active?.variables.get(*name)?;
+            let value = active?
+                .variables
+                .get(*name)
+                .filter(|_| self.shows(environment, name))?;
             Some((name.to_string(), value.to_string()))
         };
+        let (variables, hidden) = self.split_variables(environment, variables);
         reply(v1::ListVariablesResponse {
             running: pending.iter().filter_map(running).collect(),
             pending: strings(&pending),
             app: key.app.to_string(),
             environment: key.name.to_string(),
             release_id: or_empty(release.as_ref()),
-            variables: variables
-                .iter()
-                .map(|(k, v)| (k.to_string(), v.to_string()))
-                .collect(),
+            variables,
+            hidden,
             masked: strings(&environment.masked_variables),
         })
     }
@@ -84,6 +91,7 @@ impl Variables for Api {
                 .collect(),
             unset: names(&request.unset),
             replace: request.replace,
+            write_only: request.write_only,
             base: non_empty(request.release),
         };
         let skipped = request.skip_reserved.then(|| change.skip_reserved());
@@ -141,6 +149,28 @@ impl Variables for Api {
 }
 
 impl Api {
+    pub(super) fn shows(&self, environment: &Environment, name: &str) -> bool {
+        self.reveals() && !environment.write_only.contains(name)
+    }
+
+    /// Returns the variables that the response can have, and the names of the others.
+    pub(super) fn split_variables(
+        &self,
+        environment: &Environment,
+        all: &manifest::Variables,
+    ) -> (BTreeMap<String, String>, Vec<String>) {
+        let (shown, hidden): (Vec<_>, Vec<_>) = all
+            .iter()
+            .partition(|(name, _)| self.shows(environment, name));
+        let shown = shown
+            .into_iter()
+            .map(|(name, value)| (name.to_string(), value.to_string()));
+        (
+            shown.collect(),
+            strings(hidden.into_iter().map(|(name, _)| name)),
+        )
+    }
+
     async fn change_variables(
         &self,
         id: &str,
@@ -166,7 +196,7 @@ impl Api {
         else {
             return Err(Status::internal("unexpected result of changing variables"));
         };
-        let state = self.0.read_after_commit().await;
+        let state = self.read_after_commit().await;
         // `inactive_base` is the base of the new release, if that base is not the active release.
         let warning = inactive_base
             .as_ref()
@@ -186,6 +216,9 @@ impl Api {
             let dropped = notes::dropped_variables(&before, created, &named);
             receipt::warn(&mut receipt, dropped.filter(|_| !change.replace));
         }
+        receipt
+            .notices
+            .extend(write_only_notes(&state, &key, &change));
         if !outcome.repeated {
             receipt.notices.extend(not_set(&before, &key, &change));
         }
@@ -229,4 +262,17 @@ fn different_code_warning(state: &State, key: &EnvironmentKey, base: &ReleaseId)
 
 fn names(names: &[String]) -> BTreeSet<Arc<str>> {
     names.iter().map(|name| name.as_str().into()).collect()
+}
+
+fn write_only_notes(state: &State, key: &EnvironmentKey, change: &VariableChange) -> Vec<String> {
+    let Some(environment) = state.environments.get(key) else {
+        return Vec::new();
+    };
+    let note = |name: &Arc<str>| match change.set.contains_key(name) {
+        true => (!change.write_only).then(|| format!("{name} stays write-only")),
+        false => (change.replace && environment.variables.contains_key(name)).then(|| {
+            format!("{name} is write-only, and was kept; to remove it: fleet env unset {name}")
+        }),
+    };
+    environment.write_only.iter().filter_map(note).collect()
 }

@@ -11,35 +11,26 @@ use fleet_model::{
     ids::{EnvironmentKey, VolumeId},
     rules::sizes,
 };
-use fleet_proto::v1::{
-    self, VolumeKind, VolumeStatus, volumes_client::VolumesClient, volumes_server::Volumes,
-};
+use fleet_proto::v1::{self, VolumeKind, VolumeStatus, volumes_server::Volumes};
 use tonic::Request;
 
 use super::{Api, Reply, instant, message, moves, receipt, reply, request_id, resolve, strings};
-use crate::{context::forward, errors::rejected};
+use crate::errors::rejected;
 
 #[tonic::async_trait]
 impl Volumes for Api {
     async fn list(&self, call: Request<v1::ListVolumesRequest>) -> Reply<v1::ListVolumesResponse> {
         let request = message(call);
-        // Only the leader has the reports of workers. A `stale` request accepts the local state
-        // instead.
-        if !request.stale
-            && let Some(peer) = forward::leader(&self.0).await?
-        {
-            let response = VolumesClient::new(peer).list(request).await;
-            return response.map_err(forward::relayed);
-        }
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let environment =
             resolve::existing_environment(&state, &request.app, &request.environment)?;
         let mut volumes = list(&state, &environment.key);
         for volume in &mut volumes {
-            let report = self.0.observations.volume(volume.id).unwrap_or_default();
+            let report = self.observations().volume(volume.id).unwrap_or_default();
             volume.used_bytes = report.used_bytes;
             let last_move = state.move_of(VolumeId(volume.id));
-            volume.last_move = last_move.map(|it| moves::to_api(&self.0, &state, it));
+            volume.last_move =
+                last_move.map(|it| moves::to_api(self.observations(), self.now(), &state, it));
             if report.missing && volume.reason.is_empty() {
                 volume.set_status(VolumeStatus::Lost);
                 volume.reason = format!("has no directory on node {}", volume.node);
@@ -99,7 +90,7 @@ impl Volumes for Api {
         });
         let outcome = self.commit(&id, command).await?;
         let mut receipt = receipt::of_environment(&outcome, &key);
-        let state = self.0.read_after_commit().await;
+        let state = self.read_after_commit().await;
         super::kept::note_kept(&mut receipt, &state);
         super::kept::warn_if_not_kept(&mut receipt, &state);
         let receipt = Some(receipt);

@@ -28,7 +28,7 @@ impl Whitelists for Api {
         &self,
         call: Request<v1::ListWhitelistsRequest>,
     ) -> Reply<v1::ListWhitelistsResponse> {
-        let state = self.0.read(message(call).stale).await?;
+        let state = self.read(message(call).stale).await?;
         let all = state.whitelists.values();
         reply(v1::ListWhitelistsResponse {
             whitelists: all.map(|one| to_api(&state, one)).collect(),
@@ -37,7 +37,7 @@ impl Whitelists for Api {
 
     async fn get(&self, call: Request<v1::GetWhitelistRequest>) -> WhitelistReply {
         let request = message(call);
-        let state = self.0.read(request.stale).await?;
+        let state = self.read(request.stale).await?;
         let whitelist = find(&state, &request.name)?;
         reply(v1::WhitelistResponse {
             whitelist: Some(to_api(&state, whitelist)),
@@ -84,7 +84,7 @@ impl Api {
         };
         let command = Command::Access(Box::new(change));
         let outcome = self.commit(&id, command).await?;
-        let state = self.0.read_after_commit().await;
+        let state = self.read_after_commit().await;
         let whitelist = state.whitelists.get(name);
         let mut rules = whitelist.iter().flat_map(|whitelist| &whitelist.rules);
         let covering = revoked.and_then(|network| rules.find(|rule| rule.covers(&network)));

@@ -1,9 +1,10 @@
-//! Authenticates and authorizes every call on the API port.
+//! Authenticates every call on the API port, and authorizes those of nodes. `api::gate` authorizes
+//! the public ones.
 //!
-//! Nodes present a certificate, and operators a token. Anonymous callers can only check health,
-//! join, and renew an expired certificate; the last two carry credentials in the message. These
-//! calls are read before the caller is authenticated, so their number per connection and their
-//! duration are limited.
+//! Nodes present a certificate, and users a token. Anonymous callers can only check health, sign
+//! in, join, and renew an expired certificate; the last three carry credentials in the message.
+//! These calls are read before the caller is authenticated, so their number per connection and
+//! their duration are limited.
 //!
 //! A certificate grants only the roles that its node has in the current state, so removing a node
 //! or a role takes effect at once. This module verifies a node id in the metadata of a call, and
@@ -15,19 +16,26 @@ use std::{
     time::Duration,
 };
 
-use fleet_model::{State, cluster::node::Role, ids::NodeId};
+use fleet_model::{
+    State, Time,
+    cluster::node::Role,
+    ids::NodeId,
+    rules::permission::Principal,
+    team::{Credential, token_id},
+};
 use fleet_raft::FROM_NODE_METADATA;
-use fleet_trust::{Caller, Peer};
+use fleet_trust::{Caller as Client, Peer};
 use futures::future::{BoxFuture, Either, FutureExt as _, ready};
 use http::{HeaderMap, Request, Response, header::AUTHORIZATION};
 use tokio::{sync::Semaphore, time::timeout};
-use tonic::{Status, body::Body};
-use tower::{Layer, Service};
+use tonic::{Code, Status, body::Body};
+use tower::{Layer, Service, ServiceExt as _};
 
 use crate::{
-    auth::{authority::digest, user},
+    auth::{authority::digest, caller::Caller, tokens},
     cluster::membership,
     context::{Context, fingerprint},
+    errors::{rejected, with_reason},
 };
 
 /// The time limit of an anonymous call. A joining agent gives up after 15 s.
@@ -55,14 +63,15 @@ pub(crate) struct AccessControl<S> {
 
 impl<S, B> Service<Request<B>> for AccessControl<S>
 where
-    S: Service<Request<B>, Response = Response<Body>>,
+    S: Service<Request<B>, Response = Response<Body>> + Clone + Send + 'static,
+    B: Send + 'static,
     S::Future: Send + 'static,
     S::Error: Send + 'static,
 {
     type Response = Response<Body>;
     type Error = S::Error;
     type Future = Either<
-        user::Scoped<fingerprint::Scoped<S::Future>>,
+        fingerprint::Scoped<S::Future>,
         BoxFuture<'static, Result<Response<Body>, S::Error>>,
     >;
 
@@ -70,33 +79,64 @@ where
         self.inner.poll_ready(task)
     }
 
-    fn call(&mut self, request: Request<B>) -> Self::Future {
-        let caller = request.extensions().get::<Caller>();
-        let peer = caller.and_then(|caller| caller.peer.as_deref());
-        let state = self.context.state.borrow();
-        let has_state = self.context.is_own_cluster(&state);
-        let path = request.uri().path();
-        if let Err(status) = authorize(&state, has_state, path, peer, request.headers()) {
-            return Either::Right(ready(Ok(status.into_http())).boxed());
-        }
-        // Rejects most calls while this node's state has diverged from that of the other replicas.
-        if let Err(status) = crate::cluster::replica::admit(&self.context.consensus, path) {
-            return Either::Right(ready(Ok(status.into_http())).boxed());
-        }
-        let allows_anonymous = matches!(access_for(path), Access::Anonymous);
-        let anonymous = caller.filter(|caller| allows_anonymous && caller.peer.is_none());
-        match anonymous.map(|caller| caller.anonymous_calls.clone()) {
-            None => {
-                let user = user::from_headers(request.headers());
-                let call = fingerprint::scope(request.uri().clone(), self.inner.call(request));
-                Either::Left(user::scope(user, call))
-            }
-            Some(permits) => {
+    fn call(&mut self, mut request: Request<B>) -> Self::Future {
+        let refuse = |status: Status| Either::Right(ready(Ok(status.into_http())).boxed());
+        let Some(client) = request.extensions().get::<Client>().cloned() else {
+            return refuse(no_certificate());
+        };
+        let (uri, permits) = (request.uri().clone(), client.anonymous_calls.clone());
+        match admit(&self.context, &client, &mut request) {
+            Ok(())
+                if client.peer.is_none() && matches!(access_for(uri.path()), Access::Anonymous) =>
+            {
                 let call = self.inner.call(request);
                 Either::Right(limit_anonymous(permits, ANONYMOUS_TIMEOUT, call).boxed())
             }
+            Ok(()) => Either::Left(fingerprint::scope(uri, self.inner.call(request))),
+            // The token may be newer than the state of this node.
+            Err(status)
+                if status.code() == Code::Unauthenticated
+                    && bearer(request.headers()).starts_with(tokens::PREFIX.as_bytes()) =>
+            {
+                let Self { context, inner } = self.clone();
+                Either::Right(Box::pin(async move {
+                    let current = catch_up(&context, &permits).await;
+                    match current.and_then(|()| admit(&context, &client, &mut request)) {
+                        Ok(()) => fingerprint::scope(uri, inner.oneshot(request)).await,
+                        Err(status) => Ok(status.into_http()),
+                    }
+                }))
+            }
+            Err(status) => refuse(status),
         }
     }
+}
+
+/// Adds the [`Caller`] to a public request.
+fn admit<B>(context: &Context, client: &Client, request: &mut Request<B>) -> Result<(), Status> {
+    let (state, path, headers) = (
+        context.state.borrow(),
+        request.uri().path(),
+        request.headers(),
+    );
+    let now = context.is_own_cluster(&state).then(|| context.now());
+    let credential = authorize(&state, now, path, client.peer.as_deref(), headers)?;
+    // Rejects most calls while this node's state has diverged from that of the other replicas.
+    crate::cluster::replica::admit(&context.consensus, path)?;
+    if path.starts_with("/fleet.v1.") {
+        let (peer, address) = (client.peer.as_deref(), client.address.ip());
+        let control = peer.filter(|peer| check_node(&state, peer, &[Role::Control]).is_ok());
+        let forwarded = control.and_then(|_| Caller::forwarded(headers, address));
+        let caller = forwarded.unwrap_or_else(|| Caller::new(credential, address, headers));
+        request.extensions_mut().insert(caller);
+    }
+    Ok(())
+}
+
+async fn catch_up(context: &Context, permits: &Semaphore) -> Result<(), Status> {
+    let _permit = permits.acquire().await;
+    context.quorum_read().await?;
+    Ok(())
 }
 
 /// Runs an anonymous call with a concurrency limit and a time limit.
@@ -121,8 +161,8 @@ enum Access {
     Anonymous,
     /// Nodes that have one of the roles.
     Nodes(&'static [Role]),
-    /// Operators, and nodes that have one of the roles.
-    Operators(&'static [Role]),
+    /// Callers with a token, and nodes that have one of the roles.
+    Users(&'static [Role]),
 }
 
 fn access_for(path: &str) -> Access {
@@ -131,6 +171,7 @@ fn access_for(path: &str) -> Access {
     match call.unwrap_or((path.trim_start_matches('/'), "")) {
         // Not `Watch`, whose stream an anonymous caller could keep open indefinitely.
         ("grpc.health.v1.Health", "Check") => Access::Anonymous,
+        ("fleet.v1.SignIn", _) => Access::Anonymous,
         ("fleet.internal.Membership", "Register" | "RenewExpired") => Access::Anonymous,
         ("fleet.internal.Membership", "ExchangeAddresses") => Access::Nodes(&[Control]),
         (
@@ -146,57 +187,73 @@ fn access_for(path: &str) -> Access {
         // Only control nodes may call Raft, or a new internal service that has no rule yet.
         (service, _) if service.starts_with("fleet.internal.") => Access::Nodes(&[Control]),
         // Workers upload the results of builds by digest, as operators upload sources.
-        ("fleet.v1.Blobs", "Has" | "Upload") => Access::Operators(&[Control, Worker]),
-        // This covers the public API and reflection, so a new public method needs no rule. Control
-        // nodes call them when they forward an operator's request.
-        _ => Access::Operators(&[Control]),
+        ("fleet.v1.Blobs", "Has" | "Upload") => Access::Users(&[Control, Worker]),
+        // Reflection, and the public API, which control nodes call when they forward a request.
+        _ => Access::Users(&[Control]),
     }
 }
 
-/// `has_state` is whether `state` is that of this node's cluster; see [`Context::is_own_cluster`].
+/// `now` is `None` unless `state` is that of this node's cluster; see [`Context::is_own_cluster`].
 fn authorize(
     state: &State,
-    has_state: bool,
+    now: Option<Time>,
     path: &str,
     peer: Option<&Peer>,
     headers: &HeaderMap,
-) -> Result<(), Status> {
+) -> Result<Credential, Status> {
+    let node = |peer: &Peer, roles| {
+        check_node(state, peer, roles).map(|()| Credential::Node(NodeId(peer.name.node)))
+    };
     match access_for(path) {
-        Access::Anonymous => Ok(()),
+        Access::Anonymous => Ok(Credential::Anonymous),
         Access::Nodes(roles) => {
             let peer = peer.ok_or_else(no_certificate)?;
-            check_node(state, peer, roles)?;
-            check_claimed_id(peer, headers)
+            node(peer, roles).and_then(|node| check_claimed_id(peer, headers).map(|()| node))
         }
-        Access::Operators(roles) => {
-            let presented = headers.get(AUTHORIZATION).map(http::HeaderValue::as_bytes);
-            if has_state && is_operator(state, presented.unwrap_or_default()) {
-                return Ok(());
-            }
-            match peer {
-                Some(peer) => check_node(state, peer, roles),
-                // No token can be checked yet: the local state is still empty or, during a restore,
-                // is that of the backed-up cluster.
-                None if !has_state => Err(Status::unavailable(
+        Access::Users(roles) => {
+            // The local state is still empty or, during a restore, is that of the backed-up cluster.
+            let early = || {
+                Status::unavailable(
                     "this node does not have its cluster's state yet; try again in a moment",
-                )),
-                // The same message for a missing and for a wrong token.
-                None => Err(Status::unauthenticated("missing or wrong operator token")),
-            }
+                )
+            };
+            let token = now
+                .ok_or_else(early)
+                .and_then(|now| authenticate(state, bearer(headers), now));
+            token.or_else(|refusal| node(peer.ok_or(refusal)?, roles))
         }
     }
 }
 
-/// Returns whether a header carries the operator token. Compares digests in constant time.
-fn is_operator(state: &State, header: &[u8]) -> bool {
-    let Some(expected) = &state.trust.operator else {
-        return false;
-    };
-    let presented = header.strip_prefix(b"Bearer ").unwrap_or_default();
-    let presented = digest(presented);
-    let pairs = expected.as_str().bytes().zip(presented.as_str().bytes());
-    let difference = pairs.fold(0, |bits, (a, b)| bits | (a ^ b));
-    std::hint::black_box(difference) == 0
+fn bearer(headers: &HeaderMap) -> &[u8] {
+    let header = headers.get(AUTHORIZATION).map(http::HeaderValue::as_bytes);
+    header
+        .and_then(|it| it.strip_prefix(b"Bearer "))
+        .unwrap_or_default()
+}
+
+/// Only digests are compared, so the time that it takes reveals nothing about a token.
+fn authenticate(state: &State, token: &[u8], now: Time) -> Result<Credential, Status> {
+    let presented = digest(token);
+    let id = token_id(&presented).into();
+    if state
+        .trust
+        .operator_tokens(now)
+        .any(|(digest, _)| *digest == presented)
+    {
+        return Ok(Credential::Operator(id));
+    }
+    if state.token(&presented).is_none() {
+        return Err(with_reason(
+            Code::Unauthenticated,
+            "UNAUTHENTICATED",
+            "the token is missing, wrong or revoked",
+            "sign in: fleet login",
+        ));
+    }
+    let credential = Credential::Token(id);
+    Principal::new(state, &credential, now).map_err(rejected)?;
+    Ok(credential)
 }
 
 /// Checks that the certificate has one of the roles, and that the state does not contradict it.
@@ -244,7 +301,7 @@ pub(crate) fn not_a_member(state: &State, node: NodeId) -> Status {
 
 /// Returns the calling node. [`AccessControl`] has already rejected calls that lack a certificate.
 pub(crate) fn calling_node<M>(call: &tonic::Request<M>) -> Result<Arc<Peer>, Status> {
-    let caller = call.extensions().get::<Caller>();
+    let caller = call.extensions().get::<Client>();
     caller
         .and_then(|caller| caller.peer.clone())
         .ok_or_else(no_certificate)

@@ -6,7 +6,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use fleet_local::trust::{AUTHORITY_KEY_PURPOSE, FilesError};
+use fleet_local::trust::AUTHORITY_KEY_PURPOSE;
 use fleet_model::{State, Time, cluster::node::Role, command::NewAuthority, ids::Digest};
 use fleet_proto::internal::NodeCertificate;
 use fleet_trust::{
@@ -19,8 +19,6 @@ use crate::{context::Context, store::backup::hex};
 pub(crate) enum SignError {
     #[error("this cluster has no authority yet")]
     None,
-    #[error(transparent)]
-    Files(#[from] FilesError),
     #[error("cannot decrypt the key of the authority")]
     Sealed(#[from] SealError),
     #[error(transparent)]
@@ -44,7 +42,7 @@ pub(crate) fn sign(
     now: SystemTime,
 ) -> Result<NodeCertificate, SignError> {
     let (_, authority) = state.trust.signing().ok_or(SignError::None)?;
-    let cluster_key = context.cluster_key()?;
+    let cluster_key = context.cluster_key();
     let pkcs8 = cluster_key.open(AUTHORITY_KEY_PURPOSE, &authority.sealed_key)?;
     let certificate = CertificateDer::from(authority.certificate.to_vec());
     let authority = Authority::restore(&state.cluster.id, certificate, &pkcs8)?;
@@ -59,10 +57,9 @@ pub(crate) fn sign(
 
 /// Generates a new CA and encrypts its key.
 pub(crate) fn generate(
-    context: &Context,
+    cluster_key: &fleet_trust::ClusterKey,
     state: &State,
 ) -> Result<(NewAuthority, Fingerprint), SignError> {
-    let cluster_key = context.cluster_key()?;
     let authority = Authority::generate(&state.cluster.id, SystemTime::now())?;
     let new = NewAuthority {
         certificate: authority.certificate().as_ref().into(),

@@ -3,9 +3,10 @@
 
 use fleet_model::{State, ids::AppName, rules::reference::unknown_app};
 use fleet_ssh::KeyPair;
+use fleet_trust::ClusterKey;
 use tonic::Status;
 
-use crate::{context::Context, errors::rejected, store::backup::hex};
+use crate::{errors::rejected, store::backup::hex};
 
 pub(crate) struct Credentials {
     key_seed: [u8; 32],
@@ -13,14 +14,11 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
-    pub(crate) fn derive(context: &Context, state: &State, app: &AppName) -> Result<Self, Status> {
+    pub(crate) fn derive(key: &ClusterKey, state: &State, app: &AppName) -> Result<Self, Status> {
         let unknown = || rejected(unknown_app(state, app.as_str()));
         // The creation time is included, so that an app recreated under an old name gets new
         // credentials.
         let created = state.apps.get(app).ok_or_else(unknown)?.created.0;
-        let key = context
-            .cluster_key()
-            .map_err(|error| Status::internal(format!("cannot read the cluster key: {error}")))?;
         let derive =
             |what, version| key.derive(&format!("fleet git {what} {app} {created} {version}"));
         let repository = state.repository(app);

@@ -1,6 +1,7 @@
 //! Registry passwords: encrypted in the state, and decrypted for the worker that builds or pulls an
 //! image.
 
+use fleet_local::trust::REGISTRY_PASSWORD_PURPOSE;
 use fleet_model::{
     State,
     cluster::registry::{Login, Registry},
@@ -9,19 +10,14 @@ use fleet_model::{
 
 use crate::context::Context;
 
-/// A label, not a key. Decryption fails unless it uses the same label as the encryption.
-const ENCRYPTION_PURPOSE: &str = "fleet registry password";
-
-pub(crate) fn encrypt(
-    context: &Context,
-    username: String,
-    password: &str,
-) -> anyhow::Result<Login> {
-    let key = context.cluster_key()?;
-    Ok(Login {
+pub(crate) fn encrypt(key: &fleet_trust::ClusterKey, username: String, password: &str) -> Login {
+    let sealed_password = key
+        .seal(REGISTRY_PASSWORD_PURPOSE, password.as_bytes())
+        .into();
+    Login {
         username,
-        sealed_password: key.seal(ENCRYPTION_PURPOSE, password.as_bytes()).into(),
-    })
+        sealed_password,
+    }
 }
 
 /// Returns all registries with their passwords. A login that cannot be decrypted, as after a
@@ -46,7 +42,7 @@ pub(crate) fn access(context: &Context, state: &State) -> Vec<RegistryAccess> {
 }
 
 fn decrypt(context: &Context, login: &Login) -> anyhow::Result<(String, String)> {
-    let key = context.cluster_key()?;
-    let password = key.open(ENCRYPTION_PURPOSE, &login.sealed_password)?;
+    let key = context.cluster_key();
+    let password = key.open(REGISTRY_PASSWORD_PURPOSE, &login.sealed_password)?;
     Ok((login.username.clone(), String::from_utf8(password)?))
 }

@@ -75,7 +75,7 @@ fn apply_change(before: &ServedTls, change: TlsChange) -> ServedTls {
 #[test]
 fn applying_deltas_gives_the_full_configuration() {
     let mut cluster = Cluster::new();
-    let decryptor = KeyDecryptor(Some(cluster.cluster_key.clone()));
+    let decryptor = KeyDecryptor(watch::channel(cluster.cluster_key.clone()).1);
     let (mut applied, mut base) = (decryptor.full(&cluster.state), cluster.state.route_version);
     assert!(
         applied.certificates.is_empty(),
@@ -125,16 +125,11 @@ fn only_the_cluster_key_decrypts_stored_keys() {
             .windows(middle.len())
             .any(|window| window == middle)
     );
-    let served = KeyDecryptor(Some(cluster.cluster_key.clone())).full(&cluster.state);
+    let served = KeyDecryptor(watch::channel(cluster.cluster_key.clone()).1).full(&cluster.state);
     assert_eq!(served.certificates[0].key, key);
-    for wrong_key in [
-        KeyDecryptor(Some(ClusterKey::generate())),
-        KeyDecryptor(None),
-    ] {
-        let served = wrong_key.full(&cluster.state);
-        assert!(
-            served.certificates.is_empty(),
-            "a key that cannot be decrypted is omitted"
-        );
-    }
+    let served = KeyDecryptor(watch::channel(ClusterKey::generate()).1).full(&cluster.state);
+    assert!(
+        served.certificates.is_empty(),
+        "a key that cannot be decrypted is omitted"
+    );
 }

@@ -4,9 +4,10 @@
 
 use std::cell::Cell;
 
-use fleet_local::{config, trust::read_cluster_key};
-use fleet_model::state::RequestFingerprint;
+use fleet_model::{state::RequestFingerprint, team::Credential};
+use fleet_trust::ClusterKey;
 use http::Uri;
+use ring::hmac;
 use sha2::{Digest as _, Sha256};
 use tokio::task::futures::TaskLocalFuture;
 
@@ -32,8 +33,8 @@ pub(crate) fn scope<F: Future>(uri: Uri, handler: F) -> Scoped<F> {
 /// The message is encoded again, because clients may order fields and map entries differently in
 /// each attempt.
 pub(crate) fn record(message: &impl prost::Message) {
-    // Record nothing outside a gRPC call. That happens for a Git push, which calls a handler
-    // directly, with a request id that the cluster generates.
+    // Record nothing outside a gRPC call. That happens for a Git push, which calls the API within
+    // the process, with a request id that the cluster generates.
     let _ = CALL.try_with(|call| {
         let method = call.uri.path();
         // Of the internal methods, only `Leave` needs a fingerprint: only its request id comes
@@ -46,26 +47,22 @@ pub(crate) fn record(message: &impl prost::Message) {
     });
 }
 
-/// The HMAC key. Requests contain passwords, and fingerprints are stored in backups, so an unkeyed
-/// hash would let the reader of a backup guess passwords offline.
-pub(crate) struct Key(ring::hmac::Key);
-
-impl Key {
-    /// Derives the key, which is the same on all control nodes. Returns `None` if this node cannot
-    /// read the cluster key.
-    pub(crate) fn read(node: &config::Node) -> Option<Self> {
-        let secret = read_cluster_key(&node.paths())
-            .ok()?
-            .derive("request fingerprint");
-        Some(Self(ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &secret)))
+/// Returns the fingerprint of the message that the current call has recorded.
+///
+/// It has a key, because requests contain passwords, which the reader of a backup could otherwise
+/// guess offline. It covers a user's token, so that no user gets the cached response of another.
+pub(crate) fn current(
+    key: &ClusterKey,
+    credential: Option<&Credential>,
+) -> Option<RequestFingerprint> {
+    let digest = CALL.try_with(|call| call.digest.get()).ok()??;
+    let key = hmac::Key::new(hmac::HMAC_SHA256, &key.derive("request fingerprint"));
+    let mut tag = hmac::Context::with_key(&key);
+    tag.update(&digest);
+    if let Some(Credential::Token(id)) = credential {
+        tag.update(id.as_bytes());
     }
-
-    /// The fingerprint of the message that the current call has recorded.
-    pub(crate) fn current(&self) -> Option<RequestFingerprint> {
-        let digest = CALL.try_with(|call| call.digest.get()).ok()??;
-        let tag = ring::hmac::sign(&self.0, &digest);
-        Some(RequestFingerprint(u64::from_le_bytes(
-            *tag.as_ref().first_chunk()?,
-        )))
-    }
+    Some(RequestFingerprint(u64::from_le_bytes(
+        *tag.sign().as_ref().first_chunk()?,
+    )))
 }

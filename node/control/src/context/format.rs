@@ -63,7 +63,9 @@ pub(crate) async fn raise(
     level: FormatLevel,
 ) -> Result<(), CommandError> {
     if let Some(command) = prepare_raise(context, state, level).await? {
-        context.propose_unchecked(None, actor, &command).await?;
+        context
+            .propose_unchecked(None, actor, None, &command)
+            .await?;
     }
     Ok(())
 }

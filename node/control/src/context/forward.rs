@@ -26,12 +26,14 @@ pub(crate) async fn leader(context: &Context) -> Result<Option<Channel>, Status>
 /// Converts the error of a forwarded call. The leader's own errors are unchanged. A broken
 /// connection becomes UNAVAILABLE, so that the client retries.
 pub(crate) fn relayed(status: Status) -> Status {
-    let lost = status.source().is_some() || status.message().contains("h2 protocol error");
-    if lost {
-        no_quorum("the connection to the leader was lost; try again")
-    } else {
-        status
+    match status.source().is_some() || status.message().contains("h2 protocol error") {
+        true => lost(),
+        false => status,
     }
+}
+
+pub(crate) fn lost() -> Status {
+    no_quorum("the connection to the leader was lost; try again")
 }
 
 /// Connects to the control process at `address`.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fleet_model::{Command, ids::RequestId};
+use fleet_model::{Command, ids::RequestId, team::audit};
 
 use crate::{
     context::{CommandOutcome, Context, format},
@@ -13,19 +13,19 @@ use crate::{
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Context {
-    /// Commits a user's command. A retry with the same `request` returns the first result.
+    /// Commits a node's command. A retry with the same `request` returns the first result.
     pub(crate) async fn submit(
         &self,
         request: &RequestId,
         actor: &str,
         command: &Command,
     ) -> Result<CommandOutcome, CommandError> {
-        self.propose_as(Some(request), actor, command).await
+        self.propose_as(Some(request), actor, None, command).await
     }
 
     /// Commits a command that the cluster itself issues.
     pub(crate) async fn propose(&self, command: &Command) -> Result<CommandOutcome, CommandError> {
-        let outcome = self.propose_as(None, "fleet", command).await?;
+        let outcome = self.propose_as(None, "fleet", None, command).await?;
         // Wait until this node has applied the command, because callers continue from the local
         // state, which lags on a follower. The command has taken effect even if this wait fails.
         let _ = self
@@ -35,10 +35,11 @@ impl Context {
         Ok(outcome)
     }
 
-    async fn propose_as(
+    pub(crate) async fn propose_as(
         &self,
         request: Option<&RequestId>,
         actor: &str,
+        audit: Option<audit::Record>,
         command: &Command,
     ) -> Result<CommandOutcome, CommandError> {
         let level = self.state.borrow().format_level();
@@ -46,6 +47,6 @@ impl Context {
             // Boxed so that this rare path does not enlarge the future of every proposal.
             Box::pin(format::raise_for(self, actor, command)).await?;
         }
-        self.propose_unchecked(request, actor, command).await
+        self.propose_unchecked(request, actor, audit, command).await
     }
 }

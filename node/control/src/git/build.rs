@@ -12,11 +12,12 @@ use fleet_model::{
     ids::{AppName, BuildId, EnvironmentKey, EnvironmentName},
 };
 use fleet_package::{Options, Source};
-use fleet_proto::v1::{CreateBuildRequest, builds_server::Builds as _};
+use fleet_proto::v1::{CreateBuildRequest, builds_client::BuildsClient};
+use futures::FutureExt as _;
 use sha2::{Digest as _, Sha256};
 
 use super::{propose, repo::Repo, retry};
-use crate::{api, auth::user, context::Context, errors::with_hint};
+use crate::{api::Gate, auth::call::Call, context::Context, errors::with_hint};
 
 /// A commit's subject is truncated to this many characters.
 const MAX_SUBJECT: usize = 200;
@@ -44,6 +45,8 @@ pub(super) struct AcceptedPush {
     pub(super) index: u64,
     pub(super) builds: BTreeMap<EnvironmentName, BuildId>,
     pub(super) warnings: Vec<String>,
+    /// The API, with the rights of the one who pushed.
+    pub(super) gate: Gate,
 }
 
 impl Target {
@@ -72,7 +75,7 @@ impl Target {
         context: &Arc<Context>,
         repo: &Repo,
         commit: Commit,
-        user: &str,
+        call: &Call,
         id: &str,
     ) -> Result<AcceptedPush> {
         repo.check_size(&commit.id).await?;
@@ -83,7 +86,10 @@ impl Target {
         );
         let (request, mut warnings) =
             tokio::task::spawn_blocking(move || pack(&store, &path, &hash)).await??;
-        let api = api::Api(context.clone());
+        let gate = Gate {
+            context: context.clone(),
+            caller: Some(call.caller.clone()),
+        };
         let mut builds = BTreeMap::new();
         for key in self.environments {
             let id = Sha256::digest(format!("{id} {} {key}", commit.id));
@@ -94,32 +100,32 @@ impl Target {
                 ..request.clone()
             };
             let create = || {
-                user::scope(
-                    user.into(),
-                    api.create(tonic::Request::new(request.clone())),
-                )
+                let (mut client, request) = (BuildsClient::new(gate.clone()), request.clone());
+                async move { client.create(request).await }.boxed()
             };
             let created = retry(create).await?.into_inner();
             warnings.extend(created.receipt.unwrap_or_default().notices);
             let build = created.build.and_then(|build| BuildId::parse(&build.id));
             builds.insert(key.name, build.context("the build was destroyed")?);
         }
+        call.set_detail(&format!("branch={} commit={}", self.branch, commit.id));
         let update = GitChange::Update {
             branch: self.branch.clone(),
             expected: self.expected,
             push: Some(Push {
                 commit,
-                user: user.into(),
+                user: call.actor.clone(),
                 builds: builds.clone(),
             }),
         };
-        let index = propose(context, user, &self.app, update).await?;
+        let index = propose(call, &self.app, update).await?;
         Ok(AcceptedPush {
             app: self.app,
             branch: self.branch,
             index,
             builds,
             warnings,
+            gate,
         })
     }
 }

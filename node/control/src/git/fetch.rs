@@ -13,10 +13,8 @@ use fleet_model::{
 use futures::{StreamExt as _, stream::FuturesUnordered};
 
 use super::{POLL_INTERVAL, TRANSFER_TIMEOUT, build::Target, propose, read, repo::Repo};
-use crate::{auth::git_credentials::Credentials, context::Context};
+use crate::{auth::call::Call, auth::git_credentials::Credentials, context::Context};
 
-/// The user name under which the resulting changes and builds are recorded.
-const USER: &str = "webhook";
 const MAX_CONCURRENT: usize = 4;
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
@@ -96,6 +94,15 @@ struct Fetch<'a> {
 }
 
 impl Fetch<'_> {
+    fn call(&self) -> Result<Call> {
+        Ok(super::repository_call(
+            self.context,
+            &self.app,
+            "",
+            "Git.Fetch",
+        )?)
+    }
+
     async fn run(self) -> (AppName, BranchName) {
         let attempt = || async {
             let result = tokio::time::timeout(TRANSFER_TIMEOUT, Box::pin(self.attempt())).await;
@@ -111,7 +118,7 @@ impl Fetch<'_> {
             request: self.request,
             result: result.map_err(|error| format!("{error:#}").replace('\n', "; ")),
         };
-        if let Err(error) = propose(self.context, USER, &self.app, fetched).await {
+        if let Err(error) = async { propose(&self.call()?, &self.app, fetched).await }.await {
             tracing::warn!(%error, app = %self.app, "cannot record a fetch");
         }
         // This quorum read waits until this node has applied the result. Otherwise the node would
@@ -135,7 +142,8 @@ impl Fetch<'_> {
         {
             let request = format!("fetch {}", self.request);
             let target = Target::new(&state, app, self.branch.clone());
-            let push = target.build(self.context, &repo, commit, USER, &request);
+            let call = self.call()?;
+            let push = target.build(self.context, &repo, commit, &call, &request);
             for warning in push.await?.warnings {
                 tracing::warn!(app = %app.name, commit = %id, "{warning}");
             }
@@ -152,7 +160,7 @@ impl Fetch<'_> {
         let repo = Repo::open(root(self.context).join(self.request.to_string())).await?;
         // Marking the repository dirty makes `Drop` delete it.
         repo.set_dirty(true)?;
-        let key = Credentials::derive(self.context, state, &self.app)?.deploy_key();
+        let key = Credentials::derive(&self.context.cluster_key(), state, &self.app)?.deploy_key();
         fs::write(repo.path().join("deploy-key"), key.private_openssh())?;
         let known_hosts = repo.path().join("known-hosts");
         let mut checking = "accept-new";
@@ -175,13 +183,7 @@ impl Fetch<'_> {
         repo.git(&fetch).await.map_err(explain)?;
         if remote.host_key.is_none() && known_hosts.exists() {
             let observed = Remote::parse(&remote.url, &fs::read_to_string(known_hosts)?)?;
-            propose(
-                self.context,
-                USER,
-                &self.app,
-                GitChange::PinHostKey(observed),
-            )
-            .await?;
+            propose(&self.call()?, &self.app, GitChange::PinHostKey(observed)).await?;
         }
         Ok(repo)
     }

@@ -9,13 +9,14 @@ use fleet_model::{
     ids::BuildId,
 };
 use fleet_proto::v1::{
-    ProgressOutcome, WaitGoal, WaitRequest, WaitTarget, progress_server::Progress as _,
+    ProgressOutcome, WaitGoal, WaitRequest, WaitTarget, progress_client::ProgressClient,
 };
+use futures::FutureExt as _;
 use futures::StreamExt as _;
 use tonic::{Request, Status};
 
 use super::{POLL_INTERVAL, build::AcceptedPush, is_transient, protocol::Client};
-use crate::{api, context::Context, errors::describe};
+use crate::{api::Gate, context::Context, errors::describe};
 
 /// Prints the output of the builds of a push, and returns whether all succeeded.
 pub(super) async fn builds(
@@ -31,7 +32,7 @@ pub(super) async fn builds(
             release: build.to_string(),
             ..target(push, WaitGoal::BuildAvailable)
         };
-        if !follow(context, target, client).await {
+        if !follow(&push.gate, target, client).await {
             // Wait until the cluster has moved the branch back after the failed build, so that the
             // next push sees the previous tip.
             wait_until(context, push, |r| !r.awaits(environment, build)).await;
@@ -112,7 +113,7 @@ pub(super) async fn deploys(
         };
         target.environment = name.to_string();
         let deploying = target.goal() == WaitGoal::Promoted;
-        succeeded &= follow(context, target, client).await
+        succeeded &= follow(&push.gate, target, client).await
             && (!deploying || has_served(context, build).await);
     }
     succeeded
@@ -153,9 +154,9 @@ async fn wait_until(
 
 /// Prints the progress towards the goal of `target`, and returns whether it was reached. Resumes
 /// after a change of leader.
-async fn follow(context: &Arc<Context>, mut target: WaitTarget, client: &mut Client) -> bool {
+async fn follow(gate: &Gate, mut target: WaitTarget, client: &mut Client) -> bool {
     loop {
-        match stream(context, &mut target, client).await {
+        match stream(gate, &mut target, client).await {
             Ok(()) => return true,
             Err(status) if is_transient(&status) => tokio::time::sleep(POLL_INTERVAL).await,
             Err(status) => {
@@ -166,15 +167,12 @@ async fn follow(context: &Arc<Context>, mut target: WaitTarget, client: &mut Cli
     }
 }
 
-async fn stream(
-    context: &Arc<Context>,
-    target: &mut WaitTarget,
-    client: &mut Client,
-) -> Result<(), Status> {
+async fn stream(gate: &Gate, target: &mut WaitTarget, client: &mut Client) -> Result<(), Status> {
     let request = Request::new(WaitRequest {
         target: Some(target.clone()),
     });
-    let mut lines = api::Api(context.clone()).wait(request).await?.into_inner();
+    let mut api = ProgressClient::new(gate.clone());
+    let mut lines = api.wait(request).boxed().await?.into_inner();
     let mut waiting = String::new();
     while let Some(line) = lines.next().await.transpose()? {
         target.since_index = target.since_index.max(line.log_index);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, ensure};
 use fleet_model::{
     State, app::App, build::git::BranchName, cluster::ssh::SshKey, command::GitChange,
+    rules::permission::Need, team::Role,
 };
 
 use super::{
@@ -17,17 +18,16 @@ use super::{
     repo::Repo,
     request_id,
 };
-use crate::context::Context;
+use crate::{auth::call::Call, context::Context, errors::describe};
 
 /// Serves `git-receive-pack PATH` and returns the exit status. `path` names the app; if it is
-/// empty, the SSH user name `login` does. `user` is recorded as the author of the changes, in the
-/// form `KEY_NAME@CLIENT`.
+/// empty, the SSH user name `login` does.
 pub(crate) async fn receive_pack(
     context: &Arc<Context>,
     key: &SshKey,
     login: &str,
     path: &str,
-    user: &str,
+    call: &Call,
     io: fleet_ssh::Stdio,
 ) -> u32 {
     let app = match path.trim_matches('/').trim_end_matches(".git") {
@@ -38,7 +38,7 @@ pub(crate) async fn receive_pack(
     let mut session = Session {
         context,
         key,
-        user,
+        call,
         client,
     };
     match Box::pin(session.run(app)).await {
@@ -53,7 +53,7 @@ pub(crate) async fn receive_pack(
 struct Session<'a> {
     context: &'a Arc<Context>,
     key: &'a SshKey,
-    user: &'a str,
+    call: &'a Call,
     client: Client,
 }
 
@@ -96,7 +96,11 @@ impl Session<'_> {
     async fn find_app(&mut self, name: &str) -> Result<App> {
         let state = read(self.context).await?;
         let app = state.apps.values().find(|app| app.name.as_str() == name);
-        app.filter(|app| self.key.may_push(&app.name))
+        let need = |role, app: &App| Need::Part(role, (&app.name).into());
+        let app = app
+            .filter(|app| {
+                self.key.may_push(&app.name) && self.call.allows(&need(Role::Viewer, app))
+            })
             .cloned()
             .with_context(|| {
                 format!(
@@ -104,7 +108,15 @@ impl Session<'_> {
                  hint: git push ssh://APP@NODE:PORT/ BRANCH",
                     self.key.name
                 )
-            })
+            })?;
+        self.require(need(Role::Deployer, &app))?;
+        Ok(app)
+    }
+
+    fn require(&self, need: Need) -> Result<()> {
+        self.call
+            .require(need)
+            .map_err(|status| anyhow::anyhow!(describe(&status)))
     }
 
     /// Receives the commits, updates the refs and starts their builds. This part of a push locks
@@ -150,6 +162,7 @@ impl Session<'_> {
         })?)?;
         let target = Target::new(state, app, branch.clone());
         for environment in &target.environments {
+            self.require(Need::All(Role::Deployer, environment.into()))?;
             ensure!(
                 self.key.allows(environment),
                 "branch {branch} is built for {environment}, to which key {} has no access",
@@ -166,7 +179,8 @@ impl Session<'_> {
                 expected,
                 push: None,
             };
-            propose(self.context, self.user, &app.name, delete).await?;
+            self.call.set_detail(&format!("deleted={}", update.name));
+            propose(self.call, &app.name, delete).await?;
             return Ok(None);
         };
         // Git checks for a fast-forward in the client, and does not send `--force` to the server.
@@ -188,7 +202,7 @@ impl Session<'_> {
             .await;
         let id = request_id();
         target
-            .build(self.context, repo, commit, self.user, &id.0)
+            .build(self.context, repo, commit, self.call, &id.0)
             .await
             .map(Some)
     }

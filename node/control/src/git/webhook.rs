@@ -23,6 +23,7 @@ use crate::{
     auth::git_credentials::Credentials,
     context::Context,
     errors::{CommandError, describe, rejected},
+    identity::pages,
     limits::MAX_MESSAGE_BYTES,
     store::backup::hex,
 };
@@ -39,9 +40,18 @@ impl Webhooks for Service {
         &self,
         request: Request<WebhookRequest>,
     ) -> Result<Response<WebhookResponse>, Status> {
+        if let Some(target) = &request.get_ref().page {
+            return pages::serve(&self.0, target, request.get_ref())
+                .await
+                .map(Response::new);
+        }
         let (status, text) = deliver(&self.0, request.into_inner()).await?;
         let status = status.as_u16().into();
-        Ok(Response::new(WebhookResponse { status, text }))
+        Ok(Response::new(WebhookResponse {
+            status,
+            text,
+            ..Default::default()
+        }))
     }
 }
 
@@ -54,7 +64,7 @@ struct Event {
 }
 
 async fn deliver(
-    context: &Context,
+    context: &Arc<Context>,
     request: WebhookRequest,
 ) -> Result<(StatusCode, String), Status> {
     let denied = || {
@@ -68,7 +78,8 @@ async fn deliver(
     let Some(app) = app.filter(|app| state.apps.contains_key(app)) else {
         return denied();
     };
-    let secret = Credentials::derive(context, &state, &app)?.webhook_secret;
+    let secret = Credentials::derive(&context.cluster_key(), &state, &app)?.webhook_secret;
+    let call = super::repository_call(context, &app, &request.client, "Git.Webhook")?;
     // Runs on a blocking thread, because hashing a body of megabytes must not delay Raft's
     // heartbeats.
     let event = tokio::task::spawn_blocking(move || authenticate(&request, &secret)).await;
@@ -89,7 +100,8 @@ async fn deliver(
         ));
     }
     let command = Command::Git(app, Box::new(GitChange::RequestFetch(branch.clone())));
-    match context.propose(&command).await {
+    call.set_detail(&format!("branch={branch}"));
+    match call.submit(&super::request_id(), &command).await {
         Ok(_) => Ok((StatusCode::ACCEPTED, format!("fetching {branch}"))),
         Err(CommandError::Rejected(why)) => Ok((StatusCode::CONFLICT, describe(&rejected(why)))),
         Err(error) => Err(error.into()),

@@ -1,10 +1,6 @@
 //! The leader reads the external metrics of autoscaled services.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, LazyLock},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use fleet_exec::client::{Input, Output};
 use fleet_model::{
@@ -15,7 +11,6 @@ use fleet_model::{
 };
 use fleet_network::{Address, Dialer, sockets::KEEPALIVE};
 use fleet_proto::v1::SessionCommand;
-use fleet_trust::WebConnector;
 use http::header::HOST;
 use http_body_util::Empty;
 use hyper_util::rt::TokioIo;
@@ -25,7 +20,7 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::{context::Context, workers::exec};
+use crate::{context::Context, outbound, workers::exec};
 
 /// The pause between two readings of a metric.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -162,14 +157,7 @@ async fn run_command(
 }
 
 async fn get(url: &str) -> Result<Vec<u8>, String> {
-    static CLIENT: LazyLock<Result<reqwest::Client, String>> = LazyLock::new(|| {
-        let roots = rustls_native_certs::load_native_certs().certs;
-        let tls = WebConnector::new(roots).map_err(|error| error.to_string())?;
-        let builder = reqwest::Client::builder().tls_backend_preconfigured(tls.config());
-        let builder = builder.redirect(reqwest::redirect::Policy::none());
-        builder.no_proxy().build().map_err(describe)
-    });
-    let client = CLIENT.as_ref()?;
+    let client = outbound::client()?;
     body(client.get(url).send().await.map_err(describe)?).await
 }
 
@@ -226,10 +214,7 @@ async fn body(mut response: reqwest::Response) -> Result<Vec<u8>, String> {
 }
 
 fn describe(error: reqwest::Error) -> String {
-    let error = error.without_url();
-    let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |e| e.source());
-    let cause = causes.last().map(ToString::to_string).unwrap_or_default();
-    format!("the request failed: {cause}")
+    format!("the request failed: {}", outbound::describe(error))
 }
 
 fn append(all: &mut Vec<u8>, more: &[u8]) -> Result<(), String> {

@@ -5,6 +5,7 @@
 
 use std::{error::Error as _, sync::Arc, time::Duration};
 
+use fleet_local::trust::COLLECTOR_HEADERS_PURPOSE;
 use fleet_model::{
     State,
     app::{environment::Environment, logs::Collector},
@@ -13,14 +14,12 @@ use fleet_proto::internal::{
     LogEnvironment, LogForwarder, LogForwarders, LogRetention,
     log_forwarding_client::LogForwardingClient, node_logs_client::NodeLogsClient,
 };
+use fleet_trust::ClusterKey;
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 use tonic::{Response, Status, transport::Channel};
 
 use crate::context::{Context, periodic::RETRY_DELAY, tunnels::Connected};
-
-/// A label, not a key. Decryption fails if it differs from the one used for encryption.
-const ENCRYPTION_PURPOSE: &str = "fleet log collector headers";
 
 /// The shortest time between two checks for changed settings. Each check reads all environments.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
@@ -108,7 +107,7 @@ fn settings(context: &Context, state: &State) -> Settings {
         for (protocol, collector) in environment.settings.logs.collectors() {
             // Skip a collector whose headers cannot be decrypted. `fleet env logs` reports the
             // error.
-            let Ok(headers) = decrypt_headers(context, collector) else {
+            let Ok(headers) = decrypt_headers(&context.cluster_key(), collector) else {
                 continue;
             };
             forwarders.push(LogForwarder {
@@ -140,25 +139,22 @@ pub(crate) fn to_wire(environment: &Environment) -> LogEnvironment {
     }
 }
 
-pub(crate) fn encrypt_headers(context: &Context, headers: &[String]) -> anyhow::Result<Arc<[u8]>> {
+pub(crate) fn encrypt_headers(key: &ClusterKey, headers: &[String]) -> Arc<[u8]> {
     if headers.is_empty() {
-        return Ok(Arc::default());
+        return Arc::default();
     }
-    let key = context.cluster_key()?;
-    Ok(key
-        .seal(ENCRYPTION_PURPOSE, headers.join("\n").as_bytes())
-        .into())
+    key.seal(COLLECTOR_HEADERS_PURPOSE, headers.join("\n").as_bytes())
+        .into()
 }
 
 /// Fails if the cluster was restored from a backup without the key that encrypted the headers.
 pub(crate) fn decrypt_headers(
-    context: &Context,
+    key: &ClusterKey,
     collector: &Collector,
 ) -> anyhow::Result<Vec<String>> {
     if collector.sealed_headers.is_empty() {
         return Ok(Vec::new());
     }
-    let key = context.cluster_key()?;
-    let text = String::from_utf8(key.open(ENCRYPTION_PURPOSE, &collector.sealed_headers)?)?;
+    let text = String::from_utf8(key.open(COLLECTOR_HEADERS_PURPOSE, &collector.sealed_headers)?)?;
     Ok(text.lines().map(str::to_owned).collect())
 }

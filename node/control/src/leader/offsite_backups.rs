@@ -92,7 +92,7 @@ async fn back_up(
 ) -> Result<Upload, Error> {
     // Builds and snapshots can be deleted while their blobs wait for their turn.
     let _pause = context.blobs.pause_collection();
-    let cluster_key = settings::cluster_key(context)?;
+    let cluster_key = context.cluster_key();
     let repository = settings::repository(&cluster_key, state, &offsite.bucket)?;
     let (contents, uploaded_bytes) = upload_blobs(context, state, &repository).await?;
     let backup = Backup {

@@ -1,5 +1,6 @@
 //! The bucket and its keys, which are encrypted in the state. Only control nodes can decrypt them.
 
+use fleet_local::trust::{RECOVERY_KEY_PURPOSE, SECRET_KEY_PURPOSE};
 use fleet_model::{
     State,
     cluster::offsite::{Bucket, Location},
@@ -7,17 +8,6 @@ use fleet_model::{
 use fleet_offsite::{Error, RecoveryKey, Repository};
 use fleet_proto::v1;
 use fleet_trust::ClusterKey;
-
-use crate::context::Context;
-
-/// Labels, not keys. Decryption fails unless it uses the same label as the encryption.
-const SECRET_KEY_PURPOSE: &str = "fleet bucket secret key";
-const RECOVERY_KEY_PURPOSE: &str = "fleet recovery key";
-
-pub(crate) fn cluster_key(context: &Context) -> Result<ClusterKey, Error> {
-    let key = context.cluster_key();
-    key.map_err(|error| Error::Local(format!("cannot read the cluster key: {error}")))
-}
 
 pub(crate) fn repository(
     key: &ClusterKey,

@@ -210,10 +210,14 @@ fn backend((id, backend): (FrontendId, route::Backend), private: bool) -> Backen
 }
 
 /// Derives the key that signs the sticky cookies of a service. It comes from the hash of the
-/// operator's API token, has no other use, and is the same on every leader and across promotions.
+/// first operator token, has no other use, and is the same on every leader and across promotions.
 fn sticky_key(state: &State, key: &EnvironmentKey, target: &route::Target) -> Bytes {
     // Only clusters in tests have no operator token. They use the cluster id instead.
-    let secret = state.trust.operator.as_ref();
+    let secret = state
+        .trust
+        .first_operator
+        .as_ref()
+        .or(state.trust.operator.as_ref());
     let secret = secret.map_or(state.cluster.id.as_str(), |digest| digest.as_str());
     let secret = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
     let EnvironmentKey { app, name } = key;

@@ -4,15 +4,22 @@ use std::{net::IpAddr, sync::Arc};
 
 use fleet_exec::tools::Tool;
 use fleet_model::{
-    State,
-    cluster::ssh::{Denied, Destination},
+    cluster::ssh::{Denied, Destination, SshKey},
+    rules::permission::Need,
+    team::{Credential, Role},
 };
 use fleet_proto::v1::SessionCommand;
 use fleet_ssh::{Backend, Login, Program, Session};
 use tokio::sync::OnceCell;
 
 use super::session;
-use crate::{context::Context, git, workers::exec};
+use crate::{
+    auth::{call::Call, caller::Caller},
+    context::Context,
+    errors::describe,
+    git,
+    workers::exec,
+};
 
 const NO_LFS: &str = "fleet does not store Git LFS content; deploy a checkout with `fleet deploy`, \
     or push without that content with `git push --no-verify`";
@@ -37,17 +44,45 @@ impl Connection {
         }
     }
 
-    fn authorize(&self, state: &State, login: &Login) -> Result<Destination, String> {
-        state
-            .authorize_ssh(&login.fingerprint, &login.user, self.client)
+    fn begin(&self, login: &Login, action: &'static str) -> Result<(Arc<Call>, SshKey), String> {
+        let key = self
+            .context
+            .state
+            .borrow()
+            .ssh_keys
+            .get(&login.fingerprint)
+            .cloned();
+        let key = key.ok_or_else(|| Denied::UnknownKey.to_string())?;
+        let caller = Caller {
+            credential: Credential::SshKey(login.fingerprint.clone()),
+            address: self.client.to_string(),
+            label: format!("{}@{}", key.name, self.client).into(),
+        };
+        let call = Call::new(&self.context, caller, action).map_err(|status| describe(&status))?;
+        Ok((call.into(), key))
+    }
+
+    /// Checks the role of the user, and then the restrictions of the key and the whitelist.
+    fn authorize(&self, call: &Call, login: &Login) -> Result<Destination, String> {
+        if let Some(Destination { environment, .. }) = &Destination::parse(&login.user) {
+            call.require(Need::All(Role::Developer, environment.into()))
+                .map_err(|status| describe(&status))?;
+        }
+        let allowed =
+            self.context
+                .state
+                .borrow()
+                .authorize_ssh(&login.fingerprint, &login.user, self.client);
+        allowed
+            .inspect_err(|_| call.note_refusal())
             .map_err(|denial| denial.to_string())
     }
 
     /// Returns the reason as an error when the session is no longer allowed. Never returns `Ok`.
-    async fn wait_until_denied(&self, login: &Login) -> Result<u32, String> {
+    async fn wait_until_denied(&self, call: &Call, login: &Login) -> Result<u32, String> {
         let mut state = self.context.state.clone();
         loop {
-            self.authorize(&state.borrow_and_update(), login)?;
+            self.authorize(call, login)?;
             state.changed().await.map_err(|_| "the node is stopping")?;
         }
     }
@@ -75,25 +110,17 @@ impl Backend for Connection {
     }
 
     fn may_forward(&self, login: &Login) -> Result<(), String> {
-        self.authorize(&self.context.state.borrow(), login)
+        self.authorize(&self.begin(login, "Ssh.Session")?.0, login)
             .map(drop)
     }
 
     async fn run(&self, login: &Login, program: Program, session: Session) -> Result<u32, String> {
-        let state = self
-            .context
+        self.context
             .quorum_read()
             .await
             .map_err(|error| error.to_string())?;
-        let key = state
-            .ssh_keys
-            .get(&login.fingerprint)
-            .cloned()
-            .ok_or_else(|| Denied::UnknownKey.to_string())?;
-        let destination = self.authorize(&state, login);
-        // A session can last for days, and must not keep an old state in memory.
-        drop(state);
-        let user = format!("{}@{}", key.name, self.client);
+        let is_push = matches!(program, Program::ReceivePack(_));
+        let (call, key) = self.begin(login, if is_push { "Git.Push" } else { "Ssh.Session" })?;
         let is_forward = matches!(program, Program::Forward { .. });
         // With `tool`, `argv` names a helper that is built into fleet, not a program of the app.
         let command = |argv, tool| SessionCommand {
@@ -108,10 +135,13 @@ impl Backend for Connection {
                     &key,
                     &login.user,
                     &path,
-                    &user,
+                    &call,
                     session.stdio,
                 );
-                return Ok(push.await);
+                return tokio::select! {
+                    status = push => Ok(status),
+                    denial = call.revoked() => Err(describe(&denial)),
+                };
             }
             Program::GitLfs => return Err(NO_LFS.to_owned()),
             Program::Shell => SessionCommand::default(),
@@ -123,9 +153,9 @@ impl Backend for Connection {
         let Destination {
             environment,
             target,
-        } = destination?;
+        } = self.authorize(&call, login)?;
         let request = exec::Request {
-            user: user.into(),
+            call: call.clone(),
             environment,
             target,
             protocol: "ssh",
@@ -137,7 +167,7 @@ impl Backend for Connection {
         };
         tokio::select! {
             status = session::run(self.context.clone(), request, command, session, is_forward) => status,
-            denial = self.wait_until_denied(login) => denial,
+            denial = self.wait_until_denied(&call, login) => denial,
         }
     }
 }

@@ -16,6 +16,8 @@ use fleet_model::{
     rules::coverage::{self, Coverage},
 };
 use fleet_raft::{Damage, OpenError, Options, Position, StateMachine as _};
+use fleet_trust::ClusterKey;
+use tokio::sync::watch;
 
 use crate::{
     start,
@@ -69,9 +71,10 @@ pub fn restore(
     settings: &Settings,
     identity: &Identity,
     backup: &mut Backup,
+    key: ClusterKey,
 ) -> anyhow::Result<RestoreSummary> {
     let paths = settings.paths();
-    let (machine, _) = ReplicatedState::from_state(backup.state.clone());
+    let (machine, _) = ReplicatedState::from_state(backup.state.clone(), watch::channel(key).1);
     let at = Position {
         index: backup.state.index,
         term: backup.header.term,
@@ -98,8 +101,8 @@ pub fn restore(
 ///
 /// # Errors
 /// See [`OpenError`].
-pub fn read_surviving_log(node: &Node) -> Result<SurvivingLog, OpenError> {
-    let (mut machine, state) = ReplicatedState::new();
+pub fn read_surviving_log(node: &Node, key: ClusterKey) -> Result<SurvivingLog, OpenError> {
+    let (mut machine, state) = ReplicatedState::new(watch::channel(key).1);
     let stored = fleet_raft::read_stored_state(
         &start::store_options(&node.settings, &node.identity),
         &mut machine,
@@ -159,7 +162,7 @@ fn write_and_verify(
 ) -> anyhow::Result<NewLog> {
     fleet_raft::create_from_state(options, at, term, machine.view().as_ref())
         .context("failed creating the new log")?;
-    let (mut reread, state) = ReplicatedState::new();
+    let (mut reread, state) = machine.emptied();
     fleet_raft::read_stored_state(options, &mut reread)
         .context("failed reading the new log back")?;
     let state = state.borrow().clone();

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fleet_model::{
-    Command, Entry, Outcome, Rejection, Time, cluster::format::FormatLevel, ids::RequestId,
-    state::RequestFingerprint,
+    Command, Entry, Outcome, Rejection, Time, cluster::format::FormatLevel, command::Provenance,
+    ids::RequestId, state::RequestFingerprint, team::audit,
 };
 use fleet_wire::Wire;
 
@@ -35,6 +35,8 @@ pub enum DecodeError {
     Order { record: u64 },
     #[error("the state is truncated after {records} records")]
     Truncated { records: u64 },
+    #[error(transparent)]
+    Sealed(#[from] fleet_trust::SealError),
     #[error("failed reading the state")]
     Read(#[from] std::io::Error),
 }
@@ -61,6 +63,9 @@ struct CommandEnvelope {
     /// A hash of the API request, to detect a reused request id. Ignored at format level 1.
     #[wire(4)]
     fingerprint: Option<RequestFingerprint>,
+    /// Field 5 is that of a sealed entry.
+    #[wire(6)]
+    audit: Option<audit::Record>,
     #[wire(flatten)]
     command: Command,
 }
@@ -76,14 +81,14 @@ struct ResultEnvelope {
 /// Returns the payload of the log entry for a command.
 #[must_use]
 pub fn encode_command(request: Option<&RequestId>, actor: &str, command: &Command) -> Bytes {
-    encode_request(request, None, actor, command)
+    encode_request(request, Provenance::default(), actor, command)
 }
 
-/// [`encode_command`] with the fingerprint of the API request.
+/// [`encode_command`] for a command that a call has caused.
 #[must_use]
 pub fn encode_request(
     request: Option<&RequestId>,
-    fingerprint: Option<RequestFingerprint>,
+    Provenance { fingerprint, audit }: Provenance,
     actor: &str,
     command: &Command,
 ) -> Bytes {
@@ -92,6 +97,7 @@ pub fn encode_request(
         request: request.cloned(),
         actor: actor.into(),
         fingerprint,
+        audit,
         command: command.clone(),
     };
     envelope.encode().into()
@@ -102,7 +108,7 @@ pub fn decode_command(
     payload: &[u8],
     index: u64,
     time_ms: u64,
-) -> Result<(Entry, Option<RequestFingerprint>), DecodeError> {
+) -> Result<(Entry, Provenance), DecodeError> {
     check_format_level("a command", payload)?;
     let envelope = CommandEnvelope::decode(payload)?;
     let entry = Entry {
@@ -112,7 +118,8 @@ pub fn decode_command(
         actor: envelope.actor,
         command: envelope.command,
     };
-    Ok((entry, envelope.fingerprint))
+    let (fingerprint, audit) = (envelope.fingerprint, envelope.audit);
+    Ok((entry, Provenance { fingerprint, audit }))
 }
 
 /// Encodes the result of a command.

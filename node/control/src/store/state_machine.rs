@@ -9,32 +9,52 @@ mod publisher;
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
-use fleet_model::{Rejection, State, Time, command::Code};
+use fleet_model::{Rejection, State, Time, cluster::format::FormatLevel, command::Code};
 use fleet_raft::{ApplyError, Committed, RestoreError, SnapshotView, StateMachine};
+use fleet_trust::ClusterKey;
 use tokio::sync::watch;
 
-use crate::store::codec::{self, DecodeError};
+use crate::store::{
+    codec::{self, DecodeError},
+    sealed,
+};
 
 #[derive(Debug)]
 pub struct ReplicatedState {
     /// The working copy. Readers get clones, which cost O(1).
     state: State,
     publisher: publisher::Publisher,
+    keys: watch::Receiver<ClusterKey>,
 }
 
 impl ReplicatedState {
     /// Returns an empty state machine and a receiver of its latest state. A clone of that state is
     /// a consistent snapshot.
     #[must_use]
-    pub fn new() -> (Self, watch::Receiver<State>) {
-        Self::from_state(State::genesis())
+    pub fn new(keys: watch::Receiver<ClusterKey>) -> (Self, watch::Receiver<State>) {
+        Self::from_state(State::genesis(), keys)
     }
 
     /// Returns a state machine that continues from `state`.
     #[must_use]
-    pub fn from_state(state: State) -> (Self, watch::Receiver<State>) {
+    pub fn from_state(
+        state: State,
+        keys: watch::Receiver<ClusterKey>,
+    ) -> (Self, watch::Receiver<State>) {
         let (publisher, receiver) = publisher::Publisher::new(state.clone());
-        (Self { state, publisher }, receiver)
+        (
+            Self {
+                state,
+                publisher,
+                keys,
+            },
+            receiver,
+        )
+    }
+
+    /// Returns an empty state machine with the same keys.
+    pub(crate) fn emptied(&self) -> (Self, watch::Receiver<State>) {
+        Self::new(self.keys.clone())
     }
 
     /// From now on, a burst of commits wakes the tasks that watch the state only once. Must be
@@ -54,8 +74,13 @@ impl ReplicatedState {
             time_ms,
             payload,
         } = *committed;
-        let result = match codec::decode_command(payload, index, time_ms) {
-            Ok((entry, fingerprint)) => self.state.apply_request(entry, fingerprint),
+        let opened = sealed::open_entry(&self.keys.borrow(), payload);
+        let payload = opened.map_err(|error| ApplyError {
+            index,
+            reason: error.to_string(),
+        })?;
+        let result = match codec::decode_command(&payload, index, time_ms) {
+            Ok((entry, provenance)) => self.state.apply_request(entry, provenance),
             // A known command with an invalid value is rejected in the same way by every node.
             // Stopping here would let one bad request stop the whole cluster.
             Err(DecodeError::Wire(error)) if error.is_invalid_value() => {
@@ -69,7 +94,9 @@ impl ReplicatedState {
                 Err(unreadable(&error))
             }
             Err(error) => {
-                let reason = error.to_string();
+                let reason = format!(
+                    "{error}; install the version of fleet that the other control nodes run"
+                );
                 return Err(ApplyError { index, reason });
             }
         };
@@ -93,11 +120,12 @@ impl StateMachine for ReplicatedState {
     }
 
     fn view(&self) -> Box<dyn SnapshotView> {
-        Box::new(View(self.state.clone()))
+        Box::new(View(self.state.clone(), self.keys.clone()))
     }
 
     fn restore(&mut self, body: &mut dyn Read) -> Result<(), RestoreError> {
-        self.state = codec::read_state(body).map_err(|error| match error {
+        let key = self.keys.borrow().clone();
+        self.state = sealed::read_state(&key, body).map_err(|error| match error {
             DecodeError::Read(error) => RestoreError::Read(error),
             error => RestoreError::Invalid(error.to_string()),
         })?;
@@ -107,11 +135,19 @@ impl StateMachine for ReplicatedState {
 }
 
 /// An immutable snapshot.
-struct View(State);
+struct View(State, watch::Receiver<ClusterKey>);
 
 impl SnapshotView for View {
     fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        codec::write_state(&self.0, out)
+        if self.0.format < FormatLevel::V3 {
+            return codec::write_state(&self.0, out);
+        }
+        let mut key = self.1.borrow().clone();
+        // The file of this node may not name the new key yet.
+        if let Some(choice) = self.0.trust.keys {
+            let _ = key.select(choice.sealing, None);
+        }
+        sealed::write_state(&key, &self.0, out)
     }
 
     fn hash(&self) -> io::Result<[u8; 32]> {

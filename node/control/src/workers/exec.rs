@@ -11,7 +11,9 @@ use fleet_model::{
     Command, Detail, Rejection, State,
     command::NewSession,
     ids::{EnvironmentKey, FrontendId, NodeId, RequestId},
+    rules::permission::Need,
     rules::session::{self, Process},
+    team::Role,
 };
 use fleet_proto::{
     internal::{NodeExecRequest, node_exec_client::NodeExecClient},
@@ -27,6 +29,7 @@ use tokio::sync::mpsc;
 use tonic::Status;
 
 use crate::{
+    auth::call::Call,
     context::Context,
     errors::{invalid, rejected},
 };
@@ -37,9 +40,9 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The user and the target of a new session.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct Request {
-    pub(crate) user: Arc<str>,
+    pub(crate) call: Arc<Call>,
     pub(crate) environment: EnvironmentKey,
     /// The name of a service, frontend or job. If empty, a service is chosen automatically.
     pub(crate) target: String,
@@ -145,7 +148,14 @@ pub(crate) async fn admit(
     let process = select(&state, request, open)?;
     // Check before proposing. A rejection by the Raft state machine would be cached under the
     // request id, and so fail all later connections of a port forward.
-    locate(&state, process).map_err(rejected)?;
+    let name = locate(&state, process).map_err(rejected)?.name;
+    let environment = Process::by_id(&state, process)
+        .map_err(rejected)?
+        .environment();
+    request
+        .call
+        .require(Need::All(Role::Developer, environment.into()))?;
+    request.call.set_detail(&format!("{name}: {action}"));
     let id = request_id(request, open, process);
     let detail = match state
         .cached_responses
@@ -156,7 +166,7 @@ pub(crate) async fn admit(
         Some(Ok(outcome)) => outcome.detail,
         _ => {
             let command = Command::RecordSession(NewSession { process, action });
-            let done = context.submit(&id, &request.user, &command).await;
+            let done = request.call.submit(&id, &command).await;
             done?.detail
         }
     };
@@ -214,13 +224,13 @@ fn request_id(request: &Request, open: &SessionOpen, selected: FrontendId) -> Re
         mode.encode(&mut fields);
     }
     let Request {
-        user,
+        call,
         environment,
         target,
         id,
         ..
     } = request;
-    let frontend = frontend.map_or(0, |id| id.0);
+    let (user, frontend) = (&call.actor, frontend.map_or(0, |id| id.0));
     fields.extend(format!("\0{user}\0{environment}\0{target}\0{id}\0{frontend}").bytes());
     RequestId(format!("{:x}", Sha256::digest(fields)).into())
 }

@@ -49,7 +49,9 @@ impl Proxy {
         let target = RequestTarget::parse(request, client.scheme);
         let result = match &target {
             // Boxed, so that it does not enlarge the future of every request.
-            Ok(_) if is_webhook(request) => Ok(Box::pin(self.webhooks.handle(request)).await),
+            Ok(_) if is_webhook(request) => {
+                Ok(Box::pin(self.webhooks.handle(request, client.address.ip())).await)
+            }
             Ok(target) => self.forward(client, request, target, interim, record).await,
             Err(error) => Err(invalid_target_page(error, request)),
         };

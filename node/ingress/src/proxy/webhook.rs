@@ -1,12 +1,13 @@
-//! Passes the webhooks of Git servers to a control node, which checks their signatures.
+//! Passes the webhooks of Git servers and the requests for sign-in pages to a control node.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
-use fleet_proto::WEBHOOK_PATH;
 use fleet_proto::internal::webhooks_client::WebhooksClient;
 use fleet_proto::internal::{WebhookRequest, WebhookResponse};
+use fleet_proto::{LOGIN_PATH, WEBHOOK_PATH};
 use fleet_trust::ExpectedPeer;
-use http::{Method, Request, Response, StatusCode};
+use http::{HeaderName, Method, Request, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
@@ -16,7 +17,12 @@ use super::response_body::{ResponseBody, text_response};
 use crate::body::{BodyError, RequestBody};
 use crate::config::Node;
 
-const SIGNATURE_HEADERS: [&str; 3] = ["x-hub-signature-256", "x-gitea-signature", "x-gitlab-token"];
+const HEADERS: [&str; 4] = [
+    "cookie",
+    "x-hub-signature-256",
+    "x-gitea-signature",
+    "x-gitlab-token",
+];
 
 const MAX_BODY: u64 = 8 << 20;
 /// The memory limit for all webhook bodies together. Bytes are counted rather than requests, so
@@ -30,6 +36,8 @@ const MAX_CALLS: usize = 4;
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for one control node, before the next is tried.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
+/// The same for a sign-in, in which the control node waits for a provider.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(12);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
@@ -43,7 +51,12 @@ pub(crate) struct WebhookRelay {
 }
 
 pub(crate) fn is_webhook<B>(request: &Request<B>) -> bool {
-    request.method() == Method::POST && request.uri().path().starts_with(WEBHOOK_PATH)
+    let path = request.uri().path();
+    match *request.method() {
+        Method::POST => path.starts_with(WEBHOOK_PATH),
+        Method::GET => path.starts_with(LOGIN_PATH),
+        _ => false,
+    }
 }
 
 impl WebhookRelay {
@@ -58,38 +71,55 @@ impl WebhookRelay {
     pub(crate) async fn handle(
         &self,
         request: &mut Request<RequestBody>,
+        client: IpAddr,
     ) -> Response<ResponseBody> {
-        let (status, text) = match self.relay(request).await {
-            Ok(response) => response,
-            Err(status) => (status, status.to_string()),
-        };
-        text_response(status, "text/plain; charset=utf-8", text + "\n")
+        let relayed = self
+            .relay(request, client)
+            .await
+            .unwrap_or_else(|status| WebhookResponse {
+                status: status.as_u16().into(),
+                text: status.to_string(),
+                ..WebhookResponse::default()
+            });
+        let status = StatusCode::from_u16(relayed.status as u16).unwrap_or(StatusCode::BAD_GATEWAY);
+        let mut response = text_response(status, "text/plain; charset=utf-8", relayed.text + "\n");
+        for (name, value) in relayed.headers {
+            if let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), value.parse()) {
+                response.headers_mut().insert(name, value);
+            }
+        }
+        response
     }
 
     async fn relay(
         &self,
         request: &mut Request<RequestBody>,
-    ) -> Result<(StatusCode, String), StatusCode> {
+        client: IpAddr,
+    ) -> Result<WebhookResponse, StatusCode> {
         let body = timeout(TIMEOUT, self.read(std::mem::take(request.body_mut()))).await;
         let (body, _buffered) = body.map_err(|_| StatusCode::REQUEST_TIMEOUT)??;
         let header = |name: &str| {
-            let value = request.headers().get(name)?.to_str().ok()?;
-            Some((name.to_owned(), value.to_owned()))
+            // HTTP/2 can split the cookies into several fields.
+            let values = request.headers().get_all(name).iter();
+            let values: Vec<_> = values.filter_map(|value| value.to_str().ok()).collect();
+            (!values.is_empty()).then(|| (name.to_owned(), values.join("; ")))
         };
         let app = request.uri().path().trim_start_matches(WEBHOOK_PATH);
+        let target = request.uri().path_and_query();
         let message = WebhookRequest {
             app: app.trim_end_matches('/').to_owned(),
-            headers: SIGNATURE_HEADERS.into_iter().filter_map(header).collect(),
+            headers: HEADERS.into_iter().filter_map(header).collect(),
             body: body.into(),
+            page: target
+                .and_then(|it| it.as_str().strip_prefix(LOGIN_PATH))
+                .map(Into::into),
+            client: client.to_string(),
         };
         let response = timeout(TIMEOUT, self.deliver(message)).await;
-        let response = response
+        response
             .ok()
             .flatten()
-            .ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
-        let status =
-            StatusCode::from_u16(response.status as u16).unwrap_or(StatusCode::BAD_GATEWAY);
-        Ok((status, response.text))
+            .ok_or(StatusCode::SERVICE_UNAVAILABLE)
     }
 
     async fn read(
@@ -120,6 +150,11 @@ impl WebhookRelay {
     /// Retries until the caller times out, because Git servers do not resend a failed webhook.
     async fn deliver(&self, message: WebhookRequest) -> Option<WebhookResponse> {
         let node = self.node.as_ref()?;
+        let limit = if message.page.is_some() {
+            PAGE_TIMEOUT
+        } else {
+            CALL_TIMEOUT
+        };
         let _call = self.calls.acquire().await.ok()?;
         loop {
             for address in node.control_addresses() {
@@ -132,7 +167,7 @@ impl WebhookRelay {
                             .await?,
                     )
                 };
-                match timeout(CALL_TIMEOUT, call).await {
+                match timeout(limit, call).await {
                     Ok(Ok(response)) => return Some(response.into_inner()),
                     error => tracing::debug!(?error, %address, "cannot deliver a webhook"),
                 }

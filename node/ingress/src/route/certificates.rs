@@ -100,6 +100,17 @@ impl Certificates {
         }
     }
 
+    pub(crate) fn covering(&self, host: &str) -> Option<Identity> {
+        self.by_name
+            .values()
+            .find_map(|certificate| match &certificate.parsed {
+                ParsedCertificate::Provided(identity) if identity.covers(host) => {
+                    Some(identity.clone())
+                }
+                _ => None,
+            })
+    }
+
     /// Returns a certificate that the cluster's CA has signed, for `host` or the cluster's domain.
     pub(crate) fn self_signed(&self, host: Option<&str>) -> Option<Identity> {
         match &self.cluster_ca()?.parsed {

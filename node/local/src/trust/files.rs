@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use fleet_trust::{
-    CertificateDer, ClusterKey, CredentialsError, NodeKey, SealError, certificates_from_pem,
+    CertificateDer, CredentialsError, NodeKey, SealError, certificates_from_pem,
     certificates_to_pem, key_from_pem, key_to_pem,
 };
 use serde::{Deserialize, Serialize};
@@ -26,6 +26,10 @@ pub enum FilesError {
     Write { path: PathBuf, source: io::Error },
     #[error("{path} does not contain {what}")]
     Malformed { path: PathBuf, what: &'static str },
+    #[error(
+        "{path} is encrypted with the systemd credential cluster-key, which is missing or has changed"
+    )]
+    Credential { path: PathBuf },
     #[error("{path} does not contain a cluster key")]
     ClusterKey { path: PathBuf, source: SealError },
 }
@@ -100,7 +104,7 @@ impl InitialAuthority {
     pub fn new(certificate: &CertificateDer<'static>, sealed_key: &[u8]) -> Self {
         Self {
             certificate: certificates_to_pem([certificate]),
-            sealed_key: sealed_key.iter().map(|b| format!("{b:02x}")).collect(),
+            sealed_key: to_hex(sealed_key),
         }
     }
 
@@ -124,13 +128,7 @@ impl InitialAuthority {
         let file: Self = toml::from_str(&text).map_err(|_| format_error())?;
         let certificates = certificates_from_pem(&file.certificate).map_err(|_| format_error())?;
         let certificate = certificates.into_iter().next().ok_or_else(format_error)?;
-        let digits = file.sealed_key.as_bytes().chunks(2).map(|pair| {
-            let pair = std::str::from_utf8(pair).ok()?;
-            u8::from_str_radix(pair, 16).ok()
-        });
-        let sealed_key = digits
-            .collect::<Option<Vec<u8>>>()
-            .ok_or_else(format_error)?;
+        let sealed_key = from_hex(&file.sealed_key).ok_or_else(format_error)?;
         Ok(Some((certificate, sealed_key)))
     }
 }
@@ -152,17 +150,6 @@ pub(super) fn read_authorities(paths: &Paths) -> Result<Vec<CertificateDer<'stat
         path,
         what: "certificates",
     })
-}
-
-pub fn write_cluster_key(paths: &Paths, key: &ClusterKey) -> Result<(), FilesError> {
-    write(&paths.cluster_key(), &format!("{}\n", key.reveal()), paths)
-}
-
-/// # Errors
-/// If the file is invalid or unreadable. Only control nodes have it.
-pub fn read_cluster_key(paths: &Paths) -> Result<ClusterKey, FilesError> {
-    let path = paths.cluster_key();
-    ClusterKey::parse(&read(&path)?).map_err(|source| FilesError::ClusterKey { path, source })
 }
 
 pub fn write_operator_token(paths: &Paths, token: &str) -> Result<(), FilesError> {
@@ -213,6 +200,15 @@ pub(super) fn file_versions(paths: &Paths) -> FileVersions {
     [version(paths.certificate()), version(paths.authorities())]
 }
 
+pub(super) fn to_hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+pub(super) fn from_hex(text: &str) -> Option<Vec<u8>> {
+    let byte = |pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
+    text.as_bytes().chunks(2).map(byte).collect()
+}
+
 fn write_toml(path: &Path, file: &impl Serialize, paths: &Paths) -> Result<(), FilesError> {
     let text = toml::to_string(file).map_err(|error| FilesError::Write {
         path: path.to_owned(),
@@ -221,7 +217,7 @@ fn write_toml(path: &Path, file: &impl Serialize, paths: &Paths) -> Result<(), F
     write(path, &text, paths)
 }
 
-fn write(path: &Path, text: &str, paths: &Paths) -> Result<(), FilesError> {
+pub(super) fn write(path: &Path, text: &str, paths: &Paths) -> Result<(), FilesError> {
     let mut directory = std::fs::DirBuilder::new();
     let created = directory.recursive(true).mode(0o700).create(paths.trust());
     created
@@ -232,7 +228,7 @@ fn write(path: &Path, text: &str, paths: &Paths) -> Result<(), FilesError> {
         })
 }
 
-fn read(path: &Path) -> Result<String, FilesError> {
+pub(super) fn read(path: &Path) -> Result<String, FilesError> {
     std::fs::read_to_string(path).map_err(|source| FilesError::Read {
         path: path.to_owned(),
         source,

@@ -46,6 +46,14 @@ impl Destination {
         }))
     }
 
+    /// Sends `batch` once. The error is the reason.
+    pub async fn send_once(&mut self, origin: &Origin, batch: &[Record]) -> Result<(), String> {
+        let sent = self.send(origin, batch).await;
+        sent.map_err(
+            |(SendError::Retry { reason, .. } | SendError::Rejected { reason, .. })| reason,
+        )
+    }
+
     pub(super) async fn send(
         &mut self,
         origin: &Origin,

@@ -93,6 +93,11 @@ pub trait LogIo: Send + Sync + 'static {
     /// pages.
     fn sync(&self) -> io::Result<()>;
 
+    /// Rewrites the files that still have purged entries.
+    fn compact(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Visits the entries of `range` in order, as they were when the scan started.
     fn scan(&self, range: Range<u64>, visit: &mut EntryVisitor<'_>) -> io::Result<()>;
 

@@ -126,6 +126,21 @@ impl LogIo for Rocks {
         self.db.flush_wal(true).map_err(to_io_error)
     }
 
+    fn compact(&self) -> io::Result<()> {
+        let log = self.family(LOG)?;
+        // A write-ahead log is deleted only after all families in it are flushed.
+        let flushed = self.db.flush_cfs_opt(
+            &[log, self.family(META)?],
+            &rocksdb::FlushOptions::default(),
+        );
+        flushed.map_err(to_io_error)?;
+        let mut options = rocksdb::CompactOptions::default();
+        options.set_bottommost_level_compaction(rocksdb::BottommostLevelCompaction::Force);
+        self.db
+            .compact_range_cf_opt(log, None::<&[u8]>, None::<&[u8]>, &options);
+        Ok(())
+    }
+
     fn scan(&self, range: Range<u64>, visit: &mut EntryVisitor<'_>) -> io::Result<()> {
         if range.is_empty() {
             return Ok(());

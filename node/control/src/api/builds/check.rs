@@ -5,19 +5,20 @@ use fleet_model::{
     Rejection, State,
     command::Code,
     ids::{Digest, EnvironmentKey},
+    rules::write_only,
 };
 use fleet_proto::v1;
 use tonic::Status;
 
 use super::images;
-use crate::{api::resolve, context::Context};
+use crate::{api::Api, api::resolve};
 
 /// The maximum number of problems in a response. A manifest of 1 MiB can have more than fit in a
 /// message.
 const MAX_PROBLEMS: usize = 1000;
 
 pub(super) fn check(
-    context: &Context,
+    api: &Api,
     state: &State,
     request: v1::CheckBuildRequest,
 ) -> Result<v1::CheckBuildResponse, Status> {
@@ -36,7 +37,7 @@ pub(super) fn check(
         problems.extend(promotion_problems(state, environment, &report));
     }
     problems.truncate(MAX_PROBLEMS);
-    let layers = images::new_layers(context, state, options).into_iter();
+    let layers = images::new_layers(api, state, options).into_iter();
     Ok(v1::CheckBuildResponse {
         problems,
         missing_layers: layers.map(Digest::to_string).collect(),
@@ -66,6 +67,8 @@ fn promotion_problems(
             "set them: fleet env set {pairs}=VALUE -a {app} -e {name}"
         ));
         problems.push(to_api(problem, Code::MissingVariables.as_str()));
+    } else if let Err(problem) = write_only::check(environment, &manifest, &environment.variables) {
+        problems.push(to_api(problem, ""));
     } else if let Err(message) = manifest.interpolate(&environment.variables) {
         let problem = Rejection::new(Code::InvalidValue, message);
         problems.push(to_api(

@@ -19,8 +19,7 @@ use fleet_proto::v1::{self, build_options};
 use tonic::Status;
 
 use crate::{
-    blobs::copies,
-    context::Context,
+    api::Api,
     errors::{invalid, rejected},
 };
 
@@ -92,14 +91,14 @@ pub(super) fn declared_arguments(
 
 /// Returns the layers of an uploaded image that are not yet available in the cluster.
 pub(super) fn new_layers<'a>(
-    context: &Context,
+    api: &Api,
     state: &State,
     options: &'a BuildOptions,
 ) -> BTreeSet<&'a Digest> {
     let Some(image) = &options.uploaded else {
         return BTreeSet::new();
     };
-    let stored = copies::available_layers(context, state);
+    let stored = api.available_layers(state);
     let layers = image.layers.iter();
     layers.filter(|layer| !stored.contains(layer)).collect()
 }

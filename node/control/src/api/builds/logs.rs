@@ -1,12 +1,12 @@
 //! `Builds.Logs`: streams the output of a build until the build ends.
 
-use std::{pin::Pin, sync::Arc};
+use std::pin::Pin;
 
 use fleet_model::{
     State, build::Build, cluster::event::Kind, ids::BuildId, plan::builds::queue_reason,
     rules::reference,
 };
-use fleet_proto::v1::{self, builds_client::BuildsClient};
+use fleet_proto::v1::{self};
 use futures::Stream;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -14,8 +14,8 @@ use tonic::Status;
 
 use super::super::progress::lost_leadership;
 use crate::{
+    api::Api,
     api::{instant, resolve},
-    context::{Context, forward},
     errors::{leader_changed, rejected},
     sessions::builds::is_running,
     sessions::builds::log::{Line, Reader, has_log},
@@ -26,23 +26,13 @@ const QUEUE_CAPACITY: usize = 16;
 
 pub(super) type Lines = Pin<Box<dyn Stream<Item = Result<v1::BuildLogsResponse, Status>> + Send>>;
 
-pub(super) async fn follow(
-    context: &Arc<Context>,
-    request: v1::BuildLogsRequest,
-) -> Result<Lines, Status> {
-    let state = context.read(request.stale).await?;
+pub(super) async fn follow(api: &Api, request: v1::BuildLogsRequest) -> Result<Lines, Status> {
+    let state = api.read(request.stale).await?;
     let app = resolve::app(&state, &request.app)?;
     let build = reference::build(&state, &app, &request.build).map_err(rejected)?;
     if !has_log(build) {
         let all = history(&state, build);
         return Ok(Box::pin(futures::stream::iter([Ok(all)])));
-    }
-    // Only the leader receives the output of a running build.
-    if build.pending_step().is_some()
-        && let Some(peer) = forward::leader(context).await?
-    {
-        let lines = BuildsClient::new(peer).logs(request).await?.into_inner();
-        return Ok(Box::pin(lines));
     }
     let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
     if let Some(reason) = queue_reason(&state, build) {
@@ -53,8 +43,8 @@ pub(super) async fn follow(
         // The channel is new, so it has room.
         let _ = sender.try_send(Ok(first));
     }
-    let reader = Reader::new(context.clone(), build.id.clone(), request.offset);
-    tokio::spawn(read(context.clone(), build.id.clone(), reader, sender));
+    let reader = api.build_log(build.id.clone(), request.offset);
+    tokio::spawn(read(api.clone(), build.id.clone(), reader, sender));
     Ok(Box::pin(ReceiverStream::new(receiver)))
 }
 
@@ -88,17 +78,17 @@ fn history(state: &State, build: &Build) -> v1::BuildLogsResponse {
 }
 
 async fn read(
-    context: Arc<Context>,
+    api: Api,
     build: BuildId,
     mut reader: Reader,
     sender: mpsc::Sender<Result<v1::BuildLogsResponse, Status>>,
 ) {
-    let mut states = context.state.clone();
-    let mut output_changes = context.observations.output_changes();
-    let mut leadership = context.consensus.leadership();
+    let mut states = api.states();
+    let mut output_changes = api.observations().output_changes();
+    let mut leadership = api.leadership();
     loop {
         output_changes.borrow_and_update();
-        let state = states.borrow_and_update().clone();
+        let state = states.latest();
         let running = is_running(&state, &build);
         let lines = reader.next(&state).await;
         let message = match lines.last() {

@@ -13,7 +13,6 @@ use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use crate::{
-    auth::user::actor,
     context::{Context, format},
     errors::rejected,
 };
@@ -24,7 +23,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Raises the format level and makes the cluster private. Neither can be undone, so both are
 /// checked first.
-pub(super) async fn finish(context: &Context) -> Result<UpgradeClusterResponse, Status> {
+pub(super) async fn finish(
+    context: &Context,
+    actor: &str,
+) -> Result<UpgradeClusterResponse, Status> {
     let state = context.quorum_read().await?;
     let raise = format::prepare_raise(context, &state, FormatLevel::LATEST).await?;
     let deadline = Instant::now() + PROBES_TIMEOUT;
@@ -41,7 +43,9 @@ pub(super) async fn finish(context: &Context) -> Result<UpgradeClusterResponse, 
         .into_iter()
         .chain((!state.is_private()).then_some(Command::MakePrivate))
     {
-        context.propose_unchecked(None, &actor(), &command).await?;
+        context
+            .propose_unchecked(None, actor, None, &command)
+            .await?;
     }
     let mut notes = Vec::new();
     if context.quorum_read().await?.privacy() == Privacy::Closing {
@@ -49,6 +53,9 @@ pub(super) async fn finish(context: &Context) -> Result<UpgradeClusterResponse, 
             "plain processes that use a resource restart once, and the ports of frontends close \
              after that; `fleet cluster status` shows it",
         );
+    }
+    if state.format < FormatLevel::V3 {
+        notes.push("the log is now encrypted, and a control node cannot start without its trust/cluster-key; earlier backups stay readable");
     }
     if !state.is_private() && !state.frontends.is_empty() {
         notes.push(

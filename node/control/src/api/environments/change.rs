@@ -65,9 +65,9 @@ impl Api {
     ) -> Result<(T, EnvironmentKey, Change<'_>), Status> {
         let request = message(call);
         let (request_id, app, environment) = request.common_fields();
-        let mut state = self.0.local_state();
+        let mut state = self.local_state();
         if !state.apps.keys().any(|name| name.as_str() == app) {
-            state = self.0.quorum_read().await?;
+            state = self.quorum_read().await?;
         }
         let key = resolve::environment(&state, app, environment)?;
         let change = Change {
@@ -97,7 +97,7 @@ impl Change<'_> {
             Wait::Release(goal) => {
                 let mut receipt = receipt::of_release(outcome, &self.key, goal);
                 if matches!(goal, v1::WaitGoal::Loaded | v1::WaitGoal::Active) {
-                    let state = self.api.0.local_state();
+                    let state = self.api.local_state();
                     receipt::warn_of_outdated_build(&mut receipt, &state, |_| true);
                 }
                 receipt

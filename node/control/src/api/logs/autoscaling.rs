@@ -12,8 +12,8 @@ use fleet_proto::v1;
 use tonic::Status;
 
 use crate::{
+    api::Api,
     api::{instant, page, resolve},
-    context::Context,
     errors::not_found,
 };
 
@@ -23,10 +23,10 @@ pub(super) const GROUP: &str = "autoscaling-logs";
 const DEFAULT_PAGE_SIZE: usize = 500;
 
 pub(super) async fn view(
-    context: &Context,
+    api: &Api,
     request: v1::ViewLogRequest,
 ) -> Result<v1::ViewLogResponse, Status> {
-    let state = context.read(request.stale).await?;
+    let state = api.read(request.stale).await?;
     let key = &resolve::existing_environment(&state, &request.app, &request.environment)?.key;
     let release = release(&state, key, &request.release)?;
     if request.group != GROUP {

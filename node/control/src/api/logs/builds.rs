@@ -1,6 +1,6 @@
 //! Serves the log of a finished build in the same format as the logs from worker nodes.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use fleet_model::{
     State,
@@ -11,7 +11,7 @@ use fleet_model::{
 use fleet_proto::internal::{LogCursor, LogPage, ReadLogRequest, StoredLogGroup, StoredLogLine};
 use tokio::time::timeout;
 
-use crate::{context::Context, sessions::builds::log::Reader};
+use crate::api::Api;
 
 pub(super) const GROUP: &str = "build";
 
@@ -71,11 +71,11 @@ pub(super) fn matching(
 /// Reads one page of a build's log. The `segment` of a cursor is the byte offset in the log.
 /// `request.tail` is ignored.
 pub(super) async fn read(
-    context: &Arc<Context>,
+    api: &Api,
     id: &BuildId,
     request: &ReadLogRequest,
 ) -> Result<LogPage, String> {
-    let state = context.local_state();
+    let state = api.local_state();
     let build = state.builds.get(id).ok_or("deleted")?;
     let size = build.log.as_ref().map_or(0, |log| log.size);
     let cursor = |segment| {
@@ -88,7 +88,7 @@ pub(super) async fn read(
     let mut lines = Vec::new();
     if offset < size {
         let pattern = fleet_logs::pattern(&request.grep).map_err(|error| error.to_string())?;
-        let mut reader = Reader::new(context.clone(), id.clone(), offset);
+        let mut reader = api.build_log(id.clone(), offset);
         let read = timeout(READ_TIMEOUT, reader.next(&state)).await;
         let read = read.map_err(|_| "reading its log timed out")?;
         if read.is_empty() && offset == 0 {

@@ -14,14 +14,14 @@ use tonic::Status;
 
 use super::{builds, groups};
 use crate::{
+    api::Api,
     api::resolve,
-    context::Context,
     errors::{invalid, not_found, rejected},
     leader::logs::to_wire,
 };
 
 pub(super) async fn for_request(
-    context: &Context,
+    api: &Api,
     state: &State,
     request: &v1::ReadLogsRequest,
 ) -> Result<ReadLogRequest, Status> {
@@ -37,7 +37,7 @@ pub(super) async fn for_request(
     {
         return Ok(filter);
     }
-    let stored = groups::stored(context, state, environment).await;
+    let stored = groups::stored(api, state, environment).await;
     filter(state, environment, &stored.groups, request)
 }
 

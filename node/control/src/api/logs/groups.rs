@@ -13,8 +13,8 @@ use tonic::Status;
 
 use super::{autoscaling, builds, workers};
 use crate::{
+    api::Api,
     api::{instant, page, resolve},
-    context::Context,
     errors::rejected,
     leader::logs::to_wire,
 };
@@ -26,13 +26,13 @@ pub(super) struct Groups {
     pub(super) missing: Vec<String>,
 }
 
-pub(super) async fn stored(context: &Context, state: &State, environment: &Environment) -> Groups {
+pub(super) async fn stored(api: &Api, state: &State, environment: &Environment) -> Groups {
     let list = |channel| async move {
         let mut client = NodeLogsClient::new(channel);
         client.list_groups(to_wire(environment)).await
     };
     let (mut groups, mut missing) = (builds::groups(state, &environment.key), Vec::new());
-    for (node, response) in workers::call_all(context, state, list).await {
+    for (node, response) in workers::call_all(api, state, list).await {
         match response {
             Ok(response) => groups.extend(response.groups),
             Err(reason) => missing.push(format!("node {node}: {reason}")),
@@ -42,16 +42,16 @@ pub(super) async fn stored(context: &Context, state: &State, environment: &Envir
 }
 
 pub(super) async fn list(
-    context: &Context,
+    api: &Api,
     request: v1::ListLogsRequest,
 ) -> Result<v1::ListLogsResponse, Status> {
-    let state = context.read(request.stale).await?;
+    let state = api.read(request.stale).await?;
     let app = resolve::app(&state, &request.app)?;
     let environments: Vec<_> = match request.environment.as_str() {
         "" => state.environments_of(&app).collect(),
         name => vec![resolve::existing_environment(&state, app.as_str(), name)?],
     };
-    let listed = join_all(environments.iter().map(|e| stored(context, &state, e))).await;
+    let listed = join_all(environments.iter().map(|e| stored(api, &state, e))).await;
     let (mut rows, mut missing) = (Vec::new(), BTreeSet::new());
     for (environment, listed) in environments.into_iter().zip(listed) {
         match combine(&state, environment, listed.groups, &request.release) {

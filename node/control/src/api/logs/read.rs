@@ -1,7 +1,7 @@
 //! Streams the merged logs of an environment. A round reads every source (a worker or a build) to
 //! its end. With `follow`, rounds are repeated.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use fleet_model::cluster::node::Role;
 use fleet_proto::{
@@ -26,8 +26,8 @@ use super::{
     source::{Origin, Source},
 };
 use crate::{
+    api::Api,
     api::resolve,
-    context::Context,
     errors::{invalid, unavailable},
     leader::logs::to_wire,
 };
@@ -49,24 +49,21 @@ static READERS: Semaphore = Semaphore::const_new(128);
 
 pub(super) type Responses = BoxStream<'static, Result<v1::ReadLogsResponse, Status>>;
 
-pub(super) async fn open(
-    context: &Arc<Context>,
-    request: v1::ReadLogsRequest,
-) -> Result<Responses, Status> {
+pub(super) async fn open(api: &Api, request: v1::ReadLogsRequest) -> Result<Responses, Status> {
     if request.tail > Some(MAX_TAIL) {
         let message = format!("a tail has at most {MAX_TAIL} lines");
         return Err(invalid(message, "use --since for more"));
     }
     let permit = READERS.try_acquire();
     let permit = permit.map_err(|_| unavailable("too many clients read logs through this node"))?;
-    let state = context.read(request.stale).await?;
+    let state = api.read(request.stale).await?;
     let token = LogResumeToken::decode(request.resume_token.clone())
         .map_err(|_| invalid("invalid resume token", "use the token of the last response"))?;
     let mut reader = Reader {
-        context: context.clone(),
+        api: api.clone(),
         filter: match &token.filter {
             Some(filter) => filter.clone(),
-            None => filter::for_request(context, &state, &request).await?,
+            None => filter::for_request(api, &state, &request).await?,
         },
         follow: request.follow,
         tail: request.tail.filter(|_| token.filter.is_none()),
@@ -87,7 +84,7 @@ pub(super) async fn open(
 }
 
 struct Reader {
-    context: Arc<Context>,
+    api: Api,
     filter: ReadLogRequest,
     follow: bool,
     /// The requested number of last lines. `None` once their start has been located.
@@ -101,7 +98,7 @@ struct Reader {
 impl Reader {
     /// Updates the sources, because nodes and builds come and go while a client follows.
     fn start_round(&mut self, token: &LogResumeToken) -> Result<(), Status> {
-        let state = self.context.local_state();
+        let state = self.api.local_state();
         let requested = self.filter.environment.get_or_insert_default();
         let environment = resolve::existing_environment(&state, &requested.app, &requested.name)?;
         let key = &environment.key;
@@ -124,7 +121,7 @@ impl Reader {
                 .push(Source::new(origin, position.unwrap_or_default()));
         }
         for source in &mut self.sources {
-            source.start_round(&self.context);
+            source.start_round(&self.api);
         }
         Ok(())
     }
@@ -149,9 +146,7 @@ impl Reader {
                 _ if !lines.is_empty() || started.elapsed() >= HEARTBEAT_INTERVAL => break false,
                 Step::Fetch => {
                     let empty = self.sources.iter_mut().filter(|s| s.queue.needs_page());
-                    let fetches: Vec<_> = empty
-                        .map(|s| s.fetch(&self.context, &self.filter))
-                        .collect();
+                    let fetches: Vec<_> = empty.map(|s| s.fetch(&self.api, &self.filter)).collect();
                     join_all(fetches).await;
                 }
                 Step::EndOfRound => {
@@ -167,11 +162,11 @@ impl Reader {
     /// tail needs little memory and resumes like any other read.
     async fn seek_tail(&mut self, count: u32) {
         let sources = self.sources.iter_mut();
-        let mut tails = join_all(sources.map(|s| s.tail(&self.context, &self.filter, count))).await;
+        let mut tails = join_all(sources.map(|s| s.tail(&self.api, &self.filter, count))).await;
         merge::rewind(&mut tails, count);
         for (source, tail) in self.sources.iter_mut().zip(tails) {
             source.queue.cursor = tail.start;
-            source.start_round(&self.context);
+            source.start_round(&self.api);
         }
         self.remaining = (!self.follow).then_some(count);
     }

@@ -8,18 +8,17 @@ use tonic::Status;
 
 use super::workers;
 use crate::{
+    api::Api,
     api::{receipt, request_id, resolve},
-    auth::user::actor,
-    context::Context,
     errors::invalid,
     leader::logs::{decrypt_headers, encrypt_headers, to_wire},
 };
 
 pub(super) async fn get(
-    context: &Context,
+    api: &Api,
     request: v1::GetLogSettingsRequest,
 ) -> Result<v1::GetLogSettingsResponse, Status> {
-    let state = context.read(request.stale).await?;
+    let state = api.read(request.stale).await?;
     let environment = resolve::existing_environment(&state, &request.app, &request.environment)?;
     let logs = &environment.settings.logs;
     let mut reports = Vec::new();
@@ -28,7 +27,7 @@ pub(super) async fn get(
             let mut client = LogForwardingClient::new(channel);
             client.report(to_wire(environment)).await
         };
-        reports = workers::call_all(context, &state, report).await;
+        reports = workers::call_all(api, &state, report).await;
     }
     let collectors = logs.collectors().map(|(protocol, collector)| {
         let mut status = v1::LogCollectorStatus {
@@ -36,7 +35,7 @@ pub(super) async fn get(
             url: collector.url.to_string(),
             ..Default::default()
         };
-        if decrypt_headers(context, collector).is_err() {
+        if decrypt_headers(&api.cluster_key(), collector).is_err() {
             let error = "cannot decrypt the headers; set --otlp and --otlp-header again";
             status.errors.push(error.to_owned());
         }
@@ -64,25 +63,25 @@ pub(super) async fn get(
 }
 
 pub(super) async fn set(
-    context: &Context,
+    api: &Api,
     request: v1::SetLogSettingsRequest,
 ) -> Result<v1::SetLogSettingsResponse, Status> {
     let id = request_id(&request.request_id)?;
-    let state = context.quorum_read().await?;
+    let state = api.quorum_read().await?;
     let key = &resolve::existing_environment(&state, &request.app, &request.environment)?.key;
     let command = Command::Logs(Box::new(LogChange {
         environment: key.clone(),
         keep: request.keep_seconds.map(Millis::seconds),
         size: request.size_bytes,
-        syslog: collector(context, "syslog", request.syslog).await?,
-        otlp: collector(context, "otlp", request.otlp).await?,
+        syslog: collector(api, "syslog", request.syslog).await?,
+        otlp: collector(api, "otlp", request.otlp).await?,
         // Hides the lines that this release has logged so far. The release itself stays.
         delete_release: match request.delete_release.as_str() {
             "" => None,
             release => Some(resolve::loaded(&state, key, release)?.release),
         },
     }));
-    let outcome = context.submit(&id, &actor(), &command).await?;
+    let outcome = api.commit(&id, command).await?;
     let receipt = Some(receipt::of_environment(&outcome, key));
     Ok(v1::SetLogSettingsResponse { receipt })
 }
@@ -90,7 +89,7 @@ pub(super) async fn set(
 /// Validates a collector before it is proposed, so that a URL with a password is rejected before it
 /// reaches the Raft log. Returns `None` for no change, and `Some(None)` to remove the collector.
 async fn collector(
-    context: &Context,
+    api: &Api,
     protocol: &'static str,
     change: Option<v1::LogCollector>,
 ) -> Result<Option<Option<Collector>>, Status> {
@@ -99,11 +98,11 @@ async fn collector(
         Some(off) if off.url.is_empty() => return Ok(Some(None)),
         Some(new) => new,
     };
+    api.check_destination(&api.local_state(), &new.url).await?;
     let collector = Collector {
         url: new.url.as_str().into(),
         ca_pem: new.ca_pem.as_str().into(),
-        sealed_headers: encrypt_headers(context, &new.headers)
-            .map_err(|error| Status::internal(format!("cannot encrypt the headers: {error:#}")))?,
+        sealed_headers: encrypt_headers(&api.cluster_key(), &new.headers),
         ..Collector::default()
     };
     spawn_blocking(move || Destination::new(protocol, &new.url, &new.ca_pem, &new.headers))

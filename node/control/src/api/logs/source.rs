@@ -1,7 +1,7 @@
 //! Fetches the log pages of one worker or build. The reader works in rounds, and reads every source
 //! to its end in each round.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use fleet_model::ids::{BuildId, NodeId};
 use fleet_proto::{
@@ -18,7 +18,7 @@ use super::{
     merge::{Queue, Tail},
     workers,
 };
-use crate::{context::Context, leader::logs::call};
+use crate::{api::Api, leader::logs::call};
 
 /// Longer than the time that a worker may spend searching for the last lines.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(25);
@@ -84,10 +84,10 @@ impl Source {
     }
 
     /// A failed source skips rounds, so that the other sources do not wait for it in every round.
-    pub(super) fn start_round(&mut self, context: &Context) {
+    pub(super) fn start_round(&mut self, api: &Api) {
         let connected = || match &self.origin {
             Origin::Build(_) => true,
-            Origin::Node { id, .. } => context.workers.connected().borrow().contains_key(id),
+            Origin::Node { id, .. } => api.workers().connected().borrow().contains_key(id),
         };
         let failure = self.failure.as_ref();
         if failure.is_none_or(|(_, retry)| Instant::now() >= *retry && connected()) {
@@ -96,9 +96,9 @@ impl Source {
         self.round_end = None;
     }
 
-    pub(super) async fn fetch(&mut self, context: &Arc<Context>, filter: &ReadLogRequest) {
+    pub(super) async fn fetch(&mut self, api: &Api, filter: &ReadLogRequest) {
         let started = Instant::now();
-        match self.next_page(context, filter).await {
+        match self.next_page(api, filter).await {
             Ok(page) => {
                 self.failure = None;
                 self.queue.fill(page);
@@ -114,28 +114,24 @@ impl Source {
         }
     }
 
-    async fn next_page(
-        &mut self,
-        context: &Arc<Context>,
-        filter: &ReadLogRequest,
-    ) -> Result<LogPage, String> {
+    async fn next_page(&mut self, api: &Api, filter: &ReadLogRequest) -> Result<LogPage, String> {
         let request = ReadLogRequest {
             cursor: self.queue.cursor,
             since_us: filter.since_us.max(self.since_us),
             ..filter.clone()
         };
         let node = match &self.origin {
-            Origin::Build(id) => return builds::read(context, id, &request).await,
+            Origin::Build(id) => return builds::read(api, id, &request).await,
             Origin::Node { id, .. } => *id,
         };
-        let mut page = read(context, node, request).await?;
+        let mut page = read(api, node, request).await?;
         if !page.at_end && self.round_end.is_none() {
             let end = ReadLogRequest {
                 environment: filter.environment.clone(),
                 tail: Some(0),
                 ..ReadLogRequest::default()
             };
-            self.round_end = read(context, node, end).await?.cursor;
+            self.round_end = read(api, node, end).await?.cursor;
         }
         let order = |cursor: LogCursor| (cursor.segment, cursor.offset, cursor.line);
         page.at_end |= page.cursor.map(order) >= self.round_end.map(order);
@@ -143,21 +139,16 @@ impl Source {
     }
 
     /// Locates the last `count` lines.
-    pub(super) async fn tail(
-        &mut self,
-        context: &Arc<Context>,
-        filter: &ReadLogRequest,
-        count: u32,
-    ) -> Tail {
+    pub(super) async fn tail(&mut self, api: &Api, filter: &ReadLogRequest, count: u32) -> Tail {
         let filter = ReadLogRequest {
             // One extra line, because the position after it is where the last `count` lines start.
             tail: Some(if count == 0 { 0 } else { count + 1 }),
             ..filter.clone()
         };
-        let started = context.now();
+        let started = api.now();
         let mut tail = Tail::default();
         while self.queue.needs_page() {
-            self.fetch(context, &filter).await;
+            self.fetch(api, &filter).await;
             tail.add(&mut self.queue, count);
         }
         if self.failure.is_some() {
@@ -173,9 +164,9 @@ impl Source {
     }
 }
 
-async fn read(context: &Context, node: NodeId, request: ReadLogRequest) -> Result<LogPage, String> {
+async fn read(api: &Api, node: NodeId, request: ReadLogRequest) -> Result<LogPage, String> {
     call(PAGE_TIMEOUT, async {
-        let channel = workers::channel(context, node).await?;
+        let channel = workers::channel(api, node).await?;
         NodeLogsClient::new(channel).read(request).await
     })
     .await

@@ -132,7 +132,7 @@ impl Service {
                 format!(
                     "{}: {}",
                     it.environment,
-                    moves::to_api(&self.context, &state, it).text
+                    moves::to_api(&self.context.observations, self.context.now(), &state, it).text
                 )
             },
         );

@@ -19,18 +19,14 @@ use fleet_model::{
 use fleet_proto::v1::{RolloutProgress, ServiceProgress};
 
 use crate::{
+    api::Api,
     api::{balancers, base_url},
-    context::Context,
     sessions::assignments::resource::data_path_warning,
 };
 
 /// Returns `None` if the rollout is not a promotion.
-pub(super) fn progress(
-    context: &Context,
-    state: &State,
-    rollout: &Rollout,
-) -> Option<RolloutProgress> {
-    let settings = &context.node.settings;
+pub(super) fn progress(api: &Api, state: &State, rollout: &Rollout) -> Option<RolloutProgress> {
+    let settings = &api.config().settings;
     let (rolling_update, key) = (rollout.rolling_update()?, rollout.incoming_key()?);
     let environment = state.environments.get(&key.environment)?;
     let manifest = state.loaded.get(&key).map(|loaded| &loaded.manifest);
@@ -57,8 +53,8 @@ pub(super) fn progress(
     let mut warnings = standby::warnings(state, rollout);
     let resources = state.visible_resources(&key.environment);
     warnings.extend(resources.filter_map(|resource| data_path_warning(state, resource)));
-    let failures = context.observations.route_failures();
-    let mut route_problems = unresponsive_ingresses(context, state);
+    let failures = api.observations().route_failures();
+    let mut route_problems = unresponsive_ingresses(api, state);
     route_problems.extend(manifest.iter().flat_map(|m| failures.of_tls(state, m)));
     Some(RolloutProgress {
         release: state.release_label(&key.release),
@@ -82,9 +78,9 @@ pub(super) fn progress(
 
 /// Returns a message for each ingress that does not respond. A promotion succeeds without them, so
 /// the release's URLs may not work on their nodes.
-fn unresponsive_ingresses(context: &Context, state: &State) -> Vec<String> {
-    let observations = context.observations.snapshot();
-    let nodes = Ingresses::of(state, &observations, context.now()).unresponsive();
+fn unresponsive_ingresses(api: &Api, state: &State) -> Vec<String> {
+    let observations = api.observations().snapshot();
+    let nodes = Ingresses::of(state, &observations, api.now()).unresponsive();
     let describe = |node: NodeName| {
         let name = node.name;
         format!(

@@ -1,13 +1,13 @@
 //! Waits until every live ingress has applied a given version of the route table.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use fleet_model::{plan::ingress::Ingresses, rules::report::Reason};
 use fleet_proto::v1::{ProgressLine, ProgressOutcome};
 use tokio::sync::mpsc;
 use tonic::Status;
 
-use crate::{api::instant, context::Context, errors::leader_changed};
+use crate::{api::Api, api::instant, errors::leader_changed};
 
 /// Ingresses confirm a route table within milliseconds. This module polls, because a confirmation
 /// notifies only the planner.
@@ -17,11 +17,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// unresponsive ingress is not waited for, but the last line names it, because it may keep using an
 /// older route table.
 pub(super) async fn send_progress(
-    context: Arc<Context>,
+    api: Api,
     route_version: u64,
     lines: mpsc::Sender<Result<ProgressLine, Status>>,
 ) {
-    let mut leadership = context.consensus.leadership();
+    let mut leadership = api.leadership();
     let mut poll = tokio::time::interval(POLL_INTERVAL);
     let mut last = String::new();
     loop {
@@ -33,7 +33,7 @@ pub(super) async fn send_progress(
                 return;
             }
         }
-        let line = current_line(&context, route_version);
+        let line = current_line(&api, route_version);
         let is_final = line.r#final;
         if is_final || line.text != last {
             last.clone_from(&line.text);
@@ -44,12 +44,8 @@ pub(super) async fn send_progress(
     }
 }
 
-fn current_line(context: &Context, route_version: u64) -> ProgressLine {
-    let (state, observations, now) = (
-        context.local_state(),
-        context.observations.snapshot(),
-        context.now(),
-    );
+fn current_line(api: &Api, route_version: u64) -> ProgressLine {
+    let (state, observations, now) = (api.local_state(), api.observations().snapshot(), api.now());
     let ingresses = Ingresses::of(&state, &observations, now);
     let line = ProgressLine {
         at: Some(instant(now)),

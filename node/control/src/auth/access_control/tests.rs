@@ -82,7 +82,7 @@ fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
 
 /// Returns the error code of a call, or `None` if it is allowed.
 fn denial(path: &str, peer: Option<&Peer>, pairs: &[(&'static str, &str)]) -> Option<Code> {
-    let result = authorize(&state(), true, path, peer, &headers(pairs));
+    let result = authorize(&state(), Some(Time(0)), path, peer, &headers(pairs));
     result.err().map(|status| status.code())
 }
 
@@ -161,7 +161,7 @@ async fn anonymous_calls_are_limited_in_number_and_time() {
 fn a_node_without_its_own_clusters_state_returns_unavailable_for_any_token() {
     let operator = |token| {
         let headers = headers(&[("authorization", token)]);
-        let result = authorize(&state(), false, APPS, None, &headers);
+        let result = authorize(&state(), None, APPS, None, &headers);
         result.err().map(|status| status.code())
     };
     // During a restore from a backup, the local state is at first that of the backed-up cluster.

@@ -45,7 +45,7 @@ impl AcmeClient {
         &self,
         managed: &AcmeState,
     ) -> Result<AccountClient, AcmeError> {
-        let cluster_key = self.context.cluster_key().map_err(AcmeError::local)?;
+        let cluster_key = self.context.cluster_key();
         let _lock = self.account_lock.lock().await;
         let stored = self.stored_account(managed)?;
         let retry_after = RetryAfter::default();

@@ -153,6 +153,7 @@ fn enable_autoscaling(state: &mut State) {
         cloning: None,
         former_names: Default::default(),
         masked_variables: imbl::OrdSet::new(),
+        write_only: imbl::OrdSet::new(),
         balancer_ports: imbl::OrdMap::new(),
         destroying: false,
         revision: 1,

@@ -22,10 +22,11 @@ proptest! {
         fingerprint in proptest::option::of(any::<u64>().prop_map(RequestFingerprint)),
     ) {
         let request = request.map(|id| RequestId(id.into()));
-        let bytes = encode_request(request.as_ref(), fingerprint, &actor, &command);
+        let provenance = Provenance { fingerprint, audit: None };
+        let bytes = encode_request(request.as_ref(), provenance.clone(), &actor, &command);
         let entry = decode_command(&bytes, 7, 11).unwrap();
         let expected = Entry { index: 7, time: Time(11), request, actor: actor.into(), command };
-        prop_assert_eq!(entry, (expected, fingerprint));
+        prop_assert_eq!(entry, (expected, provenance));
     }
 
     #[test]
@@ -108,7 +109,13 @@ fn commit(state: &mut State, command: fleet_model::Command) {
         actor: "ada".into(),
         command,
     };
-    let _ = state.apply_request(entry, Some(RequestFingerprint(index)));
+    let _ = state.apply_request(
+        entry,
+        Provenance {
+            fingerprint: Some(RequestFingerprint(index)),
+            audit: None,
+        },
+    );
 }
 
 fn encode_state(state: &State) -> Vec<u8> {

@@ -27,9 +27,9 @@ impl<C: Connections> CertResolver for TableCertResolver<C> {
     }
 }
 
-/// Returns the certificate of the environment that has the host. A missing or unknown server name
-/// gets a self-signed certificate, because the error page that follows is more helpful than a TLS
-/// alert.
+/// Returns the certificate of the environment that has the host. Another host, such as that of the
+/// sign-in page, gets any certificate that covers it. The last resort is a self-signed one, because
+/// the error page that follows is more helpful than a TLS alert.
 fn identity<C>(table: &Table<C>, sni: Option<&str>) -> Option<Identity> {
     let host = sni.and_then(|sni| host::normalise(sni).ok());
     let route = host
@@ -39,6 +39,8 @@ fn identity<C>(table: &Table<C>, sni: Option<&str>) -> Option<Identity> {
         Some((host, route)) => table
             .tls
             .identity(&route.environment.routes.certificate, host),
-        None => table.tls.self_signed(None),
+        None => host
+            .and_then(|host| table.tls.covering(&host))
+            .or_else(|| table.tls.self_signed(None)),
     }
 }

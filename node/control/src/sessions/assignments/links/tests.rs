@@ -89,6 +89,7 @@ fn activate(state: &mut State, release: &LoadedKey) {
         newest_release: None,
         settings: Settings::initial(&key.name),
         masked_variables: imbl::OrdSet::new(),
+        write_only: imbl::OrdSet::new(),
         balancer_ports: imbl::OrdMap::new(),
         cloning: None,
         former_names: Default::default(),

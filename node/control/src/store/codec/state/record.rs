@@ -22,6 +22,7 @@ use fleet_model::{
     ids::{AppName, EnvironmentKey, LoadedKey, NodeId, RequestId, VolumeId},
     process::{frontend::Frontend, job::Job},
     state::{CachedResponse, Cluster},
+    team::{Team, audit},
     traffic::certificate::{Certificate, Tls},
     traffic::{access::Whitelist, certificate::acme::Account},
 };
@@ -84,6 +85,10 @@ pub(in crate::store::codec) enum Record {
     /// The version of the route table in which an environment's routes last changed.
     #[wire(14)]
     RouteChange(#[wire(1)] EnvironmentKey, #[wire(2)] u64),
+    #[wire(3400)]
+    AuditSegment(audit::Segment),
+    #[wire(3401)]
+    Audit(Arc<audit::Record>),
     #[wire(15)]
     End {
         /// The number of records before this one.
@@ -127,6 +132,8 @@ pub(in crate::store::codec) struct Header {
     timers: Vec<(EnvironmentKey, Timers)>,
     #[wire(1120)]
     ssh_keys: Vec<SshKey>,
+    #[wire(3400, with = with::omit_default)]
+    team: Arc<Team>,
 }
 
 impl Header {
@@ -147,6 +154,7 @@ impl Header {
             registries: state.registries.values().cloned().collect(),
             format_since: state.format_since,
             timers: state.timers.clone().into_iter().collect(),
+            team: state.team.clone(),
             ssh_keys: state.ssh_keys.values().cloned().collect(),
         }
     }
@@ -164,6 +172,7 @@ impl Header {
         state.balance = self.balance;
         state.backups = self.backups;
         state.tls = self.tls;
+        state.team = self.team;
         state.acme_accounts = by_key(self.accounts, |account| account.directory.clone());
         state.registries = by_key(self.registries, |registry| registry.server.clone());
         state.format_since = self.format_since;
@@ -219,6 +228,8 @@ pub(super) fn split(state: &State) -> impl Iterator<Item = Record> {
         .chain(each(&state.events, Record::Event))
         .chain(keyed(&state.cached_responses, Record::Request))
         .chain(keyed(&state.route_changes, Record::RouteChange))
+        .chain(each(&state.audit.segments, Record::AuditSegment))
+        .chain(each(&state.audit.tail, Record::Audit))
 }
 
 impl Record {
@@ -243,7 +254,8 @@ impl Record {
             Self::Event(_) => 11,
             Self::Request(..) => 12,
             Self::RouteChange(..) => 13,
-            Self::End { .. } => 14,
+            Self::AuditSegment(_) | Self::Audit(_) => 14,
+            Self::End { .. } => 15,
         }
     }
 
@@ -297,6 +309,8 @@ impl Record {
                 let duplicate = state.request_order.insert(result.index, request.clone());
                 duplicate.is_none() && append(&mut state.cached_responses, request, result)
             }
+            Self::AuditSegment(new) => append(&mut state.audit.segments, new.last, new),
+            Self::Audit(new) => append(&mut state.audit.tail, new.sequence, new),
             Self::RouteChange(key, version) => append(&mut state.route_changes, key, version),
         }
     }

@@ -238,6 +238,7 @@ fn change() -> impl Strategy<Value = VariableChange> {
             unset: unset.into_iter().map(Arc::from).collect(),
             replace,
             base,
+            write_only: false,
         })
 }
 

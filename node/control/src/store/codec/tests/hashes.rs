@@ -46,7 +46,10 @@ fn cache(state: &mut State, rejection: Rejection) {
 
 /// Returns the hash that Raft compares.
 fn compared(state: &State) -> [u8; 32] {
-    let (machine, _) = ReplicatedState::from_state(state.clone());
+    let (machine, _) = ReplicatedState::from_state(
+        state.clone(),
+        tokio::sync::watch::channel(fleet_trust::ClusterKey::generate()).1,
+    );
     machine.view().hash().unwrap()
 }
 

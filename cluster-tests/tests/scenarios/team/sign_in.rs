@@ -1,0 +1,165 @@
+//! Sign-in through a provider.
+
+use anyhow::{Context as _, Result, ensure};
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::wait;
+use serde_json::json;
+
+use super::gitea::{Browser, Gitea, between};
+use super::{add_certificate, laptop, prints, refused, servers, with_input};
+
+const HOST: &str = "localhost";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_of_a_group_signs_in_with_gitea() -> Result<()> {
+    let cluster = Cluster::start(2).await?;
+    let Some(gitea) = Gitea::start(&cluster).await? else {
+        return cluster.end();
+    };
+    let origin = format!("http://{}", cluster.nodes[1].http());
+    let start = format!("{origin}/.well-known/fleet/login");
+    gitea.post("orgs", &json!({"username": "acme"}))?;
+    let client = json!({"name": "fleet", "confidential_client": true, "redirect_uris": [format!("{start}/work/callback")]});
+    let client = gitea.post("user/applications/oauth2", &client)?;
+    let (id, secret) = client["client_id"]
+        .as_str()
+        .zip(client["client_secret"].as_str())
+        .context("no client")?;
+    let add = format!(
+        "sso add work --issuer {} --client-id {id} --url {origin} --require-group acme",
+        gitea.url
+    );
+    with_input(&cluster, &cluster.cli, secret)?
+        .line(&add)
+        .await?;
+    cluster.cli.line("apps create shop").await?;
+    cluster
+        .cli
+        .line("access grant group:work:acme viewer shop")
+        .await?;
+
+    let sign_in = |user| {
+        let browser = Browser::new(&cluster);
+        gitea.sign_in(
+            &browser,
+            between(&browser.open(&start, &[])?, "href=\"", "\"")?,
+            user,
+        )
+    };
+    let page = sign_in("ada")?;
+    let ada = with_input(
+        &cluster,
+        &laptop(&cluster, "ada")?,
+        between(&page, "<pre>", "</pre>")?,
+    )?;
+    prints(
+        &ada,
+        &format!("login {origin}"),
+        &[
+            &start,
+            "ada@work",
+            "viewer on shop, through group:work:acme",
+        ],
+    )
+    .await?;
+    prints(&ada, "apps", &["shop"]).await?;
+    refused(&ada, "login", &[&start, "invitation was used"]).await?;
+    prints(
+        &cluster.cli,
+        "audit --user ada@work",
+        &["SignIn.Provider", "SignIn.Redeem"],
+    )
+    .await?;
+
+    let page = sign_in("bob")?;
+    ensure!(
+        page.contains("none of the groups") && !page.contains("fleet://"),
+        "{page}"
+    );
+    cluster.cli.line("user remove ada@work").await?;
+    refused(&ada, "apps", &[]).await?;
+    let page = sign_in("ada")?;
+    ensure!(
+        page.contains("was removed from this cluster") && !page.contains("fleet://"),
+        "{page}"
+    );
+    cluster.cli.line("user unblock ada@work").await?;
+    ensure!(sign_in("ada")?.contains("Signed in as ada@work"));
+    drop(gitea);
+    cluster.end()
+}
+
+/// The server has the requests and responses of GitHub Enterprise Server.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_github_account_is_known_by_its_id_and_a_callback_needs_its_browser() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let github = servers::http(|_, request| {
+        let (id, login) = servers::header(&request, "authorization")
+            .trim_start_matches("Bearer ")
+            .split_once('-')
+            .unwrap_or_default();
+        let acme = json!({"id": 9, "login": "Acme"});
+        (
+            200,
+            match request.uri().path() {
+                "/login/oauth/access_token" if request.body().contains("client_secret=secret") => {
+                    json!({"access_token": between(request.body(), "&code=", "&").ok()})
+                }
+                "/api/v3/user" => json!({"id": id.parse::<u64>().ok(), "login": login}),
+                "/api/v3/user/orgs" => json!([acme]),
+                "/api/v3/user/teams" => json!([{"slug": "web", "organization": acme}]),
+                _ => json!({"error": "incorrect_client_credentials"}),
+            },
+        )
+    })
+    .await?;
+    let origin = format!("https://{HOST}:{}", cluster.nodes[0].https().port());
+    let (certificate, _) = add_certificate(&cluster, HOST).await?;
+    let add = format!(
+        "sso add hub --github --issuer {github} --client-id id --url {origin} --require-group ACME/web"
+    );
+    with_input(&cluster, &cluster.cli, "secret")?
+        .line(&add)
+        .await?;
+
+    let (browser, link) = (
+        Browser::new(&cluster),
+        format!("{origin}/.well-known/fleet/login/hub"),
+    );
+    let trust = ["--cacert", &certificate, "--ipv4", "--include"];
+    wait::until("the certificate", async || browser.open(&link, &trust)).await?;
+    let of_app = add.replace(&origin, "https://web.prod.shop.localhost");
+    refused(
+        &with_input(&cluster, &cluster.cli, "secret")?,
+        &of_app,
+        &["is a host of apps"],
+    )
+    .await?;
+    let callback = |query: &str| {
+        let redirect = browser.open(&link, &trust)?;
+        anyhow::Ok(format!(
+            "{link}/callback?state={}&{query}",
+            between(&redirect, "state=", "&")?
+        ))
+    };
+    for (query, expected) in [
+        ("code=1-Ada", "Signed in as ada@hub"),
+        ("code=1-renamed", "Signed in as ada@hub"),
+        ("code=2-ada", "Signed in as ada-2@hub"),
+        (
+            "error=%3Cscript%3E",
+            "refused the sign-in: &#60;script&#62;",
+        ),
+    ] {
+        let page = browser.open(&callback(query)?, &trust)?;
+        ensure!(page.contains(expected), "{page}");
+    }
+    let (earlier, current) = (callback("code=1-ada")?, callback("code=1-ada")?);
+    for page in [
+        browser.open(&earlier, &trust)?,
+        Browser::new(&cluster).open(&current, &trust)?,
+    ] {
+        ensure!(page.contains("began in another browser"), "{page}");
+    }
+    cluster.end()
+}

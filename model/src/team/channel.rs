@@ -1,0 +1,166 @@
+//! The destinations of notifications.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fleet_wire::Wire;
+
+use super::grant::Scope;
+use crate::{Rejection, Time, rejection::Code};
+
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Channel {
+    #[wire(1)]
+    pub format: Format,
+    /// An e-mail address or a URL. A URL is a secret.
+    #[wire(2)]
+    pub target: String,
+    /// The key that signs a webhook.
+    #[wire(3)]
+    pub secret: Vec<u8>,
+    #[wire(4)]
+    pub scope: Scope,
+    #[wire(5)]
+    pub topics: BTreeSet<Topic>,
+    /// Whether the target may be a private address. Only an admin of the cluster allows that.
+    #[wire(6)]
+    pub allows_private: bool,
+    #[wire(7)]
+    pub progress: Progress,
+    /// Why the last delivery failed.
+    #[wire(8)]
+    pub failure: Option<String>,
+    #[wire(9)]
+    pub revision: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
+pub enum Format {
+    #[wire(1)]
+    Slack,
+    #[wire(2)]
+    Discord,
+    #[wire(3)]
+    Email,
+    #[wire(4)]
+    Webhook,
+    #[wire(5)]
+    Syslog,
+}
+
+impl Format {
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Slack => "slack",
+            Self::Discord => "discord",
+            Self::Email => "email",
+            Self::Webhook => "webhook",
+            Self::Syslog => "syslog",
+        }
+    }
+}
+
+/// A group of notifications. The command line calls it a type, as Anchor Fleet did.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
+pub enum Topic {
+    #[wire(1)]
+    Development,
+    #[wire(2)]
+    Operations,
+    #[wire(3)]
+    Deploys,
+    #[wire(4)]
+    ResourceManagement,
+    #[wire(5)]
+    UserManagement,
+    #[wire(6)]
+    Billing,
+    #[wire(7)]
+    Audit,
+}
+
+impl Topic {
+    pub const DEFAULTS: [Self; 2] = [Self::Development, Self::Operations];
+    const ALL: [Self; 7] = [
+        Self::Development,
+        Self::Operations,
+        Self::Deploys,
+        Self::ResourceManagement,
+        Self::UserManagement,
+        Self::Billing,
+        Self::Audit,
+    ];
+
+    pub fn parse(text: &str) -> Result<Self, Rejection> {
+        let found = Self::ALL.into_iter().find(|topic| topic.as_str() == text);
+        found.ok_or_else(|| {
+            Rejection::new(
+                Code::InvalidValue,
+                format!("there is no type of notification {text:?}"),
+            )
+            .hint(format!(
+                "use one of: {}",
+                Self::ALL.map(Self::as_str).join(", ")
+            ))
+        })
+    }
+
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Development => "development",
+            Self::Operations => "operations",
+            Self::Deploys => "deploys",
+            Self::ResourceManagement => "resource_management",
+            Self::UserManagement => "user_management",
+            Self::Billing => "billing",
+            Self::Audit => "audit",
+        }
+    }
+}
+
+/// What a channel has received. It is committed after a delivery, so a new leader may repeat one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
+pub struct Progress {
+    /// The sequence number of the last event that was handled.
+    #[wire(1)]
+    pub event: u64,
+    #[wire(2)]
+    pub audit_record: u64,
+    /// The problems that were reported and have not ended.
+    #[wire(3)]
+    pub open: BTreeMap<String, OpenProblem>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct OpenProblem {
+    /// The type, scope, subject, sequence number and time of its latest event.
+    #[wire(1)]
+    pub event_type: String,
+    #[wire(2)]
+    pub scope: Scope,
+    #[wire(3)]
+    pub subject: String,
+    #[wire(4)]
+    pub sequence: u64,
+    #[wire(5)]
+    pub at: Time,
+    #[wire(6)]
+    pub reported: Time,
+    /// How often it has occurred since it was reported.
+    #[wire(7)]
+    pub repeats: u32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct MailServer {
+    /// Without a user name or password.
+    #[wire(1)]
+    pub url: String,
+    #[wire(2)]
+    pub from: String,
+    #[wire(3)]
+    pub username: String,
+    #[wire(4)]
+    pub password: String,
+}

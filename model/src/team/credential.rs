@@ -1,0 +1,187 @@
+//! Tokens, and the other ways in which a caller proves who it is.
+
+use std::{collections::BTreeSet, fmt, sync::Arc};
+
+use fleet_wire::Wire;
+
+use super::grant::Grant;
+use crate::{
+    Time,
+    ids::{AppName, Digest, NodeId},
+    time::Millis,
+};
+
+const DAY: u64 = 86_400;
+
+/// Names what a caller has presented. It contains no secret.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
+pub enum Credential {
+    /// A caller that is signing in.
+    #[wire(1)]
+    Anonymous,
+    /// The operator token with this [`token_id`].
+    #[wire(2)]
+    Operator(Arc<str>),
+    #[wire(3)]
+    Token(Arc<str>),
+    /// The SSH key with this fingerprint.
+    #[wire(4)]
+    SshKey(String),
+    #[wire(5)]
+    Node(NodeId),
+    /// The webhook and the remote repository of this app.
+    #[wire(6)]
+    Git(AppName),
+}
+
+impl fmt::Display for Credential {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Anonymous => f.write_str("none"),
+            Self::Operator(_) => f.write_str("operator token"),
+            Self::Token(id) => write!(f, "token {id}"),
+            Self::SshKey(fingerprint) => write!(f, "key {fingerprint}"),
+            Self::Node(id) => write!(f, "node {id}"),
+            Self::Git(app) => write!(f, "repository of {app}"),
+        }
+    }
+}
+
+/// Returns the public id of the token with this SHA-256.
+#[must_use]
+pub fn token_id(digest: &Digest) -> &str {
+    &digest.as_str()[..12]
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Token {
+    #[wire(1)]
+    pub digest: Digest,
+    #[wire(2)]
+    pub user: Arc<str>,
+    #[wire(3)]
+    pub kind: TokenKind,
+    #[wire(4)]
+    pub name: String,
+    #[wire(5)]
+    pub created: Time,
+    #[wire(6)]
+    pub expires: Time,
+    /// The token has only those rights of its user that this grant gives too.
+    #[wire(7)]
+    pub limit: Option<Grant>,
+    /// Further subjects whose grants it has: the groups that a provider has reported, or the other
+    /// rules that a CI job has matched.
+    #[wire(8)]
+    pub subjects: BTreeSet<Arc<str>>,
+    /// Updated at most once per hour.
+    #[wire(9)]
+    pub last_used: Option<Time>,
+    /// Its record stays for a while, so that the request that made it cannot make it again.
+    #[wire(10)]
+    pub revoked: bool,
+    #[wire(11)]
+    pub expiry_reported: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
+pub enum TokenKind {
+    /// It can only be exchanged, once, for a [`Self::Login`].
+    #[wire(1)]
+    Invitation,
+    /// Like an invitation, for an [`Self::SsoLogin`].
+    #[wire(2)]
+    SsoCode,
+    /// Each use extends it, up to [`Token::MAX_LIFETIME`].
+    #[wire(3)]
+    Login,
+    /// It is short, because the provider reports groups only at a sign-in.
+    #[wire(4)]
+    SsoLogin,
+    #[wire(5)]
+    Api,
+    #[wire(6)]
+    Ci,
+}
+
+impl TokenKind {
+    #[must_use]
+    pub fn lifetime(self) -> Millis {
+        Millis::seconds(match self {
+            Self::Invitation => 3 * DAY,
+            Self::SsoCode => 600,
+            Self::Login => 30 * DAY,
+            Self::SsoLogin => DAY,
+            Self::Api => 90 * DAY,
+            Self::Ci => 3_600,
+        })
+    }
+
+    /// What a token for one use is exchanged for. `None` for all others.
+    #[must_use]
+    pub fn redeems_to(self) -> Option<Self> {
+        match self {
+            Self::Invitation => Some(Self::Login),
+            Self::SsoCode => Some(Self::SsoLogin),
+            _ => None,
+        }
+    }
+
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Invitation | Self::SsoCode => "invitation",
+            Self::Login | Self::SsoLogin => "login",
+            Self::Api => "api",
+            Self::Ci => "ci",
+        }
+    }
+}
+
+impl Token {
+    pub const MAX_LIFETIME: Millis = Millis::seconds(365 * DAY);
+    const USE_INTERVAL: Millis = Millis::seconds(3_600);
+    const EXPIRY_NOTICE: Millis = Millis::seconds(7 * DAY);
+
+    #[must_use]
+    pub fn new(kind: TokenKind, user: Arc<str>, digest: Digest, now: Time) -> Self {
+        Self {
+            digest,
+            user,
+            kind,
+            name: String::new(),
+            created: now,
+            expires: now.plus(kind.lifetime()),
+            limit: None,
+            subjects: BTreeSet::new(),
+            last_used: None,
+            revoked: false,
+            expiry_reported: false,
+        }
+    }
+
+    #[must_use]
+    pub fn id(&self) -> &str {
+        token_id(&self.digest)
+    }
+
+    #[must_use]
+    pub fn is_valid(&self, now: Time) -> bool {
+        !self.revoked && now < self.expires
+    }
+
+    /// Whether a use at `now` should be recorded.
+    #[must_use]
+    pub fn is_use_new(&self, now: Time) -> bool {
+        self.last_used
+            .is_none_or(|at| now.since(at) >= Self::USE_INTERVAL)
+    }
+
+    /// A token that was created for a short time needs no notice.
+    #[must_use]
+    pub fn needs_expiry_notice(&self, now: Time) -> bool {
+        let due = self.expires.minus(Self::EXPIRY_NOTICE);
+        let is_due = self.created.plus(Self::EXPIRY_NOTICE) < due && due <= now;
+        self.kind == TokenKind::Api && is_due && self.is_valid(now) && !self.expiry_reported
+    }
+}

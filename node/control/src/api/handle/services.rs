@@ -1,0 +1,132 @@
+//! The parts of a node that handlers use. None of them returns the state.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use fleet_exec::client::{Requests, Responses};
+use fleet_model::{
+    State,
+    ids::{BuildId, Digest, EnvironmentKey, NodeId},
+    rules::report::Waiting,
+    status::Problem,
+};
+use fleet_proto::v1::{self, environments_client::EnvironmentsClient};
+use tokio::sync::watch;
+use tonic::Status;
+
+use super::Api;
+use crate::{
+    blobs::copies,
+    context::{forward, observations::ObservationStore, status_reports::Monitor, tunnels::Workers},
+    monitor,
+    sessions::builds::log::Reader,
+    workers::exec,
+};
+
+impl Api {
+    pub(in crate::api) fn id(&self) -> NodeId {
+        self.0.context.id()
+    }
+
+    pub(in crate::api) fn config(&self) -> &fleet_local::config::Node {
+        &self.0.context.node
+    }
+
+    pub(in crate::api) fn ssh_port(&self) -> Option<&u16> {
+        self.0.context.ssh_port.get()
+    }
+
+    pub(in crate::api) fn cluster_key(&self) -> fleet_trust::ClusterKey {
+        self.0.context.cluster_key()
+    }
+
+    pub(in crate::api) fn is_leader(&self) -> bool {
+        self.0.context.is_leader()
+    }
+
+    pub(in crate::api) fn leadership(&self) -> watch::Receiver<fleet_raft::Leadership> {
+        self.0.context.consensus.leadership()
+    }
+
+    pub(in crate::api) fn blobs(&self) -> &fleet_blobs::Store {
+        &self.0.context.blobs
+    }
+
+    pub(in crate::api) fn observations(&self) -> &ObservationStore {
+        &self.0.context.observations
+    }
+
+    pub(in crate::api) fn monitor(&self) -> &Monitor {
+        &self.0.context.monitor
+    }
+
+    pub(in crate::api) fn workers(&self) -> &Workers {
+        &self.0.context.workers
+    }
+
+    pub(in crate::api) fn waiting(&self) -> &watch::Sender<Arc<Vec<Waiting>>> {
+        &self.0.context.waiting
+    }
+
+    /// Asks the leader what an environment is waiting for.
+    pub(in crate::api) async fn waiting_on_leader(
+        &self,
+        key: &EnvironmentKey,
+    ) -> Option<Vec<v1::Waiting>> {
+        let mut leader = EnvironmentsClient::new(forward::leader(&self.0.context).await.ok()??);
+        let request = v1::DescribeEnvironmentRequest {
+            app: key.app.to_string(),
+            environment: key.name.to_string(),
+            stale: true,
+        };
+        Some(
+            leader
+                .describe(request)
+                .await
+                .ok()?
+                .into_inner()
+                .description?
+                .waiting,
+        )
+    }
+
+    /// The problems of the cluster can name any app, so most callers get none.
+    pub(in crate::api) fn problems(&self) -> Vec<Problem> {
+        match self.sees_cluster() {
+            true => monitor::problems(&self.0.context),
+            false => Vec::new(),
+        }
+    }
+
+    pub(in crate::api) fn build_log(&self, build: BuildId, offset: u64) -> Reader {
+        Reader::new(self.0.context.clone(), build, offset)
+    }
+
+    pub(in crate::api) async fn copy_blob(
+        &self,
+        state: &State,
+        digest: &Digest,
+    ) -> Result<(), copies::CopyError> {
+        copies::fetch(&self.0.context, state, digest).await
+    }
+
+    pub(in crate::api) fn available_layers<'a>(&self, state: &'a State) -> BTreeSet<&'a Digest> {
+        copies::available_layers(&self.0.context, state)
+    }
+
+    pub(in crate::api) async fn admit_session(
+        &self,
+        request: &exec::Request,
+        open: &mut v1::SessionOpen,
+    ) -> Result<v1::ExecProcess, Status> {
+        exec::admit(&self.0.context, request, open).await
+    }
+
+    pub(in crate::api) async fn connect_session(
+        &self,
+        process: &v1::ExecProcess,
+        open: v1::SessionOpen,
+        requests: Requests,
+    ) -> Result<Responses, Status> {
+        exec::connect(&self.0.context, process, open, requests).await
+    }
+}

@@ -1,0 +1,78 @@
+//! Sends e-mail through the SMTP server of the cluster.
+
+use fleet_model::{State, rules::notifications::Notification, team::channel::MailServer};
+use lettre::{
+    AsyncSmtpTransport, AsyncTransport as _, Message, Tokio1Executor,
+    message::{Mailbox, SinglePart},
+    transport::smtp,
+};
+
+use crate::outbound;
+
+type Transport = AsyncSmtpTransport<Tokio1Executor>;
+
+pub(crate) const NO_SERVER: &str = "the cluster has no mail server";
+
+pub(crate) fn mailbox(address: &str) -> Result<Mailbox, String> {
+    address
+        .parse()
+        .map_err(|_| format!("{address:.200} is not an e-mail address"))
+}
+
+/// Connects and signs in.
+pub(crate) async fn check(server: &MailServer) -> Result<(), String> {
+    mailbox(&server.from)?;
+    limited(transport(server)?.test_connection()).await
+}
+
+pub(super) async fn send(
+    state: &State,
+    to: &str,
+    subject: &str,
+    it: &Notification,
+) -> Result<(), String> {
+    let server = state.team.mail_server.as_ref().ok_or(NO_SERVER)?;
+    let from = mailbox(&server.from)?;
+    let message = Message::builder()
+        .message_id(Some(format!(
+            "<{}-{}@{}>",
+            state.cluster.id,
+            it.id,
+            from.email.domain()
+        )))
+        .from(from)
+        .to(mailbox(to)?)
+        .subject(subject)
+        .singlepart(SinglePart::plain(format!("{}\n\n{}\n", it.title, it.body)));
+    limited(transport(server)?.send(message.map_err(|error| error.to_string())?)).await
+}
+
+fn transport(server: &MailServer) -> Result<Transport, String> {
+    let url = outbound::parse(&server.url)?;
+    if !url.username().is_empty() || url.password().is_some() {
+        return Err("the URL must not have a user or password; use --username".to_owned());
+    }
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    let builder = match url.scheme() {
+        "smtps" => Transport::relay(host),
+        "smtp" => Transport::starttls_relay(host),
+        "smtp+plain" => Ok(Transport::builder_dangerous(host)),
+        _ => return Err("the URL must begin with smtps://, smtp:// or smtp+plain://".to_owned()),
+    };
+    let mut builder = builder.map_err(|error| error.to_string())?;
+    if let Some(port) = url.port() {
+        builder = builder.port(port);
+    }
+    if !server.username.is_empty() {
+        builder = builder.credentials((&server.username, &server.password).into());
+    }
+    Ok(builder.build())
+}
+
+async fn limited<T>(exchange: impl Future<Output = Result<T, smtp::Error>>) -> Result<(), String> {
+    let result = tokio::time::timeout(outbound::TIMEOUT, Box::pin(exchange)).await;
+    let result = result.map_err(|_| "the mail server did not respond in time")?;
+    result
+        .map(drop)
+        .map_err(|error| format!("{:.300}", error.to_string()))
+}

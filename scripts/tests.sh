@@ -152,8 +152,8 @@ start_released_build() {
         return
     fi
     # A copy of the compiled dependencies. In a shared target directory, the build would replace the current programs.
-    local target="$RELEASED_DIR/work/target"
-    rm -rf -- "$RELEASED_DIR/work"
+    local target="$RELEASED_DIR/source/target"
+    rm -rf -- "$RELEASED_DIR/source"
     mkdir -p "$target"
     env --chdir="$CARGO_TARGET_DIR" find debug/{.fingerprint,build,deps} -mindepth 1 -maxdepth 1 \
         ! -name 'fleet*' ! -name 'libfleet*' \( -type d -o -name '*.*' \) -exec cp -a --parents -t "$target" {} +
@@ -166,12 +166,12 @@ build_released() { step "build of the last release (once)" compile_released || t
 # `--workspace` selects the features of the copied dependencies.
 compile_released() (
     local unoptimised
-    git archive "$RELEASED" | tar -x -C "$RELEASED_DIR/work" && cd "$RELEASED_DIR/work" || exit
+    git archive "$RELEASED" | tar -x -C "$RELEASED_DIR/source" && cd "$RELEASED_DIR/source" || exit
     mapfile -t unoptimised < <(sed -En -e '/^fleet-(blobs|images) /d' \
         -e 's/^(fleet-[a-z-]+) = \{ path.*/--config=profile.dev.package.\1.opt-level=0/p' Cargo.toml)
     unset FLEET_BUILD_VERSION
     quiet_cargo build --locked --target-dir target --workspace --bin fleetd "${unoptimised[@]}" &&
-        mv target/debug/fleetd "$RELEASED_DIR/" && rm -rf -- "$RELEASED_DIR/work"
+        mv target/debug/fleetd "$RELEASED_DIR/" && rm -rf -- "$RELEASED_DIR/source"
 )
 
 # --- lints ---------------------------------------------------------------------------------------

@@ -238,7 +238,9 @@ fn repeats_are_merged_and_dropped_events_are_reported() {
     let fail = |state: &mut State, times| {
         for _ in 0..times {
             let at = state.now.plus(Millis(1));
-            let result = BackupResult::Failed("a password".to_owned());
+            let result = BackupResult::Failed {
+                reason: "a password".to_owned(),
+            };
             state
                 .apply(entry(
                     state,

@@ -149,7 +149,7 @@ fn alter(node: &Node, checksum: Checksum) -> Result<()> {
 fn alter_file(file: &mut [u8], key: &ClusterKey, checksum: Checksum) -> bool {
     let mut records = Vec::new();
     for mut block in file.chunks_mut(BLOCK_BYTES) {
-        while let Some(&[low, high, 1..]) = block.get(4..HEADER_BYTES) {
+        while let Some(&[low, high, 1..=u8::MAX]) = block.get(4..HEADER_BYTES) {
             let length = HEADER_BYTES + usize::from(u16::from_le_bytes([low, high]));
             records.extend(block.split_off_mut(..length.min(block.len())));
         }

@@ -161,6 +161,7 @@ pub(super) async fn restore(mut parts: Streaming<RestoreRequest>) -> RpcResult<R
         return Err(Status::failed_precondition("this is not a backup file"));
     }
     Ok(Response::new(RestoreResponse {
+        warnings: Vec::new(),
         founded: Some(InitResponse {
             cluster_id: "beef".to_owned(),
             node_id: 43,

@@ -75,7 +75,7 @@ async fn roles_limit_what_people_and_tokens_do() -> Result<()> {
 
 /// bob is developer of `qa`, and only deployer of `prod`.
 async fn indirect_paths(app: &Project, ada: &Cli, bob: &Cli) -> Result<()> {
-    ada.line("snapshot create prod saved --wait").await?;
+    ada.line("snapshot create prod --name saved --wait").await?;
     let frontend = &bob.json(&["ps", "-e", "prod"]).await?[0]["id"];
     let frontend = frontend.as_str().context("no frontend")?;
     refused(

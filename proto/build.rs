@@ -24,6 +24,7 @@ const WITH_SECRETS: &[&str] = &[
     ".fleet.internal.StoreKeysRequest",
     ".fleet.v1.AddUserResponse",
     ".fleet.v1.IssuedToken",
+    ".fleet.v1.OpenDashboardResponse",
     ".fleet.v1.RedeemRequest",
     ".fleet.v1.ExchangeRequest",
     ".fleet.v1.AddProviderRequest",
@@ -49,6 +50,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .file
         .retain(|file| file.package() != "fleet.internal");
     std::fs::write(out.join("fleet.v1.bin"), public.encode_to_vec())?;
+    public
+        .file
+        .iter_mut()
+        .for_each(|file| file.source_code_info = None);
+    std::fs::write(out.join("fleet.v1.types.bin"), public.encode_to_vec())?;
 
     tonic_prost_build::configure()
         .bytes(".")

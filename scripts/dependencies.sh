@@ -29,6 +29,7 @@ ensure_all_test_tools() {
     ensure_acme_server
     ensure_s3_servers
     ensure_identity_provider
+    ensure_browser
     ensure_api_client_tools
     ensure_container_tools
     ensure_stored_database
@@ -41,6 +42,21 @@ ensure_lint_tools() {
     /usr/bin/python3 -c 'import pyflakes' 2>/dev/null || missing+=(python3-pyflakes)
     /usr/bin/python3 -c 'import mypy' 2>/dev/null || missing+=(python3-mypy)
     install_packages ${missing[@]+"${missing[@]}"}
+    ensure_page_tools
+}
+
+# Only the checks and tests of the dashboard use Node.
+ensure_page_tools() {
+    local pages=node/dashboard
+    ensure_program npm npm
+    cmp -s $pages/package-lock.json $pages/node_modules/.installed && return
+    npm --prefix $pages ci --ignore-scripts --no-audit --no-fund --no-update-notifier --loglevel=error
+    cp $pages/package-lock.json $pages/node_modules/.installed
+}
+
+ensure_browser() {
+    ensure_page_tools
+    ensure_program chromium chromium
 }
 
 # The sample app and one test need the system's Python: frontends cannot read home directories.

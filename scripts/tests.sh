@@ -5,8 +5,8 @@
 # and everything else is compiled at low priority while tests run.
 
 # Scenarios that load the machine, or depend on rates and latencies. No other test runs beside them.
-readonly ALONE=(a_thousand_frontends agent_frozen:: autoscaling guard:: hogs:: hostile_clients:: idle::
-    ingress_killed:: leader_killed:: load_balancers:: without_quorum:: worker_partitioned::)
+readonly ALONE=(a_thousand_frontends agent_frozen:: autoscaling dashboard::journeys guard:: hogs:: hostile_clients::
+    idle:: ingress_killed:: leader_killed:: load_balancers:: without_quorum:: worker_partitioned::)
 readonly UPGRADES=upgrade:: # these need the last release
 readonly SCENARIOS_AT_ONCE=3 # their daemons and image builds already keep two cores busy
 readonly NORMAL=0 LOW=19 # nice values
@@ -181,7 +181,8 @@ quick_lints() {
     step "shellcheck" shellcheck --external-sources dev scripts/*.sh scripts/build-rocksdb scripts/package \
         contrib/*.sh contrib/debian/fleetd.p* .ci/run cluster-tests/base-images cluster-tests/*/*.sh \
         cluster-tests/compat/v*/*.sh examples/api/*.sh model/src/data/resource/engine/*.sh \
-        node/builder/src/build/buildah/runtime.sh || true
+        node/builder/src/build/buildah/runtime.sh node/dashboard/tools/*.sh || true
+    step "pages: types, lints, format" npm --prefix node/dashboard run --silent --no-update-notifier check || true
     local apps=(cluster-tests/src/data_bench/app.py cluster-tests/tests/scenarios/moves/ledger.py
         cluster-tests/fixtures/{mail_server,peer}.py)
     step "pyflakes" /usr/bin/python3 -m pyflakes cluster-tests/compat "${apps[@]}" || true

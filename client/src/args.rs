@@ -16,6 +16,7 @@ mod git;
 mod kept;
 mod key;
 mod log;
+mod metrics;
 mod node;
 mod notification;
 mod overview;
@@ -54,6 +55,7 @@ pub use git::{GitVerb, TrackArgs};
 pub use kept::KeptVerb;
 pub use key::{KeyAdd, KeyVerb};
 pub use log::{LogSettingsArgs, LogTime, LogVerb, LogsArgs, ViewArgs};
+pub use metrics::{DashboardVerb, MetricsArgs, ReportMode, ReportVerb};
 pub use node::{JoinArgs, LabelsVerb, NodeVerb, Role, TokenVerb};
 pub use notification::{ChannelAdd, NotificationVerb};
 pub use overview::{TopArgs, WhyArgs};
@@ -146,6 +148,14 @@ pub enum Noun {
     Top(TopArgs),
     /// Show the reasons for the state of an app, a frontend or a node
     Why(WhyArgs),
+    /// Open the dashboard in a browser, signed in
+    #[command(subcommand)]
+    Dashboard(DashboardVerb),
+    /// Draw the traffic, CPU and memory of the last 35 days
+    Metrics(MetricsArgs),
+    /// Report what runs, and since when
+    #[command(subcommand)]
+    Report(ReportVerb),
     /// Write a fleet.yml for an app, and a Dockerfile if it has none
     Init {
         /// The root of the app; default: the working directory

@@ -11,6 +11,7 @@ mod cluster;
 mod config;
 mod config_files;
 mod context;
+mod dashboard;
 mod environment;
 mod events;
 mod exec;
@@ -19,6 +20,7 @@ mod git;
 mod kept;
 mod key;
 mod log;
+mod metrics;
 mod moves;
 mod node;
 mod notifications;
@@ -30,6 +32,7 @@ mod registries;
 mod release;
 mod releases;
 mod rename;
+mod report;
 mod resources;
 mod run;
 mod same_project;
@@ -58,6 +61,9 @@ pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result {
         Noun::Status => Box::pin(overview::status(session)).await,
         Noun::Top(options) => Box::pin(overview::top(session, options)).await,
         Noun::Why(options) => Box::pin(overview::why(session, options)).await,
+        Noun::Dashboard(verb) => Box::pin(dashboard::run(session, verb)).await,
+        Noun::Metrics(options) => Box::pin(metrics::run(session, options)).await,
+        Noun::Report(verb) => Box::pin(report::run(session, verb)).await,
         Noun::Init { directory, port } => first_steps::init(session, directory, port),
         Noun::Check(options) => Box::pin(check::run(session, options)).await,
         Noun::Apps(verb) => Box::pin(apps::run(session, verb)).await,

@@ -15,7 +15,6 @@ mod completion;
 mod connection;
 mod context;
 mod daemon;
-mod dotenv;
 mod exit;
 mod failure;
 pub mod grammar;

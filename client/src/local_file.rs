@@ -1,11 +1,10 @@
 //! Reads files of this machine without holding more than a limit in memory.
 
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io::{self, Read};
 use std::path::Path;
 
 use futures::stream::{self, BoxStream, StreamExt as _};
-use tokio::io::AsyncReadExt as _;
 
 /// The maximum size of one upload message that the API accepts.
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -18,12 +17,15 @@ pub(crate) fn read_limited(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
 }
 
 /// Streams the rest of `file`. A read error ends the stream early.
-pub(crate) fn chunks(file: tokio::fs::File) -> BoxStream<'static, Vec<u8>> {
+pub(crate) fn chunks(file: impl Read + Send + 'static) -> BoxStream<'static, Vec<u8>> {
     let chunks = stream::unfold(file, |mut file| async move {
-        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-        let mut limited = (&mut file).take(CHUNK_BYTES as u64);
-        let read = limited.read_to_end(&mut chunk).await.ok()?;
-        (read > 0).then_some((chunk, file))
+        let read = tokio::task::spawn_blocking(move || {
+            let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+            let mut limited = (&mut file).take(CHUNK_BYTES as u64);
+            let read = limited.read_to_end(&mut chunk).ok()?;
+            (read > 0).then_some((chunk, file))
+        });
+        read.await.ok()?
     });
     chunks.boxed()
 }

@@ -17,7 +17,7 @@
 //! | All records together | [`state`] |
 //! | Rules that read the state | [`rules`], [`placement`], [`rollout`], [`route`], [`scaling`] |
 //! | Changes | [`command`], [`plan`] |
-//! | Views | [`status`], [`check`] |
+//! | Views | [`history`], [`status`], [`check`] |
 
 pub mod app;
 mod base;
@@ -26,6 +26,7 @@ pub mod check;
 pub mod cluster;
 pub mod command;
 pub mod data;
+pub mod history;
 pub mod manifest;
 pub mod placement;
 pub mod plan;

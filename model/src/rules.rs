@@ -4,6 +4,7 @@ pub mod allow;
 pub mod cloning;
 pub mod copies;
 pub mod coverage;
+pub mod dashboard;
 pub(crate) mod empty_start;
 pub mod found;
 pub mod images;

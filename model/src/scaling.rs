@@ -18,6 +18,7 @@ mod external_samples;
 mod signals;
 mod window;
 
+pub(crate) use self::window::{LATENCY_BUCKETS, latency_percentile};
 pub use self::{
     decide::{Blockers, Coverage, DecisionInput, ScaleDownBlocker, decide},
     external::{external_metrics, metric_frontend},

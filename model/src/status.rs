@@ -53,6 +53,8 @@ pub struct Report {
     pub problems: Vec<Problem>,
     /// Only a node's agent sets this.
     pub listeners: std::sync::Arc<[Listener]>,
+    /// Only a node's agent sets this.
+    pub load: Option<crate::history::NodeLoad>,
 }
 
 /// A socket of any program that other machines can connect to.

@@ -17,6 +17,7 @@ pub use self::{
     grant::{Grant, Role, Scope},
 };
 use crate::Time;
+use crate::network::Network;
 
 /// The name of a user or robot, or [`GROUP_PREFIX`] and the name of a group.
 pub type Subject = Arc<str>;
@@ -48,6 +49,15 @@ pub struct Team {
     /// When an event last reported a use of the operator token.
     #[wire(9)]
     pub operator_reported: Time,
+    /// `None` until an admin has set them.
+    #[wire(10)]
+    pub dashboard: Option<DashboardSettings>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct DashboardSettings {
+    #[wire(1)]
+    pub networks: Vec<Network>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use fleet_model::{
     Command, Entry, State, Time,
+    cluster::backup::Schedule,
     cluster::event,
     command::{BackupResult, ChannelChange, Code, Provenance, TeamChange, TokenChange},
     ids::{Digest, NodeId},
@@ -98,6 +99,8 @@ fn a_role_follows_from_the_grant_the_protection_and_the_limit_of_the_token() {
     ] {
         let mut checked = cluster();
         let credential = Credential::Token(add_user(&mut checked, TokenKind::Api, granted, limit));
+        let prod = Scope::parse("shop/prod").unwrap().key().unwrap();
+        checked.state.environments[&prod].settings.protected = true;
         let ada = Principal::new(&checked.state, &credential, Time(0)).unwrap();
         let roles = ["*", "shop", "shop/prod", "shop/staging"].map(|scope| {
             let highest = Role::ALL
@@ -233,6 +236,18 @@ fn repeats_are_merged_and_dropped_events_are_reported() {
             &state,
             Time(0),
             ChannelChange::Add("id".into(), channel.clone()).into(),
+        ))
+        .unwrap();
+    let schedule = Some(Schedule {
+        every: Millis(DAY),
+        keep: 1,
+        directory: None,
+    });
+    state
+        .apply(entry(
+            &state,
+            Time(0),
+            Command::SetBackupSchedule { schedule },
         ))
         .unwrap();
     let fail = |state: &mut State, times| {

@@ -12,6 +12,19 @@ pub const WEBHOOK_PATH: &str = "/.well-known/fleet/git/";
 /// Every ingress serves the sign-in pages below this path.
 pub const LOGIN_PATH: &str = "/.well-known/fleet/login";
 
+/// How an ingress passes a request for the dashboard to a control node: as plain HTTP/2 with this
+/// path and these headers.
+pub mod web {
+    pub const PATH: &str = "/fleet.internal.Web/Request";
+    /// The path and the query that the client has requested.
+    pub const TARGET: &str = "fleet-target";
+    /// The scheme, host and port that it has used.
+    pub const ORIGIN: &str = "fleet-origin";
+    pub const CLIENT: &str = "fleet-client-address";
+    /// Equal in all attempts.
+    pub const REQUEST_ID: &str = "fleet-request-id";
+}
+
 /// The subcommand of `fleetd` that `internal/verify.proto` describes.
 pub const VERIFY_BACKUP: &str = "verify-backup";
 
@@ -30,3 +43,6 @@ pub const USER_METADATA: &str = "fleet-user";
 
 /// The file descriptors of `fleet.v1`, for server reflection.
 pub const V1_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/fleet.v1.bin"));
+
+/// The same without comments and source positions, which take most of the memory when decoded.
+pub const V1_TYPES: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/fleet.v1.types.bin"));

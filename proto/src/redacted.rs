@@ -9,8 +9,8 @@ use crate::v1::{
     AddCertificateRequest, AddChannelRequest, AddChannelResponse, AddProviderRequest,
     AddRegistryRequest, AddUserResponse, BackupSource, BucketKeys, ExchangeRequest,
     ExportClusterKeyResponse, GetConfigFileResponse, GetGitResponse, IssuedToken, LogCollector,
-    RedeemRequest, ResourceCredentials, RotateSecretResponse, SetBucketResponse,
-    SetConfigFileRequest, SetMailServerRequest,
+    OpenDashboardResponse, RedeemRequest, ResourceCredentials, RotateSecretResponse,
+    SetBucketResponse, SetConfigFileRequest, SetMailServerRequest,
 };
 
 /// Implements `Debug` with at most one field that is not secret.
@@ -35,6 +35,7 @@ debug_only!(AddUserResponse.name);
 debug_only!(BackupSource.location);
 debug_only!(BucketKeys.access_key_id);
 debug_only!(ExchangeRequest);
+debug_only!(OpenDashboardResponse.url);
 debug_only!(ExportClusterKeyResponse);
 debug_only!(GetConfigFileResponse.id);
 debug_only!(GetGitResponse.remote);

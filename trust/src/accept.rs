@@ -180,6 +180,7 @@ async fn handshake(
 }
 
 /// Counts the permits of each address.
+#[derive(Debug)]
 pub struct AddressLimiter {
     limit: usize,
     counts: Mutex<HashMap<IpAddr, usize>>,
@@ -197,7 +198,8 @@ impl AddressLimiter {
         Self::new(LIMITS.handshakes)
     }
 
-    fn new(limit: usize) -> Arc<Self> {
+    #[must_use]
+    pub fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self {
             limit,
             counts: Mutex::default(),

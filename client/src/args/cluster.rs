@@ -130,6 +130,12 @@ pub struct BackupArgs {
     /// Include the artefacts of builds and the snapshots of data
     #[arg(long)]
     pub with_artefacts: bool,
+    /// Encrypt the file with a recovery key: that of the bucket, or one from age-keygen
+    #[arg(long)]
+    pub encrypt: bool,
+    /// File with that key; default: $FLEET_RECOVERY_KEY, or a prompt
+    #[arg(long, value_name = "FILE", requires = "encrypt")]
+    pub recovery_key_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]

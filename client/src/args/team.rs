@@ -181,9 +181,9 @@ pub struct SsoAdd {
     /// The id of the application at the provider
     #[arg(long, value_name = "ID")]
     pub client_id: String,
-    /// Where browsers reach an ingress, such as https://fleet.example.org
+    /// Where browsers reach an ingress [default: the address of the dashboard]
     #[arg(long)]
-    pub url: String,
+    pub url: Option<String>,
     /// Only members can sign in; repeat for several. For GitHub: ORG or ORG/TEAM
     #[arg(long, value_name = "GROUP")]
     pub require_group: Vec<String>,

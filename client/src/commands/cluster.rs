@@ -1,6 +1,7 @@
 //! `cluster`: status, CA, backups, recovery and upgrades.
 
 mod backup;
+mod backup_file;
 mod bucket_access;
 mod bucket_restore;
 mod offsite;
@@ -39,18 +40,19 @@ pub(super) async fn run(session: &mut Session, verb: ClusterVerb) -> Result {
     }
 }
 
-async fn restore(session: &mut Session, options: ClusterRestoreArgs) -> Result {
+async fn restore(session: &mut Session, mut options: ClusterRestoreArgs) -> Result {
     // Any other address is a mistake, for which the bucket's error has the better hint.
     if options.file.to_string_lossy().contains("://") {
         return bucket_restore::run(session, options).await;
     }
+    let key_file = options.source.recovery_key_file.take();
     if options.source != BackupSourceArgs::default() {
         return Err(
             Failure::usage("these options are for a backup in a bucket, not for a file")
                 .hint("write the address of the bucket as s3://BUCKET/PREFIX"),
         );
     }
-    recovery::restore(session, &options.file, options.name).await
+    recovery::restore(session, &options.file, options.name, key_file.as_deref()).await
 }
 
 async fn show_ca(session: &mut Session) -> Result {

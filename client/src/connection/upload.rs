@@ -111,10 +111,10 @@ impl Connection {
     }
 }
 
-async fn open(file: &Path, offset: u64) -> std::io::Result<tokio::fs::File> {
+async fn open(file: &Path, offset: u64) -> std::io::Result<std::fs::File> {
     let mut reader = tokio::fs::File::open(file).await?;
     reader.seek(std::io::SeekFrom::Start(offset)).await?;
-    Ok(reader)
+    Ok(reader.into_std().await)
 }
 
 /// Streams the header and then the file in chunks. A read error ends the stream early, and the
@@ -122,7 +122,7 @@ async fn open(file: &Path, offset: u64) -> std::io::Result<tokio::fs::File> {
 fn messages(
     artefact: &Artefact,
     offset: u64,
-    file: tokio::fs::File,
+    file: std::fs::File,
     sent_bytes: Arc<AtomicU64>,
 ) -> BoxStream<'static, UploadBlobRequest> {
     let header = UploadBlobHeader {

@@ -19,7 +19,7 @@ const ALIASES: &[(&str, &[&str])] = &[
 ];
 
 /// If the verb is omitted, the first of these verbs that the noun supports is used.
-const DEFAULT_VERBS: [&str; 3] = ["list", "show", "status"];
+const DEFAULT_VERBS: [&str; 4] = ["list", "show", "status", "open"];
 
 /// Nouns that this version does not implement. They come from Anchor Fleet and Convox, two
 /// platforms whose CLIs fleet imitates, and get a "not available yet" error.
@@ -30,7 +30,6 @@ const UNAVAILABLE_NOUNS: &[&str] = &[
     "limits",
     "plan",
     "rack",
-    "report",
     "ssl",
     "start",
     "test",
@@ -46,6 +45,7 @@ const UNAVAILABLE_VERBS: &[(&str, &[&str])] = &[
     ("database", &["deadlocks"]),
     ("config", &["billing-alarm"]),
     ("log", &["delete"]),
+    ("report", &["billing"]),
 ];
 
 /// Returns the canonical words of a line that does not start with `env` or `envs`.

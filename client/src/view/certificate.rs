@@ -48,10 +48,7 @@ impl CertificateView {
             uploaded: Time(certificate.uploaded),
             environments: certificate.environments.clone(),
             issuer: certificate.issuer.clone(),
-            acme: certificate
-                .acme
-                .as_ref()
-                .map(|acme| AcmeView::new(acme, certificate)),
+            acme: certificate.acme.as_ref().map(AcmeView::new),
             chain: None,
         }
     }

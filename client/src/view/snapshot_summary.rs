@@ -25,6 +25,8 @@ pub(super) struct SnapshotSummaryView {
     /// The node of the data has been lost only for the time that a reboot can take.
     #[serde(skip)]
     is_node_expected: bool,
+    #[serde(skip)]
+    notes: Vec<String>,
 }
 
 /// A resource or volume, for the notes below its table.
@@ -63,21 +65,6 @@ impl SnapshotSummaryView {
             Some(summary) => format!("{} (not verified)", summary.last_taken),
         }
     }
-
-    fn missing_writes(&self) -> String {
-        let (from, until) = (self.missing_from, self.missing_until);
-        let kept = self
-            .kept_id
-            .map(|id| format!(", and kept with the id {id}"));
-        let kept = kept.unwrap_or_default();
-        if self.missing_is_open {
-            format!("writes after {from} are missing{kept}; its old node may still accept more")
-        } else if from.0 == until.0 {
-            "no writes are missing".to_owned()
-        } else {
-            format!("writes from {from} to {until} are missing{kept}")
-        }
-    }
 }
 
 impl DataStore<'_> {
@@ -95,24 +82,7 @@ impl DataStore<'_> {
     /// Returns what is wrong with the store and which data is missing, or nothing.
     fn notes(&self) -> String {
         let mut lines: Vec<_> = self.reason.lines().map(str::to_owned).collect();
-        if let Some(summary) = self.snapshots {
-            lines.extend(self.is_lost.then(|| match &summary.last {
-                _ if summary.is_node_expected => {
-                    "the node may be rebooting; the data is used again when it returns".to_owned()
-                }
-                Some(name) => format!(
-                    "writes after {} are not in its last snapshot, {name}",
-                    summary.last_taken
-                ),
-                None => "it has no snapshot, so all its data is missing".to_owned(),
-            }));
-            lines.extend(summary.restored_from.as_ref().map(|name| {
-                format!(
-                    "restored from snapshot {name}; {}",
-                    summary.missing_writes()
-                )
-            }));
-        }
+        lines.extend(self.snapshots.iter().flat_map(|it| it.notes.clone()));
         paragraph(&self.name, &lines.join("\n"))
     }
 }
@@ -129,6 +99,7 @@ impl From<&SnapshotSummary> for SnapshotSummaryView {
             missing_until: Time(summary.missing_until),
             missing_is_open: summary.missing_is_open,
             kept_id: Some(summary.kept_id).filter(|id| *id > 0),
+            notes: summary.notes.clone(),
             is_node_expected: Time(summary.node_expected_until).is_in_the_future(),
         }
     }

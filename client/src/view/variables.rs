@@ -4,8 +4,8 @@ use fleet_proto::v1::{ChangeVariablesResponse, ListVariablesResponse};
 use serde::Serialize;
 
 use super::{Masking, PromotionView};
-use crate::dotenv;
 use crate::output::escape;
+use fleet_manifest::dotenv;
 
 /// The output of `fleet env` without a subcommand.
 #[derive(Debug, Serialize)]

@@ -120,7 +120,7 @@ async fn the_local_daemon_is_the_fallback() {
 }
 
 #[tokio::test]
-async fn without_a_cluster_the_hint_is_to_add_a_context() {
+async fn without_a_cluster_the_hint_is_to_sign_in() {
     let home = tempfile::tempdir().unwrap();
     let outcome = fleet(LIST, &[])
         .variable("HOME", home.path().to_str().unwrap())
@@ -128,11 +128,7 @@ async fn without_a_cluster_the_hint_is_to_add_a_context() {
         .run()
         .await;
     assert_eq!(outcome.exit, Exit::Unreachable);
-    assert!(
-        outcome.errors.contains("fleet context add"),
-        "{}",
-        outcome.errors
-    );
+    assert!(outcome.errors.contains("fleet login"), "{}", outcome.errors);
 }
 
 #[tokio::test]

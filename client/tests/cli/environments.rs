@@ -393,7 +393,10 @@ async fn usage_errors_send_no_request() {
             "env load 8ef9d2f",
             "error: \"8ef9d2f\" cannot be the name of an environment\n",
         ),
-        ("report usage", "error: fleet report is not available yet\n"),
+        (
+            "report billing",
+            "error: fleet report billing is not available yet\n",
+        ),
         (
             "env destory prod",
             "error: \"env\" has no verb \"destory\"\nhint: did you mean: fleet env destroy prod\n",

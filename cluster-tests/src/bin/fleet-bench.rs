@@ -5,6 +5,7 @@
 //! - `failover [TRIALS]`: the time to recover from the loss of the leader, compared with etcd.
 //! - `autoscale [--seed N] [--plots DIR] [--variance]`: autoscalers under simulated load.
 //! - `ingress [WORD]`: all kinds of requests, compared with haproxy and nginx. `WORD` selects rows.
+//! - `dashboard`: the cost of pages and of open tabs, with 3,000 frontends.
 //! - `idle`: the memory and CPU time of a node without apps.
 //! - `images [WORD]`: deploys, requests and density of containers. `WORD` selects measurements.
 //! - `commits [ROW]`: the cost of a Raft commit, compared with etcd. `ROW` selects rows.
@@ -33,8 +34,8 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::process::{self, Process, Role};
 use fleet_cluster_tests::programs::installed;
 use fleet_cluster_tests::{
-    binaries, commits_bench, data_bench, failover, idle_bench, images, images_bench, ingress_bench,
-    logs_bench, netns, peers, planning, team_bench, workload,
+    binaries, commits_bench, dashboard_bench, data_bench, failover, idle_bench, images,
+    images_bench, ingress_bench, logs_bench, netns, peers, planning, team_bench, workload,
 };
 use fleet_proto::v1;
 use fleet_sim::campaign::{self, Campaign};
@@ -59,6 +60,7 @@ async fn main() -> Result<()> {
         Some("planning") => return planning_cost(),
         Some("failover") => return failovers().await,
         Some("commits") => return commits().await,
+        Some("dashboard") => return dashboard_bench::measure().await,
         Some("team") => return team_bench::measure(|line| println!("{line}")).await,
         Some("autoscale") => return autoscale(),
         Some("ingress") => return Box::pin(ingress()).await,

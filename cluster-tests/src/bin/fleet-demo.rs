@@ -121,6 +121,8 @@ async fn demo(arguments: &Arguments) -> Result<()> {
     let result = check_history(&history);
     if arguments.keep && result.is_ok() {
         print_usage(&cluster, &shop)?;
+        let link = cluster.cli.line("dashboard").await?;
+        println!("\nThe dashboard (`fleet dashboard` prints a new link):\n\n  {link}");
         cluster.keep();
     } else {
         // Stops the nodes gracefully, because killing them would leave the firewall rules for

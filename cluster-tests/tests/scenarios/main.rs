@@ -26,6 +26,7 @@ mod command_line_killed;
 mod contention;
 mod convox_transcript;
 mod damaged_log;
+mod dashboard;
 mod disks;
 mod everyday_deploy;
 mod found_volumes;

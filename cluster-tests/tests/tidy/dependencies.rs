@@ -39,7 +39,11 @@ const DAEMON: &[&str] = &[
 const MODEL: &[&str] = &["fleet-model", "fleet-manifest"];
 
 /// The dependencies that these crates must not have and must not name in their code.
-const FORBIDDEN: [(&str, &[&[&str]]); 10] = [
+const FORBIDDEN: [(&str, &[&[&str]]); 11] = [
+    (
+        "node/dashboard",
+        &[DAEMON, MODEL, &["fleet-local", "fleet-trust"]],
+    ),
     // The client uses the model only through fleet-manifest (ADR 0019).
     ("client", &[DAEMON, &["fleet-model"]]),
     ("cluster-tests", &[DAEMON, MODEL]),

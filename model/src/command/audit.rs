@@ -6,7 +6,7 @@ use super::{Detail, Rejection, system_actor};
 use crate::{
     State,
     cluster::event,
-    team::Credential,
+    rules::permission::OPERATOR,
     team::audit::{KEPT_FOR, MAX_BYTES, Record, Segment},
     time::Millis,
 };
@@ -16,7 +16,7 @@ const OPERATOR_EVENT_INTERVAL: Millis = Millis::seconds(3_600);
 pub(super) fn append(state: &mut State, mut record: Record, actor: &Arc<str>) {
     let now = state.now;
     // Once a cluster has users, the operator token is for emergencies.
-    if matches!(record.credential, Credential::Operator(_))
+    if *record.user == *OPERATOR
         && !state.team.users.is_empty()
         && now.distance(state.team.operator_reported) >= OPERATOR_EVENT_INTERVAL
     {

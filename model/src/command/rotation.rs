@@ -12,6 +12,8 @@ use crate::{
     State,
     cluster::{event, node::Role, trust::KeyChoice},
     ids::{Digest, NodeId},
+    maps::retain,
+    rules::permission::OPERATOR,
     time::Millis,
 };
 
@@ -108,6 +110,9 @@ fn replace_operator_token(
         .filter(|_| grace > Millis(0))
         .zip(Some(state.now.plus(grace)));
     trust.sealed_operator = Some(token.sealed);
+    retain(&mut state.team_mut().tokens, |_, session| {
+        *session.user != *OPERATOR
+    });
     state.record(
         actor,
         None,

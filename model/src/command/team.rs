@@ -11,13 +11,14 @@ use crate::{
     maps::retain,
     rules::{permission, reference},
     team::{
-        GROUP_PREFIX, Grant, Provider, Role, Scope, Subject, Token, TokenKind, User, UserKind,
-        is_name_char,
+        DashboardSettings, GROUP_PREFIX, Grant, Provider, Role, Scope, Subject, Token, TokenKind,
+        User, UserKind, is_name_char,
     },
 };
 
 const MAX_SUBJECTS: usize = 10_000;
 const MAX_GRANTS: usize = 100_000;
+const MAX_NETWORKS: usize = 100;
 const MAX_PROVIDERS: usize = 10;
 const MAX_NAME_BYTES: usize = 64;
 const MAX_GROUP_BYTES: usize = 255;
@@ -59,6 +60,8 @@ pub enum TeamChange {
     SetAppCreator(#[wire(1)] Subject, #[wire(2)] bool),
     #[wire(6)]
     SetProvider(#[wire(1)] Arc<str>, #[wire(2)] Option<Provider>),
+    #[wire(7)]
+    SetDashboard(DashboardSettings),
 }
 
 pub(super) fn apply(
@@ -115,6 +118,14 @@ pub(super) fn apply(
                 },
                 actor,
             );
+        }
+        TeamChange::SetDashboard(settings) => {
+            check_limit(
+                settings.networks.len().saturating_sub(1),
+                MAX_NETWORKS,
+                "networks of the dashboard",
+            )?;
+            state.team_mut().dashboard = Some(settings);
         }
         TeamChange::SetProvider(name, provider) => set_provider(state, &name, provider, actor)?,
     }

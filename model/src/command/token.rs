@@ -6,10 +6,11 @@ use fleet_wire::Wire;
 
 use super::{Code, Detail, Rejection, system_actor};
 use crate::{
-    State,
+    State, Time,
     cluster::event,
     ids::Digest,
     maps::retain,
+    rules::permission::OPERATOR,
     team::{Token, TokenKind, token_id},
     time::Millis,
 };
@@ -55,6 +56,9 @@ pub(super) fn apply(state: &mut State, change: TokenChange) -> Result<Detail, Re
             let (used, kind) = state.invitation(&invitation, now)?;
             let token = Token {
                 name,
+                expires: now
+                    .plus(kind.lifetime())
+                    .min(used.ends.unwrap_or(Time(u64::MAX))),
                 subjects: used.subjects.clone(),
                 ..Token::new(kind, used.user.clone(), login, now)
             };
@@ -114,7 +118,9 @@ fn find<'a>(state: &'a mut State, id: &str) -> Option<&'a mut Token> {
 
 pub(super) fn issue(state: &mut State, token: Token) -> Result<(), Rejection> {
     let now = state.now;
-    state.user(&token.user)?;
+    if *token.user != *OPERATOR {
+        state.user(&token.user)?;
+    }
     if token.expires.since(token.created) > Token::MAX_LIFETIME {
         return Err(Rejection::new(
             Code::InvalidValue,

@@ -88,7 +88,10 @@ impl<'a> Principal<'a> {
                 Self {
                     token: Some(token),
                     expires: Some(token.expires),
-                    ..user(token.user.clone())
+                    ..match &*token.user {
+                        OPERATOR => admin(OPERATOR),
+                        _ => user(token.user.clone()),
+                    }
                 }
             }
             Credential::SshKey(fingerprint) => {
@@ -170,9 +173,10 @@ impl<'a> Principal<'a> {
                     .any(|it| self.state.team.app_creators.contains(it));
                 is_creator && self.limit().is_none() || self.allows(&Need::CLUSTER_ADMIN)
             }
-            Need::SignIn => self
-                .token
-                .is_none_or(|it| matches!(it.kind, TokenKind::Login | TokenKind::SsoLogin)),
+            // A replaced operator token must not obtain a credential that outlasts it.
+            Need::SignIn => self.token.map_or(self.expires.is_none(), |it| {
+                matches!(it.kind, TokenKind::Login | TokenKind::Session)
+            }),
         }
     }
 
@@ -184,6 +188,12 @@ impl<'a> Principal<'a> {
         }
         let name = &self.name;
         let (message, scope, arguments) = match need {
+            Need::SignIn if self.token.is_none() => {
+                return Err(Rejection::new(
+                    Code::PermissionDenied,
+                    "this operator token was replaced; use the new one",
+                ));
+            }
             Need::SignIn => {
                 let message = "an API or CI token cannot create credentials or change access";
                 return Err(Rejection::new(Code::PermissionDenied, message)

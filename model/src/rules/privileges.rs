@@ -13,13 +13,22 @@ use crate::{
 };
 
 /// # Errors
-/// If `manifest` has a privilege that the newest build of the app lacks.
+/// If `manifest` has a privilege that neither a running build of the app nor its newest one has.
 pub fn check(state: &State, app: &AppName, manifest: &Manifest) -> Result<(), Rejection> {
     let builds = state.builds_newest_first(app);
-    let allowed = builds
-        .first()
-        .map(|build| of(&build.manifest))
-        .unwrap_or_default();
+    let loaded = state
+        .loaded
+        .keys()
+        .filter(|key| key.environment.app == *app);
+    let running = loaded.filter_map(|key| {
+        state
+            .builds
+            .get(state.releases.get(&key.release)?.build.as_ref()?)
+    });
+    let allowed = running
+        .chain(builds.first().copied())
+        .flat_map(|build| of(&build.manifest))
+        .collect();
     let new = Vec::from_iter(&of(manifest) - &allowed).join(", ");
     if new.is_empty() {
         return Ok(());

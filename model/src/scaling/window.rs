@@ -350,7 +350,7 @@ struct Latency {
 }
 
 const MINUTE: u64 = 60 * SECOND;
-const LATENCY_BUCKETS: u32 = 128;
+pub(crate) const LATENCY_BUCKETS: u32 = 128;
 
 impl Latency {
     fn add(&mut self, at: Time, histogram: &[(u32, u32)]) {
@@ -392,25 +392,25 @@ impl Latency {
             Some(1) => &[&self.current],
             _ => &[],
         };
-        let total: u64 = histograms
-            .iter()
-            .flat_map(|c| c.iter())
-            .map(|c| u64::from(*c))
-            .sum();
-        let mut remaining = (total * percent).div_ceil(100);
-        let count_in = |bucket: usize| -> u64 {
-            let counts = histograms.iter().filter_map(|c| c.get(bucket));
+        let count_in = |bucket: u32| {
+            let counts = histograms.iter().filter_map(|c| c.get(bucket as usize));
             counts.map(|count| u64::from(*count)).sum()
         };
-        for bucket in 0..LATENCY_BUCKETS as usize {
-            let count = count_in(bucket);
-            if count > 0 && count >= remaining {
-                return Some(upper_bound(bucket as u64));
-            }
-            remaining = remaining.saturating_sub(count);
-        }
-        None
+        latency_percentile(count_in, percent)
     }
+}
+
+/// Returns the upper bound of the bucket that has the percentile, in microseconds.
+pub(crate) fn latency_percentile(count_in: impl Fn(u32) -> u64, percent: u64) -> Option<u64> {
+    let total = (0..LATENCY_BUCKETS)
+        .map(&count_in)
+        .fold(0, u64::saturating_add);
+    let mut remaining = total.saturating_mul(percent).div_ceil(100).max(1);
+    let bucket = (0..LATENCY_BUCKETS).find(|bucket| {
+        remaining = remaining.saturating_sub(count_in(*bucket));
+        remaining == 0
+    });
+    bucket.map(|bucket| upper_bound(bucket.into()))
 }
 
 /// The longest latency a bucket holds, in microseconds. ingress.proto defines the buckets.

@@ -2,7 +2,16 @@
 
 use crate::{State, cluster::format::FormatLevel};
 
+/// A new cluster has its format level after this many entries.
+const BOOTSTRAP_ENTRIES: u64 = 5;
+
 impl State {
+    /// Whether the cluster has been in use at a lower format level.
+    #[must_use]
+    pub fn was_upgraded(&self) -> bool {
+        self.format_since > BOOTSTRAP_ENTRIES
+    }
+
     /// The format level of the cluster. Every control node supports it, and it never decreases.
     #[must_use]
     pub fn format_level(&self) -> FormatLevel {

@@ -176,3 +176,22 @@ fn is_problem(reason: &Reason) -> bool {
             | Reason::Copies { .. }
     )
 }
+
+/// Returns the environment of the same app that runs the newest build, if that is a newer one.
+#[must_use]
+pub fn ahead_of<'a>(state: &'a State, environment: &Environment) -> Option<&'a Environment> {
+    let built = |it: &Environment| {
+        let release = state.releases.get(it.active.as_ref()?)?;
+        Some(state.builds.get(release.build.as_ref()?)?.created)
+    };
+    let own = built(environment)?;
+    let (all, key) = (&state.environments, &environment.key);
+    let is_sibling = |(other, _): &(&EnvironmentKey, _)| other.app == key.app;
+    let before = all.range(..key.clone()).rev().take_while(is_sibling);
+    let siblings = before
+        .chain(all.range(key.clone()..).take_while(is_sibling))
+        .map(|(_, it)| it);
+    siblings
+        .filter(|it| built(it) > Some(own))
+        .max_by_key(|it| built(it))
+}

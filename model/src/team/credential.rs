@@ -82,6 +82,9 @@ pub struct Token {
     pub revoked: bool,
     #[wire(11)]
     pub expiry_reported: bool,
+    /// For a code: its session ends by this time, as the credential does that has created it.
+    #[wire(12)]
+    pub ends: Option<Time>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
@@ -89,19 +92,23 @@ pub enum TokenKind {
     /// It can only be exchanged, once, for a [`Self::Login`].
     #[wire(1)]
     Invitation,
-    /// Like an invitation, for an [`Self::SsoLogin`].
+    /// Like an invitation, for a [`Self::Session`].
     #[wire(2)]
-    SsoCode,
+    SessionCode,
     /// Each use extends it, up to [`Token::MAX_LIFETIME`].
     #[wire(3)]
     Login,
-    /// It is short, because the provider reports groups only at a sign-in.
+    /// A short sign-in: through a provider, which reports groups only then, or of the operator in a
+    /// browser.
     #[wire(4)]
-    SsoLogin,
+    Session,
     #[wire(5)]
     Api,
     #[wire(6)]
     Ci,
+    /// Like an invitation, but users create it for themselves.
+    #[wire(7)]
+    LoginCode,
 }
 
 impl TokenKind {
@@ -109,9 +116,9 @@ impl TokenKind {
     pub fn lifetime(self) -> Millis {
         Millis::seconds(match self {
             Self::Invitation => 3 * DAY,
-            Self::SsoCode => 600,
+            Self::SessionCode | Self::LoginCode => 600,
             Self::Login => 30 * DAY,
-            Self::SsoLogin => DAY,
+            Self::Session => DAY,
             Self::Api => 90 * DAY,
             Self::Ci => 3_600,
         })
@@ -121,8 +128,8 @@ impl TokenKind {
     #[must_use]
     pub fn redeems_to(self) -> Option<Self> {
         match self {
-            Self::Invitation => Some(Self::Login),
-            Self::SsoCode => Some(Self::SsoLogin),
+            Self::Invitation | Self::LoginCode => Some(Self::Login),
+            Self::SessionCode => Some(Self::Session),
             _ => None,
         }
     }
@@ -130,8 +137,8 @@ impl TokenKind {
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
-            Self::Invitation | Self::SsoCode => "invitation",
-            Self::Login | Self::SsoLogin => "login",
+            Self::Invitation | Self::SessionCode | Self::LoginCode => "invitation",
+            Self::Login | Self::Session => "login",
             Self::Api => "api",
             Self::Ci => "ci",
         }
@@ -157,6 +164,7 @@ impl Token {
             last_used: None,
             revoked: false,
             expiry_reported: false,
+            ends: None,
         }
     }
 

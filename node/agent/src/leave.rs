@@ -177,7 +177,7 @@ fn delete_data(paths: &Paths, log_epoch: u64) -> Result<(), MembershipError> {
     // Each restore or recovery starts a new Raft log (epoch) and leaves the earlier ones on disk.
     let logs =
         (0..=log_epoch).flat_map(|e| [paths.raft_of_epoch(e), paths.raft_snapshots_of_epoch(e)]);
-    for directory in logs.chain([paths.blobs(), paths.git(), paths.worker()]) {
+    for directory in logs.chain([paths.blobs(), paths.git(), paths.history(), paths.worker()]) {
         remove(&directory, |path| std::fs::remove_dir_all(path))?;
     }
     // Not fatal: the log writer may still be adding the last lines of the frontends.

@@ -15,6 +15,7 @@ mod join;
 mod last_error;
 mod leave;
 mod listeners;
+mod load;
 mod local;
 mod lock;
 mod membership;
@@ -132,6 +133,10 @@ async fn run_agent(settings: Settings) -> anyhow::Result<ExitReason> {
             .context("failed initialising the node")?;
     }
     let local = local::serve(agent.clone())?;
+    if let Some(node) = agent.node.borrow().as_ref().filter(|_| agent.settings.dev) {
+        let url = fleet_control::urls::dashboard(&node.identity.domain, &agent.settings);
+        tracing::info!("the dashboard is at {url}; to sign in, run: fleet dashboard");
+    }
     systemd::notify("READY=1");
     tokio::select! {
         () = telemetry::terminated() => {

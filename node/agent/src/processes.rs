@@ -365,7 +365,13 @@ fn environment(settings: &str) -> BTreeMap<String, String> {
         ),
         ("FLEETD_SETTINGS".to_owned(), digest),
     ]);
-    for name in ["FLEETD_LOG", "RUST_BACKTRACE", "CREDENTIALS_DIRECTORY"] {
+    for name in [
+        "FLEETD_LOG",
+        "RUST_BACKTRACE",
+        "CREDENTIALS_DIRECTORY",
+        "SSL_CERT_FILE",
+        "SSL_CERT_DIR",
+    ] {
         if let Ok(value) = std::env::var(name) {
             environment.insert(name.to_owned(), value);
         }

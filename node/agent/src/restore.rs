@@ -24,6 +24,7 @@ use super::{
 
 const REVIVED_ACCESS: &str = "all users must sign in again, but users, API tokens and SSH keys that were \
     removed after the backup are back; check: fleet user list, fleet token list, fleet key list";
+const OUTDATED_KEY: &str = "this machine lacks the cluster key of the last rotation, so certificates and registry passwords must be added again; docs/reference/backups.md shows how to restore with that key";
 
 pub(super) struct RestoredCluster {
     pub(super) node: Arc<Node>,
@@ -96,8 +97,21 @@ async fn restore_file(
     // The new cluster has its own id and CA, so it trusts no node of the old one. If the operator
     // has copied the old cluster key here, it is kept, because it decrypts the certificate keys in
     // the backup.
-    let cluster_key = read_or_generate_cluster_key(&agent.paths)?;
-    let (identity, response) = write_log(agent, name, backup, cluster_key.clone()).await?;
+    let mut cluster_key = read_or_generate_cluster_key(&agent.paths)?;
+    let choice = backup.state.trust.keys;
+    let lacking = choice.filter(|it| cluster_key.select(it.sealing, it.deriving).is_err());
+    if let Some(choice) = lacking {
+        // A key from before the rotation may be a compromised one.
+        let new = ClusterKey::generate();
+        cluster_key.add(&new);
+        cluster_key
+            .select(new.id(), choice.deriving.map(|_| new.id()))
+            .map_err(|error| MembershipError::NewLog(error.into()))?;
+    }
+    let (identity, mut response) = write_log(agent, name, backup, cluster_key.clone()).await?;
+    response
+        .warnings
+        .extend(lacking.map(|_| OUTDATED_KEY.to_owned()));
     let first_start = FirstStart::Recovery {
         log_epoch: identity.log_epoch,
         from_bucket: false,

@@ -20,6 +20,7 @@ pub(super) async fn publish(node: &Node, alarms: &Alarms, upgrades: &Upgrades) {
     let next = || {
         let report = Report {
             upgrade: upgrades.state(),
+            load: crate::load::measure(),
             listeners: listeners::public(&node.settings).unwrap_or_default().into(),
             ..status::report(node, alarms)
         };

@@ -19,6 +19,7 @@ mod certificates;
 mod clones;
 mod cluster;
 mod configs;
+mod dashboard;
 mod describe;
 mod empty_start;
 mod environments;
@@ -34,6 +35,7 @@ mod keys;
 mod logs;
 pub(super) mod membership;
 mod methods;
+mod metrics;
 mod moves;
 mod nodes;
 mod notifications;
@@ -63,13 +65,14 @@ mod variables;
 mod volumes;
 mod whitelists;
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use fleet_model::{Command, State, ids::RequestId};
 use fleet_proto::v1;
 use tonic::{Request, Response, Status, service::Routes};
+use tower::ServiceExt as _;
 
-pub(crate) use self::gate::Gate;
+pub(crate) use self::gate::{Gate, describe_method};
 use self::handle::Api;
 use crate::{
     context::Context,
@@ -100,23 +103,37 @@ impl Api {
 
 /// Returns the public API and reflection.
 pub(super) fn routes(context: &Arc<Context>) -> Routes {
-    let reflection = || {
-        tonic_reflection::server::Builder::configure()
-            .register_encoded_file_descriptor_set(fleet_proto::V1_DESCRIPTORS)
-            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-    };
     let gate = Gate {
         context: context.clone(),
         caller: None,
     };
-    let mut routes = Routes::from(Routes::default().into_axum_router().fallback_service(gate));
-    // The descriptors are compiled in, so an error here means a broken build.
-    match (reflection().build_v1(), reflection().build_v1alpha()) {
-        (Ok(v1), Ok(v1alpha)) => routes = routes.add_service(v1).add_service(v1alpha),
-        (Err(error), _) | (_, Err(error)) => tracing::error!(%error, "reflection is off"),
+    let reflection =
+        tower::service_fn(|request| REFLECTION.clone().into_axum_router().oneshot(request));
+    let mut router = Routes::default().into_axum_router().fallback_service(gate);
+    for version in ["v1", "v1alpha"] {
+        router = router.route_service(
+            &format!("/grpc.reflection.{version}.ServerReflection/ServerReflectionInfo"),
+            reflection,
+        );
     }
-    routes
+    router.into()
 }
+
+/// Built at its first call, because it takes megabytes and most clusters never use it.
+static REFLECTION: LazyLock<Routes> = LazyLock::new(|| {
+    let builder = || {
+        tonic_reflection::server::Builder::configure()
+            .register_encoded_file_descriptor_set(fleet_proto::V1_DESCRIPTORS)
+            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+    };
+    let routes = builder()
+        .build_v1()
+        .and_then(|v1| Ok(Routes::new(v1).add_service(builder().build_v1alpha()?)));
+    // The descriptors are compiled in, so an error here means a broken build.
+    routes
+        .inspect_err(|error| tracing::error!(%error, "reflection is off"))
+        .unwrap_or_default()
+});
 
 /// Validates the request id of a mutation. It is required: without it, a retry could take effect
 /// twice.
@@ -131,15 +148,13 @@ fn request_id(id: &str) -> Result<RequestId, Status> {
     Ok(RequestId(id.into()))
 }
 
-/// Returns the URL of a host, without a trailing slash. It uses the ports of this node, because the
-/// state does not have those of other nodes.
-fn base_url(host: &str, https: bool, node: &fleet_local::config::Settings) -> String {
-    match node.https_listen.filter(|_| https) {
-        Some(https) if https.port() == 443 => format!("https://{host}"),
-        Some(https) => format!("https://{host}:{}", https.port()),
-        None if node.http_listen.port() == 80 => format!("http://{host}"),
-        None => format!("http://{host}:{}", node.http_listen.port()),
-    }
+/// Formats a time for a sentence, as the tables of the command line do.
+fn time_text(time: fleet_model::Time) -> String {
+    or_empty(
+        jiff::Timestamp::from_millisecond(time.0 as i64)
+            .ok()
+            .map(|it| it.strftime("%F %T+00:00")),
+    )
 }
 
 fn instant(time: fleet_model::Time) -> v1::Instant {

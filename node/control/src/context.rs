@@ -29,10 +29,10 @@ use fleet_model::{
     rules::report::Waiting,
     team::audit,
 };
-use fleet_proto::internal::Fence;
+use fleet_proto::internal::{Fence, HistoryBatch};
 use fleet_raft::ProposeError;
 use fleet_trust::ClusterKey;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, broadcast, watch};
 
 use self::{
     git_locks::CacheLocks, observations::ObservationStore, status_reports::Monitor,
@@ -40,7 +40,7 @@ use self::{
 };
 use crate::{
     errors::{CommandError, NoQuorum},
-    store::{codec, sealed},
+    store::{codec, history::History, sealed},
 };
 
 /// The time after which the outcome of a proposal is reported as unknown.
@@ -69,6 +69,9 @@ pub(crate) struct Context {
     /// The bytes that the current off-site backup has uploaded, and all that it must upload.
     pub(crate) upload_progress: watch::Sender<(u64, u64)>,
     pub(super) git_cache_locks: CacheLocks,
+    pub(crate) history: Arc<History>,
+    /// What this node adds to the history as the leader.
+    pub(crate) new_batches: broadcast::Sender<HistoryBatch>,
     pub(crate) blobs: fleet_blobs::Store,
     pub(super) ssh_server: watch::Sender<Option<Arc<fleet_ssh::Server>>>,
     /// Set once this node listens for SSH.
@@ -101,6 +104,8 @@ impl Context {
     ) -> Self {
         let (waiting, _) = watch::channel(Arc::default());
         Self {
+            history: History::new(node.paths().history()).into(),
+            new_batches: broadcast::Sender::new(16),
             keys,
             key_file: Mutex::default(),
             access_notes: Default::default(),
@@ -233,5 +238,16 @@ pub(crate) fn control_addresses(context: &Context, state: &State) -> Vec<String>
             let current = context.consensus.address(node.id.0);
             current.unwrap_or_else(|| node.address.clone())
         })
+        .collect()
+}
+
+/// Returns the addresses of the other control nodes.
+pub(crate) fn control_peers(context: &Context) -> Vec<config::Endpoint> {
+    let (state, known) = (context.local_state(), context.consensus.addresses());
+    let peers = state
+        .nodes_with(fleet_model::cluster::node::Role::Control)
+        .filter(|node| node.id != context.id());
+    peers
+        .filter_map(|node| known.get(&node.id.0).unwrap_or(&node.address).parse().ok())
         .collect()
 }

@@ -10,10 +10,10 @@
 //!
 //! | Layer | Modules |
 //! |---|---|
-//! | Shared | [`store`], `errors`, `limits`, `outbound`, `context` |
+//! | Shared | [`store`], `errors`, `limits`, `outbound`, [`urls`], `context` |
 //! | Parts of a node | `cluster`, `auth`, `identity`, `notify`, `blobs`, `certificates`, `offsite`, `workers`, `monitor` |
 //! | The leader | `sessions`, `leader` |
-//! | Ways in | `api`, `git`, `ssh` |
+//! | Ways in | `api`, `git`, `ssh`, `web` |
 //! | The process | `server`, `start` |
 
 mod api;
@@ -36,6 +36,8 @@ mod sessions;
 mod ssh;
 mod start;
 pub mod store;
+pub mod urls;
+mod web;
 mod workers;
 
 use std::{
@@ -140,6 +142,7 @@ async fn run_control(node: &config::Node) -> anyhow::Result<()> {
         tokio::spawn(external_metrics::run(context.clone())),
         tokio::spawn(sessions::gateway::compute_tables(context.clone())),
         tokio::spawn(monitor::run(context.clone())),
+        tokio::spawn(monitor::history::run(context.clone())),
         tokio::spawn(metrics::run(context.clone())),
         tokio::spawn(node.trust.clone().watch(paths)),
     ];

@@ -1,5 +1,6 @@
 //! Every control node collects the status of all nodes here. `fleet_model::status` evaluates it.
 
+pub(crate) mod history;
 pub(crate) mod metrics;
 mod service;
 
@@ -8,12 +9,12 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use fleet_local::status;
 use fleet_model::{
     State,
-    cluster::node::Role,
     ids::NodeId,
     status::{Follower, Problem, ProblemKind, Source, View},
     time::Millis,
 };
 
+use crate::context::control_peers;
 use crate::context::{Context, status_reports::now};
 
 pub(super) use self::service::service;
@@ -38,14 +39,7 @@ pub(super) fn run(context: Arc<Context>) -> impl Future<Output = ()> {
                     .problems
                     .extend(found.filter(|p| p.kind.needs_leader()));
             }
-            let state = context.local_state();
-            let peers = state
-                .nodes_with(Role::Control)
-                .filter(|node| node.id != context.id());
-            let known = context.consensus.addresses();
-            let peers = peers
-                .filter_map(|node| known.get(&node.id.0).unwrap_or(&node.address).parse().ok());
-            (report, peers.collect())
+            (report, control_peers(&context))
         };
         let publish = status::publish(&context.node.trust, Source::Control, next, Arc::default());
         tokio::join!(publish, check_quorum(&context));

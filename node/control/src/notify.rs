@@ -86,7 +86,8 @@ pub(crate) async fn forward_audit(
     post(
         state,
         channel,
-        &format!("audit-{}-{}", first.sequence, last.sequence),
+        // A recovery can use a sequence number again, but not a log index.
+        &format!("audit-{}-{}-{}", first.sequence, last.sequence, last.index),
         &body,
     )
     .await

@@ -10,7 +10,7 @@ use fleet_proto::internal::{
     membership_server::{Membership, MembershipServer},
 };
 use tokio::{net::TcpListener, sync::watch};
-use tonic::transport::Server;
+use tonic::{body::Body, service::Routes, transport::Server};
 use tonic_health::{
     pb::health_server::{Health, HealthServer},
     server::HealthReporter,
@@ -18,7 +18,7 @@ use tonic_health::{
 
 use crate::{
     api, auth::access_control::AccessControlLayer, cluster::replica, context::Context,
-    limits::MAX_ANONYMOUS_MESSAGE_BYTES, monitor, sessions, workers,
+    limits::MAX_ANONYMOUS_MESSAGE_BYTES, monitor, sessions, web, workers,
 };
 
 /// Binds the API port.
@@ -41,20 +41,29 @@ pub(super) async fn run(
         health.clone(),
     ));
     tokio::spawn(report_health(context.clone(), health));
-    let routes = api::routes(&context)
-        .add_service(membership(api::membership::Service::new(context.clone())))
-        .add_service(sessions::workers(context.clone()))
-        .add_service(sessions::ingresses(context.clone()))
-        .add_service(sessions::gateways(context.clone()))
-        .add_service(monitor::service(context.clone()))
-        .add_service(workers::service::new(context.clone()))
-        .add_service(BlobsServer::new(fleet_blobs::server::Service::new(
-            context.blobs.clone(),
-        )))
-        .add_service(super::ssh::relay_service(context.clone()))
-        .add_service(super::git::webhook::service(context.clone()))
-        .add_service(crate::auth::rotation::service(context.clone()))
-        .add_service(context.consensus.service());
+    let for_web = context.clone();
+    let web = tower::service_fn(move |request: http::Request<_>| {
+        web::serve(for_web.clone(), request.map(Body::new))
+    });
+    let routes = Routes::from(
+        api::routes(&context)
+            .into_axum_router()
+            .route_service(fleet_proto::web::PATH, web),
+    )
+    .add_service(monitor::history::service(context.clone()))
+    .add_service(membership(api::membership::Service::new(context.clone())))
+    .add_service(sessions::workers(context.clone()))
+    .add_service(sessions::ingresses(context.clone()))
+    .add_service(sessions::gateways(context.clone()))
+    .add_service(monitor::service(context.clone()))
+    .add_service(workers::service::new(context.clone()))
+    .add_service(BlobsServer::new(fleet_blobs::server::Service::new(
+        context.blobs.clone(),
+    )))
+    .add_service(super::ssh::relay_service(context.clone()))
+    .add_service(super::git::webhook::service(context.clone()))
+    .add_service(crate::auth::rotation::service(context.clone()))
+    .add_service(context.consensus.service());
     let incoming = context.node.trust.incoming(listener);
     Server::builder()
         .tcp_nodelay(true)

@@ -4,5 +4,6 @@ pub(crate) mod audit;
 pub mod backup;
 pub mod codec;
 pub mod coverage;
+pub mod history;
 pub(crate) mod sealed;
 pub mod state_machine;

@@ -2,6 +2,7 @@
 
 pub(crate) mod buffering;
 pub(crate) mod http2_reader;
+pub(crate) mod whole;
 
 use std::io;
 use std::pin::Pin;

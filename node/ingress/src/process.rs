@@ -32,6 +32,7 @@ use crate::limit::{self, BufferLimits, Timeouts};
 use crate::net::listener::{Listeners, prepare};
 use crate::observe::{self, AccessLog, Observer};
 use crate::proxy::Proxy;
+use crate::proxy::dashboard::DashboardRelay;
 use crate::proxy::health::Health;
 use crate::proxy::upstream::ConnectionPool;
 use crate::proxy::upstream::tcp_connect::KEEPALIVE;
@@ -251,6 +252,7 @@ impl Ingress {
             http2_window_quota: Quota::new(limit::MAX_WINDOW_GROWTH),
             buffers: Buffers::new(options.table_path.with_file_name(""), options.buffers),
             dialer: options.dialer.clone(),
+            dashboard: DashboardRelay::new(options.node.clone()),
             webhooks: WebhookRelay::new(options.node.clone()),
             per_ip: Arc::default(),
             started: Instant::now(),

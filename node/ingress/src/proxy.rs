@@ -1,5 +1,6 @@
 //! Forwards requests to upstreams and relays their responses.
 
+pub(crate) mod dashboard;
 pub(crate) mod forward;
 pub(crate) mod health;
 pub(crate) mod response_body;
@@ -43,6 +44,7 @@ pub(crate) struct Proxy {
     pub(crate) dialer: Arc<Dialer>,
     /// Passes the webhooks of Git servers to a control node.
     pub(crate) webhooks: WebhookRelay,
+    pub(crate) dashboard: dashboard::DashboardRelay,
     pub(crate) per_ip: Arc<PerIpTable>,
     /// The origin of the clock for rate limits and for the ejection (temporary exclusion) of
     /// failing upstreams.

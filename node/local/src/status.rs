@@ -28,6 +28,7 @@ pub fn report(node: &Node, alarms: &Alarms) -> Report {
         disk: fleet_images::space::measure(&node.settings.data_dir).ok(),
         // The default. Only the agent tracks upgrades, and replaces this value.
         upgrade: Upgrade::Complete,
+        load: None,
         listeners: Default::default(),
         problems: alarms.problems(NodeId(node.identity.node_id)),
     }

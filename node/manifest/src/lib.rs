@@ -14,6 +14,7 @@
 
 mod check;
 mod crontab;
+pub mod dotenv;
 mod error;
 mod fields;
 mod keys;

@@ -1,10 +1,10 @@
 //! `cluster backup`. The cluster streams a head (metadata), the chunks of the file and a tail (size
 //! and checksum). The file gets its final name only when it is complete and synced.
 
-use std::fs::File;
-use std::io::{Seek as _, Write as _};
+use std::io::Seek as _;
 use std::path::Path;
 
+use age::x25519::Identity;
 use fleet_proto::v1::backup_response::Part;
 use fleet_proto::v1::cluster_client::ClusterClient;
 use fleet_proto::v1::{
@@ -13,6 +13,7 @@ use fleet_proto::v1::{
 };
 use sha2::{Digest as _, Sha256};
 
+use super::backup_file::{self, Writer};
 use super::{offsite, verify};
 use crate::args::{BackupArgs, BackupInterval, BackupVerb};
 use crate::connection::{Next, request_id};
@@ -35,15 +36,25 @@ pub(super) async fn run(session: &mut Session, options: BackupArgs) -> Result {
         Some(BackupVerb::Bucket(args)) => offsite::bucket(session, args).await,
         Some(BackupVerb::Now { no_snapshot }) => offsite::now(session, !no_snapshot).await,
         Some(BackupVerb::Verify { url, source }) => verify::run(session, &url, source).await,
-        None => create_backup(session, &file, options.with_artefacts).await,
+        None => {
+            let key = options
+                .encrypt
+                .then(|| backup_file::key(session, options.recovery_key_file.as_deref()));
+            create_backup(session, &file, options.with_artefacts, key.transpose()?).await
+        }
     }
 }
 
 /// With `with_artefacts`, the backup includes the files of builds and of data snapshots.
-async fn create_backup(session: &mut Session, file: &Path, with_artefacts: bool) -> Result {
+async fn create_backup(
+    session: &mut Session,
+    file: &Path,
+    with_artefacts: bool,
+    key: Option<Identity>,
+) -> Result {
     let connection = session.connection().await?;
     let path = session.invocation.directory.join(file);
-    let mut download = Download::new(&path)?;
+    let mut download = Download::new(&path, key)?;
     let bar = session.console.is_interactive().then(|| progress_bar(None));
     let receive = |_: &mut _, message| {
         let next = download.receive(message)?;
@@ -87,17 +98,20 @@ async fn create_backup(session: &mut Session, file: &Path, with_artefacts: bool)
 /// A backup that is being downloaded.
 struct Download {
     file: PartialFile,
-    out: File,
+    key: Option<Identity>,
+    /// `None` until the head has arrived.
+    out: Option<Writer>,
     head: Option<BackupHead>,
     hash: Sha256,
     bytes: u64,
 }
 
 impl Download {
-    fn new(path: &Path) -> Result<Self> {
+    fn new(path: &Path, key: Option<Identity>) -> Result<Self> {
         let file = PartialFile::create(path)?;
         Ok(Self {
-            out: file.writer()?,
+            out: None,
+            key,
             file,
             head: None,
             hash: Sha256::new(),
@@ -107,10 +121,13 @@ impl Download {
 
     /// Truncates the file. After a broken stream, the retry sends a new backup from the start.
     fn begin(&mut self) -> Result {
-        if self.bytes > 0 {
-            let truncated = self.out.set_len(0).and_then(|()| self.out.rewind());
+        let mut file = self.file.writer()?;
+        if self.out.take().is_some() {
+            let truncated = file.set_len(0).and_then(|()| file.rewind());
             truncated.map_err(|error| self.file.error(&error))?;
         }
+        self.out =
+            Some(Writer::new(file, self.key.as_ref()).map_err(|error| self.file.error(&error))?);
         self.hash = Sha256::new();
         self.bytes = 0;
         Ok(())
@@ -124,7 +141,7 @@ impl Download {
                 Ok(Next::More)
             }
             Some(Part::Chunk(chunk)) => {
-                let written = self.out.write_all(&chunk);
+                let written = self.out.as_mut().map_or(Ok(()), |out| out.write(&chunk));
                 written.map_err(|error| self.file.error(&error))?;
                 self.hash.update(&chunk);
                 self.bytes += chunk.len() as u64;
@@ -144,6 +161,10 @@ impl Download {
                 "the received backup does not match its checksum",
             ));
         };
+        self.out
+            .take()
+            .map_or(Ok(()), Writer::finish)
+            .map_err(|error| self.file.error(&error))?;
         Ok(Next::Stop((head, tail)))
     }
 }

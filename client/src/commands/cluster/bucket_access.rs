@@ -13,7 +13,7 @@ use crate::session::Session;
 const MAX_FILE_BYTES: u64 = 64 << 10;
 
 /// A value that the user can give in three ways.
-struct Input {
+pub(super) struct Input {
     name: &'static str,
     flag: &'static str,
     variable: &'static str,
@@ -29,7 +29,7 @@ const SECRET_KEY: Input = Input {
     flag: "--secret-key-file FILE",
     variable: "FLEET_BUCKET_SECRET_KEY",
 };
-const RECOVERY_KEY: Input = Input {
+pub(super) const RECOVERY_KEY: Input = Input {
     name: "recovery key",
     flag: "--recovery-key-file FILE",
     variable: "FLEET_RECOVERY_KEY",
@@ -85,7 +85,7 @@ pub(super) fn keys(session: &mut Session, args: &BucketAccessArgs) -> Result<Buc
     })
 }
 
-fn secret(session: &mut Session, input: &Input, file: Option<&Path>) -> Result<String> {
+pub(super) fn secret(session: &mut Session, input: &Input, file: Option<&Path>) -> Result<String> {
     let text = match (file, session.invocation.variable(input.variable)) {
         (Some(file), _) => read(session, file)?,
         (None, Some(value)) => value.to_owned(),

@@ -19,14 +19,20 @@ use crate::output::progress_bar;
 use crate::session::Session;
 use crate::view::{CoverageView, RecoveredView, RestoredView};
 
-pub(super) async fn restore(session: &mut Session, file: &Path, name: Option<String>) -> Result {
+pub(super) async fn restore(
+    session: &mut Session,
+    file: &Path,
+    name: Option<String>,
+    key_file: Option<&Path>,
+) -> Result {
     let path = session.invocation.directory.join(file);
     let unreadable = |error: std::io::Error| {
         let message = format!("cannot read {}: {error}", path.display());
         Failure::not_found("UNREADABLE", message)
     };
-    let file = tokio::fs::File::open(&path).await.map_err(unreadable)?;
-    let size = file.metadata().await.map_err(unreadable)?.len();
+    let file = std::fs::File::open(&path).map_err(unreadable)?;
+    let size = file.metadata().map_err(unreadable)?.len();
+    let file = super::backup_file::reader(session, file, key_file)?;
     let has_bar = session.console.is_interactive();
     let bar = has_bar.then(|| progress_bar(Some(size)));
     let head = Part::Head(RestoreHead {

@@ -49,7 +49,7 @@ async fn add(session: &mut Session, options: SsoAdd) -> Result {
             issuer: options.issuer.unwrap_or_default(),
             github: options.github,
             client_id: options.client_id,
-            cluster_url: options.url,
+            cluster_url: options.url.unwrap_or_default(),
             required_groups: options.require_group,
             redirect_url: String::new(),
         }),

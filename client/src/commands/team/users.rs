@@ -21,11 +21,15 @@ pub(super) async fn user(session: &mut Session, verb: UserVerb) -> Result {
             let request = request(session, name, grant).await?;
             let added = session.write(UsersClient::invite, request).await?;
             let (name, invitation) = (escape(&added.name), escape(&added.invitation));
+            let link = match added.link.as_str() {
+                "" => String::new(),
+                link => format!("\n\nOr, for a browser:\n\n{}", escape(link)),
+            };
             report(
                 session,
                 added,
                 &format!(
-                    "Send this command to {name}. It works once, within 3 days:\n\nfleet login '{invitation}'"
+                    "Send this command to {name}. It works once, within 3 days:\n\nfleet login '{invitation}'{link}"
                 ),
             )
         }
@@ -115,7 +119,7 @@ fn report(session: &mut Session, added: AddUserResponse, text: &str) -> Result {
         added.receipt.unwrap_or_default(),
         Some(added.invitation).filter(|it| !it.is_empty()),
     );
-    let view = json!({"name": added.name, "invitation": invitation, "notices": receipt.notices});
+    let view = json!({"name": added.name, "invitation": invitation, "link": added.link, "notices": receipt.notices});
     session.console.print(&view, |_| format!("{text}\n"))?;
     receipt::print_notices(session, &receipt);
     Ok(())

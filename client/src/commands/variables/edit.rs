@@ -9,9 +9,9 @@ use fleet_proto::v1::{ChangeVariablesResponse, SetVariablesRequest};
 
 use super::{fetch, finish, send, text};
 use crate::args::ChangeOptions;
-use crate::dotenv;
 use crate::failure::{Failure, Result};
 use crate::session::Session;
+use fleet_manifest::dotenv;
 
 pub(super) async fn run(session: &mut Session, change: ChangeOptions) -> Result {
     let editor = session.invocation.variable("EDITOR");

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::dotenv;
 use crate::failure::{Failure, Result};
 use crate::grammar::is_environment_name;
 use crate::output::{Console, decode};
+use fleet_manifest::dotenv;
 
 /// Parses arguments. If a name is repeated, the last value is used.
 pub(super) fn parse_pairs(words: &[String]) -> Result<BTreeMap<String, String>> {
@@ -40,10 +40,7 @@ fn read_dotenv(bytes: &[u8]) -> Result<dotenv::File> {
     if is_lossy && file.as_ref().ok().is_none_or(has_lost_text) {
         return Err(Failure::failed("the input is not valid text").hint("save the file as UTF-8"));
     }
-    file.map_err(|error| {
-        Failure::usage(error.to_string())
-            .hint("names have letters, digits, _, . and -; a value of several lines needs quotes")
-    })
+    file.map_err(|error| Failure::usage(error.to_string()).hint(dotenv::HINT))
 }
 
 fn parse_pair(text: &str) -> Option<(String, String)> {

@@ -1,6 +1,6 @@
 //! The settings and progress of a certificate that is ordered through ACME.
 
-use fleet_proto::v1::{Acme, AcmeMethod, AcmeState, Certificate};
+use fleet_proto::v1::{Acme, AcmeMethod, AcmeState};
 use serde::Serialize;
 
 use crate::output::{Time, escape};
@@ -22,13 +22,12 @@ pub(super) struct AcmeView {
     failures: u32,
     last_error: String,
 
-    /// What must exist before the first order can be placed.
     #[serde(skip)]
-    prerequisite: String,
+    summary: String,
 }
 
 impl AcmeView {
-    pub(super) fn new(acme: &Acme, certificate: &Certificate) -> Self {
+    pub(super) fn new(acme: &Acme) -> Self {
         let state = match acme.state() {
             AcmeState::Unspecified => "unknown",
             AcmeState::Unasked => "unasked",
@@ -50,33 +49,16 @@ impl AcmeView {
             next_order: Time(acme.next_order),
             failures: acme.failures,
             last_error: acme.last_error.clone(),
-            prerequisite: match certificate.environments.as_slice() {
-                [] => format!(
-                    "an environment with a domain (fleet env cert ENV {})",
-                    escape(&certificate.name)
-                ),
-                environments => format!(
-                    "a domain in the active release of {}",
-                    environments.join(", ")
-                ),
-            },
+            summary: acme.summary.clone(),
         }
     }
 
     /// Returns the state and the last error as one line.
     pub(super) fn line(&self) -> String {
-        let state = match self.state {
-            "unasked" => format!("waits for {}", self.prerequisite),
-            "due" if self.failures > 0 => format!("next attempt {}", self.next_order),
-            "due" => format!("next order {}", self.next_order),
-            "placing" => "being ordered".to_owned(),
-            "telling" => "sending the challenge to the ingresses".to_owned(),
-            "looked" => "the CA is validating the challenge".to_owned(),
-            other => other.to_owned(),
-        };
-        match self.last_error.as_str() {
-            "" => state,
-            error => format!("{state}; last error: {}", escape(error)),
+        match self.summary.as_str() {
+            // From a node before version 0.3.0.
+            "" => format!("{} {}", self.state, escape(&self.last_error)),
+            summary => escape(summary).to_string(),
         }
     }
 }

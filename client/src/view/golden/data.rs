@@ -82,6 +82,14 @@ fn describe_shows_which_data_is_on_a_lost_node() {
     for resource in description.resources.iter_mut().filter(|r| r.copies > 0) {
         (resource.status, resource.node_lost) = (ResourceStatus::Lost.into(), true);
         resource.reason = "has its only copy on node b, which is lost".to_owned();
+        let summary = resource.snapshots.as_mut().unwrap();
+        let note = match summary.last {
+            Some(_) => {
+                "writes after 2015-06-08 13:00:02+00:00 are not in its last snapshot, prod-20150608-1300"
+            }
+            None => "it has no snapshot, so all its data is missing",
+        };
+        summary.notes.push(note.to_owned());
     }
     assert_snapshot!("describe_lost", sections(&description));
     description.resources.remove(0);
@@ -92,9 +100,8 @@ fn describe_shows_which_data_is_on_a_lost_node() {
 fn describe_shows_the_writes_that_a_restore_lost() {
     let mut description = with_data();
     let summary = description.resources[0].snapshots.as_mut().unwrap();
-    summary.restored_from = "prod-20150608-1300".to_owned();
-    summary.missing_from = at("2015-06-08 13:00:02Z");
-    summary.missing_until = at("2015-06-09 02:40:00Z");
+    let note = "restored from snapshot prod-20150608-1300; writes from 2015-06-08 13:00:02+00:00 to 2015-06-09 02:40:00+00:00 are missing";
+    summary.notes.push(note.to_owned());
     description.volumes.clear();
     description.snapshot_failure = "snapshot prod-20150609-1300 failed: disk is full".to_owned();
     assert_snapshot!("describe_restored", sections(&description));

@@ -37,6 +37,16 @@ fn acme_order(state: AcmeState, failures: u32, last_error: &str) -> Acme {
             unix_ms: 1_434_600_000_000,
         }),
         failures,
+        summary: match (state, failures) {
+            (AcmeState::Unasked, _) => {
+                "waits for a domain in the active release of shop/prod".to_owned()
+            }
+            (AcmeState::Due, 0) => "next order 2015-06-18 04:00:00+00:00".to_owned(),
+            (AcmeState::Due, _) => {
+                format!("next attempt 2015-06-18 04:00:00+00:00; last error: {last_error}")
+            }
+            _ => "the CA is validating the challenge".to_owned(),
+        },
         last_error: last_error.to_owned(),
     }
 }

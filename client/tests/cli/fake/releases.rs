@@ -29,6 +29,13 @@ fn release(id: &str, active: bool, age_s: u64, description: &str) -> Release {
 
 #[tonic::async_trait]
 impl releases_server::Releases for Fake {
+    async fn compare(
+        &self,
+        _: Request<CompareReleasesRequest>,
+    ) -> Result<Response<CompareReleasesResponse>, tonic::Status> {
+        Err(tonic::Status::unimplemented("no command uses it"))
+    }
+
     async fn list(&self, request: Request<ListReleasesRequest>) -> RpcResult<ListReleasesResponse> {
         let message = request.get_ref();
         self.record(

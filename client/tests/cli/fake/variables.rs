@@ -9,6 +9,13 @@ use super::services::{RpcResult, new_call};
 
 #[tonic::async_trait]
 impl variables_server::Variables for Fake {
+    async fn parse(
+        &self,
+        _: Request<ParseVariablesRequest>,
+    ) -> Result<Response<ParseVariablesResponse>, tonic::Status> {
+        Err(tonic::Status::unimplemented("no command uses it"))
+    }
+
     async fn list(
         &self,
         request: Request<ListVariablesRequest>,

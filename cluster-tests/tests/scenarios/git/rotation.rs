@@ -58,6 +58,8 @@ async fn no_request_fails_and_git_keeps_working() -> Result<()> {
         failed = Box::pin(write) => return failed,
     };
     let old = cluster.cli.clone();
+    old.expect_failure(REFUSED, &["was replaced"], &["dashboard"])
+        .await?;
     old.expect_failure(REFUSED, &["was replaced"], &["cluster", "token", "rotate"])
         .await?;
     adopt_token(&mut cluster, token).await?;

@@ -4,6 +4,7 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::programs;
 use fleet_cluster_tests::wait;
 
 const VALUE: &str = "plain-text-of-a-variable";
@@ -40,5 +41,43 @@ async fn the_log_needs_the_key_and_the_key_needs_its_credential() -> Result<()> 
     .await?;
     fs::write(&credential, key)?;
     ensure!(cli.retry(&["env", "get", "KEY"]).await?.stdout.trim() == VALUE);
+    cluster.end()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_encrypted_backup_file_needs_its_recovery_key() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let [file, key, other] =
+        ["backup", "key", "other"].map(|it| cluster.path().join(it).display().to_string());
+    for path in [&key, &other] {
+        programs::run(std::process::Command::new("age-keygen").args(["-o", path]))?;
+    }
+    for line in [
+        "apps create shop",
+        &format!("env set KEY={VALUE}"),
+        "cluster key rotate",
+        &format!("cluster backup {file} --encrypt --recovery-key-file {key}"),
+    ] {
+        cluster.cli.line(line).await?;
+    }
+    ensure!(fs::read(&file)?.starts_with(b"age-encryption.org/v1"));
+    cluster
+        .cli
+        .expect_failure(
+            1,
+            &["cannot decrypt"],
+            &["cluster", "restore", &file, "--recovery-key-file", &other],
+        )
+        .await?;
+    let (restored, output) =
+        Cluster::restore(file.as_ref(), &["--recovery-key-file", &key]).await?;
+    ensure!(
+        output
+            .to_string()
+            .contains("lacks the cluster key of the last rotation"),
+        "{output}"
+    );
+    ensure!(restored.cli.line("env get KEY").await? == VALUE);
+    restored.end()?;
     cluster.end()
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use fleet_cluster_tests::api::{Api, Credentials};
 use fleet_cluster_tests::binaries::source_root;
 use fleet_cluster_tests::images;
-use fleet_proto::v1::ErrorDetail;
+use fleet_proto::v1::{ErrorDetail, ListRightsRequest, users_client::UsersClient};
 use futures::future::try_join_all;
 use http_body_util::{BodyExt as _, Full};
 use prost::Message as _;
@@ -172,6 +172,20 @@ fn rows() -> Result<Vec<Row>> {
 /// Returns all that the member has received, except for errors that repeat its own request.
 async fn call_all(api: &Api, member: Member, rows: &[Row]) -> Result<String> {
     let (mut read, mut wrong) = (String::new(), Vec::new());
+    let mut rights = Vec::new();
+    for (app, environment) in &PLACES[..2] {
+        let request = ListRightsRequest {
+            app: app.to_string(),
+            environment: environment.to_string(),
+            stale: false,
+        };
+        rights.push(
+            UsersClient::new(api.channel())
+                .list_rights(request)
+                .await?
+                .into_inner(),
+        );
+    }
     for (row, place) in rows.iter().flat_map(|row| PLACES.map(|place| (row, place))) {
         let names: &[_] = if row.method.name() == "Get" {
             &["main", "other"]
@@ -186,6 +200,19 @@ async fn call_all(api: &Api, member: Member, rows: &[Row]) -> Result<String> {
                 (_, "UNKNOWN_APP") => Verdict::Hidden,
                 _ => Verdict::Admitted,
             };
+            if place.0 == OWN && !["part of app", "new environment"].contains(&&*row.scope) {
+                let listed = &rights[usize::from(place.1 == "prod")];
+                let listed = if row.reveal {
+                    &listed.revealing
+                } else {
+                    &listed.methods
+                };
+                let name = row.method.full_name().replace("fleet.v1.", "");
+                ensure!(
+                    listed.contains(&name) == (verdict == Verdict::Admitted),
+                    "ListRights is wrong about {name} in {place:?}"
+                );
+            }
             let is_fault = matches!(status.code(), Code::Internal | Code::Unknown)
                 || status.code() == Code::Unauthenticated && row.scope != "public";
             if is_fault || !expected(row, member, place).contains(&verdict) {

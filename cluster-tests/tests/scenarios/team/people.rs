@@ -172,6 +172,23 @@ async fn write_only_variables(app: &Project, bob: &Cli) -> Result<()> {
     bob.line("env set SET=unread").await?;
     let listed = prints(bob, "env", &["# SET (hidden)", "developer on shop/prod"]).await?;
     ensure!(!listed.contains("unread"), "{listed}");
+    for key in ["image: '!${SET}'", "build: '${SET}'"] {
+        app.write(
+            "fleet.yml",
+            &format!("services: {{web: {{command: /bin/true, {key}}}}}"),
+        )?;
+        let output = bob.run(&["deploy"]).await?.to_string();
+        ensure!(
+            output.contains("with the role developer") && !output.contains("unread"),
+            "{output}"
+        );
+    }
+    refused(
+        bob,
+        "env create locked --protected --no-snapshot",
+        &["admin on shop"],
+    )
+    .await?;
     Ok(())
 }
 
@@ -208,6 +225,16 @@ async fn tokens(cluster: &Cluster, bob: &Cli) -> Result<()> {
         &["cannot create credentials"],
     )
     .await?;
+    cluster
+        .cli
+        .line("robot add machines --role admin --scope *")
+        .await?;
+    let robot = bob.with_env(
+        "FLEET_TOKEN",
+        &cluster.cli.line("token create all --user machines").await?,
+    );
+    robot.line("node token create --role worker").await?;
+    refused(&robot, "node token create", &["cannot create credentials"]).await?;
     refused(bob, "token list --user ada", &["admin on *"]).await?;
     bob.line(&format!("token revoke {id}")).await?;
     refused(&script, "apps", &["revoked"]).await?;
@@ -221,6 +248,12 @@ async fn tokens(cluster: &Cluster, bob: &Cli) -> Result<()> {
     )
     .await?;
 
+    refused(
+        &cluster.cli,
+        "user invite bob --role viewer --scope shop",
+        &["already developer on shop"],
+    )
+    .await?;
     let invited = cluster.cli.json(&["user", "invite", "bob"]).await?;
     let login = format!(
         "login {}",

@@ -154,6 +154,13 @@ async fn a_github_account_is_known_by_its_id_and_a_callback_needs_its_browser() 
         let page = browser.open(&callback(query)?, &trust)?;
         ensure!(page.contains(expected), "{page}");
     }
+    let redirect = browser.open(&format!("{link}/dashboard"), &trust)?;
+    let state = between(&redirect, "state=", "&")?;
+    let redirect = browser.open(&format!("{link}/callback?state={state}&code=1-ada"), &trust)?;
+    ensure!(
+        between(&redirect, "location: http://dashboard.localhost:", "\r")?
+            .contains("/#code=fleet_")
+    );
     let (earlier, current) = (callback("code=1-ada")?, callback("code=1-ada")?);
     for page in [
         browser.open(&earlier, &trust)?,

@@ -116,7 +116,16 @@ impl Api {
     /// Returns the named user, or else the caller if it is one.
     pub(super) fn owner(&self, named: &str) -> Result<Option<Arc<str>>, Status> {
         if named.is_empty() {
-            return Ok((!self.is_operator()).then(|| self.user.clone()));
+            return Ok(self
+                .principal(&self.local_state())?
+                .is_user()
+                .then(|| self.user.clone()));
+        }
+        if named == permission::OPERATOR {
+            return Err(invalid(
+                "the operator is not a user",
+                "list them: fleet user list",
+            ));
         }
         if named != &*self.user {
             self.require(Need::CLUSTER_ADMIN)?;

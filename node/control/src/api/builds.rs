@@ -1,5 +1,6 @@
 //! `fleet.v1.Builds`: creates, lists and destroys the builds of an app.
 
+mod blind;
 mod check;
 mod images;
 mod logs;
@@ -54,9 +55,9 @@ impl Builds for Api {
         let mut options = images::options(request.options)?;
         options.commit = CommitId::parse(&request.commit);
         // The first selection finds the Dockerfiles, and the second one passes their arguments.
-        let selection = images::accept(&state, &source.input(&key, &options))?;
+        let selection = images::accept(self, &state, &source.input(&key, &options))?;
         options.declared = self.declared_arguments(&digest, &source, selection).await?;
-        let selection = images::accept(&state, &source.input(&key, &options))?;
+        let selection = images::accept(self, &state, &source.input(&key, &options))?;
         let mut layers = Vec::new();
         for layer in images::new_layers(self, &state, &options) {
             layers.push((layer.clone(), self.fetch_blob(&state, layer).await?));

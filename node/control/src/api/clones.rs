@@ -3,7 +3,6 @@
 use fleet_model::{
     Command, State,
     builtin::SELF_SIGNED,
-    command::EnvironmentOptions,
     ids::{AppName, EnvironmentKey},
     route,
     rules::cloning::{Inheritance, NewClone, Origin},
@@ -13,7 +12,7 @@ use fleet_model::{
 use fleet_proto::v1::{self, WaitGoal, clones_server::Clones};
 use tonic::{Request, Status};
 
-use super::{Api, Reply, base_url, message, non_empty, receipt, reply, request_id, resolve};
+use super::{Api, Reply, message, non_empty, receipt, reply, request_id, resolve};
 use crate::errors::{invalid, rejected};
 
 #[tonic::async_trait]
@@ -41,18 +40,14 @@ impl Clones for Api {
         let host = route::main_endpoint(&state, &key, build);
         let chooses_scripts = request.no_sql_scripts || !request.sql_scripts.is_empty();
         let https = ![SELF_SIGNED, ""].contains(&environment.certificate.as_str());
+        let options = self.environment_options(&app, &environment)?;
         let clone = Box::new(NewClone {
             app,
             name: environment.name,
             origin,
             scripts: chooses_scripts.then_some(request.sql_scripts),
-            base_url: base_url(&host, https, &self.config().settings),
+            base_url: crate::urls::base(&host, https, &self.config().settings),
         });
-        let options = EnvironmentOptions {
-            protected: environment.protected,
-            certificate: environment.certificate,
-            whitelist: environment.whitelist,
-        };
         let command = Command::CloneEnvironment { clone, options };
         let outcome = self.commit(&id, command).await?;
         let mut receipt = receipt::of_environment(&outcome, &key);

@@ -5,13 +5,17 @@ mod change;
 use fleet_model::{
     Command, Detail, State,
     app::autoscaling::Limits,
+    builtin::SELF_SIGNED,
     command::{
         AccessChange, CertificateChange, EnvironmentOptions, LimitChange, Setting, SnapshotCommand,
     },
     data::{snapshot::KEPT_AFTER_DESTRUCTION, volume::NFS_SERVER_CAPABILITY},
+    ids::AppName,
     ids::EnvironmentKey,
+    rules::permission::Need,
     rules::reference,
     status::notes,
+    team::Role,
     time::Millis,
     traffic::access::Rate,
 };
@@ -35,6 +39,24 @@ impl_environment_request! {
     SetGuardRequest, SetRequestLimitsRequest, SetWhitelistRequest, SwitchRequest, UnloadRequest,
 }
 
+impl Api {
+    /// A developer can create an environment, but only an admin protects it or chooses its certificate.
+    pub(super) fn environment_options(
+        &self,
+        app: &AppName,
+        request: &v1::CreateEnvironmentRequest,
+    ) -> Result<EnvironmentOptions, tonic::Status> {
+        if request.protected || ![SELF_SIGNED, ""].contains(&request.certificate.as_str()) {
+            self.require(Need::All(Role::Admin, app.into()))?;
+        }
+        Ok(EnvironmentOptions {
+            protected: request.protected,
+            certificate: request.certificate.clone(),
+            whitelist: request.whitelist.clone(),
+        })
+    }
+}
+
 #[tonic::async_trait]
 impl Environments for Api {
     async fn create(&self, call: Request<v1::CreateEnvironmentRequest>) -> EnvironmentReply {
@@ -44,11 +66,7 @@ impl Environments for Api {
         let command = Command::CreateEnvironment {
             app: app.clone(),
             name: request.name.clone(),
-            options: EnvironmentOptions {
-                protected: request.protected,
-                certificate: request.certificate,
-                whitelist: request.whitelist,
-            },
+            options: self.environment_options(&app, &request)?,
         };
         let id = request_id(&request.request_id)?;
         let outcome = self.commit(&id, command).await?;

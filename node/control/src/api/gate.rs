@@ -12,8 +12,7 @@ use std::{
 
 use futures::future::{BoxFuture, FutureExt as _};
 use http::{HeaderMap, Request, Response, header, request::Parts};
-use prost::Message as _;
-use prost_reflect::{DescriptorPool, MethodDescriptor, prost_types::FileDescriptorSet};
+use prost_reflect::{DescriptorPool, MethodDescriptor};
 use tonic::{Code, Status, body::Body};
 use tower::{Service, ServiceExt as _};
 
@@ -33,12 +32,7 @@ use crate::{
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 static BY_PATH: LazyLock<HashMap<String, (&Method, MethodDescriptor)>> = LazyLock::new(|| {
-    let mut files = FileDescriptorSet::decode(fleet_proto::V1_DESCRIPTORS).unwrap_or_default();
-    files
-        .file
-        .iter_mut()
-        .for_each(|file| file.source_code_info = None);
-    let pool = DescriptorPool::from_file_descriptor_set(files).unwrap_or_default();
+    let pool = DescriptorPool::decode(fleet_proto::V1_TYPES).unwrap_or_default();
     let row = |method: &'static Method| {
         let (service, name) = method.name.split_once('.')?;
         let service = pool.get_service_by_name(&format!("fleet.v1.{service}"))?;
@@ -50,6 +44,10 @@ static BY_PATH: LazyLock<HashMap<String, (&Method, MethodDescriptor)>> = LazyLoc
     };
     METHODS.iter().filter_map(row).collect()
 });
+
+pub(crate) fn describe_method(path: &str) -> Option<MethodDescriptor> {
+    BY_PATH.get(path).map(|(_, descriptor)| descriptor.clone())
+}
 
 /// Serves all of `fleet.v1`. Git pushes use it as the transport of a client, within the process.
 #[derive(Clone)]

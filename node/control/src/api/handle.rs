@@ -5,7 +5,7 @@ mod services;
 
 use std::{
     ops::Deref,
-    sync::atomic::{AtomicBool, Ordering},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -40,6 +40,8 @@ struct Inner {
     /// The current state that the check has read. The first read returns it, so that both resolve
     /// defaults in the same way, with one request to the quorum.
     checked: Mutex<Option<State>>,
+    /// The log index of the last command of this call, or 0.
+    committed: AtomicU64,
     /// The last view, because streams read often.
     view: Mutex<Option<State>>,
 }
@@ -81,6 +83,12 @@ impl Api {
     /// without a quorum, because an error would tell the client that nothing has changed.
     pub(super) async fn read_after_commit(&self) -> State {
         self.forget_checked_state();
+        // The commit has already confirmed the quorum.
+        if let index @ 1.. = self.0.committed.load(Ordering::Relaxed)
+            && self.0.context.has_applied(index).await
+        {
+            return self.local_state();
+        }
         self.quorum_read()
             .await
             .unwrap_or_else(|_| self.local_state())
@@ -117,7 +125,12 @@ impl Api {
             return Err(Status::internal("the rule of this method allows no change"));
         }
         self.forget_checked_state();
-        Ok(self.submit(id, &command).await?)
+        let outcome = self.submit(id, &command).await?;
+        self.0.committed.store(
+            if outcome.repeated { 0 } else { outcome.index },
+            Ordering::Relaxed,
+        );
+        Ok(outcome)
     }
 
     /// Reads the current state and resolves the app of a mutation.

@@ -13,7 +13,7 @@ pub(super) const FRAME_HEADER: usize = 5;
 #[rustfmt::skip]
 const AUDITED: &[&str] = &[
     "build", "compromised", "count", "force", "id", "ids", "mask", "max", "min", "name", "names",
-    "network", "new_name", "node", "node_id", "now", "on", "release", "replace", "repository", "reveal",
+    "network", "networks", "new_name", "node", "node_id", "now", "on", "release", "replace", "repository", "reveal",
     "role", "scope", "server", "service", "snapshot", "source_environment", "subject", "types",
     "unmask", "unset", "user", "variables", "whitelist", "write_only",
 ];

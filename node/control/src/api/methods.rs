@@ -100,6 +100,11 @@ pub(super) const METHODS: &[Method] = methods! {
         Get: audited(Environment(Developer)),
         Set: change(Environment(Deployer)),
     }
+    dashboard_server::DashboardServer as Dashboard {
+        Open: change(Anyone).needs_sign_in(),
+        GetNetworks: read(Cluster(Viewer)),
+        SetNetworks: change(Cluster(Admin)),
+    }
     environments_server::EnvironmentsServer as Environments {
         Create: change(NewEnvironment(Developer)),
         List: read(App(Viewer)),
@@ -161,6 +166,10 @@ pub(super) const METHODS: &[Method] = methods! {
         GetLogSettings: read(Environment(Developer)),
         SetLogSettings: change(Environment(Admin)),
     }
+    metrics_server::MetricsServer as Metrics {
+        GetService: read(Environment(Viewer)),
+        GetNode: read(Cluster(Viewer)),
+    }
     nodes_server::NodesServer as Nodes {
         List: read(Cluster(Viewer)).on(Leader),
         Describe: read(Cluster(Viewer)).on(Leader),
@@ -182,7 +191,7 @@ pub(super) const METHODS: &[Method] = methods! {
     }
     offsite_server::OffsiteServer as Offsite {
         GetBucket: read(Cluster(Admin)),
-        SetBucket: change(Cluster(Admin)),
+        SetBucket: change(Cluster(Admin)).needs_sign_in(),
         RemoveBucket: change(Cluster(Admin)),
         RequestBackup: change(Cluster(Admin)),
         WatchBackup: read(Cluster(Admin)).on(Leader),
@@ -214,6 +223,7 @@ pub(super) const METHODS: &[Method] = methods! {
     releases_server::ReleasesServer as Releases {
         List: read(Environment(Viewer)),
         Get: read(Environment(Viewer)).reveals_to(Developer),
+        Compare: read(Environment(Viewer)),
         Promote: change(Environment(Deployer)),
         Rollback: change(Environment(Deployer)),
         CreateFrom: change(Environment(Deployer)),
@@ -272,6 +282,7 @@ pub(super) const METHODS: &[Method] = methods! {
     }
     users_server::UsersServer as Users {
         WhoAmI: read(Anyone),
+        ListRights: read(Anyone),
         List: read(Somewhere(Admin)),
         Invite: change(Cluster(Admin)).needs_sign_in(),
         AddRobot: change(Cluster(Admin)).needs_sign_in(),
@@ -283,6 +294,7 @@ pub(super) const METHODS: &[Method] = methods! {
         Set: change(Environment(Deployer)),
         Unset: change(Environment(Deployer)),
         Mask: change(Environment(Deployer)),
+        Parse: read(Somewhere(Deployer)),
     }
     volumes_server::VolumesServer as Volumes {
         List: read(Environment(Viewer)).on(Leader),

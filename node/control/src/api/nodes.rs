@@ -52,6 +52,7 @@ impl Nodes for Api {
             .map(|n| (page::key(n.id.0), self.node(&state, &health, n)));
         let (nodes, next_page_token) = page::paginate(rows, request.page_size, &request.page_token);
         reply(v1::ListNodesResponse {
+            quorum: Some(self.quorum(&state, &health)),
             nodes,
             next_page_token,
         })
@@ -205,6 +206,27 @@ impl Api {
         })
     }
 
+    fn quorum(&self, state: &State, health: &Health) -> v1::Quorum {
+        let with = |role| {
+            health
+                .raft_roles
+                .iter()
+                .filter(move |it| *it.1 == role)
+                .map(|it| *it.0)
+        };
+        let leader = with(v1::RaftRole::Leader).next();
+        let voters: Vec<_> = with(v1::RaftRole::Voter).chain(leader).collect();
+        let reports = |id: &&NodeId| self.monitor().report(**id, Source::Control).is_some();
+        v1::Quorum {
+            voters: voters.len() as u32,
+            available: voters.iter().filter(reports).count() as u32,
+            needed: voters.len() as u32 / 2 + 1,
+            leader: leader
+                .map(|id| resolve::node_name(state, id))
+                .unwrap_or_default(),
+        }
+    }
+
     fn node(&self, state: &State, health: &Health, node: &Node) -> v1::Node {
         let own_problems = || health.problems.iter().filter(|p| p.node == Some(node.id));
         let degraded = own_problems().any(|problem| problem.kind.degrades_node());
@@ -218,7 +240,15 @@ impl Api {
             false => node.lease,
         };
         let version = build.or_else(|| Some(node.facts.as_ref()?.version.clone()));
+        let (facts, requested) = (
+            node.facts.clone().unwrap_or_default(),
+            Requested::on(state, node.id),
+        );
         v1::Node {
+            cpu_millicores: u32::try_from(facts.cpu_millicores).unwrap_or(u32::MAX),
+            memory_bytes: facts.memory_bytes,
+            cpu_millicores_placed: u32::try_from(requested.cpu_millicores).unwrap_or(u32::MAX),
+            memory_bytes_placed: requested.memory_bytes,
             id: node.id.0,
             name: node.name.clone(),
             address: node.address.clone(),
@@ -259,7 +289,6 @@ impl Api {
     fn description(&self, state: &State, health: &Health, node: &Node) -> v1::NodeDescription {
         // `facts` has the version, hardware and capabilities that the worker has reported.
         let facts = node.facts.clone().unwrap_or_default();
-        let requested = Requested::on(state, node.id);
         let ingress = self.observations().ingress_status(node.id);
         // An advisory capability is one that the machine cannot enforce.
         let advisory = facts
@@ -271,7 +300,6 @@ impl Api {
         let messages = summary.problem_details.iter().map(|p| p.message.clone());
         let problems = messages.chain(advisory).collect();
         v1::NodeDescription {
-            node: Some(summary),
             gateway: (self.monitor().gateways.reports().get(&node.id))
                 .map(|it| it.address.clone())
                 .unwrap_or_default(),
@@ -279,10 +307,11 @@ impl Api {
             hostname: node.name.clone(),
             architecture: node.architecture.clone(),
             kernel: String::new(),
-            cpu_millicores: u32::try_from(facts.cpu_millicores).unwrap_or(u32::MAX),
-            memory_bytes: facts.memory_bytes,
-            cpu_millicores_placed: u32::try_from(requested.cpu_millicores).unwrap_or(u32::MAX),
-            memory_bytes_placed: requested.memory_bytes,
+            cpu_millicores: summary.cpu_millicores,
+            memory_bytes: summary.memory_bytes,
+            cpu_millicores_placed: summary.cpu_millicores_placed,
+            memory_bytes_placed: summary.memory_bytes_placed,
+            node: Some(summary),
             problems,
             capabilities: facts.capabilities.iter().map(capability).collect(),
             ingress: ingress.map(|(status, connected)| v1::IngressState {

@@ -18,7 +18,7 @@ use fleet_proto::v1::{self, overview_server::Overview};
 use tonic::{Request, Status};
 
 use super::{Api, Reply, describe, instant, message, or_empty, page, problems, reply, resolve};
-use crate::errors::rejected;
+use crate::{errors::rejected, urls};
 
 const DEFAULT_LIMIT: usize = 20;
 const MAX_LIMIT: usize = 1000;
@@ -100,7 +100,20 @@ impl Api {
         let mut problems = overview::problems(state, &self.waiting().borrow(), environment);
         let report = |volume: &_| self.observations().volume_size(volume);
         problems.extend(fleet_model::status::sizes::problems(state, key, report));
+        let loaded = resolve::active_key(environment).and_then(|key| state.loaded.get(&key));
+        let mut services = Vec::from_iter(loaded.iter().flat_map(|it| it.manifest.services.iter()));
+        services.sort_by_key(|(name, it)| {
+            (
+                it.domains.is_empty(),
+                !matches!(name.as_str(), "web" | "www"),
+            )
+        });
+        let url = services.into_iter().find_map(|(name, it)| {
+            urls::service(state, environment, name, it, &self.config().settings)
+        });
         v1::EnvironmentOverview {
+            url: or_empty(url),
+            behind: or_empty(overview::ahead_of(state, environment).map(|it| &it.key.name)),
             app: key.app.to_string(),
             environment: key.name.to_string(),
             release_id: or_empty(active),

@@ -27,7 +27,11 @@ impl Providers for Api {
                 "",
             ));
         }
-        let given = request.provider.unwrap_or_default();
+        let mut given = request.provider.unwrap_or_default();
+        if given.cluster_url.is_empty() {
+            given.cluster_url =
+                crate::urls::dashboard(&self.local_state().cluster.domain, &self.config().settings);
+        }
         let name = given.name.clone();
         let provider = validate(given, request.client_secret).await;
         let provider = provider.map_err(|error| invalid(error, "see: fleet sso add --help"))?;

@@ -1,5 +1,7 @@
 //! `fleet.v1.Releases`: lists, promotes and rolls back the releases of an environment.
 
+mod compare;
+
 use fleet_model::{
     Command, Detail, State,
     app::release::{self, Outcome, Release},
@@ -72,6 +74,29 @@ impl Releases for Api {
         let record = state.releases.get(&id);
         reply(v1::GetReleaseResponse {
             release: record.map(|record| release_details(self, &state, environment, record)),
+        })
+    }
+
+    async fn compare(
+        &self,
+        call: Request<v1::CompareReleasesRequest>,
+    ) -> Reply<v1::CompareReleasesResponse> {
+        let request = message(call);
+        let state = self.read(request.stale).await?;
+        let environment =
+            resolve::existing_environment(&state, &request.app, &request.environment)?;
+        let find = |name: &str| {
+            let id = reference::release(&state, environment, name).map_err(rejected)?;
+            state
+                .releases
+                .get(&id)
+                .ok_or_else(|| tonic::Status::not_found(format!("release {id} was deleted")))
+        };
+        let (from, to) = (find(&request.from)?, find(&request.to)?);
+        reply(v1::CompareReleasesResponse {
+            from: Some(release(&state, environment, from)),
+            to: Some(release(&state, environment, to)),
+            ..compare::differences(&state, from, to)
         })
     }
 

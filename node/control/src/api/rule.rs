@@ -1,6 +1,9 @@
 //! What a method declares: who may call it, on which node it runs, and whether it is audited.
 
-use fleet_model::team::Role;
+use fleet_model::{
+    rules::permission::{Need, Principal},
+    team::{Role, Scope},
+};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rule {
@@ -116,6 +119,39 @@ impl Rule {
             needs_sign_in: true,
             ..self
         }
+    }
+
+    pub(super) fn target_with(self, reveal: bool) -> Target {
+        match (self.target, self.reveals_to.filter(|_| reveal)) {
+            (target, None) => target,
+            (Target::Environment(_), Some(role)) => Target::Environment(role),
+            (_, Some(role)) => Target::WholeApp(role),
+        }
+    }
+
+    /// Predicts the check of a request for `scope`. It enforces nothing.
+    pub(super) fn permits(self, caller: &Principal<'_>, scope: &Scope, reveal: bool) -> bool {
+        let need = match self.target_with(reveal) {
+            Target::Public | Target::Anyone | Target::Visible => None,
+            Target::CreateApps => Some(Need::CreateApps),
+            Target::Environment(role) | Target::NewEnvironment(role) | Target::Process(role) => {
+                Some(Need::All(role, scope.clone()))
+            }
+            Target::App(role) | Target::Named(role) => Some(Need::Part(role, scope.clone())),
+            Target::WholeApp(role) => Some(Need::All(
+                role,
+                Scope {
+                    environment: None,
+                    ..scope.clone()
+                },
+            )),
+            Target::Somewhere(role) => Some(Need::Part(role, Scope::CLUSTER)),
+            Target::Cluster(role) => Some(Need::All(role, Scope::CLUSTER)),
+        };
+        let mut needs = need
+            .into_iter()
+            .chain(self.needs_sign_in.then_some(Need::SignIn));
+        (!reveal || self.reveals_to.is_some()) && needs.all(|need| caller.allows(&need))
     }
 
     /// The handler sees only the environments in which the caller has this role.

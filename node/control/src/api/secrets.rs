@@ -85,9 +85,10 @@ impl Secrets for Api {
     }
 }
 
-const AFTER_COMPROMISE: [&str; 4] = [
+const AFTER_COMPROMISE: [&str; 5] = [
     "all tokens are revoked, and clients need the new CA fingerprint",
     "the SSH host key, deploy keys and webhook secrets have changed: fleet key host, fleet config publickey, fleet config webhook",
+    "if the key comes from a systemd credential, replace that too; see docs/reference/security.md",
     "look for what an intruder has added: fleet audit, fleet node list, fleet user list, fleet key list, fleet sso list",
     "replace variables, database passwords, certificates, the recovery key and all passwords of other services yourself",
 ];
@@ -100,15 +101,6 @@ impl Api {
         id: &RequestId,
         rotation: Rotation,
     ) -> Result<v1::RotateSecretResponse, Status> {
-        // The previous operator token must not obtain the current one.
-        if self.is_operator()
-            && self.principal(&context.local_state())?.expires.is_some()
-            && !context.local_state().cached_responses.contains_key(id)
-        {
-            return Err(Status::permission_denied(
-                "this operator token was replaced; use the new one",
-            ));
-        }
         let outcome = self.commit(id, rotation.into()).await?;
         let state = context
             .quorum_read()

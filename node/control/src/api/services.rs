@@ -15,6 +15,7 @@ use fleet_proto::v1::{self, ServiceStatus, WaitGoal, services_server::Services};
 use tonic::Request;
 
 use super::{Api, Reply, message, non_empty, or_empty, receipt, reply, request_id, resolve};
+use crate::urls;
 
 /// The port that is shown for public services: the default HTTP port of the ingress.
 const PUBLIC_PORT: u32 = 80;
@@ -33,8 +34,16 @@ impl Services for Api {
         let current = current_release(&state, environment);
         let services = current.iter().flat_map(|(loaded_key, loaded)| {
             let services = loaded.manifest.services.iter();
-            services
-                .map(|(name, spec)| service(&state, environment, (loaded_key, loaded), name, spec))
+            services.map(|(name, spec)| v1::Service {
+                url: or_empty(urls::service(
+                    &state,
+                    environment,
+                    name,
+                    spec,
+                    &self.config().settings,
+                )),
+                ..service(&state, environment, (loaded_key, loaded), name, spec)
+            })
         });
         reply(v1::ListServicesResponse {
             services: services.collect(),
@@ -151,6 +160,7 @@ fn service(
     let endpoint = manifest::Endpoint::Service(name.clone());
     let private_host = allow::stable_host(state, &environment.key, &endpoint);
     v1::Service {
+        url: String::new(),
         private_host: or_empty(private_host.filter(|_| !service.allow.is_empty())),
         allow: service.allow.clone(),
         name: name.to_string(),

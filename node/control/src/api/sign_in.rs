@@ -32,7 +32,14 @@ impl SignIn for Api {
             .values()
             .next()
             .map(|it| format!("{}{LOGIN_PATH}", it.cluster_url));
+        let providers = state.team.providers.iter().map(|(name, it)| {
+            (
+                name.to_string(),
+                format!("{}{LOGIN_PATH}/{name}/dashboard", it.cluster_url),
+            )
+        });
         reply(v1::DescribeSignInResponse {
+            providers: providers.collect(),
             audience: ci::audience(&state),
             url: or_empty(url),
         })

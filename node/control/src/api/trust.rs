@@ -8,6 +8,7 @@ use fleet_model::{
     cluster::node::Role,
     cluster::trust::{TOKEN_TTL, Token},
     command::{NewToken, TrustChange},
+    rules::permission::Need,
     time::Millis,
 };
 use fleet_proto::v1::{self, NodeRole, trust_server::Trust};
@@ -36,6 +37,10 @@ impl Trust for Api {
         let mut roles: BTreeSet<Role> = request.roles().filter_map(role).collect();
         if roles.is_empty() {
             roles = Role::ALL.into();
+        }
+        // A control node gets the operator token and the cluster key.
+        if roles.contains(&Role::Control) {
+            self.require(Need::SignIn)?;
         }
         // The token contains the fingerprint of the newest CA, because during a rotation the old CA
         // is trusted only temporarily.

@@ -13,8 +13,8 @@ use fleet_proto::v1::{self, users_server::Users};
 use tonic::{Request, Status};
 
 use super::{
-    Api, Reply, access_tokens, grants, instant, message, non_empty, or_empty, receipt, reply,
-    request_id, strings,
+    Api, Reply, access_tokens, grants, instant, message, methods::METHODS, non_empty, or_empty,
+    receipt, reply, request_id, strings,
 };
 use crate::{
     auth::{authority::fingerprints, tokens},
@@ -41,6 +41,31 @@ impl Users for Api {
             may_create_apps: me.allows(&Need::CreateApps),
             addresses: tokens::addresses(&state),
             ca_fingerprints: strings(fingerprints(&state).map(|(_, it)| it)),
+        })
+    }
+
+    async fn list_rights(
+        &self,
+        call: Request<v1::ListRightsRequest>,
+    ) -> Reply<v1::ListRightsResponse> {
+        let request = message(call);
+        let state = self.read(request.stale).await?;
+        let [app, environment] = [request.app, request.environment].map(non_empty);
+        let app = app.unwrap_or("*".to_owned());
+        let scope =
+            super::resolve::scope(&environment.map_or(app.clone(), |it| format!("{app}/{it}")))?;
+        let me = self.principal(&state)?;
+        let permitted = |reveal| {
+            strings(
+                METHODS
+                    .iter()
+                    .filter(|it| it.rule.permits(&me, &scope, reveal))
+                    .map(|it| it.name),
+            )
+        };
+        reply(v1::ListRightsResponse {
+            methods: permitted(false),
+            revealing: permitted(true),
         })
     }
 
@@ -84,7 +109,10 @@ impl Users for Api {
         let response = self
             .add_user(request, UserKind::Invited, Some(token))
             .await?;
+        let url = crate::urls::dashboard(&state.cluster.domain, &self.config().settings);
+        let is_open = !fleet_model::rules::dashboard::networks(&state).is_empty();
         reply(v1::AddUserResponse {
+            link: or_empty(is_open.then(|| format!("{url}/#invitation={}", secret.0))),
             invitation: secret.invitation(&state),
             ..response
         })
@@ -175,7 +203,25 @@ impl Api {
                 scope: grants::explicit_scope(scope)?,
             }),
         };
-        let existed = self.local_state().team.users.contains_key(&name);
+        let team = self.local_state().team;
+        let existed = team.users.contains_key(&name);
+        let is_replaced = |old: &&Grant| {
+            grant
+                .as_ref()
+                .is_some_and(|new| new.scope == old.scope && new.role != old.role)
+        };
+        if let Some(old) = team.grants_of(&name).iter().find(is_replaced) {
+            let hint = format!(
+                "give that role or none; to change it: fleet access grant {name} {} {}",
+                request.role,
+                old.scope.quoted()
+            );
+            return Err(crate::errors::failed_precondition(
+                "ALREADY_EXISTS",
+                format!("{name} is already {old}"),
+                &hint,
+            ));
+        }
         let change = TeamChange::AddUser {
             name: name.clone(),
             kind,
@@ -204,7 +250,7 @@ impl Api {
         Ok(v1::AddUserResponse {
             receipt: Some(receipt),
             name: request.name,
-            invitation: String::new(),
+            ..Default::default()
         })
     }
 }

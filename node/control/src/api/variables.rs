@@ -6,6 +6,7 @@ use std::{
     sync::Arc,
 };
 
+use fleet_manifest::dotenv;
 use fleet_model::{
     Command, Detail, State,
     app::environment::Environment,
@@ -22,6 +23,7 @@ use tonic::{Request, Status};
 use super::{
     Api, Reply, message, non_empty, or_empty, receipt, reply, request_id, resolve, strings,
 };
+use crate::errors::invalid_field;
 use crate::errors::rejected;
 
 #[tonic::async_trait]
@@ -126,6 +128,18 @@ impl Variables for Api {
         };
         let response = self.change_variables(&request.request_id, target, change);
         reply(response.await?)
+    }
+
+    async fn parse(
+        &self,
+        call: Request<v1::ParseVariablesRequest>,
+    ) -> Reply<v1::ParseVariablesResponse> {
+        let file = dotenv::File::parse(&message(call).text)
+            .map_err(|error| invalid_field("text", error.to_string(), dotenv::HINT))?;
+        reply(v1::ParseVariablesResponse {
+            warnings: file.warnings().collect(),
+            variables: file.variables,
+        })
     }
 
     async fn mask(

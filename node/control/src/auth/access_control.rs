@@ -182,7 +182,9 @@ fn access_for(path: &str) -> Access {
         ) => Access::Nodes(&Role::ALL),
         ("fleet.internal.WorkerSessions" | "fleet.internal.Tunnels", _) => Access::Nodes(&[Worker]),
         ("fleet.internal.IngressSessions", _) => Access::Nodes(&[Ingress]),
-        ("fleet.internal.SshRelay" | "fleet.internal.Webhooks", _) => Access::Nodes(&[Ingress]),
+        ("fleet.internal.SshRelay" | "fleet.internal.Webhooks" | "fleet.internal.Web", _) => {
+            Access::Nodes(&[Ingress])
+        }
         ("fleet.internal.Blobs", _) => Access::Nodes(&[Control, Worker]),
         // Only control nodes may call Raft, or a new internal service that has no rule yet.
         (service, _) if service.starts_with("fleet.internal.") => Access::Nodes(&[Control]),

@@ -39,8 +39,6 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 const STEP_INTERVAL: Duration = Duration::from_millis(500);
 /// A command has the old and the new values, and must fit into a log entry.
 const RESEAL_BYTES: usize = 128 << 10;
-/// A new cluster reaches its format level within this many entries, which have no secret.
-const BOOTSTRAP_ENTRIES: u64 = 5;
 
 pub(crate) fn service(context: Arc<Context>) -> KeyRingServer<impl KeyRing> {
     KeyRingServer::new(Service(context))
@@ -170,7 +168,7 @@ async fn step(context: &Context) -> anyhow::Result<bool> {
     }
     adopt(context).await?;
     let Some(keys) = state.trust.keys else {
-        let is_new = state.format_since <= BOOTSTRAP_ENTRIES;
+        let is_new = !state.was_upgraded();
         return Ok(is_new || context.consensus.erase_through(state.format_since).await?);
     };
     let values = resealed(&context.cluster_key(), &state);

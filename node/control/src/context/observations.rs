@@ -13,6 +13,7 @@ use fleet_model::{
     State, Time,
     cluster::node::{LOST_AFTER, SUSPECT_AFTER},
     data::volume::{Volume, size},
+    history::Collector,
     ids::{BuildId, LoadedKey, MoveId, NodeId},
     plan::{IngressObservation, Observations, ResponseCounts},
     scaling::Signals,
@@ -28,6 +29,7 @@ use crate::{
 #[derive(Default)]
 pub(crate) struct ObservationStore {
     reports: Mutex<Reports>,
+    collector: Mutex<Collector>,
     /// Notified when a report may change the plan.
     changed: Notify,
     /// Notified when a measurement may change a frontend count.
@@ -76,6 +78,7 @@ impl ObservationStore {
             signals: Signals::new(now),
             ..Observations::default()
         };
+        *self.collector() = Collector::new(now);
         *self.lock() = Reports {
             data,
             ..Reports::default()
@@ -85,7 +88,14 @@ impl ObservationStore {
     /// Called after cluster time has jumped; see [`Observations::restart`]. Restarts the heartbeat
     /// timeouts and drops the measurements. Sessions stay open.
     pub(crate) fn restart(&self, now: Time) {
+        *self.collector() = Collector::new(now);
         self.lock().data.restart(now);
+    }
+
+    pub(crate) fn collector(&self) -> MutexGuard<'_, Collector> {
+        self.collector
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn snapshot(&self) -> Observations {

@@ -28,11 +28,16 @@ impl Context {
         let outcome = self.propose_as(None, "fleet", None, command).await?;
         // Wait until this node has applied the command, because callers continue from the local
         // state, which lags on a follower. The command has taken effect even if this wait fails.
-        let _ = self
-            .consensus
-            .wait_applied(outcome.index, APPLY_TIMEOUT)
-            .await;
+        self.has_applied(outcome.index).await;
         Ok(outcome)
+    }
+
+    /// Waits briefly for this node to apply an entry.
+    pub(crate) async fn has_applied(&self, index: u64) -> bool {
+        self.consensus
+            .wait_applied(index, APPLY_TIMEOUT)
+            .await
+            .is_ok()
     }
 
     pub(crate) async fn propose_as(

@@ -1,4 +1,4 @@
-//! The sign-in pages. The last one shows an invitation, which the user gives to `fleet login`.
+//! The sign-in pages. The last one leads to the dashboard, or shows an invitation for `fleet login`.
 //!
 //! The secret goes from the browser to the terminal. A link that someone else has started therefore
 //! cannot sign that person in, as it can in the device flow of RFC 8628.
@@ -59,6 +59,7 @@ struct Page {
 struct SignedIn {
     user: Arc<str>,
     invitation: String,
+    code: String,
 }
 
 /// `target` is the path below [`LOGIN_PATH`], with the query.
@@ -87,7 +88,7 @@ pub(crate) async fn serve(
     };
     let response = match step {
         "callback" => flow.finish(query, request).await,
-        _ => flow.begin().await,
+        _ => flow.begin(step == "dashboard").await,
     };
     Ok(response.unwrap_or_else(|error| page(&state, StatusCode::FORBIDDEN, Some(Err(error)))))
 }
@@ -100,8 +101,8 @@ struct Flow<'a> {
 }
 
 impl Flow<'_> {
-    async fn begin(&self) -> Result<WebhookResponse, String> {
-        let attempt = Attempt::new(self.context.now());
+    async fn begin(&self, is_for_dashboard: bool) -> Result<WebhookResponse, String> {
+        let attempt = Attempt::new(self.context.now(), is_for_dashboard);
         let location = attempt.authorization_url(self.name, self.provider).await?;
         let sealed = self
             .context
@@ -139,7 +140,13 @@ impl Flow<'_> {
             .admit(person, &request.client)
             .await
             .map_err(|status| describe(&status))?;
+        let url = crate::urls::dashboard(&self.state.cluster.domain, &self.context.node.settings);
+        let link = format!("{url}/#code={}", signed_in.code);
         let mut response = page(self.state, StatusCode::OK, Some(Ok(signed_in)));
+        if attempt.is_for_dashboard {
+            response.status = StatusCode::SEE_OTHER.as_u16().into();
+            response.headers.insert("location".to_owned(), link);
+        }
         response.headers.extend([self.cookie("", Millis(0))]);
         Ok(response)
     }
@@ -179,7 +186,7 @@ impl Flow<'_> {
                 .chain(used)
                 .collect(),
             ..Token::new(
-                TokenKind::SsoCode,
+                TokenKind::SessionCode,
                 user.clone(),
                 secret.digest(),
                 call.now(),
@@ -196,6 +203,7 @@ impl Flow<'_> {
         Ok(SignedIn {
             user,
             invitation: secret.invitation(self.state),
+            code: secret.0,
         })
     }
 

@@ -30,6 +30,8 @@ pub(super) struct Attempt {
     verifier: String,
     #[wire(4)]
     pub(super) began: Time,
+    #[wire(5)]
+    pub(super) is_for_dashboard: bool,
 }
 
 pub(super) struct Person {
@@ -51,13 +53,14 @@ pub(crate) fn redirect_url(name: &str, provider: &Provider) -> String {
 }
 
 impl Attempt {
-    pub(super) fn new(began: Time) -> Self {
+    pub(super) fn new(began: Time, is_for_dashboard: bool) -> Self {
         let random = || BASE64_URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>());
         Self {
             state: random(),
             nonce: random(),
             verifier: random(),
             began,
+            is_for_dashboard,
         }
     }
 

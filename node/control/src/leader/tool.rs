@@ -5,6 +5,7 @@ use std::{io, pin::pin, sync::Arc};
 use bytes::Bytes;
 use fleet_exec::client::{Input, Output};
 use fleet_model::ids::FrontendId;
+use fleet_model::process::health::LAST_OUTPUT;
 use fleet_proto::v1::SessionCommand;
 use futures::{Stream, StreamExt as _};
 use tokio::sync::mpsc;
@@ -17,7 +18,7 @@ const STDERR_BYTES: usize = 1_000;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
-    #[error("{stderr} (exit status {code})")]
+    #[error("exit status {code}{LAST_OUTPUT} {stderr}")]
     Failed { code: u32, stderr: String },
     #[error("its tool was ended by signal {0}")]
     Killed(i32),

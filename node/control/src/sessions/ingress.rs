@@ -127,6 +127,9 @@ async fn receive_reports(
         let now = observation.last_seen;
         observations.record_responses(&state, response_counts(&state, &status), now);
         let counts = traffic(&status);
+        observations
+            .collector()
+            .record_traffic(&state, now, &counts);
         observations.measure(|signals| signals.record_traffic(&state, node, process, now, &counts));
         observations.record_ingress_status(node, process, observation);
     }

@@ -191,6 +191,7 @@ async fn receive_reports(
             Some(worker_report::Report::Usage(usage)) => {
                 let (state, now) = (context.local_state(), context.now());
                 let usage = samples(&usage);
+                observations.collector().record_usage(&state, node, &usage);
                 observations.measure(|signals| signals.record_usage(&state, node, now, &usage));
             }
             Some(worker_report::Report::Volumes(report)) => {

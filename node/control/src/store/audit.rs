@@ -8,7 +8,7 @@ use std::{
 use fleet_model::team::audit::{Log, Record, Records, SEGMENT_RECORDS, Segment};
 use fleet_wire::Wire as _;
 
-const ZSTD_LEVEL: i32 = 9;
+const ZSTD_LEVEL: i32 = 3;
 
 /// Returns a segment with the oldest records of the tail.
 pub(crate) fn pack(log: &Log) -> io::Result<Segment> {

@@ -22,7 +22,7 @@ use super::webhook::is_webhook;
 use crate::body::buffering::BufferError;
 use crate::body::{Progress, RequestBody};
 use crate::clock::now_ns;
-use crate::lifecycle::Phase;
+use crate::lifecycle::{Phase, reached_owned};
 use crate::limit;
 use crate::limit::env_limits::Permit;
 use crate::limit::rate_limit::RetryAfter;
@@ -52,10 +52,25 @@ impl Proxy {
             Ok(_) if is_webhook(request) => {
                 Ok(Box::pin(self.webhooks.handle(request, client.address.ip())).await)
             }
+            Ok(target) if self.is_dashboard(&target.host) => {
+                let upgrade = take_upgrade(request, true).map(|(_, upgrade)| upgrade);
+                let closing = reached_owned(self.lifecycle.watch(), Phase::Draining);
+                Ok(Box::pin(
+                    self.dashboard
+                        .handle(client, request, target, upgrade, closing),
+                )
+                .await)
+            }
             Ok(target) => self.forward(client, request, target, interim, record).await,
             Err(error) => Err(invalid_target_page(error, request)),
         };
         result.unwrap_or_else(|page| page)
+    }
+
+    /// No app can have this host, because fleet assigns the names in the cluster's domain.
+    fn is_dashboard(&self, host: &str) -> bool {
+        let domain = host.strip_prefix("dashboard.");
+        domain.is_some() && domain == self.router.current.load().tls.cluster_domain()
     }
 
     async fn forward(

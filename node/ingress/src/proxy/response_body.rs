@@ -7,6 +7,7 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
+use http_body_util::combinators::UnsyncBoxBody;
 
 use super::upstream::Exchange;
 use super::upstream::error::UpstreamError;
@@ -17,6 +18,8 @@ use crate::protocol::error_page::{self, Reason};
 pub(crate) enum ResponseBody {
     /// A complete body that the ingress generated.
     Page(Option<Bytes>),
+    /// A stream from a control node.
+    Relayed(UnsyncBoxBody<Bytes, UpstreamError>),
     /// An upstream's body. The request counts as in flight at the upstream until `exchange` is
     /// dropped.
     Streamed {
@@ -67,6 +70,7 @@ impl Body for ResponseBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, UpstreamError>>> {
         match self.get_mut() {
+            Self::Relayed(body) => Pin::new(body).poll_frame(cx),
             Self::Page(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
             Self::Streamed { exchange, ended } => {
                 let Some(exchange) = exchange else {
@@ -81,6 +85,7 @@ impl Body for ResponseBody {
 
     fn is_end_stream(&self) -> bool {
         match self {
+            Self::Relayed(_) => false,
             Self::Page(bytes) => bytes.is_none(),
             Self::Streamed { exchange, .. } => exchange
                 .as_ref()
@@ -90,6 +95,7 @@ impl Body for ResponseBody {
 
     fn size_hint(&self) -> SizeHint {
         match self {
+            Self::Relayed(_) => SizeHint::default(),
             Self::Page(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, Bytes::len) as u64),
             Self::Streamed { exchange, .. } => exchange
                 .as_ref()

@@ -8,13 +8,13 @@ use fleet_proto::internal::{WebhookRequest, WebhookResponse};
 use fleet_proto::{LOGIN_PATH, WEBHOOK_PATH};
 use fleet_trust::ExpectedPeer;
 use http::{HeaderName, Method, Request, Response, StatusCode};
-use http_body_util::BodyExt as _;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tonic::transport::Endpoint;
 
 use super::response_body::{ResponseBody, text_response};
-use crate::body::{BodyError, RequestBody};
+use crate::body::RequestBody;
+use crate::body::whole::WholeBodies;
 use crate::config::Node;
 
 const HEADERS: [&str; 4] = [
@@ -24,15 +24,11 @@ const HEADERS: [&str; 4] = [
     "x-gitlab-token",
 ];
 
-const MAX_BODY: u64 = 8 << 20;
-/// The memory limit for all webhook bodies together. Bytes are counted rather than requests, so
-/// that idle clients cannot block others.
-const MAX_BUFFERED: usize = 64 << 20;
 /// The maximum number of concurrent deliveries. It bounds the load that unauthenticated clients put
 /// on the control nodes.
 const MAX_CALLS: usize = 4;
 
-/// The time limit for reading the body, and then again for the delivery.
+/// The time limit for the delivery.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for one control node, before the next is tried.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
@@ -45,8 +41,7 @@ pub(crate) struct WebhookRelay {
     /// Provides the addresses of control nodes and the TLS credentials. Without it, webhooks get
     /// status 503.
     node: Option<Node>,
-    /// One permit for each byte of `MAX_BUFFERED`.
-    buffered: Semaphore,
+    bodies: WholeBodies,
     calls: Semaphore,
 }
 
@@ -63,7 +58,7 @@ impl WebhookRelay {
     pub(crate) fn new(node: Option<Node>) -> Self {
         Self {
             node,
-            buffered: Semaphore::new(MAX_BUFFERED),
+            bodies: WholeBodies::new(),
             calls: Semaphore::new(MAX_CALLS),
         }
     }
@@ -96,8 +91,7 @@ impl WebhookRelay {
         request: &mut Request<RequestBody>,
         client: IpAddr,
     ) -> Result<WebhookResponse, StatusCode> {
-        let body = timeout(TIMEOUT, self.read(std::mem::take(request.body_mut()))).await;
-        let (body, _buffered) = body.map_err(|_| StatusCode::REQUEST_TIMEOUT)??;
+        let (body, _reserved) = self.bodies.read(std::mem::take(request.body_mut())).await?;
         let header = |name: &str| {
             // HTTP/2 can split the cookies into several fields.
             let values = request.headers().get_all(name).iter();
@@ -120,31 +114,6 @@ impl WebhookRelay {
             .ok()
             .flatten()
             .ok_or(StatusCode::SERVICE_UNAVAILABLE)
-    }
-
-    async fn read(
-        &self,
-        mut body: RequestBody,
-    ) -> Result<(Vec<u8>, SemaphorePermit<'_>), StatusCode> {
-        if !body.limit(MAX_BODY) {
-            return Err(StatusCode::PAYLOAD_TOO_LARGE);
-        }
-        let reserve = |bytes: usize| {
-            let permit = self.buffered.try_acquire_many(bytes as u32);
-            permit.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)
-        };
-        let (mut bytes, mut reserved) = (Vec::new(), reserve(0)?);
-        while let Some(frame) = body.frame().await {
-            let frame = frame.map_err(|error| match error {
-                BodyError::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
-                _ => StatusCode::BAD_REQUEST,
-            })?;
-            if let Some(data) = frame.data_ref() {
-                reserved.merge(reserve(data.len())?);
-                bytes.extend_from_slice(data);
-            }
-        }
-        Ok((bytes, reserved))
     }
 
     /// Retries until the caller times out, because Git servers do not resend a failed webhook.

@@ -119,7 +119,7 @@ impl Certificates {
         }
     }
 
-    pub(super) fn cluster_domain(&self) -> Option<&str> {
+    pub(crate) fn cluster_domain(&self) -> Option<&str> {
         Some(&self.cluster_ca()?.message.own_domain)
     }
 

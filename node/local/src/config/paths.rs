@@ -135,6 +135,11 @@ impl Paths {
         self.root.join("blobs")
     }
 
+    /// The history of metrics, on a control node.
+    pub fn history(&self) -> PathBuf {
+        self.root.join("history")
+    }
+
     /// Repositories for pushes and fetches.
     pub fn git(&self) -> PathBuf {
         self.root.join("git")

@@ -3,6 +3,7 @@
 
 use fleet_model::{
     Time,
+    history::NodeLoad,
     ids::NodeId,
     status::{Disk, Listener, Problem, ProblemKind, Report, Source, Upgrade},
     time::Millis,
@@ -33,6 +34,7 @@ pub(super) fn encode(source: Source, report: Report) -> NodeReport {
             Upgrade::Failed(reason) => Some(node_report::Upgrade::Failed(reason)),
             Upgrade::Incomplete(reason) => Some(node_report::Upgrade::Incomplete(reason)),
         },
+        load: report.load.map(|it| it.encode().into()),
         listeners: report
             .listeners
             .iter()
@@ -68,6 +70,7 @@ pub fn decode(message: NodeReport) -> (Source, Report) {
             Some(node_report::Upgrade::Failed(reason)) => Upgrade::Failed(reason),
             Some(node_report::Upgrade::Incomplete(reason)) => Upgrade::Incomplete(reason),
         },
+        load: message.load.and_then(|it| NodeLoad::decode(&it).ok()),
         listeners: message
             .listeners
             .iter()

@@ -10,6 +10,7 @@ use fleet_model::{
 use fleet_proto::v1;
 use tonic::Status;
 
+use super::blind;
 use super::images;
 use crate::{api::Api, api::resolve};
 
@@ -30,13 +31,25 @@ pub(super) fn check(
         directories: &request.directories,
     };
     let report = fleet_manifest::report(&request.manifest_path, &request.manifest);
-    let mut problems = report.problems(&request.manifest_path);
-    problems.extend(report.select(state, environment, &paths, options).problems);
-    let mut problems: Vec<_> = problems.into_iter().map(|one| to_api(one, "")).collect();
-    if request.deploy {
-        problems.extend(promotion_problems(state, environment, &report));
+    let problems_in = |state: &State| {
+        let mut problems = report.problems(&request.manifest_path);
+        problems.extend(report.select(state, environment, &paths, options).problems);
+        let mut problems: Vec<_> = problems.into_iter().map(|one| to_api(one, "")).collect();
+        if request.deploy {
+            problems.extend(promotion_problems(state, environment, &report));
+        }
+        problems.truncate(MAX_PROBLEMS);
+        problems
+    };
+    let mut problems = problems_in(state);
+    if let Some(harmless) = blind::state(api, state, environment)
+        .as_ref()
+        .map(problems_in)
+    {
+        for problem in problems.iter_mut().filter(|it| !harmless.contains(it)) {
+            (problem.message, problem.hint) = (blind::MESSAGE.into(), blind::HINT.into());
+        }
     }
-    problems.truncate(MAX_PROBLEMS);
     let layers = images::new_layers(api, state, options).into_iter();
     Ok(v1::CheckBuildResponse {
         problems,

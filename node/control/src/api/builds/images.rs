@@ -18,6 +18,7 @@ use fleet_model::{
 use fleet_proto::v1::{self, build_options};
 use tonic::Status;
 
+use super::blind;
 use crate::{
     api::Api,
     errors::{invalid, rejected},
@@ -105,9 +106,17 @@ pub(super) fn new_layers<'a>(
 
 /// Determines which images a new build must build or pull, or returns the build's problems as an
 /// error.
-pub(super) fn accept(state: &State, input: &BuildInput<'_>) -> Result<Selection, Status> {
+pub(super) fn accept(
+    api: &Api,
+    state: &State,
+    input: &BuildInput<'_>,
+) -> Result<Selection, Status> {
     let mut selection = select_valid(state, input);
     if let Some(problem) = super::combine(&selection.problems) {
+        let blind = blind::state(api, state, input.environment);
+        if blind.is_some_and(|it| select_valid(&it, input).problems != selection.problems) {
+            return Err(invalid(blind::MESSAGE, blind::HINT));
+        }
         return Err(rejected(problem));
     }
     // Warn now, because building images can take minutes and the user may want to cancel.

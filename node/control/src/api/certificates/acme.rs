@@ -12,6 +12,7 @@ use fleet_proto::v1;
 use fleet_trust::certificates_from_pem;
 use tonic::Status;
 
+use crate::api::{strings, time_text};
 use crate::{api::instant, errors::invalid};
 
 /// Parses the request. The Raft state machine decides whether to accept it.
@@ -84,6 +85,7 @@ pub(super) fn to_api(state: &State, certificate: &Certificate) -> Option<v1::Acm
         state.environments_with_certificate(&certificate.name),
     );
     Some(v1::Acme {
+        summary: summary(state, certificate)?,
         directory: managed.directory.to_string(),
         email: account.map(|a| a.email.clone()).unwrap_or_default(),
         method: method.into(),
@@ -93,5 +95,36 @@ pub(super) fn to_api(state: &State, certificate: &Certificate) -> Option<v1::Acm
         next_order,
         failures: managed.failures,
         last_error: state.acme_problem(certificate),
+    })
+}
+
+fn summary(state: &State, certificate: &Certificate) -> Option<String> {
+    let users: Vec<_> = strings(
+        state
+            .environments_with_certificate(&certificate.name)
+            .map(|it| &it.key),
+    );
+    let next = if certificate.managed.as_ref()?.failures > 0 {
+        "attempt"
+    } else {
+        "order"
+    };
+    let progress = match state.acme_progress(certificate)? {
+        Progress::NoDomains if users.is_empty() => format!(
+            "waits for an environment with a domain (fleet env cert ENV {})",
+            certificate.name
+        ),
+        Progress::NoDomains => format!(
+            "waits for a domain in the active release of {}",
+            users.join(", ")
+        ),
+        Progress::Due(at) => format!("next {next} {}", time_text(at.max(state.now))),
+        Progress::Placing => "being ordered".to_owned(),
+        Progress::PublishingChallenges => "sending the challenge to the ingresses".to_owned(),
+        Progress::Validating => "the CA is validating the challenge".to_owned(),
+    };
+    Some(match state.acme_problem(certificate).as_str() {
+        "" => progress,
+        error => format!("{progress}; last error: {error}"),
     })
 }

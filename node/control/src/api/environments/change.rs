@@ -2,7 +2,10 @@
 //!
 //! A mutation responds with a receipt.
 
-use fleet_model::{Command, ids::EnvironmentKey};
+use fleet_model::{
+    Command,
+    ids::{AppName, EnvironmentKey},
+};
 use fleet_proto::v1::{self, WaitGoal};
 use tonic::{Request, Status};
 
@@ -66,7 +69,7 @@ impl Api {
         let request = message(call);
         let (request_id, app, environment) = request.common_fields();
         let mut state = self.local_state();
-        if !state.apps.keys().any(|name| name.as_str() == app) {
+        if !AppName::parse(app).is_ok_and(|name| state.apps.contains_key(&name)) {
             state = self.quorum_read().await?;
         }
         let key = resolve::environment(&state, app, environment)?;

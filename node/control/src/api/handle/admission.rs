@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use fleet_model::{
     State,
-    ids::{AppName, EnvironmentName},
+    ids::{AppName, EnvironmentName, RequestId},
     rules::{
         permission::{Need, Principal},
         visibility,
@@ -63,6 +63,7 @@ impl Api {
             reveals,
             shows_output: shows_output.into(),
             checked: checked.into(),
+            committed: 0.into(),
             view: None.into(),
         }));
         if reveals || rule.kind == Kind::Audited {
@@ -116,14 +117,17 @@ fn check(
     input: &mut Input,
 ) -> Result<bool, Status> {
     let principal = call.principal(state)?;
-    if rule.needs_sign_in {
+    // The retry of a rotation comes with the token that it has replaced.
+    let is_retry = || {
+        call.is_operator()
+            && state
+                .cached_responses
+                .contains_key(&RequestId(input.text("request_id").into()))
+    };
+    if rule.needs_sign_in && !is_retry() {
         call.require(Need::SignIn)?;
     }
-    let target = match (rule.target, rule.reveals_to.filter(|_| reveals)) {
-        (target, None) => target,
-        (Target::Environment(_), Some(role)) => Target::Environment(role),
-        (_, Some(role)) => Target::WholeApp(role),
-    };
+    let target = rule.target_with(reveals);
     if principal.allows(&Need::CLUSTER_ADMIN) {
         // The handler reports unknown names. It can also act on an app that was deleted.
         call.require(Need::CLUSTER_ADMIN)?;

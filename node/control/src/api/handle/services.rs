@@ -19,10 +19,19 @@ use crate::{
     context::{forward, observations::ObservationStore, status_reports::Monitor, tunnels::Workers},
     monitor,
     sessions::builds::log::Reader,
+    store::history::{self, History},
     workers::exec,
 };
 
 impl Api {
+    /// The history is not filtered, so read only the series of what the view has.
+    pub(in crate::api) async fn with_history<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&History) -> Result<T, history::Error> + Send + 'static,
+    ) -> Result<T, Status> {
+        monitor::history::with_store(&self.0.context, read).await
+    }
+
     pub(in crate::api) fn id(&self) -> NodeId {
         self.0.context.id()
     }

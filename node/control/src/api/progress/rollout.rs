@@ -1,16 +1,13 @@
 //! Summarizes the progress of a promotion for each service, for clients that do not print every
 //! event.
 
-use fleet_local::config::Settings;
 use fleet_model::{
     State,
+    app::release::differing,
     app::rollout::{Phase, Rollout},
-    app::{environment::Environment, release::differing},
     ids::ServiceName,
-    manifest::Service,
     plan::ingress::Ingresses,
     rollout::standby,
-    route,
     rules::report::NodeName,
     state::Group,
     status::notes,
@@ -18,11 +15,7 @@ use fleet_model::{
 };
 use fleet_proto::v1::{RolloutProgress, ServiceProgress};
 
-use crate::{
-    api::Api,
-    api::{balancers, base_url},
-    sessions::assignments::resource::data_path_warning,
-};
+use crate::{api::Api, api::balancers, sessions::assignments::resource::data_path_warning};
 
 /// Returns `None` if the rollout is not a promotion.
 pub(super) fn progress(api: &Api, state: &State, rollout: &Rollout) -> Option<RolloutProgress> {
@@ -36,8 +29,7 @@ pub(super) fn progress(api: &Api, state: &State, rollout: &Rollout) -> Option<Ro
         desired: *desired,
         url: manifest
             .and_then(|manifest| manifest.services.get(name))
-            .filter(|service| service.public())
-            .map(|service| url(state, environment, name, service, settings))
+            .and_then(|service| crate::urls::service(state, environment, name, service, settings))
             .unwrap_or_default(),
     };
     let old = rollout.outgoing.as_ref();
@@ -88,16 +80,4 @@ fn unresponsive_ingresses(api: &Api, state: &State) -> Vec<String> {
         )
     };
     nodes.into_iter().map(describe).collect()
-}
-
-/// Returns the public URL of a service.
-fn url(
-    state: &State,
-    environment: &Environment,
-    name: &ServiceName,
-    service: &Service,
-    node: &Settings,
-) -> String {
-    let host = route::public_host(state, environment, name, service);
-    base_url(&host, state.redirects(environment), node) + "/"
 }

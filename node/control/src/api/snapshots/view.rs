@@ -10,7 +10,7 @@ use fleet_model::{
 };
 use fleet_proto::v1::{self, SnapshotStatus, SnapshotTrigger, SnapshotType, SnapshotVerification};
 
-use crate::api::{instant, or_empty};
+use crate::api::{instant, or_empty, time_text};
 
 pub(super) fn snapshot(snapshot: &Snapshot) -> v1::Snapshot {
     use SnapshotVerification as Verified;
@@ -92,7 +92,8 @@ pub(in crate::api) fn summary(state: &State, volume: &Volume) -> Option<v1::Snap
     let restored = restored.filter(|restored| restored.volume == volume.id);
     let kept = restored.and_then(|restored| state.kept_volumes.get(&restored.replaced?));
     let expected_back = volume.node.and_then(|node| state.expected_back(node));
-    Some(v1::SnapshotSummary {
+    let mut summary = v1::SnapshotSummary {
+        notes: Vec::new(),
         kept_id: kept.map_or(0, |kept| kept.volume.id.0),
         missing_is_open: kept.is_some_and(|kept| kept.was_away && kept.released.is_none()),
         node_expected_until: expected_back.map(instant),
@@ -101,7 +102,46 @@ pub(in crate::api) fn summary(state: &State, volume: &Volume) -> Option<v1::Snap
         restored_from: or_empty(restored.map(|restored| &restored.snapshot)),
         missing_from: restored.map(|restored| instant(restored.taken)),
         missing_until: restored.map(|restored| instant(restored.at)),
-    })
+    };
+    if state.volume_outage(volume).is_some() {
+        summary.notes.push(match &summary.last {
+            _ if expected_back > Some(fleet_model::Time(fleet_local::clock::unix_ms())) => {
+                "the node may be rebooting; the data is used again when it returns".to_owned()
+            }
+            Some(last) => format!(
+                "writes after {} are not in its last snapshot, {}",
+                text(last.taken),
+                last.snapshot
+            ),
+            None => "it has no snapshot, so all its data is missing".to_owned(),
+        });
+    }
+    if let Some(restored) = restored {
+        summary.notes.push(format!(
+            "restored from snapshot {}; {}",
+            restored.snapshot,
+            missing_writes(&summary)
+        ));
+    }
+    Some(summary)
+}
+
+fn missing_writes(summary: &v1::SnapshotSummary) -> String {
+    let (from, until) = (text(summary.missing_from), text(summary.missing_until));
+    let kept = or_empty(
+        (summary.kept_id > 0).then(|| format!(", and kept with the id {}", summary.kept_id)),
+    );
+    if summary.missing_is_open {
+        format!("writes after {from} are missing{kept}; its old node may still accept more")
+    } else if summary.missing_from == summary.missing_until {
+        "no writes are missing".to_owned()
+    } else {
+        format!("writes from {from} to {until} are missing{kept}")
+    }
+}
+
+fn text(at: Option<v1::Instant>) -> String {
+    or_empty(at.map(|at| time_text(fleet_model::Time(at.unix_ms))))
 }
 
 pub(in crate::api) fn schedule(schedule: Schedule) -> v1::SnapshotSchedule {

@@ -17,6 +17,7 @@ mod resources;
 mod scaling;
 mod sessions;
 mod snapshots;
+mod team;
 mod trust;
 mod volumes;
 
@@ -52,7 +53,7 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
         2 => volumes::command(),
         2 => trust::command().boxed(),
         2 => certificates::command().boxed(),
-        3 => prop_oneof![access::command(), logs::command()].boxed(),
+        3 => prop_oneof![access::command(), logs::command(), team::command()].boxed(),
         2 => promotion_command().boxed(),
         3 => planned::command().boxed(),
         2 => (node(), vec(report(), 0..3))

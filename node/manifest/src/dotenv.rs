@@ -6,6 +6,10 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+/// The remedy for every [`Error`].
+pub const HINT: &str =
+    "names have letters, digits, _, . and -; a value of several lines needs quotes";
+
 /// The maximum number of line numbers in one warning.
 const MAX_LISTED_LINES: usize = 5;
 
@@ -23,7 +27,7 @@ const DOUBLE_QUOTE_ESCAPES: Escapes = &[
 const SINGLE_QUOTE_ESCAPES: Escapes = &[("'\\''", '\''), ("\\'", '\'')];
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Error {
+pub enum Error {
     #[error("line {0} is not NAME=VALUE")]
     NotAnAssignment(usize),
     #[error("the quote in line {0} is not closed at the end of a line")]
@@ -33,14 +37,14 @@ pub(crate) enum Error {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct File {
-    pub(crate) variables: BTreeMap<String, String>,
+pub struct File {
+    pub variables: BTreeMap<String, String>,
     /// The numbers of the lines that other tools would read differently, by message.
     warnings: BTreeMap<&'static str, Vec<usize>>,
 }
 
 impl File {
-    pub(crate) fn parse(text: &str) -> Result<Self, Error> {
+    pub fn parse(text: &str) -> Result<Self, Error> {
         let text = text.replace("\r\n", "\n").replace('\r', "\n");
         let (mut file, mut rest, mut number, mut previous) = (Self::default(), &*text, 1, "");
         while !rest.is_empty() {
@@ -61,7 +65,7 @@ impl File {
         Ok(file)
     }
 
-    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
         self.warnings.iter().map(|(message, lines)| {
             let listed: Vec<_> = lines
                 .iter()
@@ -162,7 +166,7 @@ impl File {
 }
 
 /// Returns one line for each variable, which [`File::parse`] reads back unchanged.
-pub(crate) fn write(variables: &BTreeMap<String, String>) -> String {
+pub fn write(variables: &BTreeMap<String, String>) -> String {
     variables
         .iter()
         .map(|(name, value)| line(name, value))
@@ -171,7 +175,7 @@ pub(crate) fn write(variables: &BTreeMap<String, String>) -> String {
 
 /// Formats one variable. The value is quoted only if necessary, because a script that takes the
 /// text after `=` would get the quotes too.
-pub(crate) fn line(name: &str, value: &str) -> String {
+pub fn line(name: &str, value: &str) -> String {
     let plain = format!("{name}={value}");
     let round_trips = |file: File| file.variables.get(name).is_some_and(|read| read == value);
     // Quote a value that starts with a quote character. Otherwise the parser could read it as a
@@ -197,7 +201,7 @@ pub(crate) fn line(name: &str, value: &str) -> String {
 
 /// Returns whether `name` is a valid variable name. The cluster checks names too, but its error
 /// quotes the name, which may be part of a secret.
-pub(crate) fn is_name(name: &str) -> bool {
+pub fn is_name(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
         && name
             .chars()

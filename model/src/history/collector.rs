@@ -1,0 +1,256 @@
+//! Folds the reports of workers, ingresses and agents into batches.
+
+use std::collections::BTreeMap;
+
+use fleet_storage::Disk;
+use fleet_wire::Wire;
+
+use super::{
+    inventory::{Batch, BatchId, TICK, TIERS},
+    record::{Mark, Metric, Record, node_series, series_prefix},
+};
+use crate::{
+    State, Time,
+    cluster::event::Event,
+    ids::{FrontendId, NodeId},
+    process::{frontend::Frontend, health::LAST_OUTPUT},
+    scaling::{FrontendTraffic, FrontendUsage, LATENCY_BUCKETS},
+    time::Millis,
+};
+
+const MAX_SERIES: usize = 10_000;
+const MAX_MARKS: usize = 8;
+const MAX_MARK_BYTES: usize = 160;
+const MARKED_EVENTS: [&str; 8] = [
+    "deploy.started",
+    "deploy.rolled_back",
+    "deploy.failed",
+    "activation.switched",
+    "scaling.decided",
+    "scaling.count_set",
+    "scaling.service_changed",
+    "scaling.restarting",
+];
+
+/// What an agent measures of its whole machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
+pub struct NodeLoad {
+    /// The time that all cores have worked since the boot, in the unit of `uptime`.
+    #[wire(1)]
+    pub busy: u64,
+    #[wire(2)]
+    pub uptime: u64,
+    #[wire(3)]
+    pub memory_kib: u64,
+}
+
+pub type Machine = (NodeId, Option<NodeLoad>, Option<Disk>);
+
+#[derive(Debug, Default)]
+pub struct Collector {
+    began: Time,
+    last_tick: Time,
+    /// The first and the last sample of this tick.
+    usage: BTreeMap<FrontendId, [FrontendUsage; 2]>,
+    /// By series: the requests, the errors and the latencies of this tick.
+    traffic: BTreeMap<String, (u64, u64, Record)>,
+    /// When an ingress reported last before this tick, and last in it.
+    traffic_span: Option<[Time; 2]>,
+    loads: BTreeMap<NodeId, NodeLoad>,
+    marked_index: u64,
+    /// The current batch of each tier.
+    open: BTreeMap<Millis, Batch>,
+}
+
+impl Collector {
+    #[must_use]
+    pub fn new(now: Time) -> Self {
+        Self {
+            began: now,
+            last_tick: now,
+            ..Self::default()
+        }
+    }
+
+    pub fn record_usage(&mut self, state: &State, node: NodeId, samples: &[FrontendUsage]) {
+        for sample in samples {
+            if state
+                .frontends
+                .get(&sample.frontend)
+                .is_some_and(|it| it.node == node)
+            {
+                self.usage.entry(sample.frontend).or_insert([*sample; 2])[1] = *sample;
+            }
+        }
+    }
+
+    pub fn record_traffic(&mut self, state: &State, at: Time, reports: &[FrontendTraffic]) {
+        let Some([_, last]) = &mut self.traffic_span else {
+            // The first report covers an unknown time.
+            self.traffic_span = Some([at; 2]);
+            return;
+        };
+        *last = at;
+        for report in reports {
+            let Some(frontend) = state.frontends.get(&report.frontend) else {
+                continue;
+            };
+            let (requests, errors, record) = self.traffic.entry(series(frontend)).or_default();
+            *requests = requests.saturating_add(report.requests);
+            *errors = errors
+                .saturating_add(report.server_errors)
+                .saturating_add(report.connection_errors);
+            for (bucket, count) in report.latency.iter().filter(|it| it.0 < LATENCY_BUCKETS) {
+                record.count_latency(*bucket, (*count).into());
+            }
+        }
+    }
+
+    /// Ends a tick, and returns the current batch of each tier.
+    pub fn tick(&mut self, state: &State, machines: &[Machine], now: Time) -> Vec<Batch> {
+        let mut records = frontend_counts(state);
+        self.take_traffic(&mut records);
+        self.take_usage(state, &mut records);
+        self.take_machines(machines, &mut records);
+        self.take_marks(state, &mut records);
+        self.last_tick = now;
+        let middle = now.0.saturating_sub(TICK.0 / 2);
+        for (period, _) in TIERS {
+            let id = BatchId {
+                period,
+                start: Time(middle / period.0 * period.0),
+                collector: self.began,
+            };
+            let open = self.open.remove(&period).filter(|batch| batch.id == id);
+            let mut batch = open.unwrap_or(Batch {
+                id,
+                ticks: 0,
+                records: BTreeMap::new(),
+            });
+            batch.ticks += 1;
+            for (series, record) in &records {
+                if batch.records.len() < MAX_SERIES || batch.records.contains_key(series) {
+                    let sum = batch.records.entry(series.clone()).or_default();
+                    sum.merge(record);
+                    sum.limit_marks(MAX_MARKS);
+                }
+            }
+            self.open.insert(period, batch);
+        }
+        self.open.values().cloned().collect()
+    }
+
+    /// Without a report of any ingress, the traffic is unknown and not zero.
+    fn take_traffic(&mut self, records: &mut BTreeMap<String, Record>) {
+        let mut traffic = std::mem::take(&mut self.traffic);
+        let Some([first, last]) = self
+            .traffic_span
+            .take()
+            .filter(|[first, last]| first < last)
+        else {
+            return;
+        };
+        self.traffic_span = Some([last; 2]);
+        let rate = |count: u64| count.saturating_mul(1_000_000) / last.since(first).0.max(1_000);
+        for (series, record) in records {
+            let (requests, errors, latency) = traffic.remove(series).unwrap_or_default();
+            record.merge(&latency);
+            record.add(Metric::MillirequestsPerSecond, rate(requests));
+            record.add(Metric::MillierrorsPerSecond, rate(errors));
+        }
+    }
+
+    fn take_usage(&mut self, state: &State, records: &mut BTreeMap<String, Record>) {
+        self.usage.retain(|id, [first, last]| {
+            let Some(frontend) = state.frontends.get(id) else {
+                return false;
+            };
+            let used = last
+                .cpu_usec
+                .saturating_sub(first.cpu_usec)
+                .saturating_mul(1_000);
+            if let Some(microcores) = used.checked_div(last.sampled.since(first.sampled).0) {
+                let record = records.entry(series(frontend)).or_default();
+                record.add(Metric::Microcores, microcores);
+                record.add(Metric::MemoryKib, last.memory_bytes / 1024);
+            }
+            *first = *last;
+            true
+        });
+    }
+
+    fn take_machines(&mut self, machines: &[Machine], records: &mut BTreeMap<String, Record>) {
+        let before = std::mem::take(&mut self.loads);
+        for (node, load, disk) in machines {
+            let record = records.entry(node_series(*node)).or_default();
+            if let Some(disk) = disk.filter(|disk| disk.total_bytes > 0) {
+                let used = disk.total_bytes.saturating_sub(disk.free_bytes);
+                record.add(
+                    Metric::DiskPermille,
+                    used.saturating_mul(1_000) / disk.total_bytes,
+                );
+            }
+            let Some(load) = load else { continue };
+            record.add(Metric::MemoryKib, load.memory_kib);
+            if let Some(before) = before
+                .get(node)
+                .filter(|before| before.uptime < load.uptime)
+            {
+                let busy = load
+                    .busy
+                    .saturating_sub(before.busy)
+                    .saturating_mul(1_000_000);
+                record.add(Metric::Microcores, busy / (load.uptime - before.uptime));
+            }
+            self.loads.insert(*node, *load);
+        }
+    }
+
+    fn take_marks(&mut self, state: &State, records: &mut BTreeMap<String, Record>) {
+        // A new leader also marks what the previous one may not have stored.
+        let oldest = self.last_tick.minus(Millis(2 * TICK.0));
+        let newest_first = state.events.values().rev();
+        for event in newest_first.take_while(|it| it.index > self.marked_index && it.at >= oldest) {
+            if let Some((key, mark)) = event.environment.as_ref().zip(mark(event)) {
+                records
+                    .entry(series_prefix(key))
+                    .or_default()
+                    .marks
+                    .insert(mark);
+            }
+        }
+        self.marked_index = state.index;
+    }
+}
+
+fn series(frontend: &Frontend) -> String {
+    series_prefix(&frontend.loaded.environment) + frontend.service.as_str()
+}
+
+fn frontend_counts(state: &State) -> BTreeMap<String, Record> {
+    let mut records = BTreeMap::<_, Record>::new();
+    for (key, loaded) in &state.loaded {
+        for service in loaded.manifest.services.keys() {
+            let healthy = state.group(key, service).map_or(0, |group| group.healthy());
+            let record = records.entry(series_prefix(&key.environment) + service.as_str());
+            record.or_default().add(Metric::Frontends, healthy.into());
+        }
+    }
+    records
+}
+
+fn mark(event: &Event) -> Option<Mark> {
+    let field = |name: &str| event.fields.get(name);
+    let is_unchanged = field("from").is_some() && field("from") == field("to");
+    // The history is not encrypted, and the output of a process can have secrets.
+    let text = event.message.split(LAST_OUTPUT).next()?.lines().next()?;
+    (MARKED_EVENTS.contains(&event.type_name.as_str()) && !is_unchanged).then(|| Mark {
+        at: event.at,
+        type_name: event.type_name.clone(),
+        service: match event.type_name.as_str() {
+            "scaling.service_changed" | "scaling.restarting" => event.subject.clone(),
+            _ => field("service").cloned().unwrap_or_default(),
+        },
+        text: text[..text.floor_char_boundary(MAX_MARK_BYTES)].to_owned(),
+    })
+}

@@ -1,0 +1,165 @@
+// A change: its button, and the dialog that shows its command and asks for its values.
+
+import { ApiError, isOutage, randomId, write } from "./api.js";
+import { commandLine } from "./format.js";
+import { report } from "./outcome.js";
+import { copyable, failure, notice, notices, options } from "./ui.js";
+import { html, nothing, render } from "./vendor/lit-html.js";
+import { refresh } from "./view.js";
+
+/** @import { View } from "./view.js" */
+/** @typedef {Record<string, string>} Values */
+/**
+ * @typedef {object} Field
+ * @property {string} label
+ * @property {"number" | "checkbox" | "textarea"} [type]
+ * @property {string | number} [value]
+ * @property {string[][]} [choices]
+ * @property {boolean} [optional]
+ */
+/**
+ * @template {v1.Method} M
+ * @typedef {object} Action
+ * @property {string} label of the button
+ * @property {string} title
+ * @property {unknown} [text] what will happen
+ * @property {"primary" | "danger"} [style]
+ * @property {Record<string, Field>} [fields]
+ * @property {string} [confirm] a name that the user must type
+ * @property {(values: Values) => string[] | string} command
+ * @property {(values: Values, warnings: string[]) => v1.Request<M> | Promise<v1.Request<M>>} request
+ * @property {(response: v1.Response<M>) => unknown} [result] stays in the dialog, such as a secret
+ */
+
+/** Returns nothing for a user who may not call the method. @template {v1.Method} M @param {View} view @param {M} method @param {Action<M>} action */
+export const button = (view, method, action) =>
+  view.can(method)
+    ? html`<button
+        type="button"
+        class=${action.style ?? ""}
+        title=${action.title}
+        @click=${() => ask(view, method, action)}
+      >
+        ${action.label}
+      </button>`
+    : "";
+
+/** @template {v1.Method} M @param {View} view @param {M} method @param {Action<M>} action */
+function ask(view, method, action) {
+  const dialog = document.body.appendChild(document.createElement("dialog"));
+  const close = () => dialog.close();
+  const fields = Object.entries(action.fields ?? {});
+  if (action.confirm) fields.push(["confirm", { label: `Type ${action.confirm} to confirm` }]);
+  const values = Object.fromEntries(fields.map(([name, it]) => [name, `${it.value ?? it.choices?.[0]?.[0] ?? ""}`]));
+  let id = randomId();
+  let isSending = false;
+  /** @type {unknown} */
+  let problem;
+
+  /** @param {{target: HTMLInputElement}} event */
+  function edit({ target }) {
+    values[target.name] = target.type === "checkbox" && !target.checked ? "" : target.value;
+    id = randomId();
+    draw();
+  }
+
+  /** @param {Event} event */
+  async function submit(event) {
+    event.preventDefault();
+    if (isSending) return;
+    [isSending, problem] = [true, ""];
+    draw();
+    try {
+      /** @type {string[]} */
+      const warnings = [];
+      const response = await write(method, await action.request(values, warnings), id);
+      const { receipt } = /** @type {{receipt?: v1.Receipt}} */ (response);
+      refresh();
+      if (action.result) return show(html`${action.result(response)} ${notices("warn", receipt?.notices ?? [])}`);
+      close();
+      void report(action.title, receipt, warnings);
+    } catch (error) {
+      // The cluster remembers a refusal under its id too.
+      if (!isOutage(error)) id = randomId();
+      [isSending, problem] = [false, explain(view, error, close)];
+      draw();
+    }
+  }
+
+  function draw() {
+    const words = action.command(values);
+    const isUnconfirmed = values.confirm !== action.confirm;
+    show(
+      html`${action.text && html`<p>${action.text}</p>`} ${fields.map(([name, it]) => field(name, it))}
+        <div><small>In a terminal</small>${copyable(typeof words === "string" ? words : commandLine(words))}</div>
+        ${problem}`,
+      html`<button class="primary ${action.style ?? ""}" ?disabled=${isUnconfirmed} aria-disabled=${isSending}>
+        ${action.label}
+      </button>`,
+    );
+  }
+
+  /** @param {unknown} content @param {unknown} [accept] */
+  function show(content, accept) {
+    const footer = html`<footer>
+      <button type="button" @click=${close}>${accept ? "Cancel" : "Close"}</button>${accept}
+    </footer>`;
+    render(
+      html`<form @input=${edit} @submit=${submit}>
+        <h2>${action.title}</h2>
+        ${content}${footer}
+      </form>`,
+      dialog,
+    );
+    // Also if the user has closed it before the result arrived.
+    if (!dialog.open) document.body.appendChild(dialog).showModal();
+    if (!accept) dialog.querySelector("button")?.focus();
+  }
+
+  dialog.ariaLabel = action.title;
+  dialog.addEventListener("close", () => dialog.remove());
+  view.left.signal.addEventListener("abort", close);
+  draw();
+}
+
+/** @param {View} view @param {unknown} error @param {() => void} close */
+function explain(view, error, close) {
+  const remedies = (error instanceof ApiError ? error.actions : []).map((it) =>
+    button(view, it.method, {
+      label: it.label,
+      title: it.label,
+      style: "danger",
+      text: "Afterwards, try your first action again.",
+      command: () => it.command,
+      request: () => it.request,
+    }),
+  );
+  return [
+    failure(error, html`<span @click=${close}>${remedies}</span>`),
+    isOutage(error)
+      ? notice("warn", "The change may have been made. If you try again here, it is not made twice.")
+      : "",
+  ];
+}
+
+/** @param {string} name @param {Field} field */
+function field(name, { label, type, value = "", choices, optional }) {
+  if (type === "checkbox") return html`<label class="check"><input type="checkbox" name=${name} />${label}</label>`;
+  const control = choices
+    ? html`<select name=${name}>
+        ${options(choices, `${value || choices[0]?.[0]}`)}
+      </select>`
+    : type === "textarea"
+      ? html`<textarea name=${name} rows="5" spellcheck="false" ?required=${!optional}></textarea>`
+      : html`<input
+          name=${name}
+          type=${type ?? "text"}
+          min=${type ? 0 : nothing}
+          value=${value}
+          autocomplete="off"
+          autocapitalize="off"
+          spellcheck="false"
+          ?required=${!optional}
+        />`;
+  return html`<label>${label}${control}</label>`;
+}

@@ -1,0 +1,120 @@
+// The databases, volumes and snapshots of an environment.
+
+import { button } from "../action.js";
+import { read } from "../api.js";
+import { bytes, date, flag, word } from "../format.js";
+import { badge, card, empty, meter, noted, notices, pager, status, table, time } from "../ui.js";
+import { html } from "../vendor/lit-html.js";
+
+/** @import { Page, View } from "../view.js" */
+
+/** @type {Page} */
+export async function page(view) {
+  const [{ description }, { volumes }, list] = await Promise.all([
+    read("Environments/Describe", view.scope),
+    read("Volumes/List", view.scope),
+    read("Snapshots/List", { ...view.scope, page_size: 30, page_token: view.query("page") }),
+  ]);
+  const { resources = [], snapshot_schedule: schedule, snapshot_failure = "" } = description ?? {};
+  const shared = {
+    /** @param {v1.Resource | v1.Volume} it */
+    Status: (it) => noted(status(it.status), [it.reason, ...(it.snapshots?.notes ?? [])].filter(Boolean).join("\n")),
+    /** @param {v1.Resource | v1.Volume} it */
+    Node: (it) => it.node,
+    /** @param {v1.Resource | v1.Volume} it */
+    "Last snapshot": ({ snapshots: it }) =>
+      it?.last
+        ? noted(time(it.last.taken), it.last_verified ? "verified" : "not verified")
+        : it
+          ? badge("warn", "None")
+          : "–",
+  };
+  const databases = table(
+    resources,
+    {
+      Name: (it) => noted(html`<b>${it.name}</b>`, `${it.type} ${it.version}`),
+      ...shared,
+      Size: ({ name }) => size(volumes.find((it) => it.kind === "VOLUME_KIND_RESOURCE" && it.name === name)),
+      Actions: (it) => it.process && restart(view, it.name),
+    },
+    empty("The manifest declares no resources."),
+  );
+  const directories = table(
+    volumes.filter((it) => it.kind !== "VOLUME_KIND_RESOURCE"),
+    { Name: (it) => noted(html`<b>${it.name}</b>`, it.services.join(", ")), ...shared, Size: size },
+    empty("No service mounts a volume."),
+  );
+  const daily = html`<small
+    >${schedule?.enabled ? `Daily at ${schedule.time} UTC; the last ${schedule.keep} are kept` : "Daily snapshots are off"}</small
+  >`;
+  return () => [
+    notices("bad", [snapshot_failure]),
+    card("Databases and caches", databases),
+    card("Volumes", directories),
+    card(
+      "Snapshots",
+      [snapshots(view, list.snapshots), pager(view, list.next_page_token)],
+      volumes.length ? [daily, take(view)] : "",
+    ),
+  ];
+}
+
+/** @param {v1.Volume | undefined} volume */
+function size(volume) {
+  const [used, limit] = [volume?.used_bytes, volume?.size?.enforced_bytes];
+  return used !== undefined && limit ? meter(used, limit, `${bytes(used)} of ${bytes(limit)}`) : bytes(used);
+}
+
+/** @param {View} view @param {v1.Snapshot[]} all */
+const snapshots = (view, all) =>
+  table(
+    all,
+    {
+      Name: (it) => noted(it.name, it.parts.map((part) => part.name).join(", ")),
+      Status: (it) => noted(status(it.status), it.reason),
+      Verification: (it) => status(it.verification),
+      Size: (it) => noted(bytes(it.size_bytes), it.copies === 1 ? "1 copy" : `${it.copies} copies`),
+      Taken: (it) => noted(time(it.created), word(it.trigger)),
+      Actions: (it) => (it.status === "SNAPSHOT_STATUS_AVAILABLE" ? restore(view, it) : ""),
+    },
+    empty("There are no snapshots."),
+  );
+
+/** @param {View} view @param {string} name */
+const restart = (view, name) =>
+  button(view, "Resources/Restart", {
+    label: "Restart",
+    title: `Restart ${name}`,
+    text: "Its connections close, and it is unavailable until it has started.",
+    command: () => ["resources", "restart", name, ...view.flags],
+    request: () => ({ ...view.scope, name }),
+  });
+
+/** @param {View} view */
+const take = (view) =>
+  button(view, "Snapshots/Create", {
+    label: "Take a snapshot",
+    title: `Take a snapshot of ${view.scope.environment}`,
+    fields: { name: { label: "Name (optional)", optional: true } },
+    command: ({ name }) => [
+      "snapshot",
+      "create",
+      view.scope.environment,
+      ...flag("--name", name),
+      "-a",
+      view.scope.app,
+    ],
+    request: ({ name }) => ({ ...view.scope, name }),
+  });
+
+/** @param {View} view @param {v1.Snapshot} snapshot */
+const restore = (view, { name, parts, created }) =>
+  button(view, "Snapshots/Restore", {
+    label: "Restore",
+    title: `Restore ${name}`,
+    text: `This replaces the data of ${parts.map((it) => it.name).join(", ")} with that of ${date(created?.unix_ms ?? 0)}. The app no longer sees later writes. The replaced data is kept for a limited time; fleet kept lists it.`,
+    style: "danger",
+    confirm: view.scope.environment,
+    command: () => ["snapshot", "restore", name, ...view.flags],
+    request: () => ({ ...view.scope, name }),
+  });

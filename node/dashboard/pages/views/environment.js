@@ -1,0 +1,170 @@
+// What runs in an environment, and why.
+
+import { button } from "../action.js";
+import { connection, read } from "../api.js";
+import { number } from "../format.js";
+import {
+  card,
+  code,
+  empty,
+  external,
+  facts,
+  link,
+  meter,
+  noted,
+  notice,
+  notices,
+  pager,
+  status,
+  table,
+  time,
+} from "../ui.js";
+import { html } from "../vendor/lit-html.js";
+import { health } from "./overview.js";
+import { restart, servicesTable } from "./services.js";
+
+/** @import { Page, View } from "../view.js" */
+
+/** @type {Page} */
+export async function page(view) {
+  const { scope } = view;
+  const [{ description }, overview, { services }, processes, { explanations }, scaling] = await Promise.all([
+    read("Environments/Describe", scope),
+    read("Overview/GetOverview", scope),
+    read("Services/List", scope),
+    read("Processes/List", { ...scope, page_size: 200, page_token: view.query("page") }),
+    read("Overview/Explain", { ...scope, limit: 8 }),
+    // Only a leader has it.
+    connection.stale ? undefined : read("Environments/DescribeAutoscaling", scope).catch(() => undefined),
+  ]);
+  const [row] = overview.environments;
+  const { releases = [], waiting = [], rollout, failure = "" } = description ?? {};
+  view.busy = row.deploying;
+  const waits = waiting
+    .filter((it) => !row.problems.includes(it.text))
+    .map((it) => notice("busy", it.text, time(it.since)));
+  const figures = {
+    Health: health(row),
+    Release: row.release && link(`${view.base}/releases/${row.release_id}`, row.release),
+    Requests: number(row.requests_per_second, "/s"),
+    Errors: number(row.errors_per_second, "/s"),
+  };
+  const history = explanations
+    .filter((it) => !it.current)
+    .map(
+      (it) =>
+        html`<li>
+          ${time(it.at)}
+          <p>${it.text}</p>
+          <small>${it.user}</small>
+        </li>`,
+    );
+  return () => [
+    notices("bad", [failure, ...row.problems]),
+    rollout && row.deploying ? rolloutCard(view, rollout, releases, waits) : waits,
+    releases.length
+      ? [
+          html`<div class="toolbar">
+            ${external(row.url)}
+            <div class="actions">
+              ${restart(view, "")} ${description?.previous_release?.release_id && rollBack(view)}
+            </div>
+          </div>`,
+          facts(figures, "figures"),
+          card("Services", servicesTable(view, services, scaling?.releases.find((it) => it.active)?.services ?? [])),
+          card("Frontends", [
+            releases.map((it) => frontends(view, it, processes.processes, row.deploying)),
+            pager(view, processes.next_page_token),
+          ]),
+        ]
+      : card("Nothing runs here", empty("Deploy from the directory of the app.", ["deploy", ...view.flags])),
+    history.length
+      ? card(
+          "Activity",
+          html`<ul class="rows">
+            ${history}
+          </ul>`,
+        )
+      : "",
+  ];
+}
+
+/** @param {View} view */
+const rollBack = (view) =>
+  button(view, "Releases/Rollback", {
+    label: "Roll back",
+    title: `Roll back ${view.scope.environment}`,
+    text: "This returns to the last release that ran well, with its variables. Databases and volumes stay as they are.",
+    command: () => ["rollback", ...view.flags],
+    request: () => view.scope,
+  });
+
+/** @param {View} view @param {v1.Rollout} rollout @param {v1.LoadedRelease[]} releases @param {unknown} waits */
+function rolloutCard(view, rollout, releases, waits) {
+  const sides = [rollout.incoming_id, rollout.outgoing_id].flatMap((id) =>
+    releases.filter((it) => it.release_id === id),
+  );
+  const most = Math.max(...sides.map((it) => Math.max(it.frontends, it.frontends_desired)));
+  const bars = sides.map((it) => [
+    `${it.release_id === rollout.incoming_id ? "New" : "Old"} release ${it.name}`,
+    meter(it.frontends, most, `${it.frontends} healthy`),
+  ]);
+  const cancel = button(view, "Apps/Cancel", {
+    label: "Cancel the rollout",
+    title: `Cancel the rollout of ${rollout.incoming}`,
+    text: rollout.outgoing ? `Traffic returns to ${rollout.outgoing}.` : "No release is active afterwards.",
+    style: "danger",
+    command: () => ["apps", "cancel", ...view.flags],
+    request: () => view.scope,
+  });
+  return card(
+    "Rollout",
+    [facts({ Phase: status(rollout.phase), ...Object.fromEntries(bars), Started: time(rollout.started) }), waits],
+    cancel,
+  );
+}
+
+/** @param {View} view @param {v1.LoadedRelease} release @param {v1.Process[]} processes @param {boolean} isDeploying */
+function frontends(view, release, processes, isDeploying) {
+  const own = processes.filter((it) => !it.job && it.release_id === release.release_id);
+  /** @param {v1.Process} it */
+  const chip = (it) =>
+    html`<li>
+      ${noted([view.can("Logs/ReadLogs") ? link(`${view.base}/logs?target=${it.id}`, it.id) : it.id, " ", status(it.status)], it.reason)}
+    </li>`;
+  const request = { ...view.scope, release: release.release_id };
+  /** @param {string} verb */
+  const command = (verb) => () => ["env", request.environment, verb, request.release, "-a", request.app];
+  const actions = [
+    release.status === "LOADED_STATUS_RUNNING"
+      ? button(view, "Environments/Activate", {
+          label: "Activate",
+          title: `Activate ${release.name}`,
+          text: "All traffic switches to this release at once.",
+          command: command("activate"),
+          request: () => request,
+        })
+      : "",
+    button(view, "Environments/Unload", {
+      label: "Unload",
+      title: `Unload ${release.name}`,
+      text: "Its frontends stop.",
+      command: command("unload"),
+      request: () => ({ ...request, refuse_active: true }),
+    }),
+  ];
+  return html`<div class="release">
+    <div class="toolbar">
+      <h3>${link(`${view.base}/releases/${release.release_id}`, code(release.name))}</h3>
+      ${status(release.status)} <span class="muted">${release.frontends} of ${release.frontends_desired} healthy</span>
+      <div class="actions">${release.active || isDeploying ? "" : actions}</div>
+    </div>
+    ${table([...new Set(own.map((it) => it.node))].sort(), {
+      Node: (node) => (node && view.can("Nodes/Describe") ? link(`/nodes/${node}`, node) : node),
+      Frontends: (node) =>
+        html`<ul class="chips">
+          ${own.filter((it) => it.node === node).map(chip)}
+        </ul>`,
+    })}
+  </div>`;
+}

@@ -1,0 +1,115 @@
+// The problems, and all environments.
+
+import { connection, read } from "../api.js";
+import { number, plural } from "../format.js";
+import {
+  badge,
+  card,
+  code,
+  command,
+  empty,
+  external,
+  facts,
+  link,
+  noted,
+  notices,
+  pager,
+  prose,
+  search,
+  status,
+  table,
+  time,
+} from "../ui.js";
+import { html } from "../vendor/lit-html.js";
+
+const PAGE_SIZE = 30;
+const MAX_PROBLEMS = 12;
+
+/** @type {import("../view.js").Page} */
+export async function page(view) {
+  const { environments, problems, notes } = await read("Overview/GetOverview", { app: view.scope.app });
+  const matching = environments.filter((it) => name(it).includes(view.query("find").trim().toLowerCase()));
+  const first = Number(view.query("page")) || 0;
+  const all = [
+    ...problems.map((it) => [link("/nodes", "Cluster"), prose(it.message)]),
+    ...environments.flatMap((it) => it.problems.map((text) => [link(`/apps/${name(it)}`, name(it)), prose(text)])),
+  ];
+  const list = html`<ul class="rows problems">
+      ${all.slice(0, MAX_PROBLEMS).map(
+        ([where, text]) =>
+          html`<li>
+            ${where}
+            <p>${text}</p>
+          </li>`,
+      )}
+    </ul>
+    ${all.length > MAX_PROBLEMS ? html`<footer>${all.length - MAX_PROBLEMS} more: ${code("fleet why")}</footer>` : ""}`;
+  const rows = [
+    environmentTable(matching.slice(first, first + PAGE_SIZE)),
+    pager(view, first + PAGE_SIZE < matching.length ? `${first + PAGE_SIZE}` : ""),
+  ];
+  return () => [
+    all.length ? card(plural(all.length, "problem"), list) : "",
+    environments.length
+      ? [totals(environments), card("Environments", rows, search(view, "find", "Find an app"))]
+      : firstSteps(view.can("Apps/Create")),
+    notices("plain", notes),
+  ];
+}
+
+/** @param {v1.EnvironmentOverview} it */
+const name = (it) => `${it.app}/${it.environment}`;
+
+/** @param {v1.EnvironmentOverview} it */
+export function health(it) {
+  if (connection.stale) return status("unknown");
+  if (it.deploying) return status("deploying");
+  if (!it.release_id) return badge(it.problems.length ? "bad" : "plain", "Not deployed");
+  if (it.ready < it.desired) return status(it.ready ? "degraded" : "down");
+  return it.problems.length ? badge("warn", plural(it.problems.length, "problem")) : status("healthy");
+}
+
+/** @param {v1.EnvironmentOverview[]} all */
+function totals(all) {
+  /** @param {"ready" | "desired" | "requests_per_second" | "errors_per_second"} field */
+  const sum = (field) => (all[0][field] === undefined ? undefined : all.reduce((sum, it) => sum + (it[field] ?? 0), 0));
+  return facts(
+    {
+      Apps: new Set(all.map((it) => it.app)).size,
+      "Healthy frontends": `${sum("ready")} of ${sum("desired")}`,
+      Requests: number(sum("requests_per_second"), "/s"),
+      Errors: number(sum("errors_per_second"), "/s"),
+    },
+    "figures",
+  );
+}
+
+/** @param {v1.EnvironmentOverview[]} rows */
+const environmentTable = (rows) =>
+  table(
+    rows,
+    {
+      Environment: (it) =>
+        noted(link(`/apps/${name(it)}`, html`<b>${it.app}</b> / ${it.environment}`), external(it.url)),
+      Health: health,
+      Release: (it) => (it.release ? noted(code(it.release), it.behind && `behind ${it.behind}`) : "–"),
+      Frontends: (it) => `${it.ready} of ${it.desired}`,
+      Traffic: (it) =>
+        noted(number(it.requests_per_second, "/s"), it.errors_per_second && number(it.errors_per_second, " errors/s")),
+      Deployed: (it) => noted(time(it.deployed), it.deployed_by),
+    },
+    empty("No app has this name."),
+  );
+
+/** @param {boolean} mayCreate */
+const firstSteps = (mayCreate) =>
+  mayCreate
+    ? card(
+        "Deploy your first app",
+        html`<ol class="steps">
+          <li>In the directory of your app, write a manifest. ${command(["init"])}</li>
+          <li>Create the app. ${command(["apps", "create"])}</li>
+          <li>Build and start it. It then appears on this page. ${command(["deploy"])}</li>
+        </ol>`,
+      )
+    : card("No apps", empty("You have no role in any app yet. An admin can grant you one on the page Team."));

@@ -393,6 +393,10 @@ pub(super) fn fail(
                 loaded.desired = counts_before.clone();
                 loaded.revision = state.index;
             }
+            // The limits may have changed during the activation.
+            if state.format >= FormatLevel::V3 {
+                super::settings::clamp_desired(state, &incoming);
+            }
         }
         base::discard(state, &incoming.release, outcome);
     }

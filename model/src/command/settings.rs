@@ -121,7 +121,7 @@ pub(super) fn limits(
 
 /// Moves the counts of a release into the new limits. A release in a promotion is skipped; see
 /// `clamp_promotion_counts`.
-fn clamp_desired(state: &mut State, key: &LoadedKey) {
+pub(super) fn clamp_desired(state: &mut State, key: &LoadedKey) {
     let rollout = state.rollouts.get(&key.environment);
     if !rollout.is_some_and(|rollout| rollout.is_promoting(&key.release))
         && let Some(environment) = state.environments.get(&key.environment)

@@ -25,7 +25,6 @@ impl Gitea {
     pub(super) async fn start(cluster: &Cluster) -> Result<Option<Self>> {
         let installed = programs::cache_dir()?.join("tools/gitea/bin/gitea");
         if !installed.exists() {
-            eprintln!("SKIPPED: Gitea is not installed; ./dev test installs it");
             return Ok(None);
         }
         let (dir, port) = (

@@ -237,7 +237,6 @@ mod tests {
     }
 
     #[test]
-    #[expect(clippy::print_stdout, reason = "the figures are in docs/testing.md")]
     fn the_disk_use_of_300_services_stops_growing() {
         if std::env::var_os("FLEET_LONG").is_none() {
             return;

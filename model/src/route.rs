@@ -312,8 +312,12 @@ pub fn main_endpoint(state: &State, key: &EnvironmentKey, build: Option<&Build>)
     let services = build.into_iter().flat_map(|build| &build.manifest.services);
     let public = services.filter(|(_, service)| service.public());
     let names = public.map(|(name, _)| name.as_str());
-    let service = names.min_by_key(|name| !matches!(*name, "web" | "www"));
+    let service = names.min_by_key(|name| !is_main_service(name));
     format!("{}.{}", service.unwrap_or("web"), suffix(state, key))
+}
+
+pub(crate) fn is_main_service(name: &str) -> bool {
+    matches!(name, "web" | "www")
 }
 
 /// The host name for SSH.

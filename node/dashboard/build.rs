@@ -18,8 +18,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 
 fn collect(directory: &Path, rows: &mut Vec<String>) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
-        let path = Path::new("/").join(entry?.path());
-        let relative = path.strip_prefix("/").unwrap_or(&path);
+        let relative = &entry?.path();
         if relative.is_dir() {
             collect(relative, rows)?;
             continue;
@@ -27,6 +26,7 @@ fn collect(directory: &Path, rows: &mut Vec<String>) -> io::Result<()> {
         let mut hasher = DefaultHasher::new();
         hasher.write(&fs::read(relative)?);
         let tag = format!("W/\"{:x}\"", hasher.finish());
+        let path = Path::new("/").join(relative);
         rows.push(format!(
             "({path:?}, {tag:?}, include_bytes!(concat!(env!(\"CARGO_MANIFEST_DIR\"), {path:?})))"
         ));

@@ -75,9 +75,7 @@ pub(super) fn check_sign_in_host(state: &State, provider: &Provider) -> Result<(
             Code::InUse,
             format!("{host} is a host of apps, which could then read sign-ins"),
         )
-        .hint(format!(
-            "use another one, such as: --url https://login.{domain}"
-        )));
+        .hint(format!("omit --url to use dashboard.{domain}")));
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::{
     Rejection, State, Time,
-    ids::AppName,
+    ids::{AppName, Digest},
     rejection::Code,
     team::{Credential, Grant, Role, Scope, Subject, Token, TokenKind, UserKind, token_id},
 };
@@ -132,6 +132,24 @@ impl<'a> Principal<'a> {
             let grants = self.state.team.grants_of(subject).iter();
             grants.map(move |grant| (subject, grant))
         }))
+    }
+
+    /// Returns a code that signs another client in as this caller. Only a login can renew itself;
+    /// any other sign-in ends no later than the caller's credential.
+    #[must_use]
+    pub fn sign_in_code(&self, digest: Digest, now: Time) -> Token {
+        let (kind, ends) = match self.token.map(|token| token.kind) {
+            Some(TokenKind::Login) => (TokenKind::LoginCode, None),
+            _ => (TokenKind::SessionCode, self.expires),
+        };
+        Token {
+            ends,
+            subjects: self
+                .token
+                .map(|token| token.subjects.clone())
+                .unwrap_or_default(),
+            ..Token::new(kind, self.name.clone(), digest, now)
+        }
     }
 
     fn limit(&self) -> Option<&Grant> {

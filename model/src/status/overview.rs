@@ -7,9 +7,11 @@ use crate::{
     app::environment::{Environment, LoadedStatus},
     app::rollout,
     data::volume::Kind,
-    ids::{EnvironmentKey, ReleaseId},
+    ids::{EnvironmentKey, ReleaseId, ServiceName},
+    manifest::{Manifest, Service},
     process::frontend::Phase,
     rollout::standby,
+    route::is_main_service,
     rules::report::{Reason, Waiting},
     rules::timers,
     scaling::Signals,
@@ -194,4 +196,11 @@ pub fn ahead_of<'a>(state: &'a State, environment: &Environment) -> Option<&'a E
     siblings
         .filter(|it| built(it) > Some(own))
         .max_by_key(|it| built(it))
+}
+
+/// Returns the public service whose URL stands for the environment.
+#[must_use]
+pub fn linked_service(manifest: &Manifest) -> Option<(&ServiceName, &Service)> {
+    let public = manifest.services.iter().filter(|(_, it)| it.public());
+    public.min_by_key(|(name, it)| (it.domains.is_empty(), !is_main_service(name.as_str())))
 }

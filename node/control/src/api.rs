@@ -85,10 +85,17 @@ type Reply<T> = Result<Response<T>, Status>;
 impl Api {
     /// Commits a command whose response is only its receipt.
     async fn change(&self, id: &str, command: impl Into<Command>) -> Reply<v1::ChangeResponse> {
+        let receipt = Some(self.commit_for_receipt(id, command).await?);
+        reply(v1::ChangeResponse { receipt })
+    }
+
+    async fn commit_for_receipt(
+        &self,
+        id: &str,
+        command: impl Into<Command>,
+    ) -> Result<v1::Receipt, Status> {
         let outcome = self.commit(&request_id(id)?, command.into()).await?;
-        reply(v1::ChangeResponse {
-            receipt: Some(receipt::new(&outcome)),
-        })
+        Ok(receipt::new(&outcome))
     }
 
     /// Only an admin of the cluster can make nodes connect to a private address.

@@ -55,7 +55,7 @@ impl Site {
         }
         if lacks_tls {
             return Err(Status::permission_denied(format!(
-                "the API needs HTTPS: {}",
+                "the API needs HTTPS: {}; a load balancer that ends TLS must report the scheme",
                 self.url
             )));
         }

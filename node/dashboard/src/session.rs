@@ -24,9 +24,10 @@ pub(crate) fn check_origin(request: &HeaderMap) -> Result<(), Status> {
         .is_none_or(|origin| Some(origin) == request.get(web::ORIGIN));
     match is_own && matches!(text_of(request, "sec-fetch-site"), "" | "same-origin") {
         true => Ok(()),
-        false => Err(Status::permission_denied(
-            "the pages of other origins cannot call the API",
-        )),
+        false => Err(Status::permission_denied(format!(
+            "only pages of {} can call the API; a load balancer must pass Host unchanged and report the scheme",
+            text_of(request, web::ORIGIN)
+        ))),
     }
 }
 

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 const PASSWORD: &str = "correct-horse-battery";
 /// Gitea refuses to run as root.
-const NOBODY: u32 = 65_534;
+const UNPRIVILEGED_ID: u32 = 65_534;
 
 pub(super) struct Gitea {
     pub(super) url: String,
@@ -44,7 +44,7 @@ impl Gitea {
             .iter()
             .filter(|_| rustix::process::getuid().is_root())
         {
-            std::os::unix::fs::chown(path, Some(NOBODY), Some(NOBODY))?;
+            std::os::unix::fs::chown(path, Some(UNPRIVILEGED_ID), Some(UNPRIVILEGED_ID))?;
         }
         wait::until("the copy to be executable", async || {
             programs::run(command(&dir).arg("migrate"))
@@ -117,7 +117,7 @@ fn command(dir: &Path) -> Command {
         .arg("--config")
         .arg(dir.join("app.ini"));
     if rustix::process::getuid().is_root() {
-        command.uid(NOBODY).gid(NOBODY);
+        command.uid(UNPRIVILEGED_ID).gid(UNPRIVILEGED_ID);
     }
     command
 }

@@ -20,14 +20,14 @@ async fn a_member_of_a_group_signs_in_with_gitea() -> Result<()> {
     let origin = format!("http://{}", cluster.nodes[1].http());
     let start = format!("{origin}/.well-known/fleet/login");
     gitea.post("orgs", &json!({"username": "acme"}))?;
-    let client = json!({"name": "fleet", "confidential_client": true, "redirect_uris": [format!("{start}/work/callback")]});
+    let client = json!({"name": "fleet", "confidential_client": true, "redirect_uris": [format!("{start}/gitea/callback")]});
     let client = gitea.post("user/applications/oauth2", &client)?;
     let (id, secret) = client["client_id"]
         .as_str()
         .zip(client["client_secret"].as_str())
         .context("no client")?;
     let add = format!(
-        "sso add work --issuer {} --client-id {id} --url {origin} --require-group acme",
+        "sso add gitea --issuer {} --client-id {id} --url {origin} --require-group acme",
         gitea.url
     );
     with_input(&cluster, &cluster.cli, secret)?
@@ -36,7 +36,7 @@ async fn a_member_of_a_group_signs_in_with_gitea() -> Result<()> {
     cluster.cli.line("apps create shop").await?;
     cluster
         .cli
-        .line("access grant group:work:acme viewer shop")
+        .line("access grant group:gitea:acme viewer shop")
         .await?;
 
     let sign_in = |user| {
@@ -58,8 +58,8 @@ async fn a_member_of_a_group_signs_in_with_gitea() -> Result<()> {
         &format!("login {origin}"),
         &[
             &start,
-            "ada@work",
-            "viewer on shop, through group:work:acme",
+            "ada@gitea",
+            "viewer on shop, through group:gitea:acme",
         ],
     )
     .await?;
@@ -67,7 +67,7 @@ async fn a_member_of_a_group_signs_in_with_gitea() -> Result<()> {
     refused(&ada, "login", &[&start, "invitation was used"]).await?;
     prints(
         &cluster.cli,
-        "audit --user ada@work",
+        "audit --user ada@gitea",
         &["SignIn.Provider", "SignIn.Redeem"],
     )
     .await?;
@@ -77,15 +77,15 @@ async fn a_member_of_a_group_signs_in_with_gitea() -> Result<()> {
         page.contains("none of the groups") && !page.contains("fleet://"),
         "{page}"
     );
-    cluster.cli.line("user remove ada@work").await?;
+    cluster.cli.line("user remove ada@gitea").await?;
     refused(&ada, "apps", &[]).await?;
     let page = sign_in("ada")?;
     ensure!(
         page.contains("was removed from this cluster") && !page.contains("fleet://"),
         "{page}"
     );
-    cluster.cli.line("user unblock ada@work").await?;
-    ensure!(sign_in("ada")?.contains("Signed in as ada@work"));
+    cluster.cli.line("user unblock ada@gitea").await?;
+    ensure!(sign_in("ada")?.contains("Signed in as ada@gitea"));
     drop(gitea);
     cluster.end()
 }

@@ -95,7 +95,7 @@ const ROWS: &[Row] = &[
     row("key.removed", UserManagement, Informs, "SSH key {subject} was removed"),
     row("user.added", UserManagement, Informs, "User {subject} was added"),
     row("user.removed", UserManagement, Informs, "User {subject} was removed"),
-    row("user.access_changed", UserManagement, Informs, "The access of {subject} was changed"),
+    row("user.access_changed", UserManagement, Informs, "The access of {subject} has changed"),
     row("operator.used", UserManagement, Informs, "The operator token was used"),
     row("operator.rotated", UserManagement, Informs, "The operator token was replaced"),
     row("cluster.key_rotated", UserManagement, Informs, "The cluster key was replaced"),

@@ -5,7 +5,7 @@ use fleet_model::{
     command::{TeamChange, TokenChange},
     network::Network,
     rules::dashboard,
-    team::{DashboardSettings, Token, TokenKind},
+    team::DashboardSettings,
 };
 use fleet_proto::v1::{self, dashboard_server::Dashboard};
 use tonic::Request;
@@ -44,18 +44,7 @@ impl Dashboard for Api {
             ));
         }
         let (me, secret) = (self.principal(&state)?, self.new_secret(&state, &id.0));
-        let (kind, ends) = match me.token.map(|token| token.kind) {
-            Some(TokenKind::Login) => (TokenKind::LoginCode, None),
-            _ => (TokenKind::SessionCode, me.expires),
-        };
-        let code = Token {
-            ends,
-            subjects: me
-                .token
-                .map(|token| token.subjects.clone())
-                .unwrap_or_default(),
-            ..Token::new(kind, me.name, secret.digest(), self.now())
-        };
+        let code = me.sign_in_code(secret.digest(), self.now());
         let mut receipt = receipt::new(&self.commit(&id, TokenChange::Issue(code).into()).await?);
         let (url, host) = (
             urls::dashboard(&state.cluster.domain, &self.config().settings),

@@ -53,12 +53,7 @@ impl Notifications for Api {
             .await?;
         }
         let change = ChannelChange::Add(id.into(), channel.clone());
-        let mut receipt = self
-            .change(&request.request_id, change)
-            .await?
-            .into_inner()
-            .receipt
-            .unwrap_or_default();
+        let mut receipt = self.commit_for_receipt(&request.request_id, change).await?;
         receipt.notices.extend(is_signed.then(|| {
             format!("give the receiver the secret, and then run: fleet notifications test {id}")
         }));

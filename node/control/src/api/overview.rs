@@ -101,14 +101,8 @@ impl Api {
         let report = |volume: &_| self.observations().volume_size(volume);
         problems.extend(fleet_model::status::sizes::problems(state, key, report));
         let loaded = resolve::active_key(environment).and_then(|key| state.loaded.get(&key));
-        let mut services = Vec::from_iter(loaded.iter().flat_map(|it| it.manifest.services.iter()));
-        services.sort_by_key(|(name, it)| {
-            (
-                it.domains.is_empty(),
-                !matches!(name.as_str(), "web" | "www"),
-            )
-        });
-        let url = services.into_iter().find_map(|(name, it)| {
+        let main = loaded.and_then(|it| overview::linked_service(&it.manifest));
+        let url = main.and_then(|(name, it)| {
             urls::service(state, environment, name, it, &self.config().settings)
         });
         v1::EnvironmentOverview {

@@ -36,12 +36,7 @@ impl Providers for Api {
         let provider = validate(given, request.client_secret).await;
         let provider = provider.map_err(|error| invalid(error, "see: fleet sso add --help"))?;
         let change = TeamChange::SetProvider(name.as_str().into(), Some(provider.clone()));
-        let mut receipt = self
-            .change(&request.request_id, change)
-            .await?
-            .into_inner()
-            .receipt
-            .unwrap_or_default();
+        let mut receipt = self.commit_for_receipt(&request.request_id, change).await?;
         let page = format!("{}{LOGIN_PATH}", provider.cluster_url);
         if let Err(error) = reach(&page).await {
             let warning = format!(

@@ -133,7 +133,7 @@ impl Call {
         }
     }
 
-    /// Returns when the credential has ended, or no longer has what the call has required.
+    /// Returns when the credential has ended, or lacks what the call has required.
     pub(crate) async fn revoked(&self) -> Status {
         let mut states = self.context.state.clone();
         loop {

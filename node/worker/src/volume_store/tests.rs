@@ -2,6 +2,7 @@ use std::{
     io::Write as _,
     os::unix::fs::{FileExt as _, MetadataExt as _},
     process::Command,
+    time::{Duration, Instant},
 };
 
 use rustix::{
@@ -57,10 +58,15 @@ fn fill(path: &Path) -> u64 {
     file.metadata().unwrap().len() / MIB
 }
 
-/// Grows a volume that nothing uses.
+/// Grows a volume that nothing uses. Like the agent, it tries again while the loop device exists:
+/// the kernel detaches that only when its last descriptor is closed, and the `losetup` of another
+/// test opens every device.
 fn grow(store: &Store, bytes: u64) {
-    let grown = store.file_system(ID).unwrap().grow(bytes, true).unwrap();
-    assert_eq!(grown, Grown::Yes);
+    let file_system = store.file_system(ID).unwrap();
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while file_system.grow(bytes, true).unwrap() == Grown::StillMounted {
+        assert!(Instant::now() < deadline, "the volume stays in use");
+    }
 }
 
 #[test]

@@ -8,6 +8,7 @@ use prost::Message as _;
 const WITH_SECRETS: &[&str] = &[
     ".fleet.v1.GetGitResponse",
     ".fleet.v1.BucketKeys",
+    ".fleet.v1.DnsProvider",
     ".fleet.v1.BackupSource",
     ".fleet.v1.SetBucketResponse",
     ".fleet.internal.WebhookRequest",

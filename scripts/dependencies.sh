@@ -27,6 +27,9 @@ ensure_all_test_tools() {
     ensure_test_tools
     ensure_ingress_peers
     ensure_acme_server
+    ensure_name_servers
+    ensure_conda_program docker-compose docker-compose ||
+        skip "comparison with docker-compose" "micromamba could not install it"
     ensure_s3_servers
     ensure_identity_provider
     ensure_browser
@@ -102,11 +105,23 @@ ensure_ingress_peers() {
 }
 
 ensure_proxies() {
-    local libraries
     ensure_program nginx nginx
     ensure_program haproxy haproxy
-    haproxy -v >/dev/null 2>&1 && return
-    mapfile -t libraries < <(LC_ALL=C apt-cache depends haproxy | awk '$1 == "Depends:" && $2 ~ /^lib/ { print $2 }')
+    haproxy -v >/dev/null 2>&1 || install_libraries_of haproxy
+}
+
+# For the scenario of DNS-01.
+ensure_name_servers() {
+    is_packaged knot || return 0
+    ensure_program knotd knot
+    ensure_program knotc knot
+    ensure_program unbound unbound
+    { knotd -V && knotc -V && unbound -V; } >/dev/null 2>&1 || install_libraries_of knot unbound
+}
+
+install_libraries_of() {
+    local libraries
+    mapfile -t libraries < <(LC_ALL=C apt-cache depends "$@" | awk '$1 == "Depends:" && $2 ~ /^lib/ { print $2 }')
     install_packages "${libraries[@]}"
 }
 

@@ -9,6 +9,7 @@ mod bucket;
 mod certificate;
 mod check;
 mod cluster;
+mod domain;
 mod environment;
 mod examples;
 mod exec;
@@ -42,11 +43,12 @@ pub use autoscaling::{AutoscalingVerb, Policy, Target, TargetOptions};
 pub use balancer::BalancerVerb;
 pub use bucket::{BackupSourceArgs, BucketAccessArgs, BucketArgs};
 pub use certificate::{CertificateAdd, CertificateVerb, Challenge};
-pub use check::CheckArgs;
+pub use check::{CheckArgs, InitArgs};
 pub use cluster::{
     BackupArgs, BackupInterval, BackupVerb, CaVerb, ClusterKeyVerb, ClusterRestoreArgs,
     ClusterVerb, OperatorTokenVerb, RecoverFrom,
 };
+pub use domain::{DomainAdd, DomainVerb};
 pub use environment::{
     ChangeOptions, CreateArgs, EnvironmentVerb, MaskVerb, SetArgs, UnloadArgs, VariableVerb,
 };
@@ -156,15 +158,8 @@ pub enum Noun {
     /// Report what runs, and since when
     #[command(subcommand)]
     Report(ReportVerb),
-    /// Write a fleet.yml for an app, and a Dockerfile if it has none
-    Init {
-        /// The root of the app; default: the working directory
-        #[arg(value_name = "DIR")]
-        directory: Option<std::path::PathBuf>,
-        /// The port that the app listens on, instead of the detected one
-        #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
-        port: Option<u16>,
-    },
+    /// Write a fleet.yml and a Dockerfile for an app, or show what its Compose file becomes
+    Init(InitArgs),
     /// Check an app's manifest and files, without a cluster or a build
     Check(CheckArgs),
     /// Manage apps
@@ -231,6 +226,9 @@ pub enum Noun {
     /// List or move the TCP and UDP ports of services
     #[command(subcommand)]
     Balancers(BalancerVerb),
+    /// Manage the hosts, paths and redirects of an environment
+    #[command(subcommand)]
+    Domains(DomainVerb),
     /// Manage the databases and caches of an environment
     #[command(subcommand)]
     Resources(ResourceVerb),
@@ -311,6 +309,13 @@ pub enum AppVerb {
     Lock { name: Option<String> },
     /// Allow deleting an app
     Unlock { name: Option<String> },
+    /// Rename an app without stopping it
+    Rename {
+        /// The current name
+        name: String,
+        /// The new name
+        new_name: String,
+    },
 }
 
 #[derive(Debug, Subcommand)]

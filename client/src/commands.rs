@@ -12,6 +12,7 @@ mod config;
 mod config_files;
 mod context;
 mod dashboard;
+mod domains;
 mod environment;
 mod events;
 mod exec;
@@ -64,7 +65,7 @@ pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result {
         Noun::Dashboard(verb) => Box::pin(dashboard::run(session, verb)).await,
         Noun::Metrics(options) => Box::pin(metrics::run(session, options)).await,
         Noun::Report(verb) => Box::pin(report::run(session, verb)).await,
-        Noun::Init { directory, port } => first_steps::init(session, directory, port),
+        Noun::Init(options) => first_steps::init(session, options),
         Noun::Check(options) => Box::pin(check::run(session, options)).await,
         Noun::Apps(verb) => Box::pin(apps::run(session, verb)).await,
         Noun::Release(verb) => Box::pin(release::run(session, verb)).await,
@@ -81,6 +82,7 @@ pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result {
         Noun::Kept(verb) => Box::pin(kept::run(session, verb)).await,
         Noun::Configs => Box::pin(config_files::list(session)).await,
         Noun::Services(verb) => Box::pin(services::run(session, verb)).await,
+        Noun::Domains(verb) => Box::pin(domains::run(session, verb)).await,
         Noun::Balancers(verb) => Box::pin(balancers::run(session, verb)).await,
         Noun::Resources(verb) => Box::pin(resources::run(session, verb)).await,
         Noun::Database(verb) => Box::pin(resources::database::run(session, verb)).await,

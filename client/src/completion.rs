@@ -11,10 +11,10 @@ use clap_complete::Shell;
 use self::position::Position;
 use crate::args::{Format, tree};
 use crate::exit::Exit;
-use crate::grammar::is_shell_safe;
 use crate::invocation::Invocation;
 use crate::output::Console;
 use crate::session::Session;
+use fleet_package::is_shell_safe;
 
 /// The command that the scripts call. The last of its arguments is the word under the cursor.
 pub const COMPLETE: &str = "__complete";

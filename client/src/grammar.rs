@@ -29,7 +29,7 @@ pub use words::{is_environment_name, is_release_reference};
 
 pub(crate) use flags::needs_next_word;
 
-pub(crate) use quote::{is_shell_safe, quoted};
+pub(crate) use quote::quoted;
 
 use flags::GlobalFlags;
 use positionals::Line;

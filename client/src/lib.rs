@@ -19,7 +19,6 @@ mod exit;
 mod failure;
 pub mod grammar;
 mod hints;
-mod init;
 mod invocation;
 mod local_file;
 mod nearest;

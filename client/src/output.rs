@@ -12,9 +12,10 @@ mod task;
 mod time;
 
 pub(crate) use bar::{progress_bar, spinner};
-pub(crate) use console::{Console, decode};
+pub(crate) use console::Console;
 pub(crate) use echo::EchoOff;
 pub(crate) use escape::{escape, escape_lines};
+pub(crate) use fleet_package::decode;
 #[cfg(test)]
 pub(crate) use json::to_json;
 pub(crate) use json::to_json_line;

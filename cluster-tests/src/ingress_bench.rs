@@ -19,6 +19,7 @@ use self::backend::Backend;
 use self::connector::{Certificate, Connector};
 pub use self::contenders::Contender;
 use self::load::Request;
+use self::load::Site;
 use crate::cluster::Cluster;
 use crate::workload::Load;
 
@@ -85,6 +86,8 @@ enum Kind {
     Handshake,
     Resume,
     Http2,
+    Prefixes,
+    Gzip,
     Latency,
     Idle,
 }
@@ -100,6 +103,8 @@ impl Kind {
             Self::Handshake => "a full TLS 1.3 handshake for each GET".to_owned(),
             Self::Resume => "a resumed TLS 1.3 handshake for each GET".to_owned(),
             Self::Http2 => format!("h2, {STREAMS} streams on one connection"),
+            Self::Prefixes => format!("GET 1 KiB, {} path prefixes", load::PREFIXES),
+            Self::Gzip => "GET 32 KiB of JSON with gzip".to_owned(),
             Self::Latency => format!("p99 at {RATE} requests/s"),
             Self::Idle => format!("resident, {IDLE} idle connections"),
         }
@@ -131,6 +136,7 @@ fn kinds(routes: usize) -> Vec<Kind> {
             Kind::Latency,
             Kind::Idle,
         ],
+        load::PREFIXES => vec![Kind::Fresh, Kind::Get, Kind::Prefixes, Kind::Gzip],
         _ => vec![Kind::Fresh, Kind::Get],
     }
 }
@@ -164,7 +170,11 @@ async fn measure_run(
     certificate: &Certificate,
     routes: usize,
 ) -> Result<Option<f64>> {
-    let request = |body: usize| Request { routes, body };
+    let request = |body: usize| Request {
+        routes,
+        body,
+        site: Site::Plain,
+    };
     let plain = Connector::Plain(contender.http1);
     let full = Connector::full(contender.https, certificate)?;
     let requests = match kind {
@@ -195,6 +205,15 @@ async fn measure_run(
             );
         }
         Kind::Http2 => load::multiplexed(contender.http2, request(0), STREAMS, REQUESTS).await?,
+        Kind::Prefixes | Kind::Gzip if contender.name == "haproxy" => return Ok(None),
+        Kind::Prefixes | Kind::Gzip => {
+            let site = if kind == Kind::Gzip {
+                Site::Gzip
+            } else {
+                Site::Prefixes
+            };
+            load::keep_alive(plain, Request { site, ..request(0) }, CONNECTIONS, REQUESTS).await?
+        }
         Kind::Latency => return latency(contender).await.map(Some),
         Kind::Idle => {
             let _idle = load::open_idle(contender.http1, IDLE).await?;

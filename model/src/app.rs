@@ -35,4 +35,18 @@ pub struct App {
     /// The Raft log index of the last change.
     #[wire(4)]
     pub revision: u64,
+    /// Newest first. Their hosts and webhooks work until another app takes the name.
+    #[wire(3600)]
+    pub former_names: Vec<AppName>,
+    /// See [`Self::stored_name`].
+    #[wire(3601)]
+    pub first_name: Option<AppName>,
+}
+
+impl App {
+    /// Returns the name that it was created with, from which its Git keys are derived.
+    #[must_use]
+    pub fn stored_name(&self) -> &AppName {
+        self.first_name.as_ref().unwrap_or(&self.name)
+    }
 }

@@ -4,6 +4,7 @@
 
 pub mod git;
 pub mod image;
+mod image_volumes;
 
 use std::{collections::BTreeSet, sync::Arc};
 

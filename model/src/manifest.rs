@@ -8,14 +8,17 @@ mod allow;
 mod balancer;
 mod binding;
 pub mod check;
+mod container;
 mod declared;
 mod external;
 mod health;
 mod interpolate;
+mod lifetime;
 mod mount;
 mod number_template;
 mod numbers;
 mod ports;
+mod program;
 mod resource;
 mod run;
 mod scale;
@@ -23,6 +26,7 @@ mod schedule;
 mod scheme;
 mod security;
 mod service;
+pub mod template;
 mod timer;
 mod unsupported;
 mod variables;
@@ -37,13 +41,16 @@ pub use self::{
     balancer::{Balancer, BalancerPort, MAX_BALANCER_PORTS},
     binding::{Binding, Credential, Piece},
     check::{Requirement, domain, health_path, network},
+    container::{ContainerOptions, SourceMount},
     declared::{DeclaredVariables, Variable},
     external::{ExternalMetric, MAX_EXTERNAL_VALUE, MetricSource, parse_thousandths},
     health::{Health, Liveness, Startup, Timings},
     interpolate::{interpolated, variable_names_in},
+    lifetime::{Completion, Condition, Lifetime},
     mount::{MAX_CONFIG_BYTES, MAX_MOUNTS, ServiceMount, Storage, is_storage_id},
     number_template::{NumberTemplate, NumberTemplates},
     ports::MAX_PORTS,
+    program::Program,
     resource::{MAX_RESOURCES, ResourceSpec},
     run::{Run, SHELL, SHELLS, UnclosedQuote, ignores_arguments},
     scale::{Compute, Scale, Targets},
@@ -100,6 +107,9 @@ pub struct Manifest {
     /// loaded.
     #[wire(6)]
     pub v1_balancers: BTreeSet<String>,
+    /// The templates that stand in for variables that are not set.
+    #[wire(3600)]
+    pub defaults: BTreeMap<String, String>,
 }
 
 /// `release`: a command that must succeed once before the frontends of a release start.

@@ -30,7 +30,10 @@ use crate::{
     cluster::node::{Lease, Node, Role},
     ids::{LoadedKey, NodeId, ServiceName},
     manifest::{Compute, Service},
-    process::assignment::{PORTS_CAPABILITY, PRIVILEGED_CAPABILITY, TLS_CHECKS_CAPABILITY},
+    process::assignment::{
+        CONTAINER_OPTIONS_CAPABILITY, PORTS_CAPABILITY, PRIVILEGED_CAPABILITY,
+        TLS_CHECKS_CAPABILITY,
+    },
     process::frontend::{Desired, Frontend},
     rules::report::Refusal,
 };
@@ -148,6 +151,13 @@ const FILTERS: &[Filter] = &[
     ),
     (
         |c| {
+            c.service.is_none_or(|s| !s.has_container_options())
+                || c.node.supports(CONTAINER_OPTIONS_CAPABILITY)
+        },
+        "need a newer fleetd for its container options",
+    ),
+    (
+        |c| {
             c.service
                 .is_none_or(|service| allows_privileges(c.node, service))
         },
@@ -225,7 +235,8 @@ fn agent_nodes<'a>(
 
 /// Whether a frontend of this service must stop before its replacement starts.
 pub(crate) fn stops_first(state: &State, loaded: &LoadedKey, service: &ServiceName) -> bool {
-    service_spec(state, loaded, service).is_some_and(|service| service.singleton || service.agent)
+    service_spec(state, loaded, service)
+        .is_some_and(|service| service.runs_alone() || service.agent)
 }
 
 /// Whether a node accepts another frontend of a service. The Raft state machine uses this to repeat
@@ -255,8 +266,8 @@ pub fn admits(state: &State, loaded: &LoadedKey, service: &ServiceName, node: No
         && volume_needs(state, loaded, service).refusal(node).is_none()
 }
 
-/// Whether a slot of a singleton service has a live frontend, which must end before the next one is
-/// placed. Always false for other services.
+/// Whether a slot of a singleton or stateful service has a live frontend, which must end before the
+/// next one is placed. Always false for other services.
 #[must_use]
 pub fn singleton_is_live(
     state: &State,
@@ -264,10 +275,11 @@ pub fn singleton_is_live(
     service: &ServiceName,
     slot: u32,
 ) -> bool {
-    state.is_singleton(loaded, service)
-        && state
-            .frontends_of(loaded)
-            .any(|f| f.service == *service && f.slot == slot && f.is_live())
+    state.has_live_predecessor(loaded, service)
+        || state.is_singleton(loaded, service)
+            && state
+                .frontends_of(loaded)
+                .any(|f| f.service == *service && f.slot == slot && f.is_live())
 }
 
 /// Returns how many nodes each filter rejects for another frontend; empty if a node accepts it.

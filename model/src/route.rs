@@ -1,11 +1,15 @@
 //! The route table, derived from the state.
 
 mod balancer;
+mod domain;
 pub mod link;
 
 use std::collections::BTreeMap;
 
-pub use self::balancer::BalancerRoute;
+pub use self::{
+    balancer::BalancerRoute,
+    domain::{DomainRoute, default_service, public_services},
+};
 use crate::{
     State,
     app::environment::{Environment, Loaded, LoadedStatus},
@@ -46,6 +50,8 @@ pub struct EnvironmentRoutes {
     /// The TCP and UDP ports that are forwarded to services, by the port on which the ingress
     /// listens.
     pub balancers: BTreeMap<TransportPort, BalancerRoute>,
+    /// The added domains. They take precedence over `hosts` of any environment.
+    pub domains: Vec<DomainRoute>,
 }
 
 /// A routable frontend.
@@ -107,6 +113,7 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
         certificate: state.certificate_of(environment).to_owned(),
         redirect: state.redirects(environment),
         hosts: BTreeMap::new(),
+        domains: Vec::new(),
         backends: BTreeMap::new(),
         options: BTreeMap::new(),
         balancers: balancer::routes(state, environment),
@@ -199,6 +206,7 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
     if routes.maintenance && environment.active.is_none() {
         add_maintenance_hosts(state, environment, &mut routes);
     }
+    domain::add(state, environment, &mut routes);
     // The combined names can exceed the length limit of a host name. No client can request such a
     // host, and an ingress would reject the table.
     routes.hosts.retain(|host, _| check::domain(host).is_ok());
@@ -289,7 +297,15 @@ pub fn public_host(
     name: &ServiceName,
     service: &Service,
 ) -> String {
-    let custom_domain = service.domains.iter().find(|host| !host.starts_with('*'));
+    let added = environment
+        .domains
+        .iter()
+        .filter(|(pattern, it)| pattern.path.is_empty() && it.service() == Some(name));
+    let custom_domain = service
+        .domains
+        .iter()
+        .chain(added.map(|(pattern, _)| &pattern.host))
+        .find(|host| !host.starts_with('*'));
     custom_domain
         .cloned()
         .unwrap_or_else(|| endpoint(state, environment, name))

@@ -5,12 +5,14 @@ mod acme;
 mod balance;
 mod certificates;
 pub mod dependencies;
+mod domains;
 mod format;
 mod former_names;
 mod git;
 mod group;
 mod jobs;
 mod kept;
+mod lifetimes;
 mod moves;
 mod pause;
 mod privacy;
@@ -174,6 +176,9 @@ pub struct Cluster {
     /// cluster is private.
     #[wire(3300)]
     pub private_from: Option<FrontendId>,
+    /// Earlier values of `domain`, whose hosts are still routed.
+    #[wire(3600)]
+    pub former_domains: Vec<String>,
 }
 
 /// Where a restored cluster comes from.

@@ -2,6 +2,7 @@
 //!
 //! None of it is in the Raft log: it is needed most when nothing can be committed.
 
+pub mod domains;
 pub mod goal;
 mod monitor;
 pub mod network;

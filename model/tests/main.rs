@@ -40,6 +40,7 @@ mod simulation;
 mod singletons;
 mod ssh;
 mod standby;
+mod stateful;
 mod team;
 mod timers;
 mod trust;

@@ -349,3 +349,61 @@ fn a_per_node_timer_runs_on_each_node_of_its_service() {
     let jobs = fleet.checked.state.jobs.all();
     assert_eq!(Vec::from_iter(jobs.map(|job| job.spec.options.node)), nodes);
 }
+
+#[test]
+fn schedules_follow_daylight_saving() {
+    let time = |text: &str| {
+        Time(
+            format!("2026-{text}Z")
+                .parse::<jiff::Timestamp>()
+                .unwrap()
+                .as_millisecond() as u64,
+        )
+    };
+    for (text, runs) in [
+        (
+            "Europe/Berlin 30 2 * * *",
+            "03-28T01:30 03-29T01:00 03-30T00:30",
+        ),
+        (
+            "Europe/Berlin 30 2 * * *",
+            "10-24T00:30 10-25T00:30 10-26T01:30",
+        ),
+        (
+            "Europe/Berlin 0 2,3 * * *",
+            "03-28T02:00 03-29T01:00 03-30T00:00",
+        ),
+        (
+            "Europe/Berlin 30 * * * *",
+            "10-24T23:30 10-25T00:30 10-25T01:30 10-25T02:30",
+        ),
+        (
+            "Europe/Berlin 30 * * * *",
+            "03-29T00:30 03-29T01:30 03-29T02:30",
+        ),
+        (
+            "America/Santiago @daily",
+            "09-05T04:00 09-06T04:00 09-07T03:00",
+        ),
+        (
+            "Australia/Lord_Howe 45 1 * * *",
+            "04-03T14:45 04-04T14:45 04-05T15:15",
+        ),
+        ("America/New_York 0 0 1 */6 *", "01-01T05:00 07-01T04:00"),
+    ] {
+        let schedule = Schedule::parse(&format!("CRON_TZ={text}")).unwrap();
+        for pair in Vec::from_iter(runs.split(' ').map(time)).windows(2) {
+            for now in (pair[0].0..pair[1].0)
+                .step_by(600_000)
+                .chain([pair[1].0 - 1])
+                .map(Time)
+            {
+                assert_eq!(
+                    (schedule.latest(now), schedule.after(now)),
+                    (Some(pair[0]), Some(pair[1])),
+                    "{text} at {now:?}"
+                );
+            }
+        }
+    }
+}

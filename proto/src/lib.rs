@@ -46,3 +46,17 @@ pub const V1_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/flee
 
 /// The same without comments and source positions, which take most of the memory when decoded.
 pub const V1_TYPES: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/fleet.v1.types.bin"));
+
+impl v1::ListVariablesResponse {
+    /// Returns all variables. A value is `None` if the caller may not read it.
+    #[must_use]
+    pub fn values(&self) -> std::collections::BTreeMap<String, Option<String>> {
+        let shown = self
+            .variables
+            .iter()
+            .map(|(name, value)| (name.clone(), Some(value.clone())));
+        shown
+            .chain(self.hidden.iter().map(|name| (name.clone(), None)))
+            .collect()
+    }
+}

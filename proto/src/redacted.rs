@@ -7,7 +7,7 @@ use crate::internal::{
 };
 use crate::v1::{
     AddCertificateRequest, AddChannelRequest, AddChannelResponse, AddProviderRequest,
-    AddRegistryRequest, AddUserResponse, BackupSource, BucketKeys, ExchangeRequest,
+    AddRegistryRequest, AddUserResponse, BackupSource, BucketKeys, DnsProvider, ExchangeRequest,
     ExportClusterKeyResponse, GetConfigFileResponse, GetGitResponse, IssuedToken, LogCollector,
     OpenDashboardResponse, RedeemRequest, ResourceCredentials, RotateSecretResponse,
     SetBucketResponse, SetConfigFileRequest, SetMailServerRequest,
@@ -28,6 +28,7 @@ macro_rules! debug_only {
 
 debug_only!(AddCertificateRequest.name);
 debug_only!(AddChannelRequest.scope);
+debug_only!(DnsProvider.name);
 debug_only!(AddChannelResponse.channel);
 debug_only!(AddProviderRequest.provider);
 debug_only!(AddRegistryRequest.server);

@@ -17,7 +17,7 @@ pub enum CertificateVerb {
                       an environment uses it (fleet env cert ENV NAME), and renewed after two thirds \
                       of its lifetime. fleet cert list shows the progress."
     )]
-    Add(CertificateAdd),
+    Add(Box<CertificateAdd>),
     /// Print a certificate and its chain as PEM; for self-signed, the one that clients must trust
     Show { name: String },
     /// Remove a certificate that no environment uses
@@ -65,9 +65,22 @@ pub struct CertificateAdd {
         long,
         value_name = "METHOD",
         requires = "acme",
-        default_value = "http-01"
+        default_value = "http-01",
+        default_value_if("dns", clap::builder::ArgPredicate::IsPresent, "dns-01")
     )]
     pub challenge: Challenge,
+    /// Publish the records of dns-01 with this API
+    #[arg(long, value_name = "PROVIDER", value_parser = ["cloudflare", "rfc2136"], requires_all = ["acme", "dns_secret_file"])]
+    pub dns: Option<String>,
+    /// A file with the API token or the TSIG key
+    #[arg(long, value_name = "FILE", requires = "dns")]
+    pub dns_secret_file: Option<PathBuf>,
+    /// The primary name server for rfc2136, or another URL for Cloudflare's API
+    #[arg(long, value_name = "HOST[:PORT]", requires = "dns")]
+    pub dns_server: Option<String>,
+    /// A resolver that sees the public zone; default: that of the control nodes
+    #[arg(long, value_name = "HOST[:PORT]", requires = "dns")]
+    pub dns_resolver: Option<String>,
 }
 
 /// The ACME challenge types of RFC 8555 and RFC 8737.
@@ -79,4 +92,7 @@ pub enum Challenge {
     /// Serve a challenge certificate on port 443
     #[value(name = "tls-alpn-01")]
     TlsAlpn,
+    /// A TXT record, from the ingresses or with --dns; needed for wildcards
+    #[value(name = "dns-01")]
+    Dns,
 }

@@ -64,6 +64,15 @@ pub enum ClusterVerb {
     /// Replace or save the key that encrypts the log
     #[command(subcommand)]
     Key(ClusterKeyVerb),
+    /// Show or change the domain of the generated hosts
+    Domain {
+        /// The new domain; the hosts below the old one keep working
+        #[arg(value_name = "DOMAIN")]
+        name: Option<String>,
+        /// Instead, stop routing the hosts below this former domain
+        #[arg(long, requires = "name")]
+        forget: bool,
+    },
 }
 
 #[derive(Debug, Subcommand)]

@@ -33,9 +33,9 @@ pub struct ReleaseCreate {
     /// Name of a release that is not a git object: 7 to 40 hex digits; default: from its content
     #[arg(long, value_name = "HEX")]
     pub name: Option<String>,
-    /// Path of the manifest in the source; default: fleet.yml, then convox.yml
+    /// The manifest or Compose file, relative to the source; repeat it to merge Compose files
     #[arg(long, value_name = "PATH")]
-    pub manifest: Option<String>,
+    pub manifest: Vec<String>,
     #[command(flatten)]
     pub image: ImageOptions,
     /// Do not wait until it is AVAILABLE
@@ -55,6 +55,9 @@ pub struct ImageOptions {
     /// Build without the layer cache
     #[arg(long)]
     pub no_cache: bool,
+    /// For a Compose file: whether to set the variables of .env and other local files; default: ask
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub import_env: Option<bool>,
 }
 
 /// The options of `build`, which `deploy` shares.
@@ -66,9 +69,9 @@ pub struct BuildArgs {
     /// Description for lists; default: hash and subject of the commit, if the work tree is clean
     #[arg(short, long, allow_hyphen_values = true, value_name = "TEXT")]
     pub description: Option<String>,
-    /// Path of the manifest in the source; default: fleet.yml, then convox.yml
+    /// The manifest or Compose file, relative to the source; repeat it to merge Compose files
     #[arg(short, long, value_name = "PATH")]
-    pub manifest: Option<String>,
+    pub manifest: Vec<String>,
     #[command(flatten)]
     pub image: ImageOptions,
     /// Print only the id of the release; other output goes to standard error

@@ -24,6 +24,7 @@ pub(super) async fn run(session: &mut Session, verb: AppVerb) -> Result {
             no_confirm,
             no_snapshot,
         } => delete(session, name, no_confirm, no_snapshot).await,
+        AppVerb::Rename { name, new_name } => rename(session, name, new_name).await,
         AppVerb::Info { name } => info(session, name).await,
         AppVerb::Cancel { name } => cancel(session, name).await,
         AppVerb::Lock { name } => set_locked(session, name, true).await,
@@ -136,4 +137,15 @@ async fn name_or_default(session: &mut Session, name: Option<String>) -> Result<
         Some(name) => Ok(name),
         None => session.app().await,
     }
+}
+
+async fn rename(session: &mut Session, app: String, name: String) -> Result {
+    let message = format!("Renamed {app} to {name}");
+    let request = fleet_proto::v1::RenameAppRequest {
+        request_id: request_id(),
+        app,
+        name,
+    };
+    let response = session.write(AppsClient::rename, request).await?;
+    super::receipt::report(session, response.receipt, &message).await
 }

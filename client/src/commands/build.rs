@@ -68,9 +68,7 @@ async fn create(
     } else {
         StepOutput::Task
     };
-    if !verbose {
-        session.console.begin_task("Building");
-    }
+
     let uploaded = source::upload(session, build, steps).await?;
     let request = with_description(uploaded.request, options.description);
     steps.begin(session, "Starting build... ")?;

@@ -5,6 +5,7 @@ mod bundle;
 mod input;
 mod pfx;
 
+use fleet_proto::v1::DnsProvider;
 use fleet_proto::v1::certificates_client::CertificatesClient;
 use fleet_proto::v1::{
     AcmeMethod, AddCertificateRequest, GetCertificateRequest, ListCertificatesRequest,
@@ -23,7 +24,7 @@ use crate::view::{CertificateList, CertificateView};
 pub(super) async fn run(session: &mut Session, verb: CertificateVerb) -> Result {
     match verb {
         CertificateVerb::List => list(session).await,
-        CertificateVerb::Add(options) => add(session, options).await,
+        CertificateVerb::Add(options) => add(session, *options).await,
         CertificateVerb::Show { name } => show(session, name).await,
         CertificateVerb::Remove { name } => remove(session, name).await,
     }
@@ -75,6 +76,7 @@ fn acme_order(session: &mut Session, options: &CertificateAdd) -> Result<Ordered
     let method = match options.challenge {
         Challenge::Http => AcmeMethod::Http,
         Challenge::TlsAlpn => AcmeMethod::TlsAlpn,
+        Challenge::Dns => AcmeMethod::Dns,
     };
     Ok(OrderedCertificate {
         directory: options.directory.clone().unwrap_or_default(),
@@ -82,6 +84,7 @@ fn acme_order(session: &mut Session, options: &CertificateAdd) -> Result<Ordered
         directory_ca: directory_ca.into(),
         domains: options.domains.clone(),
         method: method.into(),
+        dns: dns_provider(session, options)?,
     })
 }
 
@@ -125,4 +128,25 @@ async fn remove(session: &mut Session, name: String) -> Result {
     session.write(CertificatesClient::remove, request).await?;
     let text = format!("Certificate {name} is removed");
     session.console.print_field("certificate", name, &text)
+}
+
+fn dns_provider(session: &Session, options: &CertificateAdd) -> Result<Option<DnsProvider>> {
+    const MAX_BYTES: u64 = 16 << 10;
+    let Some((name, path)) = options.dns.clone().zip(options.dns_secret_file.as_ref()) else {
+        return Ok(None);
+    };
+    if options.challenge != Challenge::Dns {
+        return Err(
+            Failure::usage("--dns is only for the challenge dns-01").hint("omit --challenge")
+        );
+    }
+    let bytes =
+        crate::local_file::read_limited(&session.invocation.directory.join(path), MAX_BYTES)
+            .map_err(|it| Failure::unreadable(path, &it))?;
+    Ok(Some(DnsProvider {
+        name,
+        server: options.dns_server.clone().unwrap_or_default(),
+        secret: crate::output::decode(bytes).unwrap_or_default(),
+        resolver: options.dns_resolver.clone().unwrap_or_default(),
+    }))
 }

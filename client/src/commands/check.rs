@@ -27,8 +27,8 @@ pub(super) async fn run(session: &mut Session, options: CheckArgs) -> Result {
     };
     let crontabs: Vec<_> = CRONTABS.into_iter().filter_map(read).collect();
     let packing = package::Options {
-        manifest: options.manifest,
-        manifest_only: false,
+        manifests: options.manifest,
+        ..Default::default()
     };
     let source = Source::Directory(directory);
     let PackOutput {

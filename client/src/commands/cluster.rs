@@ -25,6 +25,9 @@ use crate::view::ClusterView;
 pub(super) async fn run(session: &mut Session, verb: ClusterVerb) -> Result {
     match verb {
         ClusterVerb::Status { check } => status(session, check).await,
+        ClusterVerb::Domain { name, forget } => {
+            super::domains::of_cluster(session, name, forget).await
+        }
         ClusterVerb::Ca(CaVerb::Show) => show_ca(session).await,
         ClusterVerb::Ca(CaVerb::Rotate) => rotate(session).await,
         ClusterVerb::Token(OperatorTokenVerb::Rotate { now }) => {

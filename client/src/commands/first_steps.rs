@@ -2,20 +2,23 @@
 
 use std::fs;
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use fleet_package::init;
 use fleet_proto::v1::GetOverviewRequest;
 use fleet_proto::v1::overview_client::OverviewClient;
 use serde_json::json;
 
 use crate::app_name;
+use crate::args::InitArgs;
 use crate::failure::{Failure, Result};
 use crate::grammar::is_app_name;
 use crate::output::escape;
 use crate::session::Session;
 use crate::view::OverviewView;
 
-pub(super) fn init(session: &mut Session, directory: Option<PathBuf>, port: Option<u16>) -> Result {
+pub(super) fn init(session: &mut Session, options: InitArgs) -> Result {
+    let directory = options.directory;
     let path = session
         .invocation
         .directory
@@ -28,30 +31,67 @@ pub(super) fn init(session: &mut Session, directory: Option<PathBuf>, port: Opti
         Some(app) => Some(app),
         None => default_name(&path),
     };
-    let setup = crate::init::plan(&path, app.as_deref(), port)?;
+    let request = init::Request {
+        app: app.clone(),
+        port: options.port,
+        manifests: options.manifest,
+        public: options.public,
+        ignores_compose: options.no_compose,
+    };
+    let setup = init::plan(&path, &request)?;
+    if !session.console.is_json() {
+        setup
+            .warnings
+            .iter()
+            .for_each(|it| session.console.warn(it));
+    }
+    if !setup.problems.is_empty() {
+        return Err(Failure::combine(&Vec::from_iter(
+            setup.problems.into_iter().map(Failure::from),
+        )));
+    }
     write_all(&path, &setup.files)?;
-    let written = Vec::from_iter(setup.files.iter().map(|(name, _)| *name));
-    let view = json!({"found": setup.findings, "written": written});
+    let written = Vec::from_iter(setup.files.iter().map(|(name, _)| name.as_str()));
+    let view = json!({"found": setup.findings, "written": written, "warnings": setup.warnings, "manifest": setup.equivalent});
     let app = app.as_deref().unwrap_or("NAME");
-    session.console.print(&view, |_| {
-        let found = setup.findings.iter();
-        let mut text: String = found.map(|line| format!("{}\n", escape(line))).collect();
-        if !written.is_empty() {
-            text += &format!("Wrote {}.\n", written.join(", "));
+    let mut text: String = setup
+        .findings
+        .iter()
+        .map(|line| format!("{}\n", escape(line)))
+        .collect();
+    if !written.is_empty() {
+        text += &format!("Wrote {}.\n", written.join(", "));
+    }
+    let mut flags: String = request
+        .manifests
+        .iter()
+        .map(|it| format!(" -m {}", escape(it)))
+        .collect();
+    // No file has the name of the app, so only the directory can give it.
+    if setup.equivalent.is_some() && !path.canonicalize().is_ok_and(|it| it.ends_with(app)) {
+        flags += &format!(" -a {app}");
+    }
+    let place = if directory.is_some() {
+        ", in that directory"
+    } else {
+        ""
+    };
+    let next = format!("Next{place}: fleet apps create {app} && fleet deploy{flags}\n");
+    session.console.print(&view, |_| match &setup.equivalent {
+        Some(manifest) => {
+            text.lines()
+                .map(|line| format!("# {line}\n"))
+                .collect::<String>()
+                + manifest
+                + "# "
+                + &next
         }
-        match directory {
-            Some(_) => {
-                text + &format!(
-                    "Next, in that directory: fleet apps create {app} && fleet deploy\n"
-                )
-            }
-            None => text + &format!("Next: fleet apps create {app} && fleet deploy\n"),
-        }
+        None => format!("{text}{next}"),
     })
 }
 
 /// Writes all files or none, and never overwrites an existing file.
-fn write_all(directory: &Path, files: &[(&str, String)]) -> Result {
+fn write_all(directory: &Path, files: &[(String, String)]) -> Result {
     let mut created = Vec::new();
     for (name, text) in files {
         let path = directory.join(name);
@@ -85,7 +125,10 @@ pub(crate) async fn status_and_next_step(session: &mut Session) -> Result {
     let app = app.or_else(|| default_name(&session.invocation.directory));
     let app = app.unwrap_or_else(|| "NAME".to_owned());
     let has_file = |name: &&str| session.invocation.directory.join(name).is_file();
-    let has_manifest = ["fleet.yml", "convox.yml"].iter().any(has_file);
+    let has_manifest = ["fleet.yml", "convox.yml", "Procfile"]
+        .iter()
+        .chain(&fleet_manifest::compose::NAMES)
+        .any(has_file);
     let next = match overview.environments.iter().any(|row| row.app == app) {
         _ if !has_manifest => "in the directory of an app, fleet init".to_owned(),
         true => "fleet deploy".to_owned(),

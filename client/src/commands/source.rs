@@ -1,6 +1,8 @@
 //! The steps of `build`, `deploy` and `release create` before they create a build: pack the source,
 //! check it with the cluster, and upload the parts that the cluster lacks.
 
+mod variables;
+
 use std::collections::BTreeMap;
 
 use fleet_package::{self as package, Image, Inputs, Package, Report, Revision, Source};
@@ -23,7 +25,7 @@ pub(super) struct BuildSource {
     pub(super) source: Source,
     /// The commit that describes the source.
     pub(super) revision: Option<Revision>,
-    pub(super) manifest: Option<String>,
+    pub(super) manifest: Vec<String>,
     pub(super) options: ImageOptions,
     /// The environment that gets a release of the build.
     pub(super) environment: Option<String>,
@@ -53,8 +55,28 @@ pub(super) async fn upload(
     steps: StepOutput,
 ) -> Result<UploadedSource> {
     let mut report = Report::default();
+    let mut options = package::Options {
+        manifests: build.manifest.clone(),
+        manifest_only: build.options.image.is_some(),
+        variables: None,
+    };
+    if let Some(local) = package::local_variables(&build.source, &options) {
+        let directory = match &build.source {
+            Source::Directory(path) if build.environment.is_some() => Some(path.as_path()),
+            _ => None,
+        };
+        session.use_manifest("fleet.yml", "", directory);
+        options.variables =
+            Some(variables::import(session, local, build.options.import_env, &mut report).await?);
+    } else if build.options.import_env == Some(true) {
+        return Err(Failure::usage("--import-env needs a Compose file")
+            .hint("import a file with: fleet env set < .env"));
+    }
+    if steps == StepOutput::Task {
+        session.console.begin_task("Building");
+    }
     steps.begin(session, "Packaging source... ")?;
-    let checked = Box::pin(pack_and_check(session, build, &mut report)).await;
+    let checked = Box::pin(pack_and_check(session, build, options, &mut report)).await;
     steps.end(session, &checked, "")?;
     let notices = print_report(session, report);
     let checked = checked?;
@@ -69,6 +91,7 @@ pub(super) async fn upload(
 async fn pack_and_check(
     session: &mut Session,
     build: BuildSource,
+    options: package::Options,
     report: &mut Report,
 ) -> Result<CheckedSource> {
     let args = build_arguments(session, &build.options)?;
@@ -92,12 +115,8 @@ async fn pack_and_check(
     // Only an archive is uploaded unchanged. For other sources, packing stores the manifest under a
     // default name.
     if matches!(build.source, Source::Archive(_)) && image.is_none() {
-        request.manifest_path = build.manifest.clone().unwrap_or_default();
+        request.manifest_path = build.manifest.first().cloned().unwrap_or_default();
     }
-    let options = package::Options {
-        manifest: build.manifest,
-        manifest_only: image.is_some(),
-    };
     let ambiguity = build.source.ambiguity();
     let directory = match &build.source {
         // `release create` has no environment, and replaces nothing.
@@ -105,7 +124,8 @@ async fn pack_and_check(
         _ => None,
     };
     let packed = blocking(move || Ok(package::pack(&build.source, &options)?)).await?;
-    *report = packed.report;
+    let imported = std::mem::replace(report, packed.report).notes;
+    report.notes.extend(imported);
     report.warnings.extend(ambiguity);
 
     if let Some(inputs) = &packed.inputs {

@@ -52,6 +52,7 @@ impl_service_client!(
     cluster_client::ClusterClient,
     configs_client::ConfigsClient,
     dashboard_client::DashboardClient,
+    domains_client::DomainsClient,
     environments_client::EnvironmentsClient,
     events_client::EventsClient,
     exec_client::ExecClient,

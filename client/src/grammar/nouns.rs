@@ -11,6 +11,7 @@ const ALIASES: &[(&str, &[&str])] = &[
     ("nodes", &["node"]),
     ("registry", &["registries"]),
     ("volume", &["volumes"]),
+    ("domain", &["domains"]),
     ("contexts", &["context"]),
     ("snapshots", &["snapshot"]),
     ("rollback", &["releases", "rollback"]),

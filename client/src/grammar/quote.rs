@@ -9,11 +9,3 @@ pub(crate) fn quoted(word: &str) -> String {
     }
     shlex::try_quote(word).unwrap_or_default().into_owned()
 }
-
-/// Returns whether a name can be written into a command or a Dockerfile without quotes.
-pub(crate) fn is_shell_safe(name: &str) -> bool {
-    name.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && name
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
-}

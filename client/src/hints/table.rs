@@ -143,10 +143,7 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
     ),
     ("certs auto|generate|create", "cert add NAME --acme"),
     ("certs|ssl|certificates", "cert"),
-    (
-        "domains|domain|open|ips",
-        "services # lists the hosts; add one with domain: in fleet.yml",
-    ),
+    ("open|ips", "domains"),
     ("maintenance on", "env maintenance ENV ON"),
     ("maintenance off", "env maintenance ENV OFF"),
     ("app maintenance", "env maintenance ENV ON"),

@@ -4,6 +4,7 @@
 use std::fmt::Display;
 use std::io::{self, Read, Write};
 
+use fleet_package::decode;
 use serde::Serialize;
 
 use super::echo::EchoOff;
@@ -355,18 +356,6 @@ impl Console {
         }
         Ok(bytes)
     }
-}
-
-/// Decodes UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes.
-pub(crate) fn decode(bytes: Vec<u8>) -> Option<String> {
-    let (unit, pairs): (fn([u8; 2]) -> u16, _) = match bytes.as_chunks::<2>() {
-        ([[0xff, 0xfe], pairs @ ..], []) => (u16::from_le_bytes, pairs),
-        ([[0xfe, 0xff], pairs @ ..], []) => (u16::from_be_bytes, pairs),
-        _ => return String::from_utf8(bytes).ok(),
-    };
-    char::decode_utf16(pairs.iter().copied().map(unit))
-        .map(Result::ok)
-        .collect()
 }
 
 fn write_failure(error: &io::Error) -> Failure {

@@ -210,6 +210,7 @@ async fn an_acme_order_is_sent_and_its_state_is_shown() {
     }
     let sent = fake.script.lock().unwrap().certificates.clone();
     let order = OrderedCertificate {
+        dns: None,
         directory: "https://ca.test/dir".to_owned(),
         email: Some("ops@shop.test".to_owned()),
         directory_ca: CERTIFICATE.into(),

@@ -29,8 +29,13 @@ pub struct Project {
 impl Project {
     /// Creates the app `name` from a copy of `examples/<name>`.
     pub async fn example(cluster: &Cluster, name: &str) -> Result<Project> {
+        Self::copy_of(cluster, name, &format!("examples/{name}")).await
+    }
+
+    /// Creates the app `name` from a directory of the repository.
+    pub async fn copy_of(cluster: &Cluster, name: &str, path: &str) -> Result<Project> {
         let project = Self::create(cluster, name).await?;
-        copy_tree(&source_root().join("examples").join(name), &project.dir)?;
+        copy_tree(&source_root().join(path), &project.dir)?;
         Ok(project)
     }
 
@@ -124,7 +129,8 @@ impl Project {
         self.poll("web", "/", text).await.map(drop)
     }
 
-    async fn poll(&self, service: &str, path: &str, text: &str) -> Result<String> {
+    /// Waits for a response with `text`.
+    pub async fn poll(&self, service: &str, path: &str, text: &str) -> Result<String> {
         let host = self.host(service);
         wait::until_within(&format!("{text:?} at {host}{path}"), DEADLINE, async || {
             let exchange = workload::get(self.ingresses[0], &host, path).await;

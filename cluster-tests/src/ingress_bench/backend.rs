@@ -13,6 +13,25 @@ pub(super) struct Backend {
 }
 
 pub(super) const BODY_BYTES: usize = 1 << 10;
+pub(super) const JSON_BYTES: usize = 32 << 10;
+
+/// The response for `/json`: records with repeated keys and varied values, as an API sends them.
+static JSON: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| {
+    let record = |id: u32| {
+        format!(
+            r#"{{"id":{id},"token":"{:08x}","name":"Product {}","price":{},"available":{}}},"#,
+            id.wrapping_mul(2_654_435_761),
+            id * 7 % 113,
+            id * 7_919 % 10_000,
+            id.is_multiple_of(3)
+        )
+    };
+    let body: String = (0..1000).map(record).collect();
+    format!(
+        "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: {JSON_BYTES}\r\n\r\n{}",
+        &body[..JSON_BYTES]
+    )
+});
 
 impl Backend {
     pub(super) async fn start() -> Result<Self> {
@@ -46,8 +65,13 @@ async fn serve(mut stream: TcpStream) -> std::io::Result<()> {
     let mut bytes = Vec::with_capacity(64 << 10);
     loop {
         while let Some(length) = request_length(&bytes) {
+            let response = if bytes.starts_with(b"GET /json") {
+                JSON.as_bytes()
+            } else {
+                &response
+            };
             bytes.drain(..length);
-            stream.write_all(&response).await?;
+            stream.write_all(response).await?;
         }
         if stream.read_buf(&mut bytes).await? == 0 {
             return Ok(());

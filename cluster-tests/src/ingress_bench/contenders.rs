@@ -143,6 +143,15 @@ fn nginx(
     let names: Vec<String> = (0..routes).map(load::host).collect();
     let names = names.join("\n");
     let dir = dir.display();
+    let locations: String = (0..load::PREFIXES)
+        .map(|it| {
+            format!(
+                "location {}/ {{ proxy_pass http://app; }}\n",
+                load::prefix(it)
+            )
+        })
+        .collect();
+    let (prefix_host, gzip_host) = (load::PREFIX_HOST, load::GZIP_HOST);
     let kinds = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
     let temporary: String = kinds
         .iter()
@@ -158,9 +167,13 @@ fn nginx(
          upstream app {{ server {backend}; server {backend}; keepalive 128;\n\
          keepalive_requests 100000000; }}\n\
          server {{ listen {http1}; listen {http2} http2; listen {https} ssl; server_name {names};\n\
-         location / {{ proxy_pass http://app; proxy_http_version 1.1;\n\
+         location / {{ proxy_pass http://app; }} }}\n\
+         server {{ listen {http1}; server_name {prefix_host};\n{locations}}}\n\
+         server {{ listen {http1}; server_name {gzip_host}; gzip on; gzip_vary on;\n\
+         gzip_types application/json; proxy_buffers 8 16k; location / {{ proxy_pass http://app; }} }}\n\
+         proxy_http_version 1.1;\n\
          proxy_set_header Connection \"\"; proxy_set_header Host $host;\n\
-         proxy_set_header X-Forwarded-For $remote_addr; }} }}\n\
+         proxy_set_header X-Forwarded-For $remote_addr;\n\
          server {{ listen {http1} default_server; listen {http2} default_server http2;\n\
          return 404; }}\n}}\n"
     );

@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use super::backend::BODY_BYTES;
+use super::backend::JSON_BYTES;
 use super::connector::{Connector, Stream};
 use crate::wait;
 
@@ -21,6 +22,23 @@ use crate::wait;
 pub(super) struct Request {
     pub(super) routes: usize,
     pub(super) body: usize,
+    pub(super) site: Site,
+}
+
+/// What the proxy does for the host of a request.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Site {
+    Plain,
+    Prefixes,
+    Gzip,
+}
+
+pub(super) const PREFIXES: usize = 100;
+pub(super) const PREFIX_HOST: &str = "prefixes.bench.test";
+pub(super) const GZIP_HOST: &str = "gzip.bench.test";
+
+pub(super) fn prefix(number: usize) -> String {
+    format!("/api/service-{}", number % PREFIXES)
 }
 
 pub(super) fn host(number: usize) -> String {
@@ -36,9 +54,18 @@ impl Request {
 
     fn bytes(self, request_number: usize) -> Vec<u8> {
         let host = self.host(request_number);
-        let mut bytes = match self.body {
-            0 => format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n").into_bytes(),
-            length => {
+        let mut bytes = match (self.site, self.body) {
+            (Site::Prefixes, _) => format!(
+                "GET {}/users/7 HTTP/1.1\r\nHost: {PREFIX_HOST}\r\n\r\n",
+                prefix(request_number)
+            )
+            .into_bytes(),
+            (Site::Gzip, _) => {
+                format!("GET /json HTTP/1.1\r\nHost: {GZIP_HOST}\r\nAccept-Encoding: gzip\r\n\r\n")
+                    .into_bytes()
+            }
+            (_, 0) => format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n").into_bytes(),
+            (_, length) => {
                 format!("POST / HTTP/1.1\r\nHost: {host}\r\nContent-Length: {length}\r\n\r\n")
                     .into_bytes()
             }
@@ -64,6 +91,24 @@ pub(super) async fn keep_alive(
                 stream.write_all(&request.bytes(request_number)).await?;
                 stream.flush().await?;
                 read_response(&mut stream, &mut read).await?;
+                if let Site::Gzip = request.site {
+                    while !read.ends_with(b"\r\n0\r\n\r\n") {
+                        ensure!(
+                            tokio::time::timeout(
+                                wait::DEFAULT_DEADLINE,
+                                stream.read_buf(&mut read)
+                            )
+                            .await??
+                                > 0,
+                            "the response is incomplete"
+                        );
+                    }
+                    ensure!(
+                        read.len() < JSON_BYTES / 4,
+                        "{} bytes after compression",
+                        read.len()
+                    );
+                }
             }
             Ok(())
         }
@@ -126,7 +171,11 @@ pub(super) async fn multiplexed(
 
 /// Opens connections and sends one request on each. The caller keeps them idle.
 pub(super) async fn open_idle(to: SocketAddr, connections: usize) -> Result<Vec<TcpStream>> {
-    let request = Request { routes: 1, body: 0 };
+    let request = Request {
+        routes: 1,
+        body: 0,
+        site: Site::Plain,
+    };
     let mut idle = Vec::with_capacity(connections);
     for request_number in 0..connections {
         let mut stream = connect(to).await?;

@@ -105,7 +105,19 @@ fn environment(routes: usize, backend: SocketAddr) -> wire::EnvironmentRoutes {
         release: release.clone(),
         service: service.clone(),
     };
+    let domain = |host: &str, path: String| wire::DomainRoute {
+        host: host.to_owned(),
+        compress: path.is_empty(),
+        path,
+        release: release.clone(),
+        service: service.clone(),
+        ..wire::DomainRoute::default()
+    };
+    let prefixes = (0..load::PREFIXES).map(|it| domain(load::PREFIX_HOST, load::prefix(it)));
     wire::EnvironmentRoutes {
+        domains: prefixes
+            .chain([domain(load::GZIP_HOST, String::new())])
+            .collect(),
         app: "bench".to_owned(),
         environment: "prod".to_owned(),
         active_release: release.clone(),

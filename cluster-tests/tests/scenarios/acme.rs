@@ -2,6 +2,7 @@
 //! test server of Let's Encrypt. The ingress of a follower serves the challenges, and the leader is
 //! killed before the renewal. A rejected order is reported with the error of the CA.
 
+mod dns;
 mod faults;
 mod pebble;
 

@@ -4,6 +4,7 @@ mod bucket_restore;
 mod builds;
 mod clones;
 mod commands;
+mod compose;
 mod crashes;
 mod databases;
 mod durability;

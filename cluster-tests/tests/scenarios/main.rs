@@ -28,6 +28,7 @@ mod convox_transcript;
 mod damaged_log;
 mod dashboard;
 mod disks;
+mod domains;
 mod everyday_deploy;
 mod found_volumes;
 mod frontend_environment;

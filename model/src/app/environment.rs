@@ -25,6 +25,10 @@ use crate::{
     time::Millis,
     traffic::access::RequestLimits,
 };
+use crate::{
+    ids::AppName,
+    traffic::domain::{Domain, Pattern},
+};
 
 /// An isolated place for releases of an app, with its variables and settings.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -71,6 +75,11 @@ pub struct Environment {
     /// Log index of the last change.
     #[wire(10)]
     pub revision: u64,
+    #[wire(3600)]
+    pub domains: OrdMap<Pattern, Domain>,
+    /// See [`Self::stored_key`].
+    #[wire(3601)]
+    pub stored_app: Option<AppName>,
 }
 
 impl Environment {
@@ -90,6 +99,16 @@ impl Environment {
         match &self.cloning.as_ref()?.phase {
             ClonePhase::Failed { reason } => Some(reason),
             ClonePhase::Waiting { .. } | ClonePhase::Restoring => None,
+        }
+    }
+
+    /// Returns the key under which nodes keep its logs, metrics and user ids. It is unique, and stays
+    /// the same when the app is renamed.
+    #[must_use]
+    pub fn stored_key(&self) -> EnvironmentKey {
+        EnvironmentKey {
+            app: self.stored_app.as_ref().unwrap_or(&self.key.app).clone(),
+            name: self.key.name.clone(),
         }
     }
 }

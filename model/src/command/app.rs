@@ -32,7 +32,10 @@ pub(super) fn create(state: &mut State, name: &str, actor: &Arc<str>) -> Result<
         ));
     }
     let default_environment = EnvironmentName::parse(DEFAULT_ENVIRONMENT).map_err(invalid)?;
+    super::app_rename::release_name(state, &name);
     let app = App {
+        former_names: Vec::new(),
+        first_name: None,
         name: name.clone(),
         created: state.now,
         default_environment: default_environment.clone(),

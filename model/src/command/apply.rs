@@ -211,6 +211,8 @@ impl State {
             Command::Snapshot(command) => super::snapshot::apply(self, *command, actor),
             Command::Found { node, findings } => super::found::apply(self, node, findings),
             Command::Rename(rename) => super::rename::apply(self, &rename, actor),
+            Command::Domain(change) => super::domains::apply(self, *change, actor),
+            Command::RenameApp(from, to) => super::app_rename::apply(self, &from, &to, actor),
             Command::Scale(scale) => scale::scale(self, scale, actor),
             Command::RecordSession(new) => super::session::record(self, &new, actor),
             Command::Restart {

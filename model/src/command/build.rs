@@ -87,7 +87,7 @@ pub(super) fn create(
     let needs_step = !new.manifest.source_steps().is_empty()
         || new.images.iter().any(|image| image.image.is_none());
     let layers = layers_of(state, &new.images, &new.layers, new.stored_on)?;
-    let build = Build {
+    let mut build = Build {
         id: id.clone(),
         app: new.app,
         name: new.name.clone(),
@@ -107,6 +107,7 @@ pub(super) fn create(
         updated: state.now,
         revision: state.index,
     };
+    build.keep_image_volumes();
     let message = format!("release {} created from {} bytes", build.name, build.size);
     let event = event::build::created(&build.id, message);
     state.record_for_app(actor, &build.app, new.name.clone(), event);

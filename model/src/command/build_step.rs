@@ -189,6 +189,7 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
         });
         if let Some(images_and_layers) = images_and_layers {
             (build.images, build.layers) = images_and_layers;
+            build.keep_image_volumes();
         }
         match end {
             BuildStepResult::Images => build.step = None,

@@ -316,6 +316,10 @@ pub enum Command {
     MoveData(super::MoveCommand),
     #[wire(2510)]
     Rename(super::Rename),
+    #[wire(3600)]
+    Domain(Box<super::DomainChange>),
+    #[wire(3601)]
+    RenameApp(#[wire(1)] AppName, #[wire(2)] String),
     /// Sets the count, CPU and memory of a service manually.
     #[wire(70)]
     Scale(Scale),

@@ -4,6 +4,7 @@
 //! `expected_route_version` is stale.
 
 pub(super) mod acme;
+pub(super) mod automatic;
 
 use std::sync::Arc;
 
@@ -268,6 +269,7 @@ pub(super) fn describe_expiry(days: i64) -> String {
 
 /// Stores the content of a certificate, clears its ACME state, and publishes it to the ingresses.
 pub(super) fn put(state: &mut State, name: &Arc<str>, issued: IssuedCertificate) {
+    reroute_domains(state, name, Some(&issued));
     let created = state.certificates.get(name).map(|before| before.created);
     let certificate = Certificate {
         name: name.clone(),
@@ -309,7 +311,19 @@ fn remove(state: &mut State, name: &str, actor: &Arc<str>) -> Result<Detail, Rej
         )
         .hint(hint));
     }
-    state.certificates.remove(name);
+    reroute_domains(state, name, None);
+    let removed = state.certificates.remove(name).and_then(|it| it.issued);
+    let is_bare = |host: &str| {
+        removed.as_ref().is_some_and(|it| it.covers(host))
+            && state.certificate_for_host(host).is_none()
+    };
+    if let Some((key, pattern, _)) = state.added_domains().find(|it| is_bare(&it.1.host)) {
+        return Err(Rejection::new(
+            Code::InUse,
+            format!("certificate {name} serves the domain {pattern} of {key}"),
+        )
+        .hint("first add another certificate for it, or remove the domain"));
+    }
     bump_route_version(state);
     let message = format!("certificate {name} removed");
     state.record(actor, None, name, event::certificate::removed(message));
@@ -443,4 +457,18 @@ fn redirect(
     settings::change(state, key, |settings| settings.redirect = on)?;
     state.reroute(key);
     settings::record_toggle(state, key, "redirection to HTTPS", on, actor)
+}
+
+/// Updates the added domains that a certificate covers, before it gets the content `new`.
+fn reroute_domains(state: &mut State, name: &str, new: Option<&IssuedCertificate>) {
+    let old = state
+        .certificates
+        .get(name)
+        .and_then(|it| it.issued.as_deref());
+    let covered = state
+        .added_domains()
+        .filter(|(_, pattern, _)| old.iter().chain(&new).any(|it| it.covers(&pattern.host)));
+    for key in std::collections::BTreeSet::from_iter(covered.map(|it| it.0.clone())) {
+        state.reroute(&key);
+    }
 }

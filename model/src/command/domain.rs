@@ -4,7 +4,7 @@ use super::{Code, Rejection};
 use crate::{
     State,
     app::environment::Environment,
-    ids::{EnvironmentKey, ReleaseId, ServiceName},
+    ids::{EnvironmentKey, ServiceName},
     manifest::Manifest,
     team::Provider,
 };
@@ -41,20 +41,15 @@ pub(super) fn refuse_if_taken(
             );
             return Err(Rejection::new(Code::InvalidValue, message).hint(hint));
         }
-        if state
-            .team
-            .providers
-            .values()
-            .any(|it| names_for(state, it).contains(*domain))
-        {
+        if is_sign_in_host(state, domain) {
             let message = format!(
                 "domain {domain} of service {service} includes the host of the sign-in page"
             );
             return Err(Rejection::new(Code::InUse, message)
                 .hint("choose another domain; fleet sso list shows the host"));
         }
-        if let Some(owner) = owner(state, Some(key), domain) {
-            return Err(domain_in_use(domain, service, owner));
+        if let Some(owner) = owner(state, key, domain) {
+            return Err(domain_in_use(domain, service, &owner));
         }
     }
     Ok(())
@@ -69,7 +64,8 @@ pub(super) fn check_sign_in_host(state: &State, provider: &Provider) -> Result<(
     if is_generated
         || names_for(state, provider)
             .iter()
-            .any(|name| owner(state, None, name).is_some())
+            .any(|name| !state.users_of_host(name).is_empty())
+        || !state.users_of_host(host).is_empty()
     {
         return Err(Rejection::new(
             Code::InUse,
@@ -105,27 +101,42 @@ fn domain_in_use(domain: &str, service: &ServiceName, owner: &EnvironmentKey) ->
     ))
 }
 
-/// Returns the other environment that owns a domain.
-fn owner<'a>(
-    state: &'a State,
-    key: Option<&EnvironmentKey>,
-    domain: &str,
-) -> Option<&'a EnvironmentKey> {
-    let has_domain = |other: &Environment| {
-        let rollout = state.rollouts.get(&other.key);
-        let rolling = rollout.iter().filter(|rollout| !rollout.phase.has_ended());
-        let releases: Vec<&ReleaseId> = rolling
-            .flat_map(|rollout| rollout.incoming.iter().chain(&rollout.outgoing))
-            .chain(&other.active)
-            .collect();
-        state
-            .loaded_in(&other.key)
-            .filter(|(loaded, _)| releases.contains(&&loaded.release))
-            .any(|(_, loaded)| domains(&loaded.manifest).any(|(_, name)| name == domain))
-    };
-    let mut all = state.environments.values();
-    let owner = all.find(|other| Some(&other.key) != key && has_domain(other))?;
-    Some(&owner.key)
+/// Returns another environment that has a domain. One that is in the environment's manifest already
+/// may have been shared or moved since, with the rights on both.
+fn owner(state: &State, key: &EnvironmentKey, domain: &str) -> Option<EnvironmentKey> {
+    let users = state.users_of_host(domain);
+    let is_shared = users.contains(key) && state.added_domains().any(|it| it.1.host == domain);
+    users.into_iter().find(|it| it != key && !is_shared)
+}
+
+/// Whether a domain would route the host of a sign-in page.
+pub(super) fn is_sign_in_host(state: &State, domain: &str) -> bool {
+    state
+        .team
+        .providers
+        .values()
+        .any(|it| it.cluster_host() == domain || names_for(state, it).iter().any(|it| it == domain))
+}
+
+/// Rejects a manifest without a service that an added domain leads to.
+pub(super) fn refuse_if_unrouted(
+    state: &State,
+    environment: &Environment,
+    manifest: &Manifest,
+) -> Result<(), Rejection> {
+    let EnvironmentKey { app, name } = &environment.key;
+    for (service, _) in crate::route::public_services(state, &environment.key)
+        .filter(|(it, _)| manifest.services.get(*it).is_none_or(|it| !it.public()))
+    {
+        if let Some((pattern, _)) = environment
+            .domains
+            .iter()
+            .find(|(_, it)| it.service() == Some(service))
+        {
+            return Err(Rejection::new(Code::InUse, format!("{pattern} leads to {service}, which is not a public service of this release")).hint(format!("keep it until the domain has another --service, or: fleet domains remove '{pattern}' -a {app} -e {name}")));
+        }
+    }
+    Ok(())
 }
 
 fn domains(manifest: &Manifest) -> impl Iterator<Item = (&ServiceName, &String)> {
@@ -142,7 +153,9 @@ impl State {
     #[must_use]
     pub fn is_under_cluster_domain(&self, domain: &str) -> bool {
         let name = domain.strip_prefix("*.").unwrap_or(domain);
-        let below = name.strip_suffix(self.cluster.domain.as_str());
-        below.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+        let mut below = self
+            .cluster_domains()
+            .filter_map(|it| name.strip_suffix(it.as_str()));
+        below.any(|rest| rest.is_empty() || rest.ends_with('.'))
     }
 }

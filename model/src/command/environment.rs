@@ -92,6 +92,16 @@ pub(super) fn apply_options(
 }
 
 pub(super) fn new_environment(state: &mut State, key: EnvironmentKey) {
+    // An environment of a renamed app can still use this key on the nodes.
+    let is_taken = state
+        .environments
+        .values()
+        .any(|it| it.stored_app.as_ref() == Some(&key.app) && it.key.name == key.name);
+    let stored_app = is_taken
+        .then(|| {
+            crate::ids::AppName::parse(&format!("{:.40}-{}", key.app.as_str(), state.index)).ok()
+        })
+        .flatten();
     let environment = Environment {
         key: key.clone(),
         created: state.now,
@@ -102,6 +112,8 @@ pub(super) fn new_environment(state: &mut State, key: EnvironmentKey) {
         newest_release: None,
         settings: Settings::initial(&key.name),
         cloning: None,
+        domains: imbl::OrdMap::new(),
+        stored_app,
         former_names: imbl::OrdMap::new(),
         masked_variables: imbl::OrdSet::new(),
         write_only: imbl::OrdSet::new(),
@@ -186,6 +198,7 @@ pub(super) fn forget(state: &mut State, key: &EnvironmentKey) {
     }
     state.rollouts.remove(key);
     state.environments.remove(key);
+    super::certificate::automatic::remove_unused(state);
     super::ssh::forget_environment(state, key);
     super::team::forget(state, &key.into());
     state.reroute(key);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::traffic::certificate::acme::Method;
 use crate::{
     Command, Rejection, State,
     cluster::{format::FormatLevel, node::Role},
@@ -36,7 +37,7 @@ impl Command {
             Self::Volume(V::Resize { .. } | V::ObserveSize { .. }) => FormatLevel::V3,
             Self::Team(_) | Self::Token(_) | Self::Channel(_) | Self::Rotate(_) | Self::Audit(_)
             | Self::PackAudit(_) | Self::CreateOwnApp(..) => FormatLevel::V3,
-            Self::SetVariables { change, .. } if change.write_only => FormatLevel::V3,
+            Self::SetVariables { change, .. } if change.write_only || change.only_missing => FormatLevel::V3,
             Self::Key(K::Add(key)) if key.user.is_some() => FormatLevel::V3,
             Self::Set(setting) => setting.format_level(),
             Self::RestoreCluster(restore) if restore.from_bucket => FormatLevel::V3,
@@ -68,6 +69,7 @@ impl Command {
                 | A::Choose { .. } | A::Limit { .. } => V1,
             },
             Self::Certificate(change) => match **change {
+                C::Acme(Acme::Manage(ref new)) if new.method == Method::Dns => FormatLevel::V3,
                 C::Add(_) | C::Remove { .. } | C::Choose { .. } | C::Redirect { .. }
                 | C::SelfSigned { .. } | C::Ticket { .. } | C::Warn { .. }
                 | C::Acme(
@@ -76,6 +78,7 @@ impl Command {
                 ) => V1,
                 C::Acme(Acme::SetRenewalWindow { .. }) => V2,
             },
+            Self::Domain(_) | Self::RenameApp(..) => FormatLevel::V3,
             Self::Rename(_) | Self::Found { .. }
             | Self::StartEmpty(_, E::Load { .. } | E::Promote { .. } | E::Rollback { .. }) => FormatLevel::V3,
             Self::Git(_, change) => match **change {
@@ -188,6 +191,12 @@ impl Manifest {
         let mut bindings = self.services.keys().flat_map(|name| self.bindings(name));
         bindings.any(|(_, binding)| binding.template.is_some())
             || self.allow_lists().next().is_some()
+            || !self.defaults.is_empty()
+            || self.timers.values().any(|it| it.schedule.has_zone())
+            || self
+                .services
+                .values()
+                .any(|it| it.has_container_options() || it.runtime.lifetime != Default::default())
             || self
                 .services
                 .values()

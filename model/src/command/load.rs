@@ -52,7 +52,7 @@ pub(super) fn load(
         environment: key.clone(),
         release: release.clone(),
     };
-    let loaded = match state.loaded.get(&loaded_key) {
+    let mut loaded = match state.loaded.get(&loaded_key) {
         Some(loaded) if loaded.status == LoadedStatus::Loading && state.has_format_level_2() => {
             let name = loaded.name.clone();
             return Ok(Detail::Loaded { release, name });
@@ -60,6 +60,8 @@ pub(super) fn load(
         Some(loaded) => reload(state, loaded, key)?,
         None => prepare(state, &environment, &release)?,
     };
+    super::stateful::refuse_side_by_side(state, &loaded_key, &loaded, None)?;
+    loaded.completed.clear();
     data_use::begin(state, key, &loaded, empty)?;
     let name = loaded.name.clone();
     let loading = Loaded {

@@ -32,6 +32,7 @@ pub(super) fn check(
             return Err(Rejection::new(Code::Unsupported, message));
         }
         refuse_if_volumes_on_different_nodes(state, key, name, service)?;
+        refuse_if_files_hide_volume(state, key, name, service)?;
     }
     let volumes = manifest.services.values().flat_map(Service::volumes);
     let mut names: BTreeSet<&str> = volumes.map(|(name, _)| name).collect();
@@ -135,4 +136,31 @@ fn create(
     let message = format!("volume {name} created on node {node}");
     state.record_system(key, name, event::volume::created(node, message));
     id
+}
+
+/// A directory that was absent from the source, and so named a volume, can appear there later.
+fn refuse_if_files_hide_volume(
+    state: &State,
+    key: &EnvironmentKey,
+    name: &ServiceName,
+    service: &Service,
+) -> Result<(), Rejection> {
+    let mut files = service
+        .runtime
+        .container
+        .files
+        .iter()
+        .filter(|file| service.runtime.mounts.iter().all(|it| it.path != file.path));
+    let Some(volume) = files.find_map(|it| {
+        state
+            .named_volume(key, &format!("./{}", it.source))
+            .filter(|volume| volume.name.strip_prefix("./") == Some(&it.source))
+    }) else {
+        return Ok(());
+    };
+    let path = &volume.name;
+    let message = format!(
+        "service {name} would mount the files {path} of the source instead of the volume {path}"
+    );
+    Err(Rejection::new(Code::InvalidValue, message).hint(format!("to keep the volume, add the directory to .gitignore; to use the files, first run: fleet volumes rename {} unused -a {} -e {}", volume.id, key.app, key.name)))
 }

@@ -10,6 +10,7 @@ use super::{
     frontend::{Report, record},
     job, resource,
 };
+use crate::manifest::Completion;
 use crate::{
     State,
     app::rollout,
@@ -120,6 +121,13 @@ fn record_phase_change(state: &mut State, before: &Frontend, after: &Frontend) {
         return;
     }
     let name = after.name();
+    if complete(state, after) {
+        return record(
+            state,
+            after,
+            event::frontend::stopped(format!("{name} has completed")),
+        );
+    }
     let reason = &after.observed.reason;
     let event = match (after.observed.phase, after.desired) {
         (Phase::Healthy, _) => event::frontend::healthy(format!("{name} is healthy")),
@@ -203,4 +211,60 @@ fn record_failure(state: &mut State, before: &Frontend, after: &Frontend) {
             .map(|exit| exit.output.clone())
             .unwrap_or_default(),
     });
+}
+
+/// Marks a service as done if its only frontend has exited with 0 and may do so.
+fn complete(state: &mut State, frontend: &Frontend) -> bool {
+    let (key, service) = (&frontend.loaded, &frontend.service);
+    let has_succeeded = frontend.desired == Desired::Run
+        && frontend.observed.phase == Phase::Failed
+        && frontend.observed.exit.as_ref().is_some_and(|it| {
+            it.code == Some(0) && frontend.observed.reason.starts_with(&it.to_string())
+        });
+    if !has_succeeded {
+        return false;
+    }
+    let Some(loaded) = state.loaded.get_mut(key) else {
+        return false;
+    };
+    let spec = loaded.manifest.services.get(service);
+    if spec.is_none_or(|it| it.runtime.lifetime.completion == Completion::Never)
+        || loaded.desired.get(service) != Some(&1)
+    {
+        return false;
+    }
+    loaded.completed.insert(service.clone());
+    loaded.desired.insert(service.clone(), 0);
+    loaded.revision = state.index;
+    if let Some(rollout) = state.rollouts.get_mut(&key.environment)
+        && let rollout::Strategy::RollingUpdate(update) = &mut rollout.strategy
+    {
+        let sides = [
+            (
+                &rollout.incoming,
+                &mut update.targets,
+                &mut update.autoscaled.targets,
+            ),
+            (
+                &rollout.outgoing,
+                &mut update.outgoing,
+                &mut update.autoscaled.outgoing,
+            ),
+        ];
+        for (_, counts, autoscaled) in sides
+            .into_iter()
+            .filter(|it| it.0.as_ref() == Some(&key.release))
+        {
+            counts.insert(service.clone(), 0);
+            autoscaled.remove(service);
+        }
+        if let Some(counts) = update
+            .incoming
+            .as_mut()
+            .filter(|_| rollout.incoming.as_ref() == Some(&key.release))
+        {
+            counts.insert(service.clone(), 0);
+        }
+    }
+    true
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{Code, Rejection, release};
+use crate::cluster::format::FormatLevel;
 use crate::{
     State,
     app::environment::{Environment, Loaded, LoadedStatus, Slot},
@@ -101,6 +102,8 @@ pub(super) fn prepare(
         slots: imbl::OrdMap::new(),
         failures: 0,
         release_step: None,
+        completed: imbl::OrdSet::new(),
+        kept_images: imbl::OrdMap::new(),
         restarts: imbl::OrdMap::new(),
         scaling: imbl::OrdMap::new(),
         revision: state.index,
@@ -168,6 +171,12 @@ fn manifest_of(
     let manifest = manifest.map_err(|message| Rejection::new(Code::InvalidValue, message))?;
     // Check again, because a variable may have set a minimum count to 0, which can make the
     // manifest unsupported.
+    if state.format_level() < FormatLevel::V3
+        && manifest.timers.values().any(|it| it.schedule.has_zone())
+    {
+        let message = "a variable cannot add a time zone to a schedule; use the key timezone";
+        return Err(Rejection::new(Code::InvalidValue, message));
+    }
     match manifest.unsupported() {
         Some(message) => Err(Rejection::new(Code::Unsupported, message)),
         None => Ok(manifest),

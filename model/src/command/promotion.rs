@@ -11,6 +11,7 @@ pub(super) use self::{
     reverse::{cancel, rollback},
     steps::advance,
 };
+use super::stateful;
 use super::{
     Code, Detail, Rejection,
     checks::{refuse_if_rolling, writable_environment},
@@ -22,6 +23,7 @@ use super::{
     status::touch,
     variables,
 };
+use crate::manifest::Completion;
 use crate::{
     State,
     app::autoscaling::ScalingHistory,
@@ -151,7 +153,7 @@ fn start(
         release: release.clone(),
     };
     let before = state.loaded.get(&incoming);
-    let (loaded, previous_counts) = match before.map(|loaded| (&loaded.status, loaded)) {
+    let (mut loaded, previous_counts) = match before.map(|loaded| (&loaded.status, loaded)) {
         None => (prepare(state, environment, release)?, None),
         Some((LoadedStatus::Failed { .. }, loaded)) => (loaded.clone(), None),
         Some((LoadedStatus::Unloading, loaded)) if state.has_format_level_2() => {
@@ -164,6 +166,10 @@ fn start(
         }
     };
     refuse_if_taken(state, key, &loaded.manifest)?;
+    if !is_known_good(state, release) {
+        super::domain::refuse_if_unrouted(state, environment, &loaded.manifest)?;
+    }
+    stateful::refuse_side_by_side(state, &incoming, &loaded, environment.active.as_ref())?;
     data_use::begin(state, key, &loaded, empty)?;
     let outgoing = environment.active.as_ref().and_then(|release| {
         state.loaded.get(&LoadedKey {
@@ -171,6 +177,9 @@ fn start(
             release: release.clone(),
         })
     });
+    if previous_counts.is_none() {
+        inherit(state, &mut loaded, outgoing);
+    }
     let initial = initial_counts(state, &loaded, environment);
     let targets = targets(&loaded, outgoing, &environment.settings, &initial);
     if let Some(outgoing) = outgoing {
@@ -222,6 +231,9 @@ fn start(
     );
     if let Some(rollout) = state.rollouts.get_mut(key) {
         rollout.deadline = rollout.deadline.plus(stop_time);
+        if let Some(outgoing) = rollout.outgoing_key() {
+            stateful::hand_over(state, &outgoing, &incoming);
+        }
     }
     touch(state, key);
     state.reroute(key);
@@ -348,4 +360,27 @@ fn record_app_status(state: &mut State, key: &EnvironmentKey, from: &str, to: &s
     let message = format!("Status: {from} => {to}");
     let event = event::deploy::status_changed(from, to, message);
     state.record_system(key, ROLLOUT_STATUS, event);
+}
+
+/// Sets what a release that starts takes from the one that it replaces.
+fn inherit(state: &State, loaded: &mut Loaded, outgoing: Option<&Loaded>) {
+    // Like the release command, an old migration would fail on the newer schema.
+    let is_done = |name: &ServiceName, completion| match completion {
+        Completion::Never => false,
+        Completion::Allowed => outgoing.is_some_and(|it| it.completed.contains(name)),
+        Completion::Required => true,
+    };
+    let services = loaded
+        .manifest
+        .services
+        .iter()
+        .filter(|_| is_known_good(state, &loaded.release));
+    loaded.completed = services
+        .filter(|(name, it)| is_done(name, it.runtime.lifetime.completion))
+        .map(|(name, _)| name.clone())
+        .collect();
+    let same_build = outgoing.filter(|it| it.build == loaded.build);
+    loaded.kept_images = same_build
+        .map(|it| it.kept_images.clone())
+        .unwrap_or_default();
 }

@@ -55,7 +55,7 @@ pub(super) fn scale(
         .get(&active)
         .ok_or_else(|| Rejection::stale("the release"))?;
     let service = service_of(loaded, &scale.service)?;
-    refuse_count_for_agent(loaded, &service, &scale)?;
+    check_count(loaded, &service, &scale)?;
     let before = environment.settings.scale.get(&service).copied();
     let bounds = loaded.bounds(&service, &environment.settings);
     let scaling = new_scaling(&scale, before.unwrap_or_default(), bounds)?;
@@ -98,12 +98,19 @@ pub(super) fn scale(
 }
 
 /// An agent service runs one frontend on each eligible node, so it has no count or bounds.
-fn refuse_count_for_agent(
-    loaded: &Loaded,
-    service: &ServiceName,
-    scale: &Scale,
-) -> Result<(), Rejection> {
+fn check_count(loaded: &Loaded, service: &ServiceName, scale: &Scale) -> Result<(), Rejection> {
     let spec = loaded.manifest.services.get(service);
+    if loaded.has_one_frontend(service) && scale.count.max(scale.min).max(scale.max) > Some(1) {
+        let message =
+            format!("{service} has at most one frontend, because it is stateful or runs once");
+        return Err(Rejection::new(Code::InvalidValue, message)
+            .hint("if several frontends can share its files, deploy it with stateful: false"));
+    }
+    if loaded.completed.contains(service) {
+        let message = format!("{service} has completed");
+        return Err(Rejection::new(Code::InvalidValue, message)
+            .hint(format!("run it again: fleet services restart {service}")));
+    }
     let sets_count = scale.count.or(scale.min).or(scale.max).is_some();
     if !(sets_count && spec.is_some_and(|service| service.agent)) {
         return Ok(());
@@ -215,10 +222,18 @@ pub(super) fn restart(
         Some(requested) => vec![service_of(loaded, requested)?],
         None => loaded.manifest.services.keys().cloned().collect(),
     };
+    // A service that has completed runs again only if it is named.
+    let runs_again = service.is_some()
+        && services
+            .iter()
+            .any(|it| loaded.completed.remove(it).is_some());
     for service in &services {
         loaded.restarts.insert(service.clone(), now);
     }
     loaded.revision = index;
+    if runs_again {
+        super::settings::clamp_desired(state, &active);
+    }
     for service in services {
         let message = format!("frontends of {service} are being replaced, one at a time");
         let event = event::scaling::restarting(message);

@@ -35,6 +35,9 @@ pub struct VariableChange {
     /// Makes the variables in `set` write-only.
     #[wire(6)]
     pub write_only: bool,
+    /// Variables that have a value keep it, so that two builds generate one secret.
+    #[wire(7)]
+    pub only_missing: bool,
 }
 
 /// The maximum number of variables in a release.
@@ -171,6 +174,7 @@ impl VariableDiff {
         }
         after.extend(
             set.iter()
+                .filter(|(name, _)| !change.only_missing || !before.contains_key(*name))
                 .map(|(name, value)| (name.clone(), value.clone())),
         );
         if after.len() > MAX_VARIABLES {

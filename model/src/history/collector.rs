@@ -95,7 +95,8 @@ impl Collector {
             let Some(frontend) = state.frontends.get(&report.frontend) else {
                 continue;
             };
-            let (requests, errors, record) = self.traffic.entry(series(frontend)).or_default();
+            let (requests, errors, record) =
+                self.traffic.entry(series(state, frontend)).or_default();
             *requests = requests.saturating_add(report.requests);
             *errors = errors
                 .saturating_add(report.server_errors)
@@ -170,7 +171,7 @@ impl Collector {
                 .saturating_sub(first.cpu_usec)
                 .saturating_mul(1_000);
             if let Some(microcores) = used.checked_div(last.sampled.since(first.sampled).0) {
-                let record = records.entry(series(frontend)).or_default();
+                let record = records.entry(series(state, frontend)).or_default();
                 record.add(Metric::Microcores, microcores);
                 record.add(Metric::MemoryKib, last.memory_bytes / 1024);
             }
@@ -213,7 +214,7 @@ impl Collector {
         for event in newest_first.take_while(|it| it.index > self.marked_index && it.at >= oldest) {
             if let Some((key, mark)) = event.environment.as_ref().zip(mark(event)) {
                 records
-                    .entry(series_prefix(key))
+                    .entry(series_prefix(state, key))
                     .or_default()
                     .marks
                     .insert(mark);
@@ -223,8 +224,8 @@ impl Collector {
     }
 }
 
-fn series(frontend: &Frontend) -> String {
-    series_prefix(&frontend.loaded.environment) + frontend.service.as_str()
+fn series(state: &State, frontend: &Frontend) -> String {
+    series_prefix(state, &frontend.loaded.environment) + frontend.service.as_str()
 }
 
 fn frontend_counts(state: &State) -> BTreeMap<String, Record> {
@@ -232,7 +233,7 @@ fn frontend_counts(state: &State) -> BTreeMap<String, Record> {
     for (key, loaded) in &state.loaded {
         for service in loaded.manifest.services.keys() {
             let healthy = state.group(key, service).map_or(0, |group| group.healthy());
-            let record = records.entry(series_prefix(&key.environment) + service.as_str());
+            let record = records.entry(series_prefix(state, &key.environment) + service.as_str());
             record.or_default().add(Metric::Frontends, healthy.into());
         }
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_wire::Wire;
 
+use crate::State;
 use crate::{
     Time,
     ids::{EnvironmentKey, NodeId},
@@ -12,7 +13,8 @@ use crate::{
 
 /// The name of a service completes it. The prefix itself is the series of the environment's marks.
 #[must_use]
-pub fn series_prefix(environment: &EnvironmentKey) -> String {
+pub fn series_prefix(state: &State, key: &EnvironmentKey) -> String {
+    let environment = state.stored_key(key);
     format!("{}/{}/", environment.app, environment.name)
 }
 

@@ -22,6 +22,11 @@ impl Manifest {
         let mut manifest = self.clone();
         defaults(&mut manifest.environment, variables);
         for (name, service) in &mut manifest.services {
+            if let Some((key, error)) = self.program(service, variables).errors.first() {
+                return Err(format!(
+                    "with the variables of this release, {key} of service {name} {error}"
+                ));
+            }
             interpolate(service, variables)
                 .and_then(|()| allow(&mut service.allow, variables))
                 .map_err(|problem| format!("{problem} (service {name})"))?;

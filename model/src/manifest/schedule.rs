@@ -1,17 +1,19 @@
 //! Cron schedules, in UTC.
 
+mod zone;
+
 use std::sync::Arc;
 
 use croner::{Cron, parser::CronParser};
-use jiff::{
-    SignedDuration,
-    civil::{DateTime, datetime},
-};
+use jiff::civil::{DateTime, datetime};
+use jiff::{Timestamp, tz::TimeZone};
 
+use self::zone::ZonedCron;
 use crate::Time;
 
 const MAX_LENGTH: usize = 512;
-const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
+/// Begins a schedule that is not in UTC, as in `CRON_TZ=Europe/Berlin 0 3 * * *`.
+const ZONE_PREFIX: &str = "CRON_TZ=";
 /// The start of the search that checks whether a schedule is ever due. The croner crate searches up
 /// to the year 5000, so starting shortly before that year quickly detects a date that does not
 /// exist.
@@ -28,7 +30,7 @@ const FIELDS: [&str; 5] = [
 pub struct Schedule {
     text: String,
     /// `None` if it is never due.
-    cron: Option<Arc<Cron>>,
+    cron: Option<Arc<ZonedCron>>,
 }
 
 fleet_wire::text_value!(Schedule, |schedule| schedule.text, |text| Some(
@@ -47,6 +49,8 @@ pub enum InvalidSchedule {
     Field(&'static str),
     #[error("is not supported; use five fields, @hourly, @daily, @weekly, @monthly or @yearly")]
     Shortcut,
+    #[error("has an unknown time zone; use a name such as Europe/Berlin")]
+    Zone,
 }
 
 impl Schedule {
@@ -54,7 +58,14 @@ impl Schedule {
         if text.len() > MAX_LENGTH {
             return Err(InvalidSchedule::TooLong);
         }
-        let fields: Vec<&str> = text.split_whitespace().collect();
+        let mut fields: Vec<&str> = text.split_whitespace().collect();
+        let zone = match text.starts_with(ZONE_PREFIX) {
+            true => {
+                zone::find(&fields.remove(0)[ZONE_PREFIX.len()..]).ok_or(InvalidSchedule::Zone)?
+            }
+            false => TimeZone::UTC,
+        };
+        let every_hour = matches!(fields[..], ["@hourly"] | [_, "*" | "*/1" | "0-23", ..]);
         let cron = match fields[..] {
             [word] if word.starts_with('@') => compile(&fields).ok_or(InvalidSchedule::Shortcut),
             // A sixth field is accepted only as the year `*` of AWS cron syntax, which requires a
@@ -70,7 +81,13 @@ impl Schedule {
             .is_ok();
         Ok(Self {
             text: text.to_owned(),
-            cron: occurs.then(|| Arc::new(cron)),
+            cron: occurs.then(|| {
+                Arc::new(ZonedCron {
+                    cron,
+                    zone,
+                    every_hour,
+                })
+            }),
         })
     }
 
@@ -89,14 +106,27 @@ impl Schedule {
     #[must_use]
     pub fn after(&self, time: Time) -> Option<Time> {
         let cron = self.cron.as_ref()?;
-        from_civil(cron.find_next_occurrence(&to_civil(time)?, false).ok()?)
+        from_timestamp(cron.after(to_timestamp(time)?)?)
     }
 
     /// The last scheduled time up to and including `time`.
     #[must_use]
     pub fn latest(&self, time: Time) -> Option<Time> {
         let cron = self.cron.as_ref()?;
-        from_civil(cron.find_previous_occurrence(&to_civil(time)?, true).ok()?)
+        from_timestamp(cron.latest(to_timestamp(time)?)?)
+    }
+
+    /// Returns the text of a schedule in a time zone.
+    #[must_use]
+    pub fn text_in_zone(text: &str, zone: Option<&str>) -> String {
+        match zone {
+            None | Some("UTC" | "Etc/UTC") => text.to_owned(),
+            Some(zone) => format!("{ZONE_PREFIX}{zone} {text}"),
+        }
+    }
+
+    pub(crate) fn has_zone(&self) -> bool {
+        self.text.starts_with(ZONE_PREFIX)
     }
 }
 
@@ -116,12 +146,10 @@ fn invalid_field(fields: &[&str]) -> InvalidSchedule {
     InvalidSchedule::Field(invalid.map_or("field", |index| FIELDS[index]))
 }
 
-fn to_civil(time: Time) -> Option<DateTime> {
-    let seconds = i64::try_from(time.0 / 1000).ok()?;
-    EPOCH.checked_add(SignedDuration::from_secs(seconds)).ok()
+fn to_timestamp(time: Time) -> Option<Timestamp> {
+    Timestamp::from_second(i64::try_from(time.0 / 1000).ok()?).ok()
 }
 
-fn from_civil(civil: DateTime) -> Option<Time> {
-    let millis = civil.duration_since(EPOCH).as_millis();
-    u64::try_from(millis).ok().map(Time)
+fn from_timestamp(time: Timestamp) -> Option<Time> {
+    u64::try_from(time.as_millisecond()).ok().map(Time)
 }

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use fleet_wire::{Wire, with};
 
 use super::{
-    Compute, DeclaredVariables, ExternalMetric, Health, Liveness, Manifest, NumberTemplates, Port,
-    Run, Scale, Scheme, SecurityContext, ServiceMount, Startup, Targets,
+    Compute, ContainerOptions, DeclaredVariables, ExternalMetric, Health, Lifetime, Liveness,
+    Manifest, NumberTemplates, Port, Run, Scale, Scheme, SecurityContext, ServiceMount, Startup,
+    Targets,
 };
 use crate::{ids::ServiceName, port::TransportPort, time::Millis};
 
@@ -181,6 +182,10 @@ pub struct RuntimeOptions {
     /// `volumeSizes`: bytes, by the name of the volume.
     #[wire(3200)]
     pub volume_sizes: BTreeMap<String, u64>,
+    #[wire(3600, with = with::omit_default)]
+    pub lifetime: Lifetime,
+    #[wire(3601, with = with::omit_default)]
+    pub container: ContainerOptions,
 }
 
 /// The `build` section of a service.
@@ -257,6 +262,31 @@ impl Manifest {
             }
         }
         steps
+    }
+
+    pub(crate) fn is_stateful(&self, service: &ServiceName) -> bool {
+        self.services.get(service).is_some_and(Service::is_stateful)
+    }
+
+    pub(crate) fn stateful_services(&self) -> impl Iterator<Item = &ServiceName> {
+        self.services
+            .iter()
+            .filter(|(_, it)| it.is_stateful())
+            .map(|(name, _)| name)
+    }
+
+    /// Whether a service without a check probably accepts connections once it is ready.
+    #[must_use]
+    pub fn is_server(&self, name: &ServiceName) -> bool {
+        let is_awaited = || {
+            self.services
+                .values()
+                .any(|it| it.runtime.lifetime.depends_on.contains_key(name))
+        };
+        self.services.get(name).is_some_and(|it| {
+            !it.agent
+                && (it.runtime.container.docker_defaults && !it.ports.is_empty() || is_awaited())
+        })
     }
 }
 
@@ -343,6 +373,27 @@ impl Service {
     #[must_use]
     pub fn public(&self) -> bool {
         self.port.is_some() && !self.internal
+    }
+
+    #[must_use]
+    pub fn is_stateful(&self) -> bool {
+        self.runtime.lifetime.stateful == Some(true)
+    }
+
+    pub fn make_stateful(&mut self) {
+        self.runtime.lifetime.stateful = Some(true);
+        self.deployment = Deployment::ONE_AT_A_TIME;
+        self.scale.get_or_insert(Scale::ONE);
+    }
+
+    /// Whether a frontend must have ended before its replacement is placed.
+    pub(crate) fn runs_alone(&self) -> bool {
+        self.singleton || self.is_stateful()
+    }
+
+    /// Whether it uses an option that only workers of format level 3 implement.
+    pub(crate) fn has_container_options(&self) -> bool {
+        self.runtime.container != ContainerOptions::default()
     }
 }
 

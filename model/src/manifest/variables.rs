@@ -9,6 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::template;
 use super::{Manifest, Service};
 use crate::{builtin::SYSTEM_VARIABLES, ids::ServiceName, manifest::Variables};
 
@@ -17,14 +18,24 @@ impl Manifest {
     /// A variable is required if it is declared without a default, is no system variable, and does
     /// not come from the service's `resources` or `links`.
     #[must_use]
-    pub fn missing_variables<'a>(&'a self, variables: &Variables) -> Vec<&'a str> {
+    pub fn missing_variables(&self, variables: &Variables) -> Vec<String> {
         let required = self.services.iter().flat_map(|(name, service)| {
             let declared = self.declared_for(service).into_keys();
             let provided = self.provided_variables(name);
             declared.filter(move |variable| !provided.contains(*variable))
         });
-        let missing: BTreeSet<&str> = required
+        let errors = self
+            .services
+            .values()
+            .flat_map(|it| self.program(it, variables).errors);
+        let of_templates = errors.filter_map(|(_, error)| match error {
+            template::Error::Required(name) => Some(name),
+            _ => None,
+        });
+        let missing: BTreeSet<String> = required
             .filter(|name| !variables.contains_key(*name) && !SYSTEM_VARIABLES.contains(name))
+            .map(str::to_owned)
+            .chain(of_templates)
             .collect();
         missing.into_iter().collect()
     }
@@ -63,19 +74,21 @@ impl Manifest {
             .iter()
             .filter_map(|(name, default)| Some(((*name).to_owned(), (*default)?.to_owned())))
             .collect();
+        let is_exact = service.runtime.container.docker_defaults;
         let everything = self.environment.everything
             || service.environment.everything
-            || self.declares_nothing();
+            || !is_exact && self.declares_nothing();
         let referenced: BTreeSet<&str> = service.runs().flat_map(super::Run::names).collect();
         let linked: BTreeSet<_> = service.link_variables().map(|(_, name)| name).collect();
         let passed = variables.iter().filter(|(name, _)| {
             everything
                 || declared.contains_key(&***name)
-                || referenced.contains(&***name)
+                || !is_exact && referenced.contains(&***name)
                 || linked.contains(&***name)
         });
         result.extend(passed.map(|(name, value)| (name.to_string(), value.to_string())));
-        result.retain(|name, _| !SYSTEM_VARIABLES.contains(&name.as_str()));
+        result.extend(self.program(service, variables).variables);
+        result.retain(|name, _| is_exact || !SYSTEM_VARIABLES.contains(&name.as_str()));
         result
     }
 

@@ -157,7 +157,7 @@ fn wait_reason(state: &State, frontend: &Frontend) -> WaitReason {
     let has_volume =
         volumes.any(|(name, kind)| placement::volumes::ties_to_node(state, key, name, kind));
     WaitReason::Stuck {
-        singleton: service.is_some_and(|service| service.singleton),
+        singleton: service.is_some_and(|service| service.runs_alone()),
         has_volume,
         refusals,
         unblock: match has_volume {

@@ -36,6 +36,8 @@ fn state(change: impl FnOnce(&mut Service)) -> State {
         ..Manifest::default()
     };
     let loaded = Loaded {
+        completed: Default::default(),
+        kept_images: Default::default(),
         release: key().release,
         build: BuildId::from_index(1),
         name: "037205f".to_owned(),
@@ -165,6 +167,8 @@ fn each_frontend_needs_its_own_gpus() {
 fn add_environment(state: &mut State) {
     let settings = crate::app::environment::Settings::initial(&key().environment.name);
     let environment = crate::app::environment::Environment {
+        domains: Default::default(),
+        stored_app: None,
         key: key().environment,
         created: Time::default(),
         updated: Time::default(),

@@ -62,6 +62,7 @@ fn needs_space(reason: &Reason) -> bool {
             | Reason::Reverting { .. }
             | Reason::Building { .. }
             | Reason::ReleaseCommand { .. }
+            | Reason::Dependency { .. }
             | Reason::Copies { .. }
     )
 }

@@ -9,7 +9,7 @@ use crate::{
     app::environment::{Loaded, LoadedStatus, Slot},
     command::{Command, LoadResult},
     ids::{LoadedKey, ServiceName},
-    process::health::{LOAD_DEADLINE, START_ATTEMPTS, Times},
+    process::health::{LOAD_DEADLINE, Times},
     rollout::warm_up,
     time::Millis,
 };
@@ -60,7 +60,7 @@ fn load_result(
     if progress.is_warm() {
         return Some(LoadResult::Running);
     }
-    if let Some((service, slot)) = failed_slot(loaded) {
+    if let Some((service, slot)) = loaded.exhausted_slot() {
         return Some(LoadResult::Failed {
             reason: failure(service, slot),
         });
@@ -73,18 +73,6 @@ fn load_result(
     draft.wake(deadline);
     starting::report(state, key, loaded, draft);
     None
-}
-
-/// Returns a slot that has used up its start attempts, if any.
-fn failed_slot(loaded: &Loaded) -> Option<(&ServiceName, &Slot)> {
-    if loaded.failures < START_ATTEMPTS {
-        return None;
-    }
-    loaded
-        .slots
-        .iter()
-        .find(|(_, slot)| slot.failures >= START_ATTEMPTS)
-        .map(|((service, _), slot)| (service, slot))
 }
 
 /// Describes how often a slot of `service` has failed, and its last failure.

@@ -85,6 +85,7 @@ fn plan_rolling_update(
             .iter()
             .all(|((name, _), s)| name == service || s.failures == 0);
         let what = match one_service {
+            _ if failures == 1 => format!("{service} failed"),
             true => format!("{failures} frontends of {service} failed"),
             false => format!("{failures} frontends failed, the last one of {service}"),
         };
@@ -133,8 +134,9 @@ fn revert(reason: String) -> Option<Advance> {
 /// Returns the slot with the latest failure, once the release has [`START_ATTEMPTS`] failures in
 /// all slots together. A single failure is not enough, because the machine may have caused it.
 fn failed_slot(loaded: &Loaded) -> Option<(&ServiceName, &Slot)> {
-    if loaded.failures < START_ATTEMPTS {
-        return None;
+    let mut services = loaded.manifest.services.values();
+    if loaded.failures < START_ATTEMPTS || services.any(|it| it.runtime.container.docker_defaults) {
+        return loaded.exhausted_slot();
     }
     loaded
         .slots

@@ -10,7 +10,7 @@ use std::{cell::LazyCell, collections::BTreeSet};
 use super::{Draft, Observations, mass_failure::Throttle, resources};
 use crate::{
     State, Time,
-    app::environment::{Environment, Loaded},
+    app::environment::{Environment, Loaded, LoadedStatus},
     command::{Action, Command, Placement},
     ids::{LoadedKey, NodeId, ServiceName},
     placement::{self, Placer},
@@ -68,6 +68,8 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
             // resources of their service, and for the end of a move's pause.
             let is_delayed = || {
                 loaded.release_step.is_some()
+                    || loaded.status == LoadedStatus::Loading
+                        && state.awaited_service(key, service).is_some()
                     || resources::delays_frontends(state, key, loaded, service)
                     || state.move_blocks_service(key, service)
             };
@@ -170,7 +172,7 @@ impl Reconciler<'_> {
             .chain(self.moving_slot(service))
             .collect();
         let spec = self.loaded.manifest.services.get(service);
-        let (singleton, agent) = spec.map_or((false, false), |s| (s.singleton, s.agent));
+        let (singleton, agent) = spec.map_or((false, false), |s| (s.runs_alone(), s.agent));
         if agent {
             let on_draining_nodes = draining::stop_agents(self, service, draft);
             surplus = Surplus::of(group, desired + on_draining_nodes);
@@ -263,10 +265,7 @@ impl Reconciler<'_> {
 
 /// Stops all frontends of a release that is unloading or has failed.
 fn stop_all(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) {
-    let why = if matches!(
-        loaded.status,
-        crate::app::environment::LoadedStatus::Unloading
-    ) {
+    let why = if loaded.status == LoadedStatus::Unloading {
         "its release is unloaded"
     } else {
         "its release failed to load"

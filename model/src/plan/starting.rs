@@ -5,15 +5,29 @@ use crate::{
     State,
     app::environment::Loaded,
     ids::{LoadedKey, ServiceName},
-    rollout::warm_up::{awaited_counts, healthy},
+    rollout::warm_up::awaited_counts,
     rules::report::Reason,
 };
 
 /// Reports each service that has too few healthy frontends.
 pub(super) fn report(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) {
     for (service, wanted) in awaited_counts(state, loaded) {
-        let healthy = healthy(state, key, service);
-        if healthy < wanted {
+        let healthy = state.ready_count(key, service);
+        let has_started = state.group(key, service).is_some() || loaded.completed.contains(service);
+        if let Some((awaited, condition)) =
+            state.awaited_service(key, service).filter(|_| !has_started)
+        {
+            let (service, awaited) = (service.clone(), awaited.clone());
+            draft.wait(
+                key,
+                loaded.since,
+                Reason::Dependency {
+                    service,
+                    awaited,
+                    condition,
+                },
+            );
+        } else if healthy < wanted {
             let reason = Reason::Starting {
                 service: service.clone(),
                 healthy,

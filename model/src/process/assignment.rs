@@ -17,7 +17,9 @@ use std::{
 use fleet_wire::{Wire, with};
 
 pub use self::build::{BuildCommand, BuildOrder, ImageInput, ImageOrder, RegistryAccess};
-pub use self::mount::{Mount, MountSource, PRIVILEGED_CAPABILITY, VOLUMES_CAPABILITY};
+pub use self::mount::{
+    CONTAINER_OPTIONS_CAPABILITY, Mount, MountSource, PRIVILEGED_CAPABILITY, VOLUMES_CAPABILITY,
+};
 pub use self::network::{
     Destination, FixedPort, Link, LocalVariable, MAX_DESTINATIONS, PORTS_CAPABILITY,
     ProcessVariables, Target,
@@ -159,6 +161,21 @@ pub struct Assignment {
     /// the node's heartbeats.
     #[wire(80)]
     pub singleton: bool,
+    /// The command is final, and the program gets no variables besides `variables`.
+    #[wire(3600)]
+    pub exact: bool,
+    /// Empty for the default, `SERVICE-ID`.
+    #[wire(3601)]
+    pub hostname: String,
+    /// Addresses for `/etc/hosts`, by name.
+    #[wire(3602)]
+    pub extra_hosts: BTreeMap<String, String>,
+    /// The node refuses to start it beside another frontend of its service and environment.
+    #[wire(3603)]
+    pub stateful: bool,
+    /// The name of a renamed app. `app` stays, because the node keeps logs and user ids by it.
+    #[wire(3604)]
+    pub renamed_app: Option<String>,
 }
 
 impl Assignment {
@@ -211,6 +228,11 @@ impl Assignment {
             startup: None,
             agent: false,
             singleton: false,
+            exact: false,
+            renamed_app: None,
+            hostname: String::new(),
+            extra_hosts: BTreeMap::new(),
+            stateful: false,
         }
     }
 
@@ -313,6 +335,9 @@ pub struct HealthCheck {
     /// the status with which a proxy in the frontend reports that the app is not up yet.
     #[wire(3100)]
     pub awaits_app: bool,
+    /// [`CheckKind::Uptime`] first waits a limited time for the container to listen on any port.
+    #[wire(3600)]
+    pub awaits_listener: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]

@@ -60,6 +60,9 @@ pub fn step(state: &State, rollout: &Rollout) -> Vec<Change> {
             direction.to.counts(state, &service),
         );
         let target = direction.to.target(&service);
+        if target > 0 && to.desired == 0 && direction.awaits_dependency(state, &service) {
+            continue;
+        }
         let mut standby_count = direction.from.target(&service);
         if displaced > 0 {
             // Stop old frontends to free CPU and memory for new ones. Those already stopping are
@@ -75,7 +78,10 @@ pub fn step(state: &State, rollout: &Rollout) -> Vec<Change> {
         if count > to.desired {
             changes.extend(direction.to.change(&service, count));
         }
-        let needed_for_traffic = if target == 0 {
+        let needed_for_traffic = if direction.blocks_successor(state, &service) {
+            standby_count = 0;
+            0
+        } else if target == 0 {
             // The service exists only in the old release. It stops once the new release is
             // complete.
             if target_is_healthy { 0 } else { from.desired }
@@ -225,6 +231,23 @@ impl<'a> Direction<'a> {
         bounds
     }
 
+    fn awaits_dependency(&self, state: &State, service: &ServiceName) -> bool {
+        let key = self.to.key.as_ref().filter(|_| !self.reverting);
+        key.is_some_and(|key| state.awaited_service(key, service).is_some())
+    }
+
+    /// Whether a stateful service is due to start and needs the data of this old service.
+    fn blocks_successor(&self, state: &State, service: &ServiceName) -> bool {
+        let (Some(key), Some(new), Some(old)) = (&self.to.key, self.to.loaded, self.from.loaded)
+        else {
+            return false;
+        };
+        new.manifest.stateful_services().any(|name| {
+            state.is_successor(key, (&new.manifest, name), (&old.manifest, service))
+                && !self.awaits_dependency(state, name)
+        })
+    }
+
     fn target_is_healthy(&self, state: &State) -> bool {
         self.to
             .target_counts
@@ -282,7 +305,10 @@ impl<'a> Side<'a> {
             desired: desired.copied().unwrap_or(0),
             live: group.map_or(0, Group::live),
             should_run: group.map_or(0, Group::live_wanted),
-            healthy: group.map_or(0, Group::healthy),
+            healthy: self
+                .key
+                .as_ref()
+                .map_or(0, |key| state.ready_count(key, service)),
         }
     }
 

@@ -26,7 +26,7 @@ pub(crate) fn services(
 ) -> OrdMap<ServiceName, u32> {
     let public = outgoing.manifest.services.iter();
     public
-        .filter(|(name, _)| outgoing.manifest.is_routed(name))
+        .filter(|(name, it)| outgoing.manifest.is_routed(name) && !it.is_stateful())
         .map(|(name, _)| (name.clone(), targets.get(name).copied().unwrap_or(0)))
         .collect()
 }

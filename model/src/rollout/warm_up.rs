@@ -11,7 +11,6 @@ use crate::{
     app::environment::Loaded,
     ids::{LoadedKey, ReleaseId, ServiceName},
     placement,
-    state::Group,
 };
 
 /// The healthy and desired frontend counts of a loaded release.
@@ -38,7 +37,7 @@ pub fn of(state: &State, key: &LoadedKey) -> WarmUpProgress {
     };
     for (service, wanted) in awaited_counts(state, loaded) {
         progress.wanted += wanted;
-        progress.healthy += healthy(state, key, service).min(wanted);
+        progress.healthy += state.ready_count(key, service).min(wanted);
     }
     progress
 }
@@ -94,8 +93,4 @@ pub(crate) fn awaited_counts<'a>(
         .desired
         .iter()
         .map(|(name, wanted)| (name, placement::awaited_count(state, loaded, name, *wanted)))
-}
-
-pub(crate) fn healthy(state: &State, key: &LoadedKey, service: &ServiceName) -> u32 {
-    state.group(key, service).map_or(0, Group::healthy)
 }

@@ -1,5 +1,7 @@
 //! The destinations of a process, and the variables that name them.
 
+use std::collections::BTreeSet;
+
 use imbl::OrdMap;
 
 use crate::{
@@ -138,6 +140,7 @@ impl LinkGroup {
         if !endpoints.contains(&itself) {
             imports.retain(|it| (&it.environment, &it.endpoint) != (release.environment, &itself));
             result.aliases = hosts(state, release.environment, &itself);
+            result.aliases.extend(aliases(release, &self.service));
             result
                 .aliases
                 .extend(allow::stable_host(state, release.environment, &itself));
@@ -148,6 +151,14 @@ impl LinkGroup {
         let all = endpoints.iter().filter_map(own).chain(imported);
         let named = all.filter(|it| !it.hosts.is_empty());
         result.destinations.extend(named.take(MAX_DESTINATIONS));
+        for hosts in result
+            .destinations
+            .iter_mut()
+            .map(|it| &mut it.hosts)
+            .chain([&mut result.aliases])
+        {
+            add_former_hosts(state, hosts);
+        }
         if !inputs.private {
             let links = result.destinations.iter().flat_map(Destination::links);
             result.links.extend(links.take(MAX_LINKS));
@@ -164,7 +175,19 @@ impl LinkGroup {
         let manifest = release.manifest;
         let caller = manifest.services.get(&self.service);
         let is_linked = |name: &ServiceName| caller.is_some_and(|it| it.links.contains(name));
-        let services = manifest.services.keys();
+        let is_reachable = |it: &Service| {
+            caller.is_none_or(|caller| {
+                caller
+                    .runtime
+                    .container
+                    .shares_network_with(&it.runtime.container)
+            })
+        };
+        let services = manifest
+            .services
+            .iter()
+            .filter(|(_, it)| is_reachable(it))
+            .map(|(name, _)| name);
         let services = services.filter(|it| **it != self.service || self.are_jobs || is_linked(it));
         let resources = manifest.built_in_resources(release.variables);
         let resources = resources.map(|(name, _)| Endpoint::Resource(name.clone()));
@@ -199,7 +222,7 @@ impl LinkGroup {
                 let releases = std::iter::once(&self.release).chain(&inputs.serving);
                 let pools: Vec<_> = releases.map(std::slice::from_ref).collect();
                 Destination {
-                    hosts,
+                    hosts: hosts.into_iter().chain(aliases(release, name)).collect(),
                     ports: release
                         .manifest
                         .services
@@ -391,4 +414,32 @@ pub(crate) fn check_links(
         }
     }
     Ok(())
+}
+
+fn aliases(release: Dependencies<'_>, service: &ServiceName) -> BTreeSet<String> {
+    let service = release.manifest.services.get(service);
+    service
+        .map(|it| it.runtime.container.aliases.clone())
+        .unwrap_or_default()
+}
+
+/// Adds `….APP.CLUSTER.local` with the names that the app had before.
+fn add_former_hosts(state: &State, hosts: &mut Vec<String>) {
+    let suffix = allow::suffix(state);
+    for host in hosts.clone() {
+        let Some((labels, app)) = host
+            .strip_suffix(&suffix)
+            .and_then(|it| it.rsplit_once('.'))
+        else {
+            continue;
+        };
+        let app = crate::ids::AppName::parse(app)
+            .ok()
+            .and_then(|it| state.apps.get(&it));
+        hosts.extend(
+            app.iter()
+                .flat_map(|it| &it.former_names)
+                .map(|name| format!("{labels}.{name}{suffix}")),
+        );
+    }
 }

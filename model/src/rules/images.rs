@@ -2,6 +2,7 @@
 //! without an image runs as a plain process, outside a container.
 
 mod arguments;
+mod containers;
 mod counts;
 mod resources;
 
@@ -86,6 +87,8 @@ pub fn select(state: &State, input: &BuildInput<'_>) -> Selection {
     }
     selector.add_resources();
     selector.limit_stateful_services();
+    selector.keep_pulled_images();
+    selector.check_container_options();
     selector.check_images();
     selector.check_privileged();
     let mut selection = selector.selection;
@@ -107,6 +110,8 @@ fn omit_unused_options(manifest: &mut Manifest) {
             mounts: std::mem::take(&mut service.runtime.mounts),
             volume_sizes: std::mem::take(&mut service.runtime.volume_sizes),
             tls: service.runtime.tls,
+            lifetime: std::mem::take(&mut service.runtime.lifetime),
+            container: std::mem::take(&mut service.runtime.container),
             ..RuntimeOptions::default()
         };
     }
@@ -210,6 +215,10 @@ impl Selector<'_> {
         let default = Build::default();
         let build = service.build.as_ref().unwrap_or(&default);
         let plain = |why: &str| match service.command {
+            _ if service.runtime.container.docker_defaults => Err(invalid(
+                why.into(),
+                "correct `build`, and check that Git does not ignore the Dockerfile",
+            )),
             Some(_) => Ok(None),
             None => Err(
                 Rejection::new(Code::Unsupported, format!("it has no command, and {why}"))
@@ -246,7 +255,7 @@ impl Selector<'_> {
                 false => Err(invalid(missing, "build.manifest is relative to build.path")),
             };
         }
-        let (args, variables) = self.arguments(build, &file);
+        let (args, variables) = self.arguments(service, build, &file);
         Ok(Some(Dockerfile {
             context,
             file,

@@ -57,11 +57,20 @@ pub fn resolve(
         };
         Some(Mount {
             read_only: mount.read_only,
+            fill: service
+                .runtime
+                .container
+                .filled_volumes
+                .contains(&mount.path),
             size_bytes: volume.and_then(Volume::size_to_enforce),
             ..Mount::new(source, &mount.path)
         })
     };
     let mut mounts: Vec<Mount> = service.runtime.mounts.iter().filter_map(mount).collect();
+    mounts.extend(service.runtime.container.files.iter().map(|it| Mount {
+        read_only: true,
+        ..Mount::new(MountSource::Source(it.source.clone()), &it.path)
+    }));
     mounts.sort_by(|a, b| a.path.cmp(&b.path));
     mounts
 }

@@ -61,7 +61,7 @@ pub fn callers(state: &State) -> BTreeMap<NodeId, BTreeMap<String, Callers>> {
             tables
                 .entry(host)
                 .or_default()
-                .insert(key.to_string(), callers.clone());
+                .insert(state.stored_key(key).to_string(), callers.clone());
         }
     }
     tables

@@ -44,6 +44,16 @@ pub fn environment<'a>(
 /// The rejection for an app that does not exist.
 #[must_use]
 pub fn unknown_app(state: &State, name: &str) -> Rejection {
+    if let Some(app) = state
+        .app_once_named(name)
+        .filter(|it| it.name.as_str() != name)
+    {
+        return Rejection::new(
+            Code::UnknownApp,
+            format!("app {name} was renamed to {}", app.name),
+        )
+        .hint(format!("use -a {0}, or app: {0} in fleet.yml", app.name));
+    }
     Rejection::unknown(
         Code::UnknownApp,
         "app",

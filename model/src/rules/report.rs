@@ -2,6 +2,7 @@
 
 use std::{borrow::Cow, fmt};
 
+use crate::manifest::Condition;
 use crate::{
     Time,
     ids::{EnvironmentKey, MoveId, NodeId, ReleaseId, ResourceName, ServiceName},
@@ -32,6 +33,12 @@ pub enum Reason {
     },
     /// The manifest's release command, such as a database migration, runs as this job.
     ReleaseCommand { job: String },
+    /// An entry of `dependsOn` does not hold yet.
+    Dependency {
+        service: ServiceName,
+        awaited: ServiceName,
+        condition: Condition,
+    },
     /// No node can take another frontend.
     NoNode {
         service: ServiceName,
@@ -240,6 +247,18 @@ impl fmt::Display for Reason {
                 )
             }
             Self::ReleaseCommand { job } => write!(f, "the release command runs as job {job}"),
+            Self::Dependency {
+                service,
+                awaited,
+                condition,
+            } => {
+                let goal = match condition {
+                    Condition::Started => "has started",
+                    Condition::Healthy => "is healthy",
+                    Condition::Completed => "has completed",
+                };
+                write!(f, "{service} starts when {awaited} {goal}")
+            }
             Self::Building { node } => write!(f, "the build step runs on {}", node.name),
             Self::NoBuilder { refusals } => {
                 f.write_str("no worker can take the build step")?;

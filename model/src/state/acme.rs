@@ -50,7 +50,7 @@ impl State {
             return configured.clone();
         }
         names_that_fit(
-            self.active_domains(environments),
+            self.active_domains(certificate, environments),
             certificate.issued.as_deref(),
         )
     }
@@ -65,7 +65,10 @@ impl State {
         if !managed.problem.is_empty() || !managed.domains.is_empty() {
             return managed.problem.clone();
         }
-        let domains = self.active_domains(self.environments_with_certificate(&certificate.name));
+        let domains = self.active_domains(
+            certificate,
+            self.environments_with_certificate(&certificate.name),
+        );
         match domains.len().saturating_sub(MAX_NAMES) {
             0 => String::new(),
             more => format!(
@@ -77,6 +80,7 @@ impl State {
     /// Returns the domains of the active releases, without wildcards.
     fn active_domains<'a>(
         &'a self,
+        certificate: &Certificate,
         environments: impl Iterator<Item = &'a Environment>,
     ) -> BTreeSet<&'a String> {
         let active = environments.flat_map(|environment| {
@@ -88,7 +92,13 @@ impl State {
         let domains = services
             .filter(|service| service.public())
             .flat_map(|service| &service.domains);
-        domains.filter(|d| !d.starts_with("*.")).collect()
+        let proves_wildcards = certificate
+            .managed
+            .as_ref()
+            .is_some_and(|it| it.method == Method::Dns);
+        domains
+            .filter(|d| proves_wildcards || !d.starts_with("*."))
+            .collect()
     }
 
     /// Returns the hosts for the next order. Hosts that failed validation are left out if they

@@ -127,6 +127,15 @@ impl State {
                 format!("kept {} (id {id})", kept.source()),
             ))
         });
-        of_resources.chain(of_snapshots).chain(of_kept)
+        let of_services = self.loaded.iter().flat_map(|(key, loaded)| {
+            loaded
+                .kept_images
+                .iter()
+                .map(move |(name, id)| (id, format!("service {name} of {}", key.environment)))
+        });
+        of_resources
+            .chain(of_snapshots)
+            .chain(of_kept)
+            .chain(of_services)
     }
 }

@@ -37,6 +37,10 @@ impl State {
             it.issued
                 .iter_mut()
                 .for_each(|it| visit(&mut Arc::make_mut(it).sealed_key));
+            it.managed
+                .iter_mut()
+                .flat_map(|it| &mut Arc::make_mut(it).dns)
+                .for_each(|it| visit(&mut it.sealed_secret));
             let orders = it
                 .managed
                 .iter_mut()

@@ -314,3 +314,23 @@ fn overridden(
         flags(key)
     ))
 }
+
+/// For a promotion that has begun: the stateful services that it restarts.
+#[must_use]
+pub fn restarted_services(state: &State, release: &Release) -> Option<String> {
+    let rollout = state
+        .rollouts
+        .get(&release.environment)
+        .filter(|it| it.is_advancing() && it.incoming.as_ref() == Some(&release.id))?;
+    let (incoming, before) = (rollout.incoming_key()?, &rollout.rolling_update()?.outgoing);
+    let is_kept = |name: &crate::ids::ServiceName| {
+        state
+            .frontends_of(&incoming)
+            .any(|it| it.service == *name && it.placed_at < rollout.started)
+    };
+    let stateful = state.loaded.get(&incoming)?.manifest.stateful_services();
+    let names = list(stateful.filter(|name| before.get(*name) > Some(&0) && !is_kept(name)))?;
+    Some(format!(
+        "stateful services that have changed stop before they start again: {names}"
+    ))
+}

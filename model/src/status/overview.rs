@@ -174,6 +174,7 @@ fn is_problem(reason: &Reason) -> bool {
             | Reason::AwaitingReports { .. }
             | Reason::Building { .. }
             | Reason::ReleaseCommand { .. }
+            | Reason::Dependency { .. }
             | Reason::Move { .. }
             | Reason::Copies { .. }
     )

@@ -174,6 +174,7 @@ impl Fixture {
 
 pub(super) fn request(name: &str, domains: &[&str]) -> NewManaged {
     NewManaged {
+        dns: None,
         name: name.into(),
         directory: CA.into(),
         email: Some("ops@shop.test".to_owned()),

@@ -56,6 +56,7 @@ fn acme() -> impl Strategy<Value = AcmeChange> {
     prop_oneof![
         4 => (name(), any::<bool>(), any::<bool>()).prop_map(move |(name, named, replace)| {
             AcmeChange::Manage(NewManaged {
+                dns: None,
                 name,
                 directory: "https://ca.test".into(),
                 email: None,

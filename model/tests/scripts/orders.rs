@@ -15,6 +15,7 @@ const DAY: Millis = Millis::seconds(86_400);
 pub fn command(state: &State, words: &[&str]) -> Option<Command> {
     let acme = match words {
         ["order", name, domains @ ..] => AcmeChange::Manage(NewManaged {
+            dns: None,
             name: (*name).into(),
             directory: "https://ca.test/dir".into(),
             email: None,

@@ -24,6 +24,7 @@ pub(super) fn public(settings: &Settings) -> io::Result<Vec<Listener>> {
         (Some(settings.http_listen), "HTTP"),
         (settings.https_listen, "HTTPS"),
         (settings.ssh_listen, "SSH of fleet"),
+        (settings.dns_listen, "DNS challenges"),
         (settings.metrics_listen, "metrics of the ingress"),
         (settings.metrics_listen.map(next_port), "metrics of control"),
     ];

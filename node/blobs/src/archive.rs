@@ -15,6 +15,7 @@
 mod decompress;
 mod error;
 mod extract;
+mod fingerprint;
 mod format;
 mod header;
 mod inspect;
@@ -33,6 +34,7 @@ mod walk;
 pub use self::{
     error::{Error, Refusal},
     extract::extract,
+    fingerprint::fingerprints,
     format::Format,
     inspect::{Inspection, MANIFESTS, inspect},
     limits::Limits,

@@ -33,6 +33,8 @@ use crate::{Error, error::Context as _, keeper};
 
 /// `fleetd keep-exec DIRECTORY PROGRAM [ARGUMENT]...` ends with the status of the command.
 pub const SUBCOMMAND: &str = "keep-exec";
+/// Has the id of the container's first process, in the keeper's directory.
+pub(crate) const PID_FILE: &str = "container.pid";
 
 const VERSION: u8 = 1;
 const SOCKET: &str = "exec.sock";
@@ -179,4 +181,19 @@ pub(crate) fn receive(client: &UnixStream) -> io::Result<(Vec<String>, OwnedFd)>
 pub(crate) fn reply(mut client: &UnixStream, reply: &Reply) {
     let _ = client.write_all(&serde_json::to_vec(reply).unwrap_or_default());
     let _ = client.shutdown(Shutdown::Both);
+}
+
+/// Whether a started container listens on a TCP port that other services can reach.
+pub async fn is_listening(directory: &Path) -> io::Result<bool> {
+    let directory = directory.to_owned();
+    tokio::task::spawn_blocking(move || {
+        let pid = std::fs::read_to_string(directory.join(PID_FILE))?
+            .parse()
+            .map_err(io::Error::other)?;
+        let all = crate::network::namespace::run_in(pid, || {
+            crate::network::listeners::Listeners::open()?.list(fleet_model::port::Protocol::Tcp)
+        })??;
+        Ok(all.iter().any(|it| !it.ip().is_loopback()))
+    })
+    .await?
 }

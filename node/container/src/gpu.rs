@@ -168,6 +168,7 @@ impl Gpu {
             add_new(&mut spec.devices, edits.device_nodes.iter().cloned());
             add_new(&mut spec.hooks, edits.hooks.iter().cloned());
             let binds = edits.mounts.iter().map(|mount| Bind {
+                fill: None,
                 source: mount.host_path.clone(),
                 target: mount.container_path.clone(),
                 kind: BindKind::Host,

@@ -113,11 +113,14 @@ impl<'a> Container<'a> {
             .iter()
             .map(|path| rootfs.create_directory(path.as_ref(), spec.first_id));
         let volumes = volumes.collect::<Result<Vec<_>, _>>()?;
-        let binds = binds::stage(spec, &user)?;
+        let binds = binds::stage(spec, &user, &rootfs)?;
         program::check(spec, &rootfs, binds.iter().map(|bind| &*bind.target))?;
 
         bundle.write_etc("hostname", &format!("{}\n", spec.hostname))?;
-        bundle.write_etc("hosts", &network::hosts(&spec.hostname, None, &[]))?;
+        bundle.write_etc(
+            "hosts",
+            &(extra_hosts(spec) + &network::hosts(&spec.hostname, None, &[])),
+        )?;
         bundle.write_etc("resolv.conf", &network::resolv_conf(spec.network.is_none()))?;
         let init = init::find().filter(|_| spec.init && !program::starts_init(spec, &rootfs));
         let mut config = config::container(spec, &bundle, &user, init.as_deref(), &volumes, &binds);
@@ -145,6 +148,10 @@ impl<'a> Container<'a> {
             return Ok(Vec::new());
         };
         let pid = self.pid.as_raw_pid().cast_unsigned();
+        let _ = fs::write(
+            self.spec.directory.join(crate::exec::PID_FILE),
+            pid.to_string(),
+        );
         let address = network::attach(&container_network.settings, pid).inspect_err(|error| {
             log(format!(
                 "warning: the container has no outbound network: {error}"
@@ -158,7 +165,8 @@ impl<'a> Container<'a> {
         ]
         .concat();
         let hosts = network::hosts(&own.join(" "), address.ok(), &linked);
-        self.bundle.write_etc("hosts", &hosts)?;
+        self.bundle
+            .write_etc("hosts", &(extra_hosts(self.spec) + &hosts))?;
 
         let mut proxies = Vec::new();
         if let Some(ports) = &container_network.ports {
@@ -190,4 +198,11 @@ fn allow_reopening(output: BorrowedFd<'_>) -> io::Result<()> {
         rustix::fs::fchmod(output, Mode::from(0o666))?;
     }
     Ok(())
+}
+
+fn extra_hosts(spec: &Spec) -> String {
+    spec.extra_hosts
+        .iter()
+        .map(|(name, address)| format!("{address} {name}\n"))
+        .collect()
 }

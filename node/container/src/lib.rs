@@ -27,7 +27,7 @@ pub use self::{
     keeper::{Console, RunningContainer, check_script, record_status, recorded_status, security},
     probe::probe,
     signal::parse_signal,
-    spec::{Bind, BindKind, IDS_PER_CONTAINER, Network, Port, Ports, Spec},
+    spec::{Bind, BindKind, Fill, IDS_PER_CONTAINER, Network, Port, Ports, Spec},
 };
 
 /// The subcommand of `fleetd` that runs a keeper. Further arguments only label the process.

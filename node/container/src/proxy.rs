@@ -11,6 +11,7 @@ mod link_file;
 mod node_port;
 mod readiness;
 mod relay;
+mod resolver;
 mod server;
 
 use std::io;

@@ -53,6 +53,9 @@ pub struct Spec {
     /// Further names of the container in its `/etc/hosts`.
     #[serde(default)]
     pub aliases: Vec<String>,
+    /// Addresses for `/etc/hosts`, by name.
+    #[serde(default)]
+    pub extra_hosts: BTreeMap<String, String>,
     #[serde(with = "SecurityContextFields")]
     pub security: SecurityContext,
     /// `None` shares the node's network.
@@ -76,6 +79,17 @@ pub struct Bind {
     pub target: String,
     pub kind: BindKind,
     pub read_only: bool,
+    #[serde(default)]
+    pub fill: Option<Fill>,
+}
+
+/// The files that a volume gets while it is empty.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Fill {
+    /// Those that the image has at the target, with their owners.
+    Image,
+    /// A directory of the node. The container's user owns the copy.
+    Directory(PathBuf),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]

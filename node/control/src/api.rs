@@ -21,6 +21,7 @@ mod cluster;
 mod configs;
 mod dashboard;
 mod describe;
+mod domains;
 mod empty_start;
 mod environments;
 mod events;

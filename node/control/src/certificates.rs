@@ -5,6 +5,7 @@
 //! be deterministic and keys need randomness.
 
 pub(crate) mod acme;
+pub(crate) mod dns;
 
 use std::{sync::Arc, time::Duration};
 
@@ -135,11 +136,22 @@ impl KeyDecryptor {
 
 /// Returns the responses to pending ACME challenges.
 fn challenge_responses(state: &State) -> Vec<AcmeAnswer> {
-    let wire = |(method, response): (Method, &ChallengeResponse)| AcmeAnswer {
-        host: response.host.clone(),
-        token: response.token.clone(),
-        proof: response.key_authorization.clone(),
-        tls_alpn: method == Method::TlsAlpn,
+    let wire = |(method, response): (Method, &ChallengeResponse)| match method {
+        Method::Dns => {
+            let (dns_name, dns_value) = dns::name_and_value(response);
+            AcmeAnswer {
+                dns_name,
+                dns_value,
+                ..AcmeAnswer::default()
+            }
+        }
+        _ => AcmeAnswer {
+            host: response.host.clone(),
+            token: response.token.clone(),
+            proof: response.key_authorization.clone(),
+            tls_alpn: method == Method::TlsAlpn,
+            ..AcmeAnswer::default()
+        },
     };
     state.challenge_responses().map(wire).collect()
 }

@@ -27,7 +27,11 @@ pub(crate) fn service(
     let host = service
         .public()
         .then(|| route::public_host(state, environment, name, service))?;
-    Some(base(&host, state.redirects(environment), node) + "/")
+    let https = match environment.domains.keys().any(|it| it.host == host) {
+        true => state.certificate_for_host(&host).is_some(),
+        false => state.redirects(environment),
+    };
+    Some(base(&host, https, node) + "/")
 }
 
 /// The dashboard needs HTTPS, except below `localhost`.

@@ -4,6 +4,7 @@
 //! in seconds and extended attributes. It has no sockets and no devices.
 
 pub mod copy;
+mod fill;
 mod pack;
 
 use std::{
@@ -15,7 +16,10 @@ use std::{
 
 use tar::EntryType;
 
-pub use self::pack::{Archive, Packer};
+pub use self::{
+    fill::{copy_tree, fill},
+    pack::{Archive, Packer},
+};
 use crate::{
     Error,
     error::invalid,

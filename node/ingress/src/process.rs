@@ -89,6 +89,7 @@ pub struct Options {
     pub retire_timeout: Duration,
     /// The listen address for metrics, if they are enabled.
     pub metrics: Option<SocketAddr>,
+    pub(crate) dns: Option<SocketAddr>,
     pub access_log: AccessLogMode,
     pub access_log_file: PathBuf,
     /// How long to wait for the first table before all requests get 503.
@@ -146,6 +147,7 @@ async fn run_ingress(node: &Node, duplicate: DuplicateFd) -> anyhow::Result<()> 
         drain_timeout: limit::DRAIN_TIMEOUT,
         retire_timeout: limit::RETIRE_TIMEOUT,
         metrics: node.settings.metrics_listen,
+        dns: node.settings.dns_listen,
         access_log: node.settings.access_log,
         access_log_file: node.settings.access_log_file.clone(),
         first_table_timeout: FIRST_TABLE_TIMEOUT,
@@ -180,6 +182,9 @@ pub async fn serve(
     let (first_table_timeout, https_port) = (options.first_table_timeout, options.https_port);
     let log = AccessLog::start(options.access_log, options.access_log_file.clone());
     let ingress = Ingress::new(&options, log.clone());
+    let _dns_task = options
+        .dns
+        .map(|it| crate::server::dns::spawn(it, &ingress.proxy));
     let metrics_task = options
         .metrics
         .map(|address| ingress.serve_metrics(address));

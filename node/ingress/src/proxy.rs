@@ -1,5 +1,6 @@
 //! Forwards requests to upstreams and relays their responses.
 
+mod compression;
 pub(crate) mod dashboard;
 pub(crate) mod forward;
 pub(crate) mod health;

@@ -12,6 +12,7 @@ pub(crate) mod load;
 mod load_balancing;
 pub(crate) mod request_guard;
 pub(crate) mod router;
+pub(crate) mod rule;
 pub(crate) mod table;
 pub(crate) mod upstream;
 

@@ -2,6 +2,7 @@
 
 mod connection_driver;
 mod context;
+pub(crate) mod dns;
 mod http1;
 mod http2;
 pub(crate) mod listen;

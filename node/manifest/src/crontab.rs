@@ -74,8 +74,10 @@ impl Reader<'_> {
     }
 
     fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
-        if name == "CRON_TZ" && !matches!(value, "UTC" | "Etc/UTC") {
-            return Err("CRON_TZ is not supported; write the schedules in UTC".to_owned());
+        if name == "CRON_TZ"
+            && let Err(error) = Schedule::parse(&Schedule::text_in_zone("@daily", Some(value)))
+        {
+            return Err(format!("CRON_TZ {error}"));
         }
         self.variables.insert(name.to_owned(), value.to_owned());
         let sizes = self.variables.iter().map(|(k, v)| k.len() + v.len());
@@ -89,6 +91,8 @@ impl Reader<'_> {
 
     fn entry(&mut self, line: &str) -> Result<(), String> {
         let (schedule, rest) = schedule(line)?;
+        let zone = self.variables.get("CRON_TZ").map(String::as_str);
+        let schedule = Schedule::unchecked(Schedule::text_in_zone(schedule.as_str(), zone));
         // Some of Anchor Fleet's examples have the user column of /etc/cron.d.
         let command = match first_word(rest) {
             ("", _) => return Err("the entry has no command".to_owned()),

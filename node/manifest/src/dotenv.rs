@@ -41,6 +41,8 @@ pub struct File {
     pub variables: BTreeMap<String, String>,
     /// The numbers of the lines that other tools would read differently, by message.
     warnings: BTreeMap<&'static str, Vec<usize>>,
+    /// The assignments in their order, with `$$` for each `$` that is quoted.
+    templates: Vec<(String, String)>,
 }
 
 impl File {
@@ -93,6 +95,10 @@ impl File {
             _ => return Err(Error::NotAnAssignment(line)),
         };
         let (value, rest) = self.value(&text[left.len() + 1..], line)?;
+        self.templates.push((
+            name.to_owned(),
+            as_template(&text[left.len() + 1..], &value),
+        ));
         let earlier = self.variables.insert(name.to_owned(), value);
         if earlier.is_some_and(|earlier| earlier != self.variables[name]) {
             self.warn(line, "the name is repeated; the last value is used");
@@ -230,7 +236,11 @@ fn reason_to_skip(line: &str) -> Option<&'static str> {
 
 /// Returns the value up to `quote` and the lines after it, or `None` unless only spaces or a
 /// comment follow the closing quote on its line.
-fn quoted(mut text: &str, quote: char, escapes: Escapes) -> Option<(String, &str)> {
+fn quoted<'a>(
+    mut text: &'a str,
+    quote: char,
+    escapes: &[(&str, char)],
+) -> Option<(String, &'a str)> {
     let mut value = String::new();
     loop {
         if let Some((escape, c)) = escapes.iter().find(|(escape, _)| text.starts_with(escape)) {
@@ -276,4 +286,22 @@ fn ends_with_base64(line: &str) -> bool {
         line.chars().rev().take_while(is_base64_char).count(),
         64 | 76
     )
+}
+
+/// Reads a file as Compose does, which expands references. Returns templates, in their order.
+pub(crate) fn templates(text: &str) -> Result<Vec<(String, String)>, Error> {
+    Ok(File::parse(text)?.templates)
+}
+
+/// `written` begins with the text from which `value` was read.
+fn as_template(written: &str, value: &str) -> String {
+    let written = written.trim_start_matches([' ', '\t']);
+    if written.starts_with('\'') {
+        return fleet_model::manifest::template::escape(value);
+    }
+    let escapes = [&[("\\$", '\0')], DOUBLE_QUOTE_ESCAPES].concat();
+    let read = written
+        .strip_prefix('"')
+        .and_then(|body| quoted(body, '"', &escapes));
+    read.map_or_else(|| value.to_owned(), |(text, _)| text.replace('\0', "$$"))
 }

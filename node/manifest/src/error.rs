@@ -8,6 +8,8 @@ use std::fmt;
 pub struct Position {
     pub line: u64,
     pub column: u64,
+    /// Which of several merged files it is in.
+    pub file: usize,
 }
 
 impl fmt::Display for Position {
@@ -38,6 +40,7 @@ impl From<serde_saphyr::Location> for Position {
         Self {
             line: location.line(),
             column: location.column(),
+            file: 0,
         }
     }
 }

@@ -6,6 +6,7 @@
 //! Convox is a platform whose manifest, `convox.yml`, fleet also accepts.
 
 mod checks;
+mod container;
 mod mounts;
 mod port;
 mod resource;
@@ -169,12 +170,17 @@ const HOUR: u32 = 3600;
 /// Returns the known key that `name` most likely misspells.
 pub(super) fn nearest(name: &str, known: &[Key]) -> Option<&'static str> {
     // A match that differs only in case always wins.
-    if let Some(same) = known.iter().find(|key| key.name.eq_ignore_ascii_case(name)) {
-        return Some(same.name);
+    nearest_name(name, known.iter().map(|key| key.name))
+}
+
+pub(super) fn nearest_name<'a>(
+    name: &str,
+    known: impl Iterator<Item = &'a str> + Clone,
+) -> Option<&'a str> {
+    if let Some(same) = known.clone().find(|it| it.eq_ignore_ascii_case(name)) {
+        return Some(same);
     }
-    let scored = known
-        .iter()
-        .map(|key| (strsim::jaro_winkler(name, key.name), key.name));
+    let scored = known.map(|it| (strsim::jaro_winkler(name, it), it));
     let (score, best) = scored.max_by(|a, b| a.0.total_cmp(&b.0))?;
     // With this threshold, "pots" gets the suggestion "ports", and "foo" gets none.
     (score > 0.8).then_some(best)

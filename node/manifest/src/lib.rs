@@ -13,6 +13,7 @@
 //! release is loaded.
 
 mod check;
+pub mod compose;
 mod crontab;
 pub mod dotenv;
 mod error;
@@ -50,7 +51,7 @@ pub use self::{
 /// The limits for the size of a manifest, its nesting, and the nodes that aliases may add.
 pub const MAX_BYTES: usize = 1 << 20;
 pub const MAX_DEPTH: usize = 64;
-pub const MAX_ALIAS_NODES: usize = 1000;
+pub const MAX_ALIAS_NODES: usize = 50_000;
 
 /// The most warnings that a report lists. A manifest can have more than fit in a response.
 const MAX_WARNINGS: usize = 50;
@@ -71,6 +72,8 @@ pub struct Report {
     pub manifest: Manifest,
     /// The key `app`. Only the client uses it, so it is not stored with a build.
     pub app: Option<AppName>,
+    /// The key `generate`. These variables are required, and a build sets those that are missing.
+    pub generated: Vec<String>,
     /// Unknown keys and invalid values in the order of the text, then conflicts between values.
     pub errors: Vec<ManifestError>,
     /// Keys that are ignored although the app may depend on them.
@@ -127,18 +130,21 @@ pub fn report(path: &str, text: &str) -> Report {
         "convox.yml" => Dialect::Convox,
         _ => Dialect::Fleet,
     };
-    // The YAML parser is recursive, and one level uses tens of kilobytes in an unoptimised build. A
-    // separate thread ensures that the maximum depth does not overflow the caller's stack.
+    on_large_stack(|| report_on_this_thread(text, dialect)).unwrap_or_else(Report::failed)
+}
+
+/// The YAML parser is recursive, and one level uses tens of kilobytes in an unoptimised build. A
+/// separate thread ensures that the maximum depth does not overflow the caller's stack.
+fn on_large_stack<T: Send>(parse: impl FnOnce() -> T + Send) -> Result<T, ManifestError> {
     std::thread::scope(|scope| {
         let reader = std::thread::Builder::new()
             .stack_size(STACK_BYTES)
-            .spawn_scoped(scope, || report_on_this_thread(text, dialect));
-        let refused = |what| Report::failed(ManifestError::at(error::Position::default(), what));
-        match reader.map(std::thread::ScopedJoinHandle::join) {
-            Ok(Ok(report)) => report,
-            Ok(Err(_)) => refused("the parser failed unexpectedly"),
-            Err(_) => refused("cannot start the parser: out of memory"),
-        }
+            .spawn_scoped(scope, parse);
+        let refused = |what| ManifestError::at(error::Position::default(), what);
+        let reader = reader.map_err(|_| refused("cannot start the parser: out of memory"))?;
+        reader
+            .join()
+            .map_err(|_| refused("the parser failed unexpectedly"))
     })
 }
 

@@ -37,7 +37,14 @@ impl Node {
     pub(super) fn parse(text: &str) -> Result<Self, ManifestError> {
         if text.len() > MAX_BYTES {
             let problem = format!("the manifest is larger than {MAX_BYTES} bytes");
-            return Err(ManifestError::at(Position { line: 1, column: 1 }, problem));
+            return Err(ManifestError::at(
+                Position {
+                    line: 1,
+                    column: 1,
+                    file: 0,
+                },
+                problem,
+            ));
         }
         serde_saphyr::from_str_with_options(text, options()).map_err(|error| explain(&error))
     }
@@ -99,6 +106,25 @@ impl Node {
             _ => None,
         }
     }
+
+    /// Returns a string, number or boolean as text.
+    pub(super) fn scalar(&self) -> Option<String> {
+        match self.value {
+            Value::Boolean(flag) => Some(flag.to_string()),
+            Value::Float(number) => Some(number.to_string()),
+            _ => self.text_or_digits(),
+        }
+    }
+
+    /// Counts the matching strings at any depth.
+    pub(super) fn count(&self, matches: &impl Fn(&str) -> bool) -> usize {
+        match &self.value {
+            Value::Text(text) => matches(text).into(),
+            Value::List(items) => items.iter().map(|it| it.count(matches)).sum(),
+            Value::Mapping(entries) => entries.iter().map(|(_, it)| it.count(matches)).sum(),
+            _ => 0,
+        }
+    }
 }
 
 impl Key {
@@ -113,6 +139,8 @@ fn options() -> serde_saphyr::Options {
             max_depth: MAX_DEPTH,
             flow_nesting_limit: MAX_DEPTH,
             max_documents: 1,
+            // Compose files use a few anchors in every service. The total is limited below.
+            enforce_alias_anchor_ratio: false,
             max_anchors: MAX_ALIAS_NODES,
             max_aliases: MAX_ALIAS_NODES,
         },

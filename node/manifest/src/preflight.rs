@@ -95,6 +95,17 @@ impl Report {
     #[must_use]
     pub fn checkable_manifest(&self) -> Manifest {
         let mut manifest = self.manifest.clone();
+        for variable in manifest
+            .environment
+            .variables
+            .iter_mut()
+            .filter(|it| self.generated.contains(&it.name))
+        {
+            variable.default = Some(String::new());
+            manifest
+                .defaults
+                .insert(variable.name.clone(), "generated".into());
+        }
         let services = &mut manifest.services;
         services.retain(|name, _| !self.is_key_dropped(name, "environment"));
         for (name, service) in services {
@@ -126,7 +137,7 @@ impl Report {
         let mut manifest = self.checkable_manifest();
         let variables = manifest.missing_variables(&Variables::new()).into_iter();
         let mut findings = Findings {
-            variables: variables.map(str::to_owned).collect(),
+            variables: variables.collect(),
             problems: self.problems(path),
             warnings: warnings.map(|one| format!("{path}: {one}")).collect(),
             ..Findings::default()

@@ -4,9 +4,11 @@
 mod balancers;
 mod bindings;
 mod checks;
+mod container;
 mod efs;
 mod engine_options;
 mod external;
+mod lifetime;
 mod links;
 mod mounts;
 mod resources;
@@ -24,6 +26,7 @@ use fleet_model::{
     time::Millis,
 };
 
+pub(super) use self::lifetime::DOCKER_START_SECONDS;
 use super::{Dialect, ManifestError, Report, fields::Fields, node::Node, values};
 
 /// Leaves out what is invalid, and adds the errors to the report.
@@ -37,6 +40,7 @@ pub(super) fn manifest(text: &str, root: &Node, dialect: Dialect, report: &mut R
         let service = service::read(key, node, dialect, report);
         services.extend(name.zip(report.ok_or_record(service)));
     }
+    lifetime::read(&top, &mut services, report);
     links::read(&top, &mut services, report);
     bindings::check(&top, report);
     efs::share_volumes(&top, &mut services, report);
@@ -50,9 +54,14 @@ pub(super) fn manifest(text: &str, root: &Node, dialect: Dialect, report: &mut R
     let balancers = balancers::read(&top, &mut services, report);
     Manifest {
         text: text.to_owned(),
-        environment: report
-            .ok_or_record(declared_variables(&top))
-            .unwrap_or_default(),
+        environment: shared_variables(&top, &services, report),
+        defaults: report
+            .ok_or_record(top.read("defaults", container::templates))
+            .flatten()
+            .into_iter()
+            .flatten()
+            .filter_map(|(name, text)| Some((name, text?)))
+            .collect(),
         timers: timers::read(&top, &services, report),
         configs: mounts::configs(&top, &services, report),
         release: report.ok_or_record(release(&top, &services)).flatten(),
@@ -118,4 +127,42 @@ fn declared_variables(fields: &Fields<'_>) -> Result<DeclaredVariables, Manifest
     Ok(fields
         .read("environment", values::environment)?
         .unwrap_or_default())
+}
+
+/// Reads `environment` and `generate` at the top.
+fn shared_variables(
+    top: &Fields<'_>,
+    services: &BTreeMap<ServiceName, Service>,
+    report: &mut Report,
+) -> DeclaredVariables {
+    let mut declared = report
+        .ok_or_record(declared_variables(top))
+        .unwrap_or_default();
+    let Some(node) = top.get("generate") else {
+        return declared;
+    };
+    let generated = report
+        .ok_or_record(values::environment(node, "generate"))
+        .unwrap_or_default();
+    if generated.everything
+        || generated.variables.iter().any(|it| {
+            it.default.is_some() || fleet_model::builtin::SYSTEM_VARIABLES.contains(&&*it.name)
+        })
+    {
+        report
+            .errors
+            .push(node.error("generate must list only the names of the app's own variables"));
+    }
+    // `generate` alone must not take the other variables away.
+    declared.everything |= declared.is_empty()
+        && services
+            .values()
+            .all(|it| it.environment.is_empty() && !it.runtime.container.docker_defaults);
+    report.generated = generated
+        .variables
+        .iter()
+        .map(|it| it.name.clone())
+        .collect();
+    declared.variables.extend(generated.variables);
+    declared
 }

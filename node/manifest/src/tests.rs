@@ -447,7 +447,7 @@ fn malformed_and_oversized_yaml_is_refused() {
         ("a: 1\n---\nb: 2", "line 2, column 1", "second document"),
         (&deep, "line 1, column 65", "recursion limit"),
         (&block, "line 65, column 65", "more than 64 deep"),
-        (&bomb, "line 3, column", "aliases add more than 1000 nodes"),
+        (&bomb, "line 5, column", "aliases add more than 50000 nodes"),
         (&large, "line 1, column 1", "larger than 1048576 bytes"),
     ];
     for (text, position, fragment) in cases {

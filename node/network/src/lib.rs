@@ -14,6 +14,7 @@ mod address;
 mod connection;
 mod datagrams;
 mod dialer;
+pub mod dns;
 pub mod files;
 mod flows;
 pub mod gateway;

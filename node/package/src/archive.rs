@@ -16,7 +16,7 @@ use crate::error::Error;
 pub(super) fn pack(path: &Path, options: &Options) -> Result<PackOutput, Error> {
     let unreadable = |error| Error::unreadable(path, &error);
     let file = File::open(path).map_err(unreadable)?;
-    let manifest_paths = manifest::candidates(options.manifest.as_deref());
+    let manifest_paths = manifest::candidates(options.manifest());
     let listing = Listing::read(&file, &manifest_paths);
     if options.manifest_only {
         let found = listing.map_err(unreadable)?.manifest(&manifest_paths)?;

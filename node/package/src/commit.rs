@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, Seek as _};
 use std::path::{Path, PathBuf};
 
+use fleet_manifest::compose::PathKind;
 use tar::EntryType;
 
 use super::Scratch;
@@ -13,6 +14,10 @@ use super::git::Commit;
 use super::report::{Report, join_paths};
 use super::selection::{ListSelected, Selection};
 use super::tree::{Content, Entries, Entry, Tree, check_text_size};
+use super::{
+    scratch::ScratchDirectory,
+    tree::{MAX_TEXT_BYTES, is_placeholder, normalize},
+};
 use crate::error::Error;
 
 pub(super) struct CommitTree<'a> {
@@ -55,11 +60,7 @@ impl<'a> CommitTree<'a> {
             );
             return Err(Error::invalid(message).hint("set build.path to the targets of the links"));
         }
-        let (scratch, file) = Scratch::create()?;
-        self.commit.archive(tree, file)?;
-        let exported = index_tar(scratch.path()).map_err(|error| {
-            Error::failed(format!("cannot read the output of git archive: {error}"))
-        })?;
+        let (scratch, exported) = self.entries(tree)?;
         self.archives.push(scratch);
         let mut entries = Entries::new();
         for (path, entry) in exported {
@@ -67,6 +68,7 @@ impl<'a> CommitTree<'a> {
             if matches!(entry, Entry::Link(_))
                 && selection.contains_build_path(&path)
                 && let Some(target) = self.commit.object(&path)?
+                && target.is_tree
             {
                 entries.extend(self.export(&path, Some(&target.id), selection)?);
             } else if selection.includes(&path) {
@@ -74,6 +76,15 @@ impl<'a> CommitTree<'a> {
             }
         }
         Ok(entries)
+    }
+
+    fn entries(&self, tree: Option<&str>) -> Result<(Scratch, Entries), Error> {
+        let (scratch, file) = Scratch::create()?;
+        self.commit.archive(tree, file)?;
+        let entries = index_tar(scratch.path()).map_err(|error| {
+            Error::failed(format!("cannot read the output of git archive: {error}"))
+        })?;
+        Ok((scratch, entries))
     }
 }
 
@@ -107,6 +118,50 @@ impl Tree for CommitTree<'_> {
 
     fn name(&self) -> String {
         format!("commit {}", &self.commit.hash[..7])
+    }
+
+    fn kind(&self, path: &Path) -> PathKind {
+        let has_files = |(_, entries): (_, Entries)| {
+            entries
+                .iter()
+                .any(|(path, it)| !matches!(it, Entry::Directory) && !is_placeholder(path))
+        };
+        match normalize(path).and_then(|path| self.commit.object(&path).ok()?) {
+            Some(object) if !object.is_tree => PathKind::File,
+            Some(object) if self.entries(Some(&object.id)).map_or(true, has_files) => {
+                PathKind::Directory
+            }
+            _ => PathKind::Absent,
+        }
+    }
+
+    fn is_tracked(&self, _: &Path) -> bool {
+        true
+    }
+
+    /// Links are left out, because they could lead to files of the machine.
+    fn on_disk<T>(&self, read: impl FnOnce(&Path) -> Result<T, Error>) -> Result<T, Error> {
+        /// Languages are detected from files near the root.
+        const DEPTH: usize = 3;
+        let (directory, (_archive, entries)) = (ScratchDirectory::create()?, self.entries(None)?);
+        for (path, entry) in &entries {
+            let (Entry::File(content), Some(path)) = (
+                entry,
+                normalize(path).filter(|it| it.iter().count() <= DEPTH),
+            ) else {
+                continue;
+            };
+            let to = directory.path().join(&path);
+            let copy = || {
+                std::fs::create_dir_all(to.with_file_name(""))?;
+                io::copy(
+                    &mut io::Read::take(content.open()?, MAX_TEXT_BYTES + 1),
+                    &mut File::create(&to)?,
+                )
+            };
+            copy().map_err(|error| Error::unreadable(&path, &error))?;
+        }
+        read(directory.path())
     }
 }
 

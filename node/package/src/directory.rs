@@ -1,5 +1,6 @@
 //! Lists the files of a directory to upload. Omits those that Git ignores.
 
+use fleet_manifest::compose::PathKind;
 use std::fs::{self, DirEntry};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt as _;
@@ -9,6 +10,7 @@ use super::checks::{MAX_ENTRIES, link_problem};
 use super::gitignore::GitRules;
 use super::report::{Report, join_paths};
 use super::selection::{ListSelected, Selection};
+use super::tree::is_placeholder;
 use super::tree::{Content, Entries, Entry, Tree, check_text_size};
 use super::{Scratch, git};
 use crate::error::Error;
@@ -17,6 +19,7 @@ const VERSION_CONTROL: &[&str] = &[".git", ".hg", ".svn", ".jj"];
 
 pub(super) struct DirectoryTree {
     root: PathBuf,
+    rules: std::cell::OnceCell<Option<GitRules>>,
 }
 
 impl DirectoryTree {
@@ -24,7 +27,27 @@ impl DirectoryTree {
         let root = path
             .canonicalize()
             .map_err(|error| Error::unreadable(path, &error))?;
-        Ok(Self { root })
+        Ok(Self {
+            root,
+            rules: Default::default(),
+        })
+    }
+
+    /// Returns the rules within a path, or `None` if the path is not uploaded.
+    fn rules_in(&self, path: &Path) -> Option<GitRules> {
+        let mut rules = self
+            .rules
+            .get_or_init(|| GitRules::at(&self.root).ok())
+            .clone()?;
+        let mut at = self.root.clone();
+        for name in super::tree::normalize(path)?.iter() {
+            at.push(name);
+            if rules.ignores(&at, at.is_dir()) {
+                return None;
+            }
+            rules = rules.enter(&at).ok()?;
+        }
+        Some(rules)
     }
 }
 
@@ -65,6 +88,26 @@ impl Tree for DirectoryTree {
 
     fn name(&self) -> String {
         self.root.display().to_string()
+    }
+
+    fn kind(&self, path: &Path) -> PathKind {
+        let real_path = self.root.join(path);
+        match (fs::metadata(&real_path), self.rules_in(path)) {
+            (Err(_), _) => PathKind::Absent,
+            (Ok(it), Some(_)) if !it.is_dir() => PathKind::File,
+            (Ok(it), None) if !it.is_dir() => PathKind::IgnoredFile,
+            (_, Some(rules)) if has_files(&real_path, Some(&rules)) => PathKind::Directory,
+            _ if has_files(&real_path, None) => PathKind::IgnoredDirectory,
+            _ => PathKind::Absent,
+        }
+    }
+
+    fn is_tracked(&self, path: &Path) -> bool {
+        git::is_tracked(&self.root, path)
+    }
+
+    fn on_disk<T>(&self, read: impl FnOnce(&Path) -> Result<T, Error>) -> Result<T, Error> {
+        read(&self.root)
     }
 }
 
@@ -161,7 +204,7 @@ impl Walk<'_> {
             }
             return Ok(());
         }
-        if kind.is_symlink() && self.selection.contains_build_path(path) {
+        if kind.is_symlink() && self.selection.contains_build_path(path) && real_path.is_dir() {
             return self.start(path, &real_path.canonicalize()?);
         }
         if kind.is_dir() && self.selection.may_include_below(path) {
@@ -213,4 +256,18 @@ impl Walk<'_> {
         }
         Ok(target)
     }
+}
+
+/// Whether a directory has a file that `rules` do not ignore, or cannot be read.
+fn has_files(directory: &Path, rules: Option<&GitRules>) -> bool {
+    let Ok(entries) = fs::read_dir(directory) else {
+        return true;
+    };
+    entries.flatten().any(|entry| {
+        let (path, is_directory) = (entry.path(), entry.file_type().is_ok_and(|it| it.is_dir()));
+        !is_placeholder(&path)
+            && rules.is_none_or(|it| !it.ignores(&path, is_directory))
+            && (!is_directory
+                || has_files(&path, rules.and_then(|it| it.enter(&path).ok()).as_ref()))
+    })
 }

@@ -57,3 +57,5 @@ impl Error {
         self
     }
 }
+
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;

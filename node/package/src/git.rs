@@ -368,6 +368,10 @@ fn first_line(output: &[u8]) -> String {
         .to_owned()
 }
 
+pub(super) fn is_tracked(directory: &Path, path: &Path) -> bool {
+    stdout(in_work_tree(directory, ["ls-files", "--error-unmatch", "--"]).arg(path)).is_some()
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]

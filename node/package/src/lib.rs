@@ -7,19 +7,23 @@
 mod archive;
 mod checks;
 mod commit;
+mod compose;
 mod directory;
 mod dockerignore;
 mod error;
 mod git;
 mod gitignore;
 mod image;
+pub mod init;
 mod manifest;
+mod options;
 mod report;
 mod scratch;
 mod scripts;
 mod selection;
 mod source;
 mod subprocess;
+mod text;
 mod tree;
 mod writer;
 
@@ -31,16 +35,19 @@ pub use error::{Error, ErrorKind};
 pub use git::{Commit, Revision};
 pub use image::Image;
 pub use manifest::Inputs;
+pub use options::Options;
 pub use report::Report;
 pub use scratch::{Scratch, ScratchDirectory};
 pub use selection::CRONTABS;
 pub use source::Source;
 pub use subprocess::output_with_input;
+pub use text::{decode, is_shell_safe};
 
 use commit::CommitTree;
 use directory::DirectoryTree;
 use manifest::Manifest;
 use selection::{ListSelected, Selection};
+use tree::Tree;
 use tree::{Entries, Entry};
 
 /// An artefact ready to be sent.
@@ -66,13 +73,6 @@ impl Package {
     }
 }
 
-pub struct Options {
-    /// The manifest to use instead of the default ones, relative to the source.
-    pub manifest: Option<String>,
-    /// Pack only the manifest, because the services run an existing image and need no source files.
-    pub manifest_only: bool,
-}
-
 pub struct PackOutput {
     /// `None` if the report has problems.
     pub package: Option<Package>,
@@ -95,14 +95,25 @@ pub fn pack(source: &Source, options: &Options) -> Result<PackOutput, Error> {
 }
 
 fn pack_tree<T: ListSelected>(mut tree: T, options: &Options) -> Result<PackOutput, Error> {
-    let manifest = Manifest::find(&tree, options);
+    let mut report = Report::default();
+    let manifest = Manifest::find(&tree, options, &mut report);
     if options.manifest_only {
         return pack_manifest(manifest?);
     }
-    let mut report = Report::default();
     let manifest = report.record(manifest);
-    let builds = manifest.as_ref().map(Manifest::builds).unwrap_or_default();
-    let selection = Selection::new(&tree, &builds, &mut report);
+    if manifest
+        .as_ref()
+        .is_some_and(|_| !report.problems.is_empty())
+    {
+        return Ok(PackOutput {
+            package: None,
+            inputs: None,
+            report,
+            files: Vec::new(),
+        });
+    }
+
+    let selection = Selection::new(&tree, manifest.as_ref(), &mut report);
     let mut entries = tree.list(&selection, &mut report)?;
     selection.add_required(&mut entries);
     let manifest_changed_entries = manifest.as_ref().is_some_and(|m| m.add_to(&mut entries));
@@ -120,7 +131,7 @@ fn pack_tree<T: ListSelected>(mut tree: T, options: &Options) -> Result<PackOutp
         // Without a Dockerfile, produce the same bytes as earlier versions of fleet did. If the
         // cluster has lost an artefact, as after a restore from a backup, only an upload with the
         // same digest replaces it.
-        if !selection.has_dockerfile() {
+        if !selection.is_for_containers() {
             if !manifest_changed_entries && let Some(archive) = tree.into_archive() {
                 return writer::unchanged(archive);
             }
@@ -145,4 +156,25 @@ fn pack_manifest(manifest: Manifest) -> Result<PackOutput, Error> {
         report: Report::default(),
         files: tree::files(&entries),
     })
+}
+
+/// For a source with a Compose file: the variables in its files that are not uploaded, each with
+/// its value and file.
+pub fn local_variables(
+    source: &Source,
+    options: &Options,
+) -> Option<std::collections::BTreeMap<String, (String, String)>> {
+    fn of(tree: &impl Tree, options: &Options) -> Option<fleet_manifest::compose::Translation> {
+        Some(
+            manifest::compose_files(tree, options)
+                .ok()??
+                .translate(tree, options),
+        )
+    }
+    let translation = match source {
+        Source::Commit(commit) => of(&CommitTree::new(commit).ok()?, options),
+        Source::Directory(path) => of(&DirectoryTree::new(path).ok()?, options),
+        Source::Archive(_) => None,
+    };
+    Some(translation?.local_variables)
 }

@@ -1,15 +1,17 @@
 //! Finds the manifest in the source (the directory or commit that is deployed), and in the manifest
 //! the build contexts and Dockerfiles. The crate `fleet-manifest` validates it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use fleet_manifest::compose::PathKind;
 use serde_json::Value;
 
 use super::Options;
 use super::report::join_paths;
 use super::tree::{Entries, Entry, Tree, ensure_file, normalize};
 use crate::error::Error;
+use crate::{compose::Files, init, report::Report};
 
 /// The cluster uses the first of these that the uploaded archive has.
 const DEFAULT_NAMES: [&str; 2] = ["fleet.yml", "convox.yml"];
@@ -25,6 +27,8 @@ pub(super) struct Manifest {
     /// The name of the manifest in the artefact.
     packed_as: &'static str,
     text: String,
+    /// Files that the upload has instead of those of the source.
+    pub(super) generated: BTreeMap<PathBuf, Vec<u8>>,
 }
 
 /// The files that a service is built from. They may not exist.
@@ -61,16 +65,81 @@ impl Manifest {
                 .find(|name| *name == path)
                 .unwrap_or(DEFAULT_NAMES[0]),
             text,
+            generated: BTreeMap::new(),
         })
     }
 
-    pub(super) fn find(tree: &impl Tree, options: &Options) -> Result<Self, Error> {
-        for path in candidates(options.manifest.as_deref()) {
+    /// Reads the manifest, or derives it from a Compose file or a `Procfile`.
+    pub(super) fn find(
+        tree: &impl Tree,
+        options: &Options,
+        report: &mut Report,
+    ) -> Result<Self, Error> {
+        if let Some(files) = compose_files(tree, options)? {
+            let translation = files.translate(tree, options);
+            report.warnings.extend(translation.warnings);
+            if translation.errors.is_empty() {
+                report.notes.extend(translation.notes);
+            }
+            report
+                .problems
+                .extend(translation.errors.into_iter().map(Error::invalid));
+            return Self::new(files.path(), translation.manifest.into_bytes());
+        }
+        for path in candidates(options.manifest()) {
             if let Some(bytes) = tree.read(Path::new(path))? {
                 return Self::new(path, bytes);
             }
         }
-        Err(missing(&tree.name(), options, nearby_manifest_hint(tree)))
+        let hint = nearby_manifest_hint(tree);
+        if hint.is_some()
+            || options.manifest().is_some()
+            || options.manifest_only
+            || tree.kind(Path::new("Procfile")) != PathKind::File
+        {
+            return Err(missing(&tree.name(), options, hint));
+        }
+        let setup = tree.on_disk(|path| init::of_source(path, &init::Request::default()))?;
+        report.notes.extend(setup.findings);
+        report.notes.extend(Files::find(tree, options)?.map(|it| {
+            format!(
+                "{} is not used, because it does not build the app of the Procfile",
+                it.path()
+            )
+        }));
+        report.warnings.extend(setup.warnings);
+        let mut generated: BTreeMap<_, _> = setup
+            .files
+            .into_iter()
+            .map(|(path, text)| (PathBuf::from(path), text.into_bytes()))
+            .collect();
+        let text = generated
+            .remove(Path::new(DEFAULT_NAMES[0]))
+            .unwrap_or_default();
+        Ok(Self {
+            generated,
+            ..Self::new("Procfile", text)?
+        })
+    }
+
+    /// Returns the paths that services mount.
+    pub(super) fn mounted(&self) -> Vec<PathBuf> {
+        let root = self.value();
+        let services = root["services"].as_object().into_iter().flatten();
+        let entries =
+            services.flat_map(|(_, service)| service["files"].as_array().into_iter().flatten());
+        entries
+            .filter_map(|it| normalize(Path::new(it.as_str()?.split_once(':')?.0)))
+            .collect()
+    }
+
+    /// Whether only build contexts and mounted paths are uploaded. The directory of a Compose file
+    /// often has data and secrets beside them.
+    pub(super) fn needs_only_listed_paths(&self) -> bool {
+        let root = self.value();
+        root["services"]
+            .as_object()
+            .is_some_and(|all| all.values().all(|it| it["dockerDefaults"] == true))
     }
 
     /// Adds the manifest under the name that the cluster expects. Returns whether that added the
@@ -167,10 +236,10 @@ fn build(service: &Value) -> Option<Build> {
 /// The error for a source without a manifest. Without a better hint, the message shows a minimal
 /// manifest.
 pub(super) fn missing(source: &str, options: &Options, hint: Option<String>) -> Error {
-    let expected_names = candidates(options.manifest.as_deref()).join(" or ");
+    let expected_names = candidates(options.manifest()).join(" or ");
     let message = format!("no {expected_names} in {source}");
     match hint {
-        _ if options.manifest.is_some() => {
+        _ if options.manifest().is_some() => {
             Error::invalid(message).hint("give --manifest a path relative to the source")
         }
         Some(hint) => Error::invalid(message).hint(hint),
@@ -208,4 +277,17 @@ fn nearby_manifest_hint(tree: &impl Tree) -> Option<String> {
         .flat_map(|directory| DEFAULT_NAMES.map(|name| directory.join(name)))
         .filter(|path| matches!(tree.read(path), Ok(Some(_))));
     join_paths(elsewhere).map(|names| format!("found {names}: run the command in that directory"))
+}
+
+/// Returns the Compose files, if they are what a deploy uses.
+pub(super) fn compose_files(tree: &impl Tree, options: &Options) -> Result<Option<Files>, Error> {
+    let has_own = || {
+        tree.top_level()
+            .iter()
+            .any(|it| DEFAULT_NAMES.map(Path::new).contains(&it.as_path()))
+    };
+    if options.manifest_only || options.manifests.is_empty() && has_own() {
+        return Ok(None);
+    }
+    Ok(Files::find(tree, options)?.filter(|it| !it.is_for_development(tree, options)))
 }

@@ -1,11 +1,12 @@
 //! Which paths of an app's source are uploaded for its services, according to their build contexts
 //! and `.dockerignore` files.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::dockerignore::DockerIgnore;
 use super::manifest::Build;
+use super::manifest::Manifest;
 use super::tree::{Entries, Entry, Tree, ensure_file, normalize};
 use super::{Error, Report};
 
@@ -29,6 +30,13 @@ pub(super) struct Selection {
     required_files: BTreeMap<PathBuf, Vec<u8>>,
     /// The sources of COPY and ADD instructions.
     copy_source_paths: Vec<PathBuf>,
+    /// The paths that services mount. `.dockerignore` does not apply to them.
+    mounted: Vec<PathBuf>,
+    /// Nothing is uploaded besides `contexts` and `mounted`.
+    only_listed: bool,
+    /// See [`Manifest::generated`].
+    generated: BTreeMap<PathBuf, Vec<u8>>,
+    linked_files: BTreeMap<PathBuf, Vec<u8>>,
 }
 
 struct Context {
@@ -38,11 +46,23 @@ struct Context {
 }
 
 impl Selection {
-    pub(super) fn new<T: Tree>(tree: &T, builds: &BTreeSet<Build>, report: &mut Report) -> Self {
-        let mut selection = Self::default();
+    pub(super) fn new<T: Tree>(tree: &T, manifest: Option<&Manifest>, report: &mut Report) -> Self {
+        let mut selection = manifest.map_or_else(Self::default, |it| Self {
+            mounted: it.mounted(),
+            only_listed: it.needs_only_listed_paths(),
+            generated: it.generated.clone(),
+            ..Self::default()
+        });
+        let builds = manifest.map(Manifest::builds).unwrap_or_default();
         for build in builds.iter().filter(|b| tree.is_directory(&b.context)) {
             selection.add_context(tree, build, report);
         }
+        // A mounted link to a file is uploaded as that file.
+        selection.linked_files = selection
+            .mounted
+            .iter()
+            .filter_map(|it| Some((it.clone(), tree.read(it).ok()??)))
+            .collect();
         if !selection.has_dockerfile() {
             // Without a Dockerfile, forget the contexts so that symbolic links to them are not
             // followed. Following them would change the digest of a source that an earlier version
@@ -50,7 +70,7 @@ impl Selection {
             selection.contexts.clear();
         }
         if selection.has_dockerfile() || T::ALWAYS_APPLIES_DOCKERIGNORE {
-            let file = read(tree, IGNORE_FILE.into(), report);
+            let file = selection.read(tree, IGNORE_FILE.into(), report);
             selection.root_rules = parse(Path::new(""), file.as_ref(), report).unwrap_or_default();
         }
         selection
@@ -59,9 +79,14 @@ impl Selection {
     fn add_context(&mut self, tree: &impl Tree, build: &Build, report: &mut Report) {
         let directory = build.context.clone();
         let mut rules = None;
-        if let Some((path, bytes)) = build.dockerfile.clone().and_then(|p| read(tree, p, report)) {
-            let ignore_file = read(tree, path.with_added_extension("dockerignore"), report)
-                .or_else(|| read(tree, directory.join(IGNORE_FILE), report));
+        if let Some((path, bytes)) = build
+            .dockerfile
+            .clone()
+            .and_then(|p| self.read(tree, p, report))
+        {
+            let ignore_file = self
+                .read(tree, path.with_added_extension("dockerignore"), report)
+                .or_else(|| self.read(tree, directory.join(IGNORE_FILE), report));
             rules = parse(&directory, ignore_file.as_ref(), report);
             self.copy_source_paths
                 .extend(copy_sources(&directory, &bytes));
@@ -89,12 +114,15 @@ impl Selection {
     /// Whether the rules of every build context that contains `path` exclude it. Outside the
     /// contexts, the root rules decide.
     fn excluded_everywhere(&self, path: &Path, excludes: impl Fn(&DockerIgnore) -> bool) -> bool {
+        if self.mounted.iter().any(|it| path.starts_with(it)) {
+            return false;
+        }
         let contexts = self.contexts.iter();
         let mut contexts = contexts
             .filter(|c| path.starts_with(&c.directory))
             .peekable();
         if contexts.peek().is_none() {
-            return excludes(&self.root_rules);
+            return self.only_listed || excludes(&self.root_rules);
         }
         contexts.all(|context| excludes(context.rules.as_ref().unwrap_or(&self.root_rules)))
     }
@@ -102,7 +130,9 @@ impl Selection {
     /// Whether a context or a Dockerfile is in this directory or below. A symbolic link to such a
     /// directory is followed, as `docker build` follows it.
     pub(super) fn contains_build_path(&self, path: &Path) -> bool {
-        self.directories().any(|needed| needed.starts_with(path))
+        self.directories()
+            .chain(self.mounted.iter().map(PathBuf::as_path))
+            .any(|needed| needed.starts_with(path))
     }
 
     /// Whether a Dockerfile copies this path, or something below it, by name.
@@ -119,6 +149,11 @@ impl Selection {
         for directory in self.directories().filter(|path| *path != Path::new("")) {
             entries.insert(directory.to_owned(), Entry::Directory);
         }
+        for (path, bytes) in &self.linked_files {
+            if matches!(entries.get(path), Some(Entry::Link(_))) {
+                ensure_file(entries, path, bytes);
+            }
+        }
         for (path, bytes) in &self.required_files {
             ensure_file(entries, path, bytes);
         }
@@ -128,11 +163,25 @@ impl Selection {
         let contexts = self.contexts.iter().map(|c| c.directory.as_path());
         contexts.chain(self.required_files.keys().filter_map(|path| path.parent()))
     }
-}
 
-fn read(tree: &impl Tree, path: PathBuf, report: &mut Report) -> Option<(PathBuf, Vec<u8>)> {
-    let bytes = report.record(tree.read(&path))??;
-    Some((path, bytes))
+    /// Whether empty directories matter, or the upload differs from the archive of a commit.
+    pub(super) fn is_for_containers(&self) -> bool {
+        self.has_dockerfile() || self.only_listed || !self.mounted.is_empty()
+    }
+
+    fn read(
+        &self,
+        tree: &impl Tree,
+        path: PathBuf,
+        report: &mut Report,
+    ) -> Option<(PathBuf, Vec<u8>)> {
+        let bytes = self
+            .generated
+            .get(&path)
+            .cloned()
+            .or_else(|| report.record(tree.read(&path))?)?;
+        Some((path, bytes))
+    }
 }
 
 fn parse(
@@ -145,7 +194,7 @@ fn parse(
 
 /// Returns the source paths of the COPY and ADD instructions. Parses only instructions on one line,
 /// which is enough because the result only serves to warn of copied files that Git ignores.
-fn copy_sources(context: &Path, dockerfile: &[u8]) -> Vec<PathBuf> {
+pub(super) fn copy_sources(context: &Path, dockerfile: &[u8]) -> Vec<PathBuf> {
     let mut paths = Vec::new();
     for line in String::from_utf8_lossy(dockerfile).lines() {
         let words: Vec<&str> = line.split_whitespace().collect();

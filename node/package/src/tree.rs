@@ -1,5 +1,6 @@
 //! A tree of source files to pack into a tar for upload, either a directory or a Git commit.
 
+use fleet_manifest::compose::PathKind;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Seek as _, SeekFrom};
@@ -9,7 +10,7 @@ use super::Scratch;
 use crate::error::Error;
 
 /// The size limit of a manifest, Dockerfile or ignore file.
-const MAX_TEXT_BYTES: u64 = 1 << 20;
+pub(super) const MAX_TEXT_BYTES: u64 = 1 << 20;
 
 /// Paths are relative to the root of the tree, which is the empty path.
 pub(super) trait Tree {
@@ -37,6 +38,13 @@ pub(super) trait Tree {
 
     /// The name of the tree in messages.
     fn name(&self) -> String;
+
+    fn kind(&self, path: &Path) -> PathKind;
+
+    fn is_tracked(&self, path: &Path) -> bool;
+
+    /// Calls `read` with a directory that has the files.
+    fn on_disk<T>(&self, read: impl FnOnce(&Path) -> Result<T, Error>) -> Result<T, Error>;
 }
 
 pub(super) type Entries = BTreeMap<PathBuf, Entry>;
@@ -131,4 +139,11 @@ pub(super) fn normalize(path: &Path) -> Option<PathBuf> {
         }
     }
     Some(normal)
+}
+
+/// Whether a file only exists so that Git keeps its directory.
+pub(super) fn is_placeholder(path: &Path) -> bool {
+    [".gitkeep", ".keep", ".gitignore", ".empty", ".DS_Store"]
+        .iter()
+        .any(|it| path.ends_with(it))
 }

@@ -15,7 +15,8 @@ use fleet_model::{
         COPY_CAPABILITY, NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY, size::SIZES_CAPABILITY,
     },
     process::assignment::{
-        PORTS_CAPABILITY, PRIVILEGED_CAPABILITY, TLS_CHECKS_CAPABILITY, VOLUMES_CAPABILITY,
+        CONTAINER_OPTIONS_CAPABILITY, PORTS_CAPABILITY, PRIVILEGED_CAPABILITY,
+        TLS_CHECKS_CAPABILITY, VOLUMES_CAPABILITY,
     },
     process::job::JOBS_CAPABILITY,
 };
@@ -137,6 +138,10 @@ impl Prober {
             (BUILDER_CAPABILITY, self.builder.run(fleet_builder::detect)),
             (JOBS_CAPABILITY, Ok("one-off commands and timers".into())),
             (PORTS_CAPABILITY, Ok(ports.into())),
+            (
+                CONTAINER_OPTIONS_CAPABILITY,
+                Ok("files, filled volumes and exact variables".into()),
+            ),
         ]);
         for (engine, check) in &mut self.packages {
             let versions = check.run(|| packages::versions(*engine));

@@ -60,7 +60,11 @@ impl Launch {
     /// Returns whether `${NAME}` in the arguments of the command is left unchanged, instead of
     /// being replaced by the value of the variable.
     pub(crate) fn is_literal(&self) -> bool {
-        self.assignment.job.is_some_and(|job| job.literal)
+        self.assignment
+            .job
+            .map_or(self.assignment.exact && self.step.is_none(), |job| {
+                job.literal
+            })
     }
 
     /// Returns the image to run, or `None` if the process runs without a container.
@@ -76,8 +80,14 @@ impl Launch {
     pub(crate) fn environment(&self) -> BTreeMap<String, String> {
         let assignment = &self.assignment;
         let mut environment = assignment.variables.clone();
+        if assignment.exact {
+            return environment;
+        }
         let system = [
-            ("APP", &assignment.app),
+            (
+                "APP",
+                assignment.renamed_app.as_ref().unwrap_or(&assignment.app),
+            ),
             ("BUILD", &assignment.build_id),
             ("BUILD_DESCRIPTION", &assignment.build_description),
             // "Rack" is Convox's word for a cluster.

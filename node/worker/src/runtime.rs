@@ -28,6 +28,7 @@ mod mounts;
 mod names;
 mod ports;
 mod sessions;
+mod source_files;
 mod start;
 mod volumes;
 

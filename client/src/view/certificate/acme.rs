@@ -41,6 +41,7 @@ impl AcmeView {
             email: acme.email.clone(),
             challenge: match acme.method() {
                 AcmeMethod::TlsAlpn => "tls-alpn-01",
+                AcmeMethod::Dns => "dns-01",
                 AcmeMethod::Http | AcmeMethod::Unspecified => "http-01",
             },
             domains: acme.domains.clone(),

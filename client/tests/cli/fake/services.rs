@@ -103,6 +103,13 @@ impl apps_server::Apps for Fake {
         let receipt = Some(self.receipt(&call, WaitGoal::Promoted));
         Ok(Response::new(CancelRolloutResponse { receipt }))
     }
+
+    async fn rename(
+        &self,
+        _: Request<fleet_proto::v1::RenameAppRequest>,
+    ) -> RpcResult<fleet_proto::v1::RenameAppResponse> {
+        Err(Status::unimplemented("not in the fake"))
+    }
 }
 
 #[tonic::async_trait]

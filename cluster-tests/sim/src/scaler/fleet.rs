@@ -189,6 +189,8 @@ fn initial_state(key: &LoadedKey, service: &ServiceName) -> State {
     let mut state = State::default();
     let limits = Limits { min: MIN, max: MAX };
     let environment = Environment {
+        domains: Default::default(),
+        stored_app: None,
         key: key.environment.clone(),
         created: Time(START_MS),
         updated: Time(START_MS),
@@ -213,6 +215,8 @@ fn initial_state(key: &LoadedKey, service: &ServiceName) -> State {
         ..Manifest::default()
     };
     let loaded = Loaded {
+        completed: Default::default(),
+        kept_images: Default::default(),
         release: key.release.clone(),
         build: BuildId::from_index(1),
         name: "1".to_owned(),

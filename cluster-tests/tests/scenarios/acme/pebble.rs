@@ -55,6 +55,17 @@ impl Pebble {
         https: SocketAddr,
         lifetime: u32,
     ) -> Result<Self> {
+        Self::with_resolver(dir, http, https, lifetime, None).await
+    }
+
+    /// The same with another resolver than the one that knows only 127.0.0.1.
+    pub(super) async fn with_resolver(
+        dir: &Path,
+        http: SocketAddr,
+        https: SocketAddr,
+        lifetime: u32,
+        resolver: Option<&str>,
+    ) -> Result<Self> {
         let dir = dir.join("pebble");
         std::fs::create_dir_all(&dir)?;
         let ports = PortBlock::reserve()?;
@@ -103,7 +114,7 @@ impl Pebble {
             Command::new(PROGRAMS[0])
                 .arg("-config")
                 .arg(config)
-                .args(["-dnsserver", &dns])
+                .args(["-dnsserver", resolver.unwrap_or(&dns)])
                 // Validates without delay, rejects 15 % of the nonces, and never reuses an
                 // authorization.
                 .env("PEBBLE_VA_NOSLEEP", "1")
@@ -116,7 +127,7 @@ impl Pebble {
         Ok(pebble)
     }
 
-    fn run(&mut self, command: &mut Command) -> Result<()> {
+    pub(super) fn run(&mut self, command: &mut Command) -> Result<()> {
         let log = File::options()
             .create(true)
             .append(true)

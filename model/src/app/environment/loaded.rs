@@ -13,6 +13,7 @@ use crate::{
     manifest::{Compute, Manifest, Variables},
     process::health::Failure,
 };
+use crate::{manifest::Completion, process::health::START_ATTEMPTS};
 
 /// A release that runs frontends in an environment, whether or not it receives traffic.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -61,6 +62,12 @@ pub struct Loaded {
     /// Log index of the last change of `status` or `desired`.
     #[wire(12)]
     pub revision: u64,
+    /// The services that have exited with 0 and do not start again; see [`Completion`].
+    #[wire(3600)]
+    pub completed: imbl::OrdSet<ServiceName>,
+    /// The newer builds whose images stateful services kept when a promotion failed.
+    #[wire(3601)]
+    pub kept_images: OrdMap<ServiceName, BuildId>,
 }
 
 /// The state of a release command that has not succeeded.
@@ -211,6 +218,9 @@ impl Loaded {
                 max: MAX_FRONTENDS,
             };
         }
+        if self.completed.contains(service) {
+            return Limits { min: 0, max: 0 };
+        }
         let configured = match spec.and_then(|service| service.scale) {
             Some(scale) => Limits {
                 min: scale.min,
@@ -220,6 +230,13 @@ impl Loaded {
         };
         let manual = settings.scale.get(service).copied().unwrap_or_default();
         let min = manual.min.unwrap_or(configured.min);
+        if self.has_one_frontend(service) {
+            let count = min.min(1);
+            return Limits {
+                min: count,
+                max: count,
+            };
+        }
         Limits {
             min,
             max: manual.max.unwrap_or(configured.max).max(min),
@@ -271,5 +288,27 @@ impl Loaded {
             .services
             .get(service)
             .is_some_and(|s| s.scale.is_none())
+    }
+
+    /// Whether a service cannot have more than one frontend.
+    pub(crate) fn has_one_frontend(&self, service: &ServiceName) -> bool {
+        let spec = self.manifest.services.get(service);
+        spec.is_some_and(|it| {
+            it.is_stateful() || it.runtime.lifetime.completion == Completion::Required
+        })
+    }
+
+    /// Returns a slot that has failed so often that the release cannot start.
+    pub(crate) fn exhausted_slot(&self) -> Option<(&ServiceName, &Slot)> {
+        let attempts = |service| match self.manifest.services.get(service).map(|it| &it.runtime) {
+            Some(it) if it.lifetime.completion == Completion::Required => 1,
+            // Such programs often exit until their database is ready, and rely on being restarted.
+            Some(it) if it.container.docker_defaults => 2 * START_ATTEMPTS,
+            _ => START_ATTEMPTS,
+        };
+        let slots = self.slots.iter().take_while(|_| self.failures > 0);
+        slots
+            .map(|((service, _), slot)| (service, slot))
+            .find(|(service, slot)| slot.failures >= attempts(*service))
     }
 }

@@ -33,7 +33,7 @@ types! {
     cluster: Cluster {
         created(), restored(from), recovered(node), format_raised(level), clock_set(direction, by),
         rebalancing_changed(per_minute), mass_failure(), resumed(), made_private(),
-        key_rotated(compromised),
+        key_rotated(compromised), domain_changed(domain),
     }
     backup: Cluster {
         schedule_changed(), taken(node, path), failed(node, reason), bucket_set(url),
@@ -61,7 +61,7 @@ types! {
     whitelist: Whitelist { created(), allowed(network), revoked(network), destroyed() }
     app: App {
         created(), lock_changed(locked), default_environment_changed(environment), deleting(),
-        deleted(),
+        deleted(), renamed(from),
     }
     git: App {
         pushed(branch, commit), branch_deleted(branch), remote_changed(), host_key_stored(),
@@ -74,7 +74,7 @@ types! {
     }
     environment: Environment {
         created(), settings_copied(from), cloned(), clone_failed(reason), setting_changed(setting),
-        config_changed(config), logs_changed(), destroying(), destroyed(),
+        config_changed(config), logs_changed(), domain_changed(domain), destroying(), destroyed(),
     }
     tracking: Environment {
         started(branch), fetched(branch, commit), fetch_failed(branch, reason), stopped(),

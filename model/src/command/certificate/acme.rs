@@ -8,6 +8,7 @@ mod change;
 use std::{collections::BTreeSet, sync::Arc};
 
 pub use self::change::{Change, FailedOrder, NewManaged, PlacedOrder};
+use crate::traffic::certificate::acme::Method;
 use crate::{
     State, Time,
     builtin::SELF_SIGNED,
@@ -84,6 +85,8 @@ fn manage(state: &mut State, new: NewManaged, actor: &Arc<str>) -> Result<Detail
         directory: new.directory.clone(),
         domains: new.domains.clone(),
         method: new.method,
+        dns: new.dns.clone(),
+        automatic: false,
         failures: 0,
         failed_hosts: BTreeSet::new(),
         problem: String::new(),
@@ -142,7 +145,7 @@ fn validate(new: &NewManaged) -> Result<(), Rejection> {
         return invalid(format!("a certificate is for at most {MAX_NAMES} hosts"));
     }
     for domain in &new.domains {
-        check_domain(domain)?;
+        check_domain(domain, new.method)?;
     }
     let size: usize = new.roots.iter().flatten().map(|root| root.len()).sum();
     if size > MAX_ROOTS_BYTES {
@@ -154,16 +157,13 @@ fn validate(new: &NewManaged) -> Result<(), Rejection> {
     Ok(())
 }
 
-fn check_domain(domain: &str) -> Result<(), Rejection> {
-    if domain.starts_with("*.") {
+fn check_domain(domain: &str, method: Method) -> Result<(), Rejection> {
+    if domain.starts_with("*.") && method != Method::Dns {
         return Err(Rejection::new(
             Code::InvalidValue,
-            format!(
-                "{domain} is a wildcard, which needs a DNS challenge; fleet does not \
-             support those"
-            ),
+            format!("{domain} is a wildcard, which needs a DNS challenge"),
         )
-        .hint("list each host, or upload a certificate: fleet cert add NAME"));
+        .hint("add --challenge dns-01, or list each host"));
     }
     check::domain(domain).map_err(|requirement| {
         Rejection::new(Code::InvalidValue, format!("{domain:?} {requirement}"))
@@ -204,7 +204,10 @@ fn stale(name: &str) -> Rejection {
     Rejection::stale(format_args!("the order of certificate {name}"))
 }
 
-fn managed<'a>(state: &'a mut State, name: &str) -> Result<&'a mut AcmeState, Rejection> {
+pub(super) fn managed<'a>(
+    state: &'a mut State,
+    name: &str,
+) -> Result<&'a mut AcmeState, Rejection> {
     let certificate = state.certificates.get_mut(name);
     let managed = certificate.and_then(|certificate| certificate.managed.as_mut());
     managed.map(Arc::make_mut).ok_or_else(|| stale(name))

@@ -4,6 +4,7 @@
 use imbl::OrdMap;
 
 use super::{max_stop_time, record_app_status};
+use crate::command::stateful;
 use crate::{
     State,
     app::rollout::{DEADLINE, Phase, Rollout},
@@ -140,12 +141,21 @@ pub(super) fn revert(
     state: &mut State,
     key: &EnvironmentKey,
     rollout: &Rollout,
-    reason: String,
+    mut reason: String,
     mut outcome: Outcome,
 ) -> Result<(), Rejection> {
     let Some(roll) = rollout.rolling_update() else {
         return Err(stale(key));
     };
+    if let Some((incoming, outgoing)) = rollout.incoming_key().zip(rollout.outgoing_key()) {
+        if outcome == Outcome::Failed {
+            for service in stateful::keep_images(state, &incoming, &outgoing) {
+                reason +=
+                    &format!("\n{service} keeps its new image, which may have converted its data");
+            }
+        }
+        stateful::hand_over(state, &incoming, &outgoing);
+    }
     if matches!(rollout.phase, Phase::Guarding { .. }) {
         if let Some(outgoing) = rollout.outgoing_key() {
             change_status(state, &outgoing, LoadedStatus::Active)?;

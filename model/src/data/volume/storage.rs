@@ -25,9 +25,18 @@ impl Service {
     /// Returns the path of the first writable volume that is not declared as shared.
     #[must_use]
     pub fn written_volume(&self) -> Option<&str> {
-        let mut mounts = self.runtime.mounts.iter().filter(|mount| !mount.read_only);
-        let mount = mounts.find(|mount| matches!(mount.storage, Storage::Volume(_)))?;
-        Some(&mount.path)
+        self.written_volumes().next().map(|(_, path)| path)
+    }
+
+    /// Returns the names and paths of the volumes on its node that it may write to.
+    pub(crate) fn written_volumes(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.runtime
+            .mounts
+            .iter()
+            .filter_map(|mount| match &mount.storage {
+                Storage::Volume(name) if !mount.read_only => Some((&**name, &*mount.path)),
+                _ => None,
+            })
     }
 
     /// Returns the ids of the configs that it mounts.

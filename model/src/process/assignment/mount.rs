@@ -11,6 +11,8 @@ pub const VOLUMES_CAPABILITY: &str = "volumes";
 
 /// The operator allows privileged containers and [`MountSource::Host`] on the node.
 pub const PRIVILEGED_CAPABILITY: &str = "privileged";
+/// The worker implements [`crate::manifest::ContainerOptions`].
+pub const CONTAINER_OPTIONS_CAPABILITY: &str = "container options";
 
 /// A directory or file of a frontend or job. Its init step (which runs before the main process) and
 /// `fleet exec` commands have it too.
@@ -31,6 +33,9 @@ pub struct Mount {
     /// The size with which the worker creates a [`MountSource::Volume`].
     #[wire(5)]
     pub size_bytes: Option<u64>,
+    /// While the volume is empty, it gets the files that the image has at `path`.
+    #[wire(6)]
+    pub fill: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Wire)]
@@ -70,6 +75,9 @@ pub enum MountSource {
     /// An absolute path of the node. It needs [`PRIVILEGED_CAPABILITY`].
     #[wire(5)]
     Host(String),
+    /// A path in the artefact. If a volume has the same `path`, it fills that instead.
+    #[wire(6)]
+    Source(String),
 }
 
 /// Omits the content of a file, which may be secret.
@@ -84,6 +92,7 @@ impl fmt::Debug for MountSource {
             } => write!(f, "Empty({name}, {memory}, {size_limit:?})"),
             Self::File(content) => write!(f, "File({} bytes)", content.len()),
             Self::Nfs { server, volume, .. } => write!(f, "Nfs({server}, {volume})"),
+            Self::Source(path) => write!(f, "Source({path})"),
             Self::Host(path) => write!(f, "Host({path})"),
         }
     }
@@ -98,6 +107,7 @@ impl Mount {
             path: path.into(),
             read_only: false,
             exclusive: false,
+            fill: false,
             size_bytes: None,
         }
     }

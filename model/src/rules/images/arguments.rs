@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Selector;
+use crate::manifest::Service;
 use crate::{
     build::COMMIT_ARGUMENTS,
     cluster::format::FormatLevel,
@@ -16,11 +17,18 @@ impl Selector<'_> {
     ///
     /// Only an argument that the Dockerfile declares gets a variable or the commit by itself, so
     /// that nothing else invalidates the cache or ends up in the image.
-    pub(super) fn arguments(&mut self, build: &Build, file: &str) -> (Values, Values) {
+    pub(super) fn arguments(
+        &mut self,
+        service: &Service,
+        build: &Build,
+        file: &str,
+    ) -> (Values, Values) {
         let options = self.input.options;
         let declared = options.declared.get(file).into_iter().flatten();
         let mut templates: Values = declared
-            .filter(|name| !build.secrets.contains(*name))
+            .filter(|name| {
+                !build.secrets.contains(*name) && !service.runtime.container.docker_defaults
+            })
             .map(|name| (name.clone(), format!("${{{name}}}")))
             .collect();
         templates.extend(build.args.clone());

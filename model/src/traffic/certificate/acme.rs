@@ -4,6 +4,7 @@
 //! can continue the order. Challenge responses are part of the route table, so any ingress can
 //! serve them.
 
+pub mod dns;
 pub mod renewal_info;
 mod schedule;
 
@@ -120,6 +121,11 @@ pub struct AcmeState {
     /// format level 1.
     #[wire(10)]
     pub renewal_window: Option<RenewalWindow>,
+    #[wire(3600)]
+    pub dns: Option<dns::Provider>,
+    /// It was ordered for an added domain, and is removed with it.
+    #[wire(3601)]
+    pub automatic: bool,
 }
 
 /// The ACME challenge type.
@@ -132,6 +138,9 @@ pub enum Method {
     /// `tls-alpn-01` on port 443 (RFC 8737).
     #[wire(2)]
     TlsAlpn,
+    /// DNS-01: a TXT record. Only this method can prove a wildcard.
+    #[wire(3)]
+    Dns,
 }
 
 /// An order in progress.
@@ -203,6 +212,7 @@ impl Method {
         match self {
             Self::Http => "http-01",
             Self::TlsAlpn => "tls-alpn-01",
+            Self::Dns => "dns-01",
         }
     }
 }

@@ -49,7 +49,7 @@ impl Listing {
 
     /// Returns `path` with its symbolic links resolved, or `None` for a loop or a path outside the
     /// root.
-    fn resolve(&self, path: &str) -> Option<String> {
+    pub fn resolve(&self, path: &str) -> Option<String> {
         let mut path = path.to_owned();
         for _ in 0..MAX_LINKS {
             let mut ends = path

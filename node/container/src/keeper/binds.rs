@@ -12,7 +12,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use fleet_images::tree;
+use fleet_images::{tree, volume};
 use libc::{MOUNT_ATTR_NODEV, MOUNT_ATTR_NOSUID, MOUNT_ATTR_RDONLY};
 use rustix::{
     fs::{CWD, FileType, Mode, mknodat},
@@ -21,10 +21,11 @@ use rustix::{
 
 use super::{
     mounts::{BUNDLE, attach, id_mapping, mount_new},
+    rootfs::Rootfs,
     user::User,
 };
 use crate::{
-    Bind, BindKind, Error, IDS_PER_CONTAINER, Spec, error::Context as _, spec::Device, sys,
+    Bind, BindKind, Error, Fill, IDS_PER_CONTAINER, Spec, error::Context as _, spec::Device, sys,
 };
 
 /// The directory of the bundle that contains the staged mounts.
@@ -42,7 +43,7 @@ pub(super) fn directory() -> PathBuf {
 
 /// Mounts all binds and devices in the bundle. In the result, a mount comes after the mounts whose
 /// target contains its own target.
-pub(super) fn stage(spec: &Spec, user: &User) -> Result<Vec<StagedMount>, Error> {
+pub(super) fn stage(spec: &Spec, user: &User, rootfs: &Rootfs) -> Result<Vec<StagedMount>, Error> {
     let mut staged = Vec::new();
     if spec.binds.is_empty() && spec.devices.is_empty() {
         return Ok(staged);
@@ -61,6 +62,7 @@ pub(super) fn stage(spec: &Spec, user: &User) -> Result<Vec<StagedMount>, Error>
         source
     };
     for bind in &spec.binds {
+        fill(bind, spec, user, rootfs).context(format!("fill the volume at {}", bind.target))?;
         chown_to_user(bind, spec, user)
             .and_then(|()| mount(bind, idmap.as_ref(), &add_mount(&bind.target)))
             .context(format!(
@@ -98,6 +100,21 @@ fn chown_to_user(bind: &Bind, spec: &Spec, user: &User) -> io::Result<()> {
         tree::set_owner(&bind.source, first_id + user.uid, first_id + user.gid)?;
     }
     Ok(())
+}
+
+fn fill(bind: &Bind, spec: &Spec, user: &User, rootfs: &Rootfs) -> io::Result<()> {
+    let inner = |id: u32| id.checked_sub(spec.first_id).unwrap_or(id);
+    match &bind.fill {
+        Some(Fill::Directory(from)) => volume::fill(from, &bind.source, &|_| (user.uid, user.gid)),
+        Some(Fill::Image) => rootfs
+            .directory(bind.target.as_ref())
+            .map_or(Ok(()), |from| {
+                volume::fill(&from, &bind.source, &|it| {
+                    (inner(it.uid()), inner(it.gid()))
+                })
+            }),
+        None => Ok(()),
+    }
 }
 
 fn mount(bind: &Bind, idmap: Option<&File>, at: &Path) -> io::Result<()> {

@@ -42,7 +42,7 @@ impl Rootfs {
     /// host. Returns the path outside the container, with symlinks resolved.
     pub(super) fn create_directory(&self, path: &Path, owner: u32) -> Result<PathBuf, Error> {
         self.open_or_create(&Path::new("/").join(path), owner)
-            .and_then(|directory| fs::read_link(format!("/proc/self/fd/{}", directory.as_raw_fd())))
+            .and_then(path_of)
             .context(format!("create the directory {path:?} in the container"))
     }
 
@@ -79,4 +79,13 @@ impl Rootfs {
             }
         }
     }
+
+    /// Returns where a directory of the image is mounted, if it exists.
+    pub(super) fn directory(&self, path: &Path) -> Option<PathBuf> {
+        self.resolve(path, OFlags::DIRECTORY).and_then(path_of).ok()
+    }
+}
+
+fn path_of(directory: File) -> io::Result<PathBuf> {
+    fs::read_link(format!("/proc/self/fd/{}", directory.as_raw_fd()))
 }

@@ -16,6 +16,8 @@ const HOSTS_NETWORK: Ipv4Addr = Ipv4Addr::new(127, 76, 0, 0);
 const LISTENER_NETWORK: Ipv4Addr = Ipv4Addr::new(127, 77, 0, 0);
 /// The port of TCPMUX, which RFC 7805 has retired.
 const LISTENER_PORT: u16 = 1;
+/// Where Docker answers DNS queries. They are redirected, so that the program can use port 53.
+const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 /// The longest time for which the keeper relays replies to a silent client.
 const UDP_TIMEOUT_SECONDS: &str = "240";
 
@@ -53,9 +55,11 @@ pub(crate) fn table() -> String {
                 type nat hook output priority -100;
                 ip daddr {HOSTS_NETWORK}/16 meta l4proto tcp dnat to {TCP_LISTENER}
                 ip daddr {HOSTS_NETWORK}/16 reject
+                ip daddr {RESOLVER} udp dport 53 dnat to {TCP_LISTENER}
             }}
             chain untracked_output {{
                 type filter hook output priority raw;
+                ip daddr {RESOLVER} udp dport 53 accept
                 ip daddr != {HOSTS_NETWORK}/15 ip saddr != {HOSTS_NETWORK}/15 notrack
             }}
             chain untracked_input {{
@@ -93,4 +97,9 @@ pub(crate) fn apply(rules: &str) -> Result<(), Error> {
 
 fn nth_address(network: Ipv4Addr, index: usize) -> Ipv4Addr {
     Ipv4Addr::from_bits(network.to_bits() + 1 + index as u32)
+}
+
+/// Returns the address of the host with this index.
+pub(crate) fn address(index: usize) -> Ipv4Addr {
+    nth_address(HOSTS_NETWORK, index)
 }

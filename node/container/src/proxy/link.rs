@@ -116,6 +116,12 @@ impl LinkProxy {
             let (file, hosts) = (self.links.file.clone(), self.links.hosts.subscribe());
             self.tasks
                 .spawn(accept(listener, file, hosts, self.stop.clone()));
+            let socket = self.inside(|| sockets::bind_udp(links::TCP_LISTENER))?;
+            self.tasks.spawn(super::resolver::serve(
+                socket,
+                self.links.hosts.subscribe(),
+                self.stop.clone(),
+            ));
         }
         let mut rules = self
             .udp_ports

@@ -1,5 +1,6 @@
 //! `fleet.v1.Apps`.
 
+use fleet_model::rules::permission::Need;
 use fleet_model::{
     Command, State,
     app::{App, environment::LoadedStatus, rollout::Phase},
@@ -22,6 +23,7 @@ impl Apps for Api {
         if let Ok(app) = AppName::parse(&name) {
             self.set_scope((&app).into());
         }
+        let taken = self.take_name(&name, None)?;
         let command = match self.is_cluster_admin() {
             true => Command::CreateApp { name },
             false => Command::CreateOwnApp(name, self.user.clone()),
@@ -34,6 +36,7 @@ impl Apps for Api {
             .find(|app| app.name.as_str() == request.name);
         let mut receipt = receipt::new(&outcome);
         receipt.app = request.name;
+        receipt::warn(&mut receipt, taken);
         reply(v1::CreateAppResponse {
             receipt: Some(receipt),
             app: created.map(|created| app(&state, created)),
@@ -126,6 +129,27 @@ impl Apps for Api {
         let outcome = self.commit(&id, command).await?;
         let receipt = Some(receipt::of_release(&outcome, &key, WaitGoal::RolloutOver));
         reply(v1::CancelRolloutResponse { receipt })
+    }
+
+    async fn rename(&self, call: Request<v1::RenameAppRequest>) -> Reply<v1::RenameAppResponse> {
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        self.require(Need::CreateApps)?;
+        let (_, app) = self.target_app(&request.app).await?;
+        let taken = self.take_name(&request.name, Some(&app))?;
+        let outcome = self
+            .commit(&id, Command::RenameApp(app.clone(), request.name.clone()))
+            .await?;
+        let notices = vec![format!("the hosts and webhooks with {app} keep working until another app gets that name"), "change the name in fleet.yml, scripts and Git remotes; running frontends keep the old APP".to_owned()];
+        let mut receipt = v1::Receipt {
+            app: request.name,
+            notices,
+            ..receipt::new(&outcome)
+        };
+        receipt::warn(&mut receipt, taken);
+        reply(v1::RenameAppResponse {
+            receipt: Some(receipt),
+        })
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod blind;
 mod check;
+mod files;
 mod images;
 mod logs;
 
@@ -11,6 +12,7 @@ use std::{
 };
 
 use fleet_blobs::archive::{self, Listing};
+use fleet_model::command::VariableChange;
 use fleet_model::{
     Command, Detail, Rejection, State,
     build::{Build, BuildStatus, git::CommitId},
@@ -37,7 +39,7 @@ impl Builds for Api {
     ) -> Reply<v1::CreateBuildResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let (state, app) = self.target_app(&request.app).await?;
+        let (mut state, app) = self.target_app(&request.app).await?;
         let digest = super::blobs::parse(&request.sha256)?;
         let environment_name = request.environment.as_deref();
         let key = resolve::environment_or_default(
@@ -51,6 +53,12 @@ impl Builds for Api {
         if !self.is_cluster_admin() {
             privileges::check(&state, &app, &source.manifest)
                 .map_err(|refusal| self.refuse(refusal))?;
+        }
+        let generated = self
+            .generate(&state, environment.as_ref(), &source.generated)
+            .await?;
+        if !generated.is_empty() {
+            state = self.quorum_read().await?;
         }
         let mut options = images::options(request.options)?;
         options.commit = CommitId::parse(&request.commit);
@@ -96,7 +104,7 @@ impl Builds for Api {
                 release: name.clone(),
                 release_id: or_empty(release.as_ref()),
                 wait: Some(wait),
-                notices: [source.warnings.clone(), selection.notices].concat(),
+                notices: [source.warnings.clone(), selection.notices, generated].concat(),
                 ..receipt::of_app(&outcome, &app)
             }),
             build: state.builds.get(id).map(|record| build(&state, record)),
@@ -221,13 +229,54 @@ impl Api {
     ) -> Result<BTreeMap<String, BTreeSet<String>>, Status> {
         let (store, digest, source) = (self.blobs().clone(), digest.clone(), source.clone());
         // `inspect` has just verified the artefact.
-        let open = move || match store.open_unverified(&digest) {
-            Ok(file) => file.ok_or_else(|| missing(&digest)),
-            Err(error) => Err(unreadable(&digest, &error)),
-        };
+        let open = move || open(&store, &digest);
         let read = move || images::declared_arguments(open, &source.listing, &selection);
         let declared = tokio::task::spawn_blocking(read).await;
         declared.map_err(|_| Status::internal("reading the Dockerfiles panicked"))?
+    }
+
+    /// Gives random values to those of `names` that the environment lacks. Returns a note about it.
+    async fn generate(
+        &self,
+        state: &State,
+        key: Option<&EnvironmentKey>,
+        names: &[String],
+    ) -> Result<Vec<String>, Status> {
+        let Some(environment) = key.and_then(|key| state.environments.get(key)) else {
+            return Ok(Vec::new());
+        };
+        let missing: Vec<_> = names
+            .iter()
+            .map(String::as_str)
+            .filter(|it| !environment.variables.contains_key(*it))
+            .collect();
+        if missing.is_empty() {
+            return Ok(Vec::new());
+        }
+        let random = || {
+            format!(
+                "{:032x}{:032x}",
+                rand::random::<u128>(),
+                rand::random::<u128>()
+            )
+        };
+        let change = VariableChange {
+            set: missing
+                .iter()
+                .map(|name| ((*name).into(), random().into()))
+                .collect(),
+            only_missing: state.format_level() >= FormatLevel::V3,
+            ..VariableChange::default()
+        };
+        self.commit(
+            &request_id(&random())?,
+            Command::SetVariables {
+                environment: environment.key.clone(),
+                change,
+            },
+        )
+        .await?;
+        Ok(vec![format!("generated: {}", missing.join(", "))])
     }
 }
 
@@ -235,6 +284,7 @@ struct InspectedSource {
     manifest: Manifest,
     listing: Listing,
     warnings: Vec<String>,
+    generated: Vec<String>,
 }
 
 impl InspectedSource {
@@ -282,8 +332,10 @@ fn inspect(
             None => warnings.push(format!("{file} is ignored: it is not a regular file")),
         }
     }
+    files::set_fingerprints(&mut manifest, &inspection.listing, || open(store, digest))?;
     Ok(InspectedSource {
         manifest,
+        generated: report.generated,
         listing: inspection.listing,
         warnings,
     })
@@ -356,4 +408,12 @@ fn combine(problems: &[Rejection]) -> Option<Rejection> {
         message += &format!("\nand {} more", problems.len() - MAX_COMBINED_PROBLEMS);
     }
     Some(Rejection::new(first.code, message))
+}
+
+/// Opens a source that has been inspected.
+fn open(store: &fleet_blobs::Store, digest: &Digest) -> Result<std::fs::File, Status> {
+    store
+        .open_unverified(digest)
+        .map_err(|error| unreadable(digest, &error))?
+        .ok_or_else(|| missing(digest))
 }

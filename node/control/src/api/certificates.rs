@@ -1,7 +1,8 @@
 //! `fleet.v1.Certificates`. The handlers parse certificates; the Raft state machine decides whether
 //! to accept them.
 
-mod acme;
+pub(super) mod acme;
+mod dns;
 
 use fleet_model::{
     Command, Rejection, State,
@@ -33,14 +34,25 @@ impl Certificates for Api {
         let request = message(call);
         let id = request_id(&request.request_id)?;
         let change = match &request.acme {
-            Some(_) => CertificateChange::Acme(AcmeChange::Manage(acme::parse_managed(&request)?)),
+            Some(_) => {
+                let key = self.cluster()?.cluster_key();
+                let seal =
+                    |secret: &[u8]| key.seal(crate::certificates::dns::SECRET_PURPOSE, secret);
+                CertificateChange::Acme(AcmeChange::Manage(acme::parse_managed(&request, seal)?))
+            }
             None => self.uploaded(&request)?,
         };
         let command = Command::Certificate(Box::new(change));
         let outcome = self.commit(&id, command).await?;
         let state = self.read_after_commit().await;
         let added = state.certificates.get(&*request.name);
-        let notices = added.map(|added| warnings(&state, added));
+        let notices = added.map(|added| {
+            [
+                warnings(&state, added),
+                fleet_model::status::domains::delegations(added),
+            ]
+            .concat()
+        });
         reply(v1::AddCertificateResponse {
             receipt: Some(v1::Receipt {
                 notices: notices.unwrap_or_default(),

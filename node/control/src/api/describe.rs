@@ -320,6 +320,7 @@ fn waiting_to_api(waiting: &Waiting) -> v1::Waiting {
         Reason::SilentIngress { .. } => "INGRESS_SILENT",
         Reason::InFlight { .. } => "REQUESTS_IN_FLIGHT",
         Reason::AwaitingReports { .. } => "LEADER_LISTENING",
+        Reason::Dependency { .. } => "DEPENDENCY",
         Reason::ReleaseCommand { .. } => "RELEASE_COMMAND_RUNNING",
         Reason::Building { .. } => "BUILD_RUNNING",
         Reason::NoBuilder { .. } => "NO_BUILDER",

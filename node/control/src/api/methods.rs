@@ -53,6 +53,7 @@ pub(super) const METHODS: &[Method] = methods! {
         List: read(Visible),
         Get: read(App(Viewer)),
         Delete: change(WholeApp(Admin)),
+        Rename: change(WholeApp(Admin)),
         SetLocked: change(WholeApp(Admin)),
         Cancel: change(Environment(Deployer)),
     }
@@ -104,6 +105,13 @@ pub(super) const METHODS: &[Method] = methods! {
         Open: change(Anyone).needs_sign_in(),
         GetNetworks: read(Cluster(Viewer)),
         SetNetworks: change(Cluster(Admin)),
+    }
+    domains_server::DomainsServer as Domains {
+        List: read(Environment(Viewer)),
+        Add: change(Environment(Admin)),
+        Remove: change(Environment(Admin)),
+        GetClusterDomain: read(Visible),
+        SetClusterDomain: change(Cluster(Admin)),
     }
     environments_server::EnvironmentsServer as Environments {
         Create: change(NewEnvironment(Developer)),

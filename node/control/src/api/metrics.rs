@@ -34,7 +34,7 @@ impl Metrics for Api {
             resolve::existing_environment(&state, &request.app, &request.environment)?;
         let (key, created) = (&environment.key, environment.created);
         let (steps, mut all) = self
-            .series(request.range, series_prefix(key), created)
+            .series(request.range, series_prefix(&state, key), created)
             .await?;
         let mut events = total(&all.remove("").unwrap_or_default());
         for service in state

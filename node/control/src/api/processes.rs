@@ -241,7 +241,11 @@ fn status(state: &State, frontend: &Frontend) -> ProcessStatus {
 
 fn image_command(image: &Image, service: &Service) -> Option<String> {
     // Without variables, because their values may be secret.
-    let config = crate::sessions::assignments::with_entrypoint(image, service, &[].into());
+    let program = fleet_model::manifest::Program {
+        entrypoint: service.runtime.entrypoint.clone(),
+        ..Default::default()
+    };
+    let config = crate::sessions::assignments::image_config(image, service, &program, &[].into());
     let config = ImageConfig::parse(config.as_bytes()).ok()?;
     Some([config.entrypoint, config.cmd].concat().join(" "))
 }

@@ -31,6 +31,9 @@ fn add_deploy_warnings(state: &State, receipt: &mut v1::Receipt) {
             build,
             &release.variables,
         ));
+        all.extend(fleet_model::status::notes::restarted_services(
+            state, release,
+        ));
         Some(all)
     });
     for warning in warnings.unwrap_or_default() {

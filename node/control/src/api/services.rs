@@ -157,6 +157,11 @@ fn service(
         (false, false) => ServiceStatus::Running,
     };
     let public = service.public();
+    let added = environment
+        .domains
+        .iter()
+        .filter(|(_, it)| it.service() == Some(name))
+        .map(|(it, _)| it.to_string());
     let endpoint = manifest::Endpoint::Service(name.clone());
     let private_host = allow::stable_host(state, &environment.key, &endpoint);
     v1::Service {
@@ -169,7 +174,13 @@ fn service(
         } else {
             String::new()
         },
-        custom_domains: service.domains.iter().filter(|_| public).cloned().collect(),
+        custom_domains: service
+            .domains
+            .iter()
+            .cloned()
+            .chain(added)
+            .filter(|_| public)
+            .collect(),
         ports: service
             .declared_ports()
             .enumerate()

@@ -94,6 +94,7 @@ impl Variables for Api {
             unset: names(&request.unset),
             replace: request.replace,
             write_only: request.write_only,
+            only_missing: false,
             base: non_empty(request.release),
         };
         let skipped = request.skip_reserved.then(|| change.skip_reserved());

@@ -18,9 +18,10 @@ impl Credentials {
         let unknown = || rejected(unknown_app(state, app.as_str()));
         // The creation time is included, so that an app recreated under an old name gets new
         // credentials.
-        let created = state.apps.get(app).ok_or_else(unknown)?.created.0;
+        let record = state.apps.get(app).ok_or_else(unknown)?;
+        let (name, created) = (record.stored_name(), record.created.0);
         let derive =
-            |what, version| key.derive(&format!("fleet git {what} {app} {created} {version}"));
+            |what, version| key.derive(&format!("fleet git {what} {name} {created} {version}"));
         let repository = state.repository(app);
         Ok(Self {
             key_seed: derive("deploy key", repository.key_version),

@@ -1,6 +1,6 @@
 //! Turns a commit into builds, by the same steps as `fleet release create COMMIT`.
 
-use std::{collections::BTreeMap, fs::File, path::Path, sync::Arc};
+use std::{collections::BTreeMap, fs::File, sync::Arc};
 
 use anyhow::{Context as _, Result, bail};
 use fleet_blobs::Store;
@@ -13,6 +13,7 @@ use fleet_model::{
 };
 use fleet_package::{Options, Source};
 use fleet_proto::v1::{CreateBuildRequest, builds_client::BuildsClient};
+use fleet_proto::v1::{ListVariablesRequest, variables_client::VariablesClient};
 use futures::FutureExt as _;
 use sha2::{Digest as _, Sha256};
 
@@ -79,25 +80,41 @@ impl Target {
         id: &str,
     ) -> Result<AcceptedPush> {
         repo.check_size(&commit.id).await?;
-        let (store, path, hash) = (
-            context.blobs.clone(),
-            repo.path().to_owned(),
-            commit.id.clone(),
-        );
-        let (request, mut warnings) =
-            tokio::task::spawn_blocking(move || pack(&store, &path, &hash)).await??;
+        let (mut packed, mut warnings) = (None, Vec::new());
         let gate = Gate {
             context: context.clone(),
             caller: Some(call.caller.clone()),
         };
         let mut builds = BTreeMap::new();
         for key in self.environments {
+            let request: CreateBuildRequest = match packed.clone() {
+                Some(request) => request,
+                None => {
+                    let (store, path, hash) = (
+                        context.blobs.clone(),
+                        repo.path().to_owned(),
+                        commit.id.clone(),
+                    );
+                    let source = Arc::new(
+                        tokio::task::spawn_blocking(move || Source::find(hash.as_str(), &path))
+                            .await??,
+                    );
+                    let variables = variables(&gate, &key, source.clone()).await?;
+                    let is_shared = variables.is_none();
+                    let (request, found) =
+                        tokio::task::spawn_blocking(move || pack(&store, &source, variables))
+                            .await??;
+                    warnings.extend(found);
+                    packed = is_shared.then(|| request.clone());
+                    request
+                }
+            };
             let id = Sha256::digest(format!("{id} {} {key}", commit.id));
             let request = CreateBuildRequest {
                 request_id: format!("{id:x}"),
                 app: key.app.to_string(),
                 environment: self.tracked.then(|| key.name.to_string()),
-                ..request.clone()
+                ..request
             };
             let create = || {
                 let (mut client, request) = (BuildsClient::new(gate.clone()), request.clone());
@@ -131,17 +148,20 @@ impl Target {
 }
 
 /// Stores the source of a commit. Returns the request for its builds, and warnings.
-fn pack(store: &Store, repo: &Path, id: &CommitId) -> Result<(CreateBuildRequest, Vec<String>)> {
-    let source = Source::find(id.as_str(), repo)?;
+fn pack(
+    store: &Store,
+    source: &Source,
+    variables: Option<Variables>,
+) -> Result<(CreateBuildRequest, Vec<String>)> {
     let Source::Commit(commit) = &source else {
-        bail!("{id} is not a commit");
+        bail!("the source is not a commit");
     };
     let revision = commit.revision()?;
     let options = Options {
-        manifest: None,
-        manifest_only: false,
+        variables,
+        ..Options::default()
     };
-    let packed = fleet_package::pack(&source, &options)?;
+    let packed = fleet_package::pack(source, &options)?;
     let Some(package) = packed.package else {
         let problems = packed.report.problems.into_iter().take(MAX_PROBLEMS);
         let problems = problems.map(|p| with_hint(&p.message, &p.hint.unwrap_or_default()));
@@ -155,5 +175,36 @@ fn pack(store: &Store, repo: &Path, id: &CommitId) -> Result<(CreateBuildRequest
         message: format!("{:.MAX_SUBJECT$}", revision.subject),
         ..CreateBuildRequest::default()
     };
-    Ok((request, packed.report.warnings))
+    Ok((
+        request,
+        [packed.report.warnings, packed.report.notes].concat(),
+    ))
+}
+
+type Variables = BTreeMap<String, Option<String>>;
+
+/// Returns the variables as the pusher sees them, if the commit has a Compose file that needs them.
+async fn variables(
+    gate: &Gate,
+    key: &EnvironmentKey,
+    source: Arc<Source>,
+) -> Result<Option<Variables>> {
+    if tokio::task::spawn_blocking(move || {
+        fleet_package::local_variables(&source, &Options::default())
+    })
+    .await?
+    .is_none()
+    {
+        return Ok(None);
+    }
+    let list = || {
+        let request = ListVariablesRequest {
+            app: key.app.to_string(),
+            environment: key.name.to_string(),
+            ..Default::default()
+        };
+        let mut client = VariablesClient::new(gate.clone());
+        async move { client.list(request).await }.boxed()
+    };
+    Ok(Some(retry(list).await?.into_inner().values()))
 }

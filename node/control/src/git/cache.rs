@@ -113,7 +113,7 @@ fn root(context: &Context) -> PathBuf {
 
 /// The path includes the creation time, so that a recreated app gets a new cache.
 fn path(context: &Context, app: &App) -> PathBuf {
-    root(context).join(format!("{}.{}", app.name, app.created.0))
+    root(context).join(format!("{}.{}", app.stored_name(), app.created.0))
 }
 
 /// Removes the caches of deleted apps.

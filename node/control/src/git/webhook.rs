@@ -9,7 +9,6 @@ use fleet_model::{
     Command,
     build::git::{BranchName, CommitId},
     command::GitChange,
-    ids::AppName,
 };
 use fleet_proto::internal::{
     WebhookRequest, WebhookResponse,
@@ -74,8 +73,7 @@ async fn deliver(
         ))
     };
     let state = context.quorum_read().await?;
-    let app = AppName::parse(&request.app).ok();
-    let Some(app) = app.filter(|app| state.apps.contains_key(app)) else {
+    let Some(app) = state.app_once_named(&request.app).map(|it| it.name.clone()) else {
         return denied();
     };
     let secret = Credentials::derive(&context.cluster_key(), &state, &app)?.webhook_secret;

@@ -128,7 +128,7 @@ pub(crate) fn to_wire(environment: &Environment) -> LogEnvironment {
     let logs = &environment.settings.logs;
     let deleted = logs.deleted_until.iter();
     LogEnvironment {
-        app: environment.key.app.to_string(),
+        app: environment.stored_key().app.to_string(),
         name: environment.key.name.to_string(),
         created_unix_ms: environment.created.0,
         keep_seconds: logs.keep.0 / 1_000,

@@ -9,6 +9,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use fleet_images::ImageConfig;
+use fleet_model::manifest::Run;
 use fleet_model::{
     State,
     build::{Build, COMMIT_VARIABLE, image::Image},
@@ -26,6 +27,7 @@ use fleet_model::{
     rules::mounts,
     state::dependencies::Dependencies,
 };
+use fleet_model::{manifest::Program, process::assignment::Limits};
 use fleet_proto::internal::{AssignmentDelta, FullAssignments, worker_order::Order};
 use fleet_wire::Wire as _;
 use imbl::OrdSet;
@@ -161,7 +163,11 @@ fn assignment(state: &State, id: FrontendId) -> Option<Assignment> {
     let (manifest, node) = (&loaded.manifest, frontend.node);
     base.mounts = mounts::resolve(state, &key.environment, manifest, service, node);
     if let Some(environment) = state.environments.get(&key.environment) {
-        base.limits = loaded.limits(service, &environment.settings).into();
+        base.limits = Limits {
+            pids: base.limits.pids,
+            open_files: base.limits.open_files,
+            ..loaded.limits(service, &environment.settings).into()
+        };
     }
     Some(Assignment {
         id,
@@ -185,8 +191,16 @@ fn service_assignment(
     name: &ServiceName,
 ) -> Option<Assignment> {
     let service = manifest.services.get(name)?;
-    let image = build.image_of(name);
-    let assigned = |image| assigned_image(state, build, image);
+    let kept = state
+        .loaded
+        .get(key)
+        .and_then(|it| state.builds.get(it.kept_images.get(name)?));
+    let image_build = kept.unwrap_or(build);
+    let image = image_build.image_of(name);
+    let (options, program) = (
+        &service.runtime.container,
+        manifest.program(service, variables),
+    );
     let environment = state.environments.get(&key.environment);
     let release = Dependencies {
         environment: &key.environment,
@@ -196,27 +210,47 @@ fn service_assignment(
     let mut variables = link::variables(state, build, release, name);
     variables.text = commit_variable(build)
         .into_iter()
+        .filter(|_| !options.docker_defaults)
         .chain(variables.text)
         .collect();
     let main_image = image.map(|image| AssignedImage {
-        config: with_entrypoint(image, service, &variables.with_placeholders()),
-        ..assigned(image)
+        config: image_config(image, service, &program, &variables.with_placeholders()),
+        ..assigned_image(state, image_build, image)
     });
     Some(Assignment {
-        app: key.environment.app.to_string(),
+        app: state.stored_key(&key.environment).app.to_string(),
+        renamed_app: environment
+            .filter(|it| it.stored_app.is_some())
+            .map(|it| it.key.app.to_string()),
         environment: key.environment.name.to_string(),
         environment_created_unix_ms: environment.map_or(0, |environment| environment.created.0),
         release_id: key.release.to_string(),
         service: name.to_string(),
-        command: service.command.clone(),
+        command: program.command,
+        exact: options.docker_defaults,
+        stateful: service.is_stateful(),
+        extra_hosts: options.extra_hosts.clone(),
+        // Servers such as RabbitMQ find their data by the host name.
+        hostname: options
+            .hostname
+            .clone()
+            .or(service.is_stateful().then(|| name.to_string()))
+            .unwrap_or_default(),
         variables: variables.text,
         local_variables: variables.local,
         wants_port: service.port.is_some(),
-        health: image
-            .and_then(|image| image_health_check(service, image))
-            .unwrap_or_else(|| health_check(service)),
+        health: command_check(service, program.health_command, image).unwrap_or_else(|| {
+            HealthCheck {
+                awaits_listener: manifest.is_server(name),
+                ..health_check(service)
+            }
+        }),
         termination_grace: service.termination_grace.into(),
-        limits: service.limits.into(),
+        limits: Limits {
+            pids: options.max_processes,
+            open_files: options.max_open_files,
+            ..service.limits.into()
+        },
         gpus: service.requests.gpus.unwrap_or(0),
         build_id: build.id.to_string(),
         build_description: build.message.clone(),
@@ -236,7 +270,9 @@ fn service_assignment(
         agent: service.agent,
         singleton: service.singleton,
         image: main_image,
-        init_image: build.init_image_of(name).map(assigned),
+        init_image: build
+            .init_image_of(name)
+            .map(|it| assigned_image(state, build, it)),
         manifest_port: service.port.as_ref().map(|port| port.number),
         ports: service.extra_ports(),
         directory: service
@@ -300,31 +336,65 @@ fn assigned_image(state: &State, build: &Build, image: &Image) -> AssignedImage 
     }
 }
 
-/// Returns the configuration of the image with the `entrypoint` of the service. As in Docker, a new
-/// entrypoint also removes CMD, which was written for the old one.
-pub(crate) fn with_entrypoint(
+/// Returns the configuration of an image with the service's overrides, so that sessions and jobs
+/// get them too.
+pub(crate) fn image_config(
     image: &Image,
     service: &Service,
+    program: &Program,
     variables: &BTreeMap<String, String>,
 ) -> Arc<str> {
-    let replaced = service.runtime.entrypoint.as_ref().and_then(|entrypoint| {
-        let mut config = ImageConfig::parse(image.config.as_bytes()).ok()?;
-        let port = service.port.as_ref().map(|port| port.number.to_string());
-        let value = |name: &str| match name {
-            "PORT" => port.as_deref(),
-            _ => {
-                let of_image = config.env.iter().find(|(set, _)| set == name);
-                let value = variables.get(name).or(of_image.map(|(_, value)| value));
-                value.map(String::as_str)
-            }
-        };
-        config.entrypoint = entrypoint.arguments(&[], value).ok()?;
-        if !config.entrypoint.is_empty() {
+    let options = &service.runtime.container;
+    let overrides = program.entrypoint.is_some()
+        || [&options.user, &options.working_dir, &options.stop_signal]
+            .iter()
+            .any(|it| it.is_some());
+    let Some(Ok(mut config)) = overrides.then(|| ImageConfig::parse(image.config.as_bytes()))
+    else {
+        return image.config.clone();
+    };
+    let port = service.port.as_ref().map(|port| port.number.to_string());
+    let value = |name: &str| match name {
+        "PORT" => port.as_deref(),
+        _ => {
+            let of_image = config.env.iter().find(|(set, _)| set == name);
+            let value = variables.get(name).or(of_image.map(|(_, value)| value));
+            value.map(String::as_str)
+        }
+    };
+    let entrypoint = program.entrypoint.as_ref().and_then(|run| match run {
+        Run::Argv(words) if options.docker_defaults => Some(words.clone()),
+        _ => run.arguments(&[], value).ok(),
+    });
+    if let Some(entrypoint) = entrypoint {
+        if !entrypoint.is_empty() {
             config.cmd.clear();
         }
-        Some(config.to_json().into())
-    });
-    replaced.unwrap_or_else(|| image.config.clone())
+        config.entrypoint = entrypoint;
+    }
+    config.user = options.user.clone().unwrap_or(config.user);
+    config.working_dir = options.working_dir.clone().unwrap_or(config.working_dir);
+    config.stop_signal = options.stop_signal.clone().or(config.stop_signal);
+    config.to_json().into()
+}
+
+/// Returns the check of `health.command`, or else that of the image.
+fn command_check(
+    service: &Service,
+    command: Option<Vec<String>>,
+    image: Option<&Image>,
+) -> Option<HealthCheck> {
+    let Some(argv) = command else {
+        return image_health_check(service, image?);
+    };
+    Some(HealthCheck {
+        kind: CheckKind::Command,
+        argv,
+        retries: service.runtime.container.health_retries.unwrap_or(3),
+        tls: false,
+        awaits_app: false,
+        ..health_check(service)
+    })
 }
 
 /// Returns the HEALTHCHECK of the image, unless the manifest has its own check.
@@ -351,6 +421,7 @@ fn image_health_check(service: &Service, image: &Image) -> Option<HealthCheck> {
         argv: check.argv,
         retries: check.retries,
         awaits_app: false,
+        awaits_listener: false,
     })
 }
 

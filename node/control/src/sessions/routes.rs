@@ -3,6 +3,7 @@
 //! The wire format calls the version of the table its `generation`.
 
 use bytes::Bytes;
+use fleet_model::traffic::domain::Action;
 use fleet_model::{
     State,
     ids::{EnvironmentKey, FrontendId, NodeId},
@@ -11,6 +12,7 @@ use fleet_model::{
     route,
     traffic::access::Limit,
 };
+use fleet_proto::internal::DomainRoute;
 use fleet_proto::internal::{
     Admitted, Backend, BalancerRoute, EnvironmentName, EnvironmentRoutes, HostRoute, ReleasePool,
     RouteDelta, RouteLimit, RouteSettings, RouteTable, backend, ingress_order::Routes,
@@ -85,6 +87,7 @@ fn routes(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
         backends,
         options,
         balancers,
+        domains,
     } = route::environment(state, key)?;
     let private = state.is_private();
     let hosts = hosts.into_iter().map(|(host, target)| HostRoute {
@@ -107,7 +110,7 @@ fn routes(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
             drain_ms: Some(u32::try_from(options.drain.0).unwrap_or(u32::MAX)),
             streams_requests: options.streams_requests,
             sticky_key: match options.sticky {
-                true => sticky_key(state, key, &target),
+                true => sticky_key(state, &environment.stored_key(), &target),
                 false => Bytes::new(),
             },
             // The client networks that each whitelist allows.
@@ -121,6 +124,7 @@ fn routes(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
         active_release: active.map(ToString::to_string).unwrap_or_default(),
         maintenance,
         hosts: hosts.collect(),
+        domains: domains.into_iter().map(domain).collect(),
         pools: pools.collect(),
         settings: Some(RouteSettings {
             hold_ms: hold.map_or(0, |hold| u32::try_from(hold.0).unwrap_or(u32::MAX)),
@@ -229,6 +233,34 @@ fn name(key: &EnvironmentKey) -> EnvironmentName {
     EnvironmentName {
         app: key.app.to_string(),
         environment: key.name.to_string(),
+    }
+}
+
+fn domain(route: route::DomainRoute) -> DomainRoute {
+    let common = DomainRoute {
+        host: route.pattern.host,
+        path: route.pattern.path,
+        release: release_of(&route.target),
+        service: route.target.service.to_string(),
+        headers: route.domain.headers,
+        compress: route.domain.compress,
+        certificate: route.certificate,
+        requires_https: route.requires_https,
+        ..DomainRoute::default()
+    };
+    match route.domain.action {
+        Action::Forward { strip, .. } => DomainRoute { strip, ..common },
+        Action::Redirect {
+            to,
+            https,
+            temporary,
+        } => DomainRoute {
+            redirect_host: to.host,
+            redirect_path: to.path,
+            redirect_https: https,
+            redirect_temporary: temporary,
+            ..common
+        },
     }
 }
 

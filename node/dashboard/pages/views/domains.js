@@ -7,16 +7,13 @@ import { badge, card, code, empty, facts, noted, table, time } from "../ui.js";
 /** @type {import("../view.js").Page} */
 export async function page(view) {
   const { scope } = view;
-  const [{ services }, { description }, list] = await Promise.all([
+  const [{ services }, { domains }, { description }, list] = await Promise.all([
     read("Services/List", scope),
+    read("Domains/List", scope),
     read("Environments/Describe", scope),
     view.readIfPermitted("Certificates/List", {}),
   ]);
-  const hosts = services.flatMap(({ name, custom_domains, domain, private_host }) => [
-    ...custom_domains.map((host) => ({ host, name, kind: "Own domain" })),
-    { host: domain, name, kind: "Generated" },
-    { host: private_host, name, kind: "Private" },
-  ]);
+  const hosts = services.filter((it) => it.private_host);
   const current = description?.environment?.certificate;
   const certificate = list?.certificates.find((it) => it.name === current);
   const on = !description?.maintenance;
@@ -45,14 +42,57 @@ export async function page(view) {
     Maintenance: description?.maintenance ? badge("warn", "On") : "Off",
   });
   return () => [
-    card(
-      "Domains",
-      table(
-        hosts.filter((it) => it.host),
-        { Host: (it) => code(it.host), Service: (it) => it.name, Kind: (it) => it.kind },
-        empty("No service has a public port."),
-      ),
-    ),
+    domainsCard(view, domains, services),
+    hosts.length
+      ? card("Private hosts", table(hosts, { Host: (it) => code(it.private_host), Service: (it) => it.name }))
+      : "",
     card("HTTPS and access", settings, actions),
   ];
+}
+
+/** @param {import("../view.js").View} view @param {v1.DomainStatus[]} domains @param {v1.Service[]} services */
+function domainsCard(view, domains, services) {
+  const { scope } = view;
+  const flags = ["-a", scope.app, "-e", scope.environment];
+  const add = button(view, "Domains/Add", {
+    label: "Add a domain",
+    title: `Add a domain to ${scope.environment}`,
+    text: "Its certificate is ordered, by default from Let's Encrypt, whose terms you accept.",
+    fields: {
+      name: { label: "Host, with an optional path" },
+      service: { label: "Service", choices: services.filter((it) => it.domain).map((it) => [it.name]) },
+      compress: { label: "Compress responses", type: "checkbox" },
+    },
+    command: ({ name, service, compress }) => [
+      "domains",
+      "add",
+      name,
+      "--service",
+      service,
+      compress && "--compress",
+      ...flags,
+    ],
+    request: ({ name, service, compress }) => ({ ...scope, domain: { name, service, compress: Boolean(compress) } }),
+  });
+  const remove = (name = "") =>
+    button(view, "Domains/Remove", {
+      label: "Remove",
+      title: `Remove ${name}`,
+      text: "Its requests stop reaching this environment.",
+      style: "danger",
+      command: () => ["domains", "remove", name, ...flags],
+      request: () => ({ ...scope, name }),
+    });
+  const rows = table(
+    domains,
+    {
+      Domain: (it) => code(it.domain?.name ?? ""),
+      Target: (it) => noted(it.domain?.service || `Redirect to ${it.domain?.redirect}`, it.problem),
+      Source: (it) => it.source,
+      Certificate: (it) => noted(it.certificate, it.order),
+      Actions: (it) => (it.source === "added" ? remove(it.domain?.name) : ""),
+    },
+    empty("No service has a public port."),
+  );
+  return card("Domains", rows, add);
 }

@@ -11,6 +11,7 @@ use http_body::Body as _;
 use hyper::upgrade::OnUpgrade;
 
 use super::Proxy;
+use super::compression;
 use super::response_body::{ResponseBody, error_response};
 use super::retry::policy::Failure;
 use super::retry::{Attempts, ForwardError, UpstreamResponse};
@@ -33,6 +34,7 @@ use crate::protocol::headers;
 use crate::protocol::interim::InterimQueue;
 use crate::protocol::target::{InvalidTarget, RequestTarget};
 use crate::route::router::Destination;
+use crate::route::rule::Rule;
 
 impl Proxy {
     /// Returns the upstream's response, or an error page.
@@ -61,7 +63,32 @@ impl Proxy {
                 )
                 .await)
             }
-            Ok(target) => self.forward(client, request, target, interim, record).await,
+            Ok(target) => {
+                let rule = self
+                    .router
+                    .current
+                    .load()
+                    .rule(&target.host, target.path.path());
+                let rule = rule.as_deref();
+                let coding = rule
+                    .filter(|it| it.message.compress)
+                    .map(|_| compression::accepted(request));
+                let result = match rule.and_then(|it| it.redirect(client.proto, target)) {
+                    Some((status, location)) => Err(redirect(status, location)),
+                    None => {
+                        self.forward(client, request, (target, rule), interim, record)
+                            .await
+                    }
+                };
+                let mut response = result.unwrap_or_else(|page| page);
+                if let Some(rule) = rule {
+                    rule.set_headers(response.headers_mut(), client.proto == "https");
+                }
+                return match coding {
+                    Some(coding) => compression::compress(response, coding),
+                    None => response,
+                };
+            }
             Err(error) => Err(invalid_target_page(error, request)),
         };
         result.unwrap_or_else(|page| page)
@@ -77,7 +104,7 @@ impl Proxy {
         &self,
         client: &Client,
         request: &mut Request<RequestBody>,
-        target: &RequestTarget,
+        (target, rule): (&RequestTarget, Option<&Rule>),
         interim: Option<&InterimQueue>,
         record: &mut RequestRecord,
     ) -> Result<Response<ResponseBody>, Response<ResponseBody>> {
@@ -95,7 +122,19 @@ impl Proxy {
         let progress = body.progress();
         let upgrade = take_upgrade(request, progress.is_none());
         let protocol = upgrade.as_ref().map(|(protocol, _)| protocol.clone());
+        let stripped = rule.and_then(|it| {
+            Some((
+                it.stripped.as_ref()?,
+                it.with_prefix(&target.path, "").parse().ok()?,
+            ))
+        });
         let mut outgoing = upstream_request(client, request, target, protocol, progress.clone());
+        if let Some((prefix, path)) = &stripped {
+            outgoing.path = path;
+            outgoing
+                .headers
+                .insert("x-forwarded-prefix", HeaderValue::clone(prefix));
+        }
         record.set_request_id(|| outgoing.request_id());
         let failure_page = |failure, headers: &HeaderMap| {
             error_page_for(failure, &target.host, progress.as_deref(), headers, version)
@@ -108,6 +147,7 @@ impl Proxy {
         let attempts = Attempts {
             proxy: self,
             host: &target.host,
+            path: target.path.path(),
             interim,
             client: client.address.ip(),
         };
@@ -156,10 +196,12 @@ impl Proxy {
             return false;
         }
         let table = self.router.current.load();
-        table.lookup(&target.host).is_some_and(|route| {
-            let pool = &route.environment.routes.pools[route.pool];
-            !pool.streams_requests && route.admits(client.address.ip())
-        })
+        table
+            .find(&target.host, target.path.path())
+            .is_some_and(|route| {
+                let pool = &route.environment.routes.pools[route.pool];
+                !pool.streams_requests && route.admits(client.address.ip())
+            })
     }
 
     async fn buffer(&self, body: RequestBody) -> Result<RequestBody, ForwardError> {
@@ -182,7 +224,13 @@ impl Proxy {
     ) -> Result<Option<Permit>, RetryAfter> {
         let table = self.router.current.load();
         let now = || now_ns(self.started);
-        table.acquire_permit(&self.per_ip, &target.host, client.address.ip(), now)
+        table.acquire_permit(
+            &self.per_ip,
+            &target.host,
+            target.path.path(),
+            client.address.ip(),
+            now,
+        )
     }
 
     /// Starts a tunnel after a 101 response. Returns `None` if the client did not request an
@@ -212,7 +260,7 @@ impl Proxy {
             router: Arc::clone(&self.router),
             phase: self.lifecycle.watch(),
             closing_phase: Phase::ClosingTunnels,
-            destination: Destination::Host(target.host.to_string()),
+            destination: Destination::Host(target.host.to_string(), target.path.path().to_owned()),
             upstream: exchange.guard().upstream.id,
             drain_timeout: exchange.guard().drain_timeout(),
         };
@@ -322,4 +370,13 @@ pub(crate) fn set_connection_close<B>(response: &mut Response<B>) {
     response
         .headers_mut()
         .insert(CONNECTION, HeaderValue::from_static("close"));
+}
+
+fn redirect(status: StatusCode, location: HeaderValue) -> Response<ResponseBody> {
+    let mut response = Response::new(ResponseBody::page(String::new()));
+    *response.status_mut() = status;
+    response
+        .headers_mut()
+        .insert(http::header::LOCATION, location);
+    response
 }

@@ -85,7 +85,7 @@ impl Body for ResponseBody {
 
     fn is_end_stream(&self) -> bool {
         match self {
-            Self::Relayed(_) => false,
+            Self::Relayed(body) => body.is_end_stream(),
             Self::Page(bytes) => bytes.is_none(),
             Self::Streamed { exchange, .. } => exchange
                 .as_ref()

@@ -59,6 +59,7 @@ pub(crate) enum ForwardError {
 pub(crate) struct Attempts<'a> {
     pub(crate) proxy: &'a Proxy,
     pub(crate) host: &'a str,
+    pub(crate) path: &'a str,
     /// `None` if the client gets no interim responses.
     pub(crate) interim: Option<&'a InterimQueue>,
     pub(crate) client: IpAddr,
@@ -188,6 +189,7 @@ impl Attempts<'_> {
             let now_ms = millis(now.duration_since(self.proxy.started));
             let selection = self.proxy.router.acquire(&RouteRequest {
                 host: self.host,
+                path: self.path,
                 client: self.client,
                 headers: &outgoing.headers,
                 tried: &state.tried,
@@ -421,7 +423,7 @@ impl RetryState {
         let now = tokio::time::Instant::now();
         let until = *self.hold_deadline.get_or_insert(now + hold);
         let router = &attempts.proxy.router;
-        let host = Destination::Host(attempts.host.to_owned());
+        let host = Destination::Host(attempts.host.to_owned(), attempts.path.to_owned());
         // Only the revision is needed, so any upstream id can be passed.
         let revision = || router.resolve(&host, 0).revision;
         let Some(table_wait) = &mut self.table_wait else {

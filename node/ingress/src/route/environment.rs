@@ -15,6 +15,7 @@ use fleet_proto::internal::{Admitted, Backend, EnvironmentRoutes, ReleasePool, R
 use tokio_util::sync::CancellationToken;
 
 use super::affinity::AffinityCookies;
+use super::rule::Rule;
 use super::upstream::{Connections, Upstream, UpstreamId, UpstreamKey, upstream_key};
 use super::{EnvironmentKey, InvalidRoutes};
 use crate::config::Network;
@@ -40,6 +41,7 @@ pub(crate) struct Environment<C> {
     pub(super) pools: Vec<Pool<C>>,
     /// For each of `routes.hosts`, the index of its pool.
     pub(super) host_pools: Vec<usize>,
+    pub(super) rules: Vec<Arc<Rule>>,
     /// The version of the route table that introduced this revision.
     pub(super) since_route_version: u64,
     /// Shared by all revisions of the environment.
@@ -125,6 +127,7 @@ impl<C: Connections> Environment<C> {
             None => (RetryBudget::new().into(), EnvironmentUsage::new().into()),
         };
         Ok(Self {
+            rules: parse_rules(&key, &routes)?,
             key,
             routes,
             pools,
@@ -331,4 +334,22 @@ fn nonzero_or(value: u32, default: u32) -> u32 {
 
 fn millis(ms: u32) -> Duration {
     Duration::from_millis(ms.into())
+}
+
+fn parse_rules(
+    key: &EnvironmentKey,
+    routes: &EnvironmentRoutes,
+) -> Result<Vec<Arc<Rule>>, InvalidRoutes> {
+    let rules = routes.domains.iter().map(|domain| {
+        let pool = routes
+            .pools
+            .iter()
+            .position(|it| it.release == domain.release && it.service == domain.service);
+        let pool =
+            pool.ok_or_else(|| InvalidRoutes::UnknownPool(key.clone(), domain.host.clone()))?;
+        Rule::new(domain, pool)
+            .map(Arc::new)
+            .ok_or_else(|| InvalidRoutes::Host(key.clone(), domain.host.clone()))
+    });
+    rules.collect()
 }

@@ -19,6 +19,7 @@ use super::upstream::{Connections, Upstream, UpstreamId};
 pub(crate) struct RouteRequest<'a> {
     /// The normalised host.
     pub(crate) host: &'a str,
+    pub(crate) path: &'a str,
     pub(crate) client: IpAddr,
     /// For the affinity cookie.
     pub(crate) headers: &'a HeaderMap,
@@ -82,7 +83,7 @@ impl<C: Connections> Selection<C> {
     /// Looks up the host and selects an upstream. The caller must then check that the table is
     /// still current, and drop the guard otherwise (see `router`).
     pub(crate) fn new(table: &Table<C>, request: &RouteRequest<'_>, drained: &Arc<Notify>) -> Self {
-        let Some(target) = table.lookup(request.host) else {
+        let Some(target) = table.find(request.host, request.path) else {
             return Self::UnknownHost;
         };
         Self::in_pool(target, request.client, drained, |pool| {

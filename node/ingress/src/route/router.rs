@@ -85,7 +85,8 @@ struct State<C> {
 #[derive(Debug)]
 pub(crate) enum Destination {
     /// A normalised host.
-    Host(String),
+    /// A host and a path.
+    Host(String, String),
     /// A public TCP or UDP port, and the client that uses it.
     Port(wire::ListenPort, IpAddr),
 }
@@ -224,7 +225,7 @@ impl<C: Connections> Router<C> {
     pub(crate) fn resolve(&self, destination: &Destination, id: UpstreamId) -> Resolution<C> {
         let table = self.current.load();
         let (route, is_client_allowed, exact_match) = match destination {
-            Destination::Host(host) => (table.lookup(host), true, table.has_exact(host)),
+            Destination::Host(host, path) => (table.find(host, path), true, table.has_exact(host)),
             Destination::Port(port, client) => {
                 let route = table.ports.get(port);
                 let is_client_allowed = route.is_some_and(|route| route.admits(*client));

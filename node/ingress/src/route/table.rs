@@ -3,7 +3,7 @@
 //! A new table is built while the current one is in use. Unchanged environments and upstreams are
 //! shared between the two.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -11,6 +11,7 @@ use fleet_proto::internal::{BalancerRoute, ListenPort};
 
 use super::certificates::Certificates;
 use super::environment::Environment;
+use super::rule::Rule;
 use crate::limit::env_limits::{Permit, has_limits};
 use crate::limit::per_ip::PerIpTable;
 use crate::limit::rate_limit::RetryAfter;
@@ -22,9 +23,9 @@ pub(crate) struct Table<C> {
     /// The number of tables that this process has applied. Unlike the route version, which the
     /// control plane chooses, it is guaranteed to increase.
     pub(crate) epoch: u64,
-    exact: HashMap<Box<str>, Route<C>>,
+    exact: HashMap<Box<str>, Site<C>>,
     /// Keyed by the part after "*.".
-    wildcard: HashMap<Box<str>, Route<C>>,
+    wildcard: HashMap<Box<str>, Site<C>>,
     /// The ports of balancers.
     pub(crate) ports: HashMap<ListenPort, Route<C>>,
     /// The cluster's domain, below which fleet assigns the host names.
@@ -34,6 +35,8 @@ pub(crate) struct Table<C> {
     pub(crate) redirects: bool,
     /// Whether any environment has limits.
     any_limits: bool,
+    /// Whether any domain changes requests or responses.
+    any_rules: bool,
 }
 
 /// The destination of a host, or of a balancer's port.
@@ -43,6 +46,48 @@ pub(crate) struct Route<C> {
     /// An index into `environment.pools`, where the pools of balancers follow those of
     /// `routes.pools`.
     pub(crate) pool: usize,
+    /// Set for an added domain.
+    rule: Option<Arc<Rule>>,
+}
+
+/// The routes of one host.
+#[derive(Debug)]
+struct Site<C> {
+    root: Option<Route<C>>,
+    prefixes: BTreeMap<Box<str>, Route<C>>,
+    /// The length of the longest prefix. It bounds the work for a long path.
+    longest: usize,
+}
+
+impl<C> Site<C> {
+    fn insert(&mut self, route: Route<C>) {
+        match route.rule.as_ref().map(|it| it.message.path.as_str()) {
+            None => _ = self.root.get_or_insert(route),
+            Some("") => self.root = Some(route),
+            Some(path) => {
+                self.longest = self.longest.max(path.len());
+                self.prefixes.insert(path.into(), route);
+            }
+        }
+    }
+
+    /// Returns the route with the longest prefix of whole segments.
+    fn find(&self, path: &str) -> Option<&Route<C>> {
+        let ends = (1..=self.longest.min(path.len()))
+            .rev()
+            .filter(|end| matches!(path.as_bytes().get(*end), None | Some(b'/')));
+        ends.filter_map(|end| path.get(..end))
+            .find_map(|prefix| self.prefixes.get(prefix))
+            .or(self.root.as_ref())
+    }
+
+    /// Returns the route whose certificate the host gets: that of an added domain, if there is one.
+    fn main(&self) -> Option<&Route<C>> {
+        let added = self.root.as_ref().filter(|it| it.rule.is_some());
+        added
+            .or_else(|| self.prefixes.values().next())
+            .or(self.root.as_ref())
+    }
 }
 
 impl<C> Table<C> {
@@ -57,24 +102,41 @@ impl<C> Table<C> {
     {
         let (mut exact, mut wildcard) = (HashMap::new(), HashMap::new());
         let mut ports = HashMap::new();
-        let (mut redirects, mut any_limits) = (false, false);
+        let (mut redirects, mut any_limits, mut any_rules) = (false, false, false);
         for environment in environments {
             let routes = &environment.routes;
-            redirects |= routes.redirect;
+            redirects |= routes.redirect || routes.domains.iter().any(|it| it.requires_https);
+            any_rules |= environment.rules.iter().any(|it| it.changes_messages());
             any_limits |= has_limits(routes);
-            for (route, &pool) in routes.hosts.iter().zip(&environment.host_pools) {
-                let (map, name) = match route.host.strip_prefix("*.") {
+            let hosts = routes
+                .hosts
+                .iter()
+                .zip(&environment.host_pools)
+                .map(|(it, pool)| (&it.host, *pool, None));
+            let added = environment
+                .rules
+                .iter()
+                .map(|it| (&it.message.host, it.pool, Some(Arc::clone(it))));
+            for (host, pool, rule) in hosts.chain(added) {
+                let (map, name) = match host.strip_prefix("*.") {
                     Some(suffix) => (&mut wildcard, suffix),
-                    None => (&mut exact, route.host.as_str()),
+                    None => (&mut exact, host.as_str()),
                 };
-                map.entry(name.into()).or_insert_with(|| Route {
+                let site = map.entry(name.into()).or_insert(Site {
+                    root: None,
+                    prefixes: BTreeMap::new(),
+                    longest: 0,
+                });
+                site.insert(Route {
                     environment: Arc::clone(environment),
                     pool,
+                    rule,
                 });
             }
             for (balancer, pool) in routes.balancers.iter().zip(routes.pools.len()..) {
                 let port = balancer.port.unwrap_or_default();
                 ports.entry(port).or_insert_with(|| Route {
+                    rule: None,
                     environment: Arc::clone(environment),
                     pool,
                 });
@@ -89,6 +151,7 @@ impl<C> Table<C> {
             tls,
             redirects,
             any_limits,
+            any_rules,
         }
     }
 
@@ -98,8 +161,31 @@ impl<C> Table<C> {
     }
 
     /// Returns the route of a normalised host: an exact match, or else the longest wildcard.
+    pub(crate) fn find(&self, host: &str, path: &str) -> Option<&Route<C>> {
+        self.search(host, |site| site.find(path))
+    }
+
+    /// The same for decisions about a whole host.
     pub(crate) fn lookup(&self, host: &str) -> Option<&Route<C>> {
-        if let Some(route) = self.exact.get(host) {
+        self.search(host, Site::main)
+    }
+
+    /// Returns the rule that changes a request or its response.
+    pub(crate) fn rule(&self, host: &str, path: &str) -> Option<Arc<Rule>> {
+        let route = self.any_rules.then(|| self.find(host, path))??;
+        route
+            .rule
+            .as_ref()
+            .filter(|it| it.changes_messages())
+            .cloned()
+    }
+
+    fn search<'a>(
+        &'a self,
+        host: &str,
+        choose: impl Fn(&'a Site<C>) -> Option<&'a Route<C>>,
+    ) -> Option<&'a Route<C>> {
+        if let Some(route) = self.exact.get(host).and_then(&choose) {
             return Some(route);
         }
         if self.wildcard.is_empty() {
@@ -113,7 +199,7 @@ impl<C> Table<C> {
             if self.domain.as_deref() == Some(rest) && rest.len() < host.len() {
                 return None;
             }
-            if let Some(route) = self.wildcard.get(suffix) {
+            if let Some(route) = self.wildcard.get(suffix).and_then(&choose) {
                 return Some(route);
             }
             rest = suffix;
@@ -129,13 +215,14 @@ impl<C> Table<C> {
         &self,
         per_ip: &Arc<PerIpTable>,
         host: &str,
+        path: &str,
         client: IpAddr,
         now_ns: impl FnOnce() -> u64,
     ) -> Result<Option<Permit>, RetryAfter> {
         if !self.any_limits {
             return Ok(None);
         }
-        let Some(route) = self.lookup(host) else {
+        let Some(route) = self.find(host, path) else {
             return Ok(None);
         };
         let (routes, usage) = (&route.environment.routes, &route.environment.usage);
@@ -162,5 +249,21 @@ impl<C> Route<C> {
     /// Returns the counters for requests to this route that reach no upstream.
     pub(crate) fn stats(&self) -> &Arc<RequestStats> {
         &self.environment.pools[self.pool].stats
+    }
+
+    pub(crate) fn certificate(&self) -> &str {
+        self.rule
+            .as_ref()
+            .map_or(&self.environment.routes.certificate, |it| {
+                &it.message.certificate
+            })
+    }
+
+    pub(crate) fn requires_https(&self) -> bool {
+        self.rule
+            .as_ref()
+            .map_or(self.environment.routes.redirect, |it| {
+                it.message.requires_https
+            })
     }
 }

@@ -44,6 +44,7 @@ fn table() -> wire::RouteTable {
         admitted: vec![admitted(&["10.1.0.0/16"]), admitted(&[])],
     };
     let routes = wire::EnvironmentRoutes {
+        domains: Default::default(),
         app: "shop".to_owned(),
         environment: "prod".to_owned(),
         active_release: "R1".to_owned(),
@@ -73,6 +74,8 @@ fn table() -> wire::RouteTable {
             certificates: Vec::new(),
             tickets: Some(wire::TicketKeys::default()),
             answers: vec![wire::AcmeAnswer {
+                dns_name: String::new(),
+                dns_value: String::new(),
                 host: "www.prod.shop.test".to_owned(),
                 token: "token".to_owned(),
                 proof: "token.thumb".to_owned(),

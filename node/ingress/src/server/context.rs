@@ -97,7 +97,9 @@ impl ConnectionContext {
         }
         let stats_for_host = |host: &str| {
             let table = proxy.router.current.load();
-            table.lookup(host).map(|route| Arc::clone(route.stats()))
+            table
+                .find(host, request.uri().path())
+                .map(|route| Arc::clone(route.stats()))
         };
         proxy
             .observer

@@ -56,6 +56,7 @@ impl From<&Settings> for BalancerOptions {
             (Some(settings.http_listen), 1, "http_listen"),
             (settings.https_listen, 1, "https_listen"),
             (settings.ssh_listen, 1, "ssh_listen"),
+            (settings.dns_listen, 1, "dns_listen"),
             // Two ports, because the control process serves its metrics on the next one.
             (settings.metrics_listen, 2, "metrics_listen"),
         ];

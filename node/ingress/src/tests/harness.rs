@@ -123,6 +123,7 @@ impl Setup {
         let https = https_listener.local_addr().unwrap();
         let table = self.directory.path().join("ingress/table.pb");
         let options = Options {
+            dns: None,
             cluster_id: "c1".to_owned(),
             node_id: 1,
             trust: self.authority.node(1, &["ingress"]),

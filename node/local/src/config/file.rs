@@ -27,6 +27,7 @@ pub(super) struct File {
     pub https_listen: Option<String>,
     pub https_port: Option<NonZeroU16>,
     pub metrics_listen: Option<String>,
+    pub dns_listen: Option<String>,
     pub ssh_listen: Option<String>,
     pub access_log: Option<String>,
     pub access_log_file: Option<PathBuf>,

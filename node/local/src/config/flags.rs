@@ -196,6 +196,14 @@ pub struct Flags {
         value_name = "ADDRESS:PORT"
     )]
     pub metrics_listen: Option<String>,
+    /// Where the ingress answers DNS-01 challenges, such as 192.0.2.7:53 [default: off]
+    #[arg(
+        long,
+        global = true,
+        env = "FLEETD_DNS_LISTEN",
+        value_name = "ADDRESS:PORT"
+    )]
+    pub dns_listen: Option<String>,
     /// Requests that the ingress logs: off, all, or 1/N [default: off]
     ///
     /// 1/N logs a random sample of one in N requests, and all failed requests.

@@ -43,6 +43,7 @@ pub struct Settings {
     /// The ingress serves its metrics here, and the control process on the next port. `None`
     /// disables both.
     pub metrics_listen: Option<SocketAddr>,
+    pub dns_listen: Option<SocketAddr>,
     pub access_log: AccessLogMode,
     pub access_log_file: PathBuf,
     /// Applies only to a cluster that is created on this node.
@@ -72,7 +73,7 @@ pub struct RaftTimers {
     pub election_max: Duration,
 }
 
-/// The value that disables `https_listen`, `ssh_listen` and `metrics_listen`.
+/// The value that disables a listener.
 const OFF: &str = "off";
 
 /// Default range of frontend ports: below the ephemeral range of Linux (32768-60999), so that
@@ -130,6 +131,7 @@ impl Settings {
                 Some(address) => Some(address.to_string()),
                 None => Some(OFF.to_owned()),
             },
+            dns_listen: self.dns_listen.map(|address| address.to_string()),
             metrics_listen: self.metrics_listen.map(|address| address.to_string()),
             access_log: Some(self.access_log.to_string()),
             access_log_file: Some(self.access_log_file.clone()),
@@ -229,6 +231,10 @@ impl Settings {
                 https => Some(address("https_listen", https)?),
             },
             https_port: flags.https_port.or(file.https_port),
+            dns_listen: match text(&flags.dns_listen, file.dns_listen, OFF).as_str() {
+                OFF => None,
+                dns => Some(address("dns_listen", dns)?),
+            },
             metrics_listen: match metrics.as_str() {
                 OFF => None,
                 metrics => Some(metrics_address(metrics)?),

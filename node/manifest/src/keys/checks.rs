@@ -16,6 +16,12 @@ const PORT_KEY: Key = key(
 
 pub(super) const HEALTH: &[Key] = &[
     key(
+        "command",
+        Kind::Command,
+        "[pg_isready]",
+        "a command in the frontend that exits with 0 if it is healthy; `/bin/sh -c` runs a string",
+    ),
+    key(
         "disable",
         Kind::Flag,
         "true",
@@ -42,6 +48,13 @@ pub(super) const HEALTH: &[Key] = &[
     )
     .defaults_to("/"),
     PORT_KEY,
+    key(
+        "retries",
+        THRESHOLD,
+        "5",
+        "consecutive failures of `command` after which the frontend is unhealthy",
+    )
+    .defaults_to("3"),
     key("timeout", SECONDS, "1", "seconds to wait for a response")
         .zero_means_default()
         .defaults_to("interval − 1, at least 1"),

@@ -8,7 +8,7 @@
 use super::{
     HOUR, Key, Kind,
     checks::{HEALTH, LIVENESS, STARTUP},
-    key,
+    container, key,
     mounts::{CONFIG_MOUNTS, VOLUME_OPTIONS},
     port::PORT,
     scale::{DEPLOYMENT, SCALE},
@@ -24,6 +24,7 @@ pub(crate) const SERVICE: &[Key] = &[
         "run one frontend on each node; other services reach it at `INSTANCE_IP`",
     )
     .defaults_to("false"),
+    container::ALIASES,
     key(
         "allow",
         Kind::Texts,
@@ -54,6 +55,8 @@ pub(crate) const SERVICE: &[Key] = &[
          (docs/reference/containers.md)",
     ),
     CONFIG_MOUNTS,
+    container::COMPLETION,
+    container::DEPENDS_ON,
     key(
         "deployment",
         Kind::Section(DEPLOYMENT),
@@ -62,6 +65,7 @@ pub(crate) const SERVICE: &[Key] = &[
     ),
     key("disableHostUsers", Kind::Anything, "true", "user namespaces of a provider").ignored(),
     key("dnsConfig", Kind::Anything, "{ndots: 5}", "DNS resolver options").ignored(),
+    container::DOCKER_DEFAULTS,
     key(
         "domain",
         Kind::Domains,
@@ -88,6 +92,9 @@ pub(crate) const SERVICE: &[Key] = &[
         "variables for this service only, in the same form as the top-level key",
     )
     .defaults_to("see [Variables](#variables)"),
+    container::EXTRA_HOSTS,
+    container::FILES,
+    container::FILL_VOLUMES,
     key(
         "grpcHealthEnabled",
         Kind::Flag,
@@ -102,6 +109,7 @@ pub(crate) const SERVICE: &[Key] = &[
         "the check that decides whether a frontend gets requests",
     )
     .defaults_to("see [Health checks](#health-checks)"),
+    container::HOSTNAME,
     key("image", Kind::Text, "nginx:1.27", "an image to pull and run; it overrides `build`"),
     key("imagePullSecrets", Kind::Anything, "[]", "logins for registries; use `fleet registries add`").ignored(),
     key("ingressAnnotations", Kind::Anything, "[a=b]", "annotations for a provider's ingress").ignored(),
@@ -140,6 +148,7 @@ pub(crate) const SERVICE: &[Key] = &[
         "{path: /alive}",
         "the check that decides whether a frontend is stopped and replaced",
     ),
+    container::NETWORKS,
     key("nlb", Kind::SectionList(NLB), "[{port: 5000}]", "TCP ports of the ingress; each becomes the balancer `SERVICE-nlb-PORT`"),
     key(
         "nodeAffinityLabels",
@@ -186,6 +195,7 @@ pub(crate) const SERVICE: &[Key] = &[
         "{path: /started, failureThreshold: 30}",
         "the check that decides whether a frontend has started; other checks wait for it",
     ),
+    container::STATEFUL,
     key(
         "sticky",
         Kind::Flag,
@@ -215,12 +225,16 @@ pub(crate) const SERVICE: &[Key] = &[
         "{/data: 10Gi}",
         "the [sizes](data.md#sizes) of its volumes, by the path at which it mounts them",
     ),
+    container::ULIMITS,
+    container::USER,
+    container::VARIABLES,
     key(
         "volumes",
         Kind::Texts,
         "[/data, 'media:/srv/media:ro']",
         "persistent directories: `/path`, or `source:/path` to share one between services ([data.md](data.md#volumes))",
     ),
+    container::WORKING_DIR,
     key(
         "whitelist",
         Kind::Networks,
@@ -312,10 +326,18 @@ const AFFINITY: &[Key] = &[
     .defaults_to("1"),
 ];
 
-const TERMINATION: &[Key] = &[key(
-    "grace",
-    Kind::Integer(0, HOUR),
-    "60",
-    "seconds from SIGTERM to SIGKILL",
-)
-.defaults_to("30")];
+const TERMINATION: &[Key] = &[
+    key(
+        "grace",
+        Kind::Integer(0, HOUR),
+        "60",
+        "seconds from SIGTERM to SIGKILL",
+    )
+    .defaults_to("30"),
+    key(
+        "signal",
+        Kind::Text,
+        "SIGINT",
+        "replaces STOPSIGNAL of the image",
+    ),
+];

@@ -34,9 +34,16 @@ pub(crate) const TIMER: &[Key] = &[
         "schedule",
         Kind::Text,
         "'0 3 * * *'",
-        "minute, hour, day, month and weekday, in UTC",
+        "minute, hour, day, month and weekday",
     )
     .required(),
+    key(
+        "timezone",
+        Kind::Text,
+        "Europe/Berlin",
+        "the [time zone](jobs.md#time-zones) of `schedule`",
+    )
+    .defaults_to("UTC"),
     key(
         "service",
         Kind::Text,

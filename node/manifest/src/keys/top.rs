@@ -46,6 +46,12 @@ pub(crate) const TOP: &[Key] = &[
         "the contents of files for `configMounts`",
     ),
     key(
+        "defaults",
+        Kind::Anything,
+        "{HOST: db}",
+        "a mapping with the values that [templates](#templates) use for variables that are not set",
+    ),
+    key(
         "environment",
         Kind::Environment,
         "[DATABASE_URL, LOG_LEVEL=info]",
@@ -53,6 +59,12 @@ pub(crate) const TOP: &[Key] = &[
          `NAME=default`, or `\"*\"` for all variables",
     )
     .defaults_to("see [Variables](#variables)"),
+    key(
+        "generate",
+        Kind::Texts,
+        "[SECRET_KEY]",
+        "variables for every service, which a build sets to 64 random hexadecimal digits if its environment lacks them",
+    ),
     key(
         "labels",
         Kind::Anything,

@@ -45,7 +45,7 @@ pub(super) fn health(
         service_port.map_or(Scheme::Http, |service_port| service_port.scheme),
     )?;
     health.path = match fields.text("path") {
-        _ if fields.flag("disable") == Some(true) => None,
+        _ if fields.flag("disable") == Some(true) || fields.get("command").is_some() => None,
         // A mapping without a path checks `/`.
         path => Some(path.unwrap_or_else(|| "/".to_owned())),
     };

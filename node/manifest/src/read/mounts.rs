@@ -48,7 +48,9 @@ pub(super) fn read(service: &str, fields: &Fields<'_>, report: &mut Report) -> V
     }
     let mut mounts = Vec::new();
     for (node, mount) in entries {
-        if let Some(problem) = mount.as_ref().ok().and_then(|m| variable_clash(&mounts, m)) {
+        if let Some(problem) = mount.as_ref().ok().and_then(|m| variable_clash(&mounts, m))
+            && fields.get("dockerDefaults").is_none()
+        {
             report.warn(|| node.error(problem));
         }
         let added = mount.and_then(|mount| add(&mut mounts, mount).map_err(|p| node.error(p)));
@@ -269,7 +271,7 @@ fn literal<'a>(node: &Node, text: &'a str) -> Result<&'a str, ManifestError> {
 }
 
 /// Returns a path without `.` and redundant slashes, so that each directory has one spelling.
-fn absolute(node: &Node, text: &str) -> Result<String, ManifestError> {
+pub(super) fn absolute(node: &Node, text: &str) -> Result<String, ManifestError> {
     let parts = literal(node, text)?.split('/');
     let parts: Vec<_> = parts.filter(|part| !matches!(*part, "" | ".")).collect();
     if !text.starts_with('/') || parts.is_empty() || parts.contains(&"..") {

@@ -50,11 +50,15 @@ pub(super) fn read(
     let scale = fields.get("scale");
     let external = external::read(&fields, dialect, report);
     let (external_metric, external_target) = report.ok_or_record(external).flatten().unzip();
+    let mounts = mounts::read(&key.name, &fields, report);
     Ok(Service {
         command: fields.read("command", values::run)?,
         image: fields.text("image"),
         runtime: RuntimeOptions {
-            mounts: mounts::read(&key.name, &fields, report),
+            container: report
+                .ok_or_record(super::container::read(&fields, &mounts))
+                .unwrap_or_default(),
+            mounts,
             entrypoint: fields.read("entrypoint", values::entrypoint)?,
             ..runtime(&fields, port.as_ref())
         },
@@ -218,6 +222,7 @@ fn affinity(node: &Node) -> Affinity {
 /// manifest that sets `singleton` or a higher count has decided that already.
 pub(super) fn warn_of_overlap(key: &Key, node: &Node, service: &Service, report: &mut Report) {
     let is_decided = Fields::of(node).flag("singleton").is_some()
+        || service.runtime.lifetime.stateful.is_some()
         || service.agent
         || service.scale.is_some_and(|scale| scale.max != 1);
     if let (Some(path), false) = (service.written_volume(), is_decided) {

@@ -45,7 +45,9 @@ fn timer(
         let missing = || key.error(format!("timer {} has no {name}", key.name));
         fields.get(name).ok_or_else(missing)
     };
-    let schedule = report.ok_or_record(required("schedule").and_then(schedule));
+    let schedule = report.ok_or_record(
+        required("schedule").and_then(|node| schedule(node, fields.text("timezone"))),
+    );
     let command =
         report.ok_or_record(required("command").and_then(|node| values::run(node, "command")));
     // If no service is valid, that is already reported. Do not add an error for each timer.
@@ -69,8 +71,8 @@ fn timer(
     })
 }
 
-fn schedule(node: &Node) -> Result<Schedule, ManifestError> {
-    let text = values::text(node, "schedule")?;
+fn schedule(node: &Node, zone: Option<String>) -> Result<Schedule, ManifestError> {
+    let text = Schedule::text_in_zone(&values::text(node, "schedule")?, zone.as_deref());
     // A schedule with variables is checked later, when a release supplies their values.
     if values::has_variables(&text) {
         return Ok(Schedule::unchecked(text));

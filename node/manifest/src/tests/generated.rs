@@ -46,6 +46,10 @@ fn the_example_of_every_key_is_accepted() {
     fn each(known: &[keys::Key], begin: &str, end: &str, others: &str) {
         for key in known {
             // Add the other required keys. A duplicate key would be an error.
+            // These refer to other keys; the tests of Compose files use them.
+            if matches!(key.name, "dependsOn" | "fillVolumes") {
+                continue;
+            }
             let is_needed = |other: &keys::Key| {
                 other.required || (key.name, other.name) == ("volumeSizes", "volumes")
             };

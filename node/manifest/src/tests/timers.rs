@@ -107,7 +107,7 @@ fn crontab_commands_behave_as_under_cron() {
 #[test]
 fn skips_an_invalid_entry_and_stops_at_an_invalid_assignment() {
     let mut manifest = parse(SERVICES).unwrap();
-    let text = b"@reboot a\n@daily b\nCRON_TZ=Asia/Tokyo\n@hourly c";
+    let text = b"@reboot a\n@daily b\nCRON_TZ=Asia/Tokio\n@hourly c";
     assert_eq!(add_crontab(&mut manifest, ".crontab-fe", text).len(), 2);
     assert_eq!(only_timer(manifest).schedule.as_str(), "@daily");
 }
@@ -123,11 +123,30 @@ fn warns_about_invalid_crontabs() {
         ("* * *", "five fields"),
         ("* * * * *", "no command"),
         ("@daily a\0", "not UTF-8 text"),
-        ("CRON_TZ=Europe/Paris", "in UTC"),
+        ("CRON_TZ=Paris", "unknown time zone"),
         (&format!("A={}", "x".repeat(4096)), "exceed 4096 bytes"),
         (&"@daily x\n".repeat(101), "line 101 is ignored: an app can"),
     ] {
         let error = crontab(text.as_bytes()).unwrap_err();
         assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn a_timer_can_have_a_time_zone() {
+    let timer =
+        "timers: {t: {schedule: '0 3 * * *', timezone: Asia/Tokyo, command: x, service: api}}";
+    let mut with_crontab = parse(SERVICES).unwrap();
+    let warnings = add_crontab(
+        &mut with_crontab,
+        ".crontab-admin",
+        b"CRON_TZ=Asia/Tokyo\n0 3 * * * x",
+    );
+    assert!(warnings.is_empty());
+    for manifest in [parse(&format!("{SERVICES}{timer}")).unwrap(), with_crontab] {
+        assert_eq!(
+            only_timer(manifest).schedule.after(fleet_model::Time(0)),
+            Some(fleet_model::Time(18 * 3_600_000))
+        );
     }
 }

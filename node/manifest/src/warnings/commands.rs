@@ -30,7 +30,12 @@ const SHELL_VARIABLES: [&str; 12] = [
 /// `variables` are those of the release.
 pub(super) fn command_warnings(build: &Build, variables: &Variables) -> Vec<String> {
     let mut warnings = Vec::new();
-    for name in build.manifest.services.keys() {
+    for (name, _) in build
+        .manifest
+        .services
+        .iter()
+        .filter(|(_, it)| !it.runtime.container.docker_defaults)
+    {
         let image = build.image_of(name);
         let image = image.and_then(|image| ImageConfig::parse(image.config.as_bytes()).ok());
         warnings.extend(of_service(&build.manifest, name, image.as_ref(), variables));

@@ -85,6 +85,7 @@ fn an_assignment_has_a_stable_encoding() {
         },
         variables: [("A".into(), "b".into())].into(),
         health: HealthCheck {
+            awaits_listener: false,
             kind: CheckKind::Command,
             path: "/health".into(),
             port: None,

@@ -10,6 +10,7 @@ use std::{
 };
 
 use fleet_local::clock::BootTime;
+use fleet_model::process::assignment::MountSource;
 use fleet_model::{
     ids::FrontendId,
     port::{Protocol, TransportPort},
@@ -95,7 +96,10 @@ impl Executor for NodeExecutor {
     }
 
     async fn fetch(&self, assignment: &Assignment) -> Result<(), FetchError> {
-        if assignment.image.is_none() {
+        let mut mounts = assignment.mounts.iter();
+        if assignment.image.is_none()
+            || mounts.any(|it| matches!(it.source, MountSource::Source(_)))
+        {
             self.artefacts.ensure_cached(&assignment.artefact).await?;
         }
         // Wait for all layers even if one fails, because an unpacking thread cannot be cancelled.
@@ -141,6 +145,9 @@ impl Executor for NodeExecutor {
                 CheckKind::Uptime if frontend.image().is_some() => {
                     self.runtime.wait_for_program(id).await?;
                     sleep(probe::MIN_UPTIME_WITHOUT_CHECK).await;
+                    if check.awaits_listener {
+                        self.runtime.wait_for_listener(id).await;
+                    }
                     Ok(())
                 }
                 CheckKind::Command => self.runtime.run_check(frontend, check).await,

@@ -67,6 +67,19 @@ impl Runtime {
             (_, None) => Err(format!("command {exit}")),
         }
     }
+
+    /// Waits until a container listens on any port. It may never do so, so the wait is limited.
+    pub(crate) async fn wait_for_listener(&self, id: FrontendId) {
+        const LIMIT: Duration = Duration::from_secs(30);
+        const INTERVAL: Duration = Duration::from_millis(200);
+        let directory = self.containers.main_keeper_dir(id);
+        let listening = async {
+            while let Ok(false) = exec::is_listening(&directory).await {
+                tokio::time::sleep(INTERVAL).await;
+            }
+        };
+        let _ = tokio::time::timeout(LIMIT, listening).await;
+    }
 }
 
 fn not_run(error: impl std::error::Error) -> String {

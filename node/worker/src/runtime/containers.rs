@@ -172,6 +172,7 @@ impl Containers {
             init: assignment.init,
             hostname: hostname(assignment),
             aliases: assignment.aliases.clone(),
+            extra_hosts: assignment.extra_hosts.clone(),
             security: assignment.security.clone(),
             // An agent service uses the node's network.
             network: (!assignment.agent).then(|| Network {
@@ -252,7 +253,10 @@ fn recover_ranges(root: &Path, ranges: &mut Uids) -> io::Result<()> {
 
 /// Returns `<service>-<frontend id>`, with the service name shortened to fit into 63 bytes.
 fn hostname(assignment: &Assignment) -> String {
-    format!("{:.42}-{}", assignment.service, assignment.id)
+    match assignment.hostname.is_empty() {
+        true => format!("{:.42}-{}", assignment.service, assignment.id),
+        false => assignment.hostname.clone(),
+    }
 }
 
 fn environment(launch: &Launch, image: &ImageConfig) -> BTreeMap<String, String> {

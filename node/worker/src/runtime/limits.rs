@@ -16,7 +16,7 @@ pub(super) fn with_defaults(limits: Limits, cpu_weight: Option<u32>) -> Limits {
     Limits {
         cpu_weight,
         pids: limits.pids.or(Some(PIDS)),
-        open_files: Some(OPEN_FILES),
+        open_files: limits.open_files.or(Some(OPEN_FILES)),
         ..limits
     }
 }

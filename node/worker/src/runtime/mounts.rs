@@ -13,7 +13,7 @@ use std::{
     sync::Arc,
 };
 
-use fleet_container::{Bind, BindKind};
+use fleet_container::{Bind, BindKind, Fill};
 use fleet_images::{tree, volume::UNOWNED};
 use fleet_model::{
     ids::{FrontendId, VolumeId},
@@ -95,6 +95,7 @@ impl Mounts {
         &self,
         assignment: &Assignment,
         user: Option<User>,
+        code: &Path,
     ) -> Result<Vec<PathBuf>, RuntimeError> {
         let mut parents = Vec::new();
         for (mount, path) in self.sources(assignment) {
@@ -116,6 +117,16 @@ impl Mounts {
                     continue;
                 }
                 MountSource::Nfs { .. } => continue,
+                MountSource::Source(source) => {
+                    make_dir(parent)?;
+                    super::source_files::copy(
+                        code,
+                        source,
+                        &path,
+                        &nested(assignment, mount, code),
+                    )
+                    .map_err(failed("copy", source.as_ref()))?;
+                }
             }
             if let Some(user) = user {
                 if let MountSource::Volume(id) = mount.source {
@@ -135,7 +146,17 @@ impl Mounts {
 
     /// Returns the mounts of a container.
     pub(super) fn binds(&self, assignment: &Assignment) -> Vec<Bind> {
+        let is_seed = |mount: &Mount| {
+            matches!(mount.source, MountSource::Source(_))
+                && volumes(assignment).any(|(_, it)| it.path == mount.path)
+        };
+        let (seeds, mounts): (Vec<_>, Vec<_>) =
+            self.sources(assignment).partition(|(it, _)| is_seed(it));
         let bind = |(mount, source): (&Mount, PathBuf)| Bind {
+            fill: match seeds.iter().find(|(seed, _)| seed.path == mount.path) {
+                Some((_, directory)) => Some(Fill::Directory(directory.clone())),
+                None => mount.fill.then_some(Fill::Image),
+            },
             source,
             target: mount.path.clone(),
             kind: match mount.source {
@@ -145,7 +166,7 @@ impl Mounts {
             },
             read_only: !is_writable(mount),
         };
-        self.sources(assignment).map(bind).collect()
+        mounts.into_iter().map(bind).collect()
     }
 
     /// Gives a plain process the paths of its mounts, and access to them.
@@ -169,6 +190,18 @@ impl Mounts {
         // The init step runs before the main process, but hooks run at the same time as it, so
         // their claims cannot be exclusive.
         let is_alone = matches!(launch.step, None | Some(Step::Init));
+        if launch.assignment.stateful && is_alone {
+            let Assignment {
+                app,
+                environment,
+                service,
+                ..
+            } = &launch.assignment;
+            process.claims.push(Claim {
+                name: format!("service {service} of {app}/{environment}"),
+                exclusive: true,
+            });
+        }
         for (mount, path) in self.sources(&launch.assignment) {
             match mount.source {
                 MountSource::Volume(id) => process.claims.push(Claim {
@@ -204,7 +237,7 @@ impl Mounts {
         all.iter().enumerate().map(move |(index, mount)| {
             let path = match &mount.source {
                 MountSource::Volume(id) => self.volumes.directory(*id),
-                MountSource::Host(path) => path.into(),
+                MountSource::Host(path) => path.into(), MountSource::Source(_) => own.join(index.to_string()),
                 MountSource::Empty { name, .. } => {
                     let is_same = |it: &Mount| matches!(&it.source, MountSource::Empty { name: other, .. } if other == name);
                     own.join(all.iter().position(is_same).unwrap_or(index).to_string())
@@ -253,4 +286,25 @@ fn chown_to_user(mount: &Mount, path: &Path, parent: &Path, user: User) -> io::R
         tree::set_owner(path, user.uid, user.gid)?;
     }
     Ok(())
+}
+
+/// Returns the mounts below `parent`, relative to it, and whether each is a directory.
+fn nested<'a>(assignment: &'a Assignment, parent: &Mount, code: &Path) -> Vec<(&'a Path, bool)> {
+    let entry = |mount: &'a Mount| {
+        let is_directory = match &mount.source {
+            MountSource::File(_) => false,
+            MountSource::Source(path) => code.join(path).is_dir(),
+            _ => true,
+        };
+        Some((
+            Path::new(&mount.path).strip_prefix(&parent.path).ok()?,
+            is_directory,
+        ))
+    };
+    assignment
+        .mounts
+        .iter()
+        .filter(|it| it.path != parent.path)
+        .filter_map(entry)
+        .collect()
 }

@@ -98,8 +98,9 @@ impl Runtime {
             None => self.user(&uid_owner(assignment))?,
         };
         self.mounts.nfs.mount(assignment, user).await?;
+        let code = crate::artefacts::code_path(&self.code, &assignment.artefact);
         let (mounts, assignment) = (self.mounts.clone(), assignment.clone());
-        for parent in blocking(move || mounts.create(&assignment, user)).await? {
+        for parent in blocking(move || mounts.create(&assignment, user, &code)).await? {
             user.map_or(Ok(()), |user| {
                 self.directories.allow_traversal(&parent, user)
             })?;

@@ -107,6 +107,8 @@ pub struct NewManaged {
     /// Replaces an existing certificate, whose content is served until the new one is issued.
     #[wire(7)]
     pub replace: bool,
+    #[wire(3600)]
+    pub dns: Option<crate::traffic::certificate::acme::dns::Provider>,
 }
 
 /// An order as the ACME server accepted it.

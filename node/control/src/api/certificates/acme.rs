@@ -16,7 +16,10 @@ use crate::api::{strings, time_text};
 use crate::{api::instant, errors::invalid};
 
 /// Parses the request. The Raft state machine decides whether to accept it.
-pub(super) fn parse_managed(request: &v1::AddCertificateRequest) -> Result<NewManaged, Status> {
+pub(super) fn parse_managed(
+    request: &v1::AddCertificateRequest,
+    seal: impl Fn(&[u8]) -> Vec<u8>,
+) -> Result<NewManaged, Status> {
     let options = request.acme.clone().unwrap_or_default();
     let blocks = [&request.certificate, &request.chain, &request.private_key];
     if request.force || blocks.iter().any(|block| !block.is_empty()) {
@@ -26,7 +29,9 @@ pub(super) fn parse_managed(request: &v1::AddCertificateRequest) -> Result<NewMa
         ));
     }
     let method = match options.method() {
+        _ if options.dns.is_some() => Method::Dns,
         v1::AcmeMethod::TlsAlpn => Method::TlsAlpn,
+        v1::AcmeMethod::Dns => Method::Dns,
         v1::AcmeMethod::Http | v1::AcmeMethod::Unspecified => Method::Http,
     };
     let domains = options.domains.iter();
@@ -42,6 +47,11 @@ pub(super) fn parse_managed(request: &v1::AddCertificateRequest) -> Result<NewMa
         domains: domains.map(|host| host.to_ascii_lowercase()).collect(),
         method,
         replace: request.replace,
+        dns: options
+            .dns
+            .as_ref()
+            .map(|it| super::dns::parse(it, seal))
+            .transpose()?,
     })
 }
 
@@ -79,6 +89,7 @@ pub(super) fn to_api(state: &State, certificate: &Certificate) -> Option<v1::Acm
     let method = match managed.method {
         Method::Http => v1::AcmeMethod::Http,
         Method::TlsAlpn => v1::AcmeMethod::TlsAlpn,
+        Method::Dns => v1::AcmeMethod::Dns,
     };
     let domains_to_order = state.wanted_names(
         certificate,
@@ -98,7 +109,15 @@ pub(super) fn to_api(state: &State, certificate: &Certificate) -> Option<v1::Acm
     })
 }
 
-fn summary(state: &State, certificate: &Certificate) -> Option<String> {
+pub(in crate::api) fn summary(state: &State, certificate: &Certificate) -> Option<String> {
+    let progress = progress(state, certificate)?;
+    Some(match state.acme_problem(certificate).as_str() {
+        "" => progress,
+        error => format!("{progress}; last error: {error}"),
+    })
+}
+
+pub(in crate::api) fn progress(state: &State, certificate: &Certificate) -> Option<String> {
     let users: Vec<_> = strings(
         state
             .environments_with_certificate(&certificate.name)
@@ -123,8 +142,5 @@ fn summary(state: &State, certificate: &Certificate) -> Option<String> {
         Progress::PublishingChallenges => "sending the challenge to the ingresses".to_owned(),
         Progress::Validating => "the CA is validating the challenge".to_owned(),
     };
-    Some(match state.acme_problem(certificate).as_str() {
-        "" => progress,
-        error => format!("{progress}; last error: {error}"),
-    })
+    Some(progress)
 }

@@ -106,6 +106,31 @@ impl Api {
             environment_scope(&state, app, environment)?,
         ))
     }
+
+    /// A former name still routes to its app, so only an admin of that app may give it to another one.
+    /// Returns a warning if that happens.
+    pub(in crate::api) fn take_name(
+        &self,
+        name: &str,
+        by: Option<&AppName>,
+    ) -> Result<Option<String>, Status> {
+        let state = self.0.context.local_state();
+        let Some(app) = state
+            .app_once_named(name)
+            .map(|it| &it.name)
+            .filter(|it| it.as_str() != name && Some(*it) != by)
+        else {
+            return Ok(None);
+        };
+        match self.allows(&Need::All(Role::Admin, app.into())) {
+            true => Ok(Some(format!(
+                "the hosts and webhooks with the name {name} led to {app}, and now belong to this app"
+            ))),
+            false => Err(Status::permission_denied(format!(
+                "{name} is the former name of an app, and only its admins can reuse it"
+            ))),
+        }
+    }
 }
 
 /// Returns whether the caller may read the output of all processes that the request selects.

@@ -100,7 +100,17 @@ impl Reader {
     fn start_round(&mut self, token: &LogResumeToken) -> Result<(), Status> {
         let state = self.api.local_state();
         let requested = self.filter.environment.get_or_insert_default();
-        let environment = resolve::existing_environment(&state, &requested.app, &requested.name)?;
+        let renamed = state.environments.values().find(|it| {
+            it.key.name.as_str() == requested.name
+                && it
+                    .stored_app
+                    .as_ref()
+                    .is_some_and(|it| it.as_str() == requested.app)
+        });
+        let environment = renamed.map_or_else(
+            || resolve::existing_environment(&state, &requested.app, &requested.name),
+            Ok,
+        )?;
         let key = &environment.key;
         if environment.created.0 != requested.created_unix_ms {
             return Err(Status::not_found(format!(

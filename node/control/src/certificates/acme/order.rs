@@ -25,6 +25,7 @@ use super::{
     http::{format_problem, is_temporary},
     renewal_info,
 };
+use crate::certificates::dns::{Publisher, SECRET_PURPOSE};
 use crate::certificates::encrypt_key;
 
 /// How the CA is polled unless it sends `Retry-After`. The timeout is long because a CA validates
@@ -83,18 +84,48 @@ impl AcmeClient {
         let key =
             key.ok_or_else(|| AcmeError::order_failed("cannot decrypt the key of the order"))?;
         let mut order = client.check(client.account.order(placed.url.clone()).await)?;
-        if order.state().status == OrderStatus::Pending {
-            set_challenges_ready(&client, &mut order, managed.method).await?;
-            client.wait_before_polling().await;
-            let ready = order.poll_ready(&POLLING).await;
-            let repeatable = ready.as_ref().is_err_and(is_temporary);
-            if !repeatable && !matches!(ready, Ok(OrderStatus::Ready)) {
-                // The error in the authorization of a host name is more specific than that of the
-                // order.
-                check_authorizations(&client, &placed.url).await?;
+        let publisher = match &managed.dns {
+            Some(provider) => {
+                let secret = client
+                    .cluster_key
+                    .open(SECRET_PURPOSE, &provider.sealed_secret);
+                let secret = secret.map_err(|_| {
+                    AcmeError::order_failed(
+                        "cannot decrypt the secret of the DNS provider; add the certificate again",
+                    )
+                })?;
+                Some(
+                    Publisher::new(provider, secret, &placed.challenges)
+                        .await
+                        .map_err(dns_failed)?,
+                )
             }
-            client.check(ready)?;
+            None => None,
+        };
+        let validated = match order.state().status {
+            OrderStatus::Pending => {
+                Box::pin(validate(
+                    &client,
+                    &mut order,
+                    managed.method,
+                    publisher.as_ref(),
+                ))
+                .await
+            }
+            _ => Ok(()),
+        };
+        if let Some(publisher) = publisher
+            && !matches!(
+                validated,
+                Err(AcmeError::Order {
+                    temporary: true,
+                    ..
+                })
+            )
+        {
+            publisher.withdraw().await;
         }
+        validated?;
         match order.state().status {
             OrderStatus::Ready => {
                 let names = stored_order.names.iter().map(String::as_str);
@@ -151,6 +182,7 @@ fn challenge_type(method: Method) -> ChallengeType {
     match method {
         Method::Http => ChallengeType::Http01,
         Method::TlsAlpn => ChallengeType::TlsAlpn01,
+        Method::Dns => ChallengeType::Dns01,
     }
 }
 
@@ -226,4 +258,31 @@ async fn check_authorizations(client: &AccountClient, url: &str) -> Result<(), A
         Some(problem) => Err(AcmeError::hosts_refused(problem, refused_hosts)),
         None => Ok(()),
     }
+}
+
+/// Asks the authority to check the challenges, and waits for the result.
+async fn validate(
+    client: &AccountClient,
+    order: &mut Order,
+    method: Method,
+    publisher: Option<&Publisher<'_>>,
+) -> Result<(), AcmeError> {
+    if let Some(publisher) = publisher {
+        publisher.publish().await.map_err(dns_failed)?;
+    }
+    set_challenges_ready(client, order, method).await?;
+    client.wait_before_polling().await;
+    let ready = order.poll_ready(&POLLING).await;
+    let repeatable = ready.as_ref().is_err_and(is_temporary);
+    if !repeatable && !matches!(ready, Ok(OrderStatus::Ready)) {
+        // The error in the authorization of a host name is more specific than that of the
+        // order.
+        check_authorizations(client, order.url()).await?;
+    }
+    client.check(ready)?;
+    Ok(())
+}
+
+fn dns_failed(error: anyhow::Error) -> AcmeError {
+    AcmeError::order_failed(format!("{error:#}"))
 }

@@ -142,6 +142,8 @@ fn enable_autoscaling(state: &mut State) {
         .desired
         .insert(ServiceName::parse("plain").unwrap(), 1);
     let environment = Environment {
+        domains: Default::default(),
+        stored_app: None,
         key: key.environment.clone(),
         created: Time(0),
         updated: Time(0),

@@ -68,6 +68,8 @@ pub(super) fn assignment(state: &State, job: &Job) -> Option<Assignment> {
             terminal,
         }),
         wants_port: false,
+        stateful: false,
+        hostname: String::new(),
         manifest_port: None,
         ports: [].into(),
         health: HealthCheck::default(),

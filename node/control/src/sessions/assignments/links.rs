@@ -49,7 +49,8 @@ impl SentLinks {
                     Some(sent) if !inputs.changed => (false, sent.value),
                     sent => {
                         let new = connections(state, &inputs.value, group, *id).unwrap_or_default();
-                        (sent.is_some_and(|sent| sent.value != new), new)
+                        // A frontend joins a new group when another release takes it over.
+                        (sent.is_none_or(|sent| sent.value != new), new)
                     }
                 };
                 Tracked { value, changed }

@@ -27,7 +27,7 @@ pub(super) fn assignment(
     let image = resource.image(state);
     let artefact = artefact(state, &build.digest, build.size, &build.replicas);
     let mut assignment = Assignment {
-        app: key.app.to_string(),
+        app: state.stored_key(key).app.to_string(),
         environment: key.name.to_string(),
         environment_created_unix_ms: state.environments.get(key)?.created.0,
         service: resource.service_name(),

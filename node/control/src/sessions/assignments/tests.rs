@@ -63,6 +63,8 @@ pub(crate) fn state(service: &str) -> State {
     };
     let variables = [("GREETING", "hello"), ("KEY", "k"), ("OTHER", "o")];
     let loaded = Loaded {
+        completed: Default::default(),
+        kept_images: Default::default(),
         release: key.release.clone(),
         build: id.clone(),
         name: "037205f".to_owned(),

@@ -29,7 +29,7 @@ pub(crate) struct AcmeChallenges {
 impl AcmeChallenges {
     pub(crate) fn new(messages: Vec<wire::AcmeAnswer>) -> Self {
         let (mut http_01, mut tls_alpn_01) = (HashMap::new(), HashMap::new());
-        for answer in &messages {
+        for answer in messages.iter().filter(|it| it.dns_name.is_empty()) {
             let key_authorisation = answer.proof.clone();
             match answer.tls_alpn {
                 true => tls_alpn_01.insert(answer.host.clone(), key_authorisation),
@@ -83,6 +83,8 @@ mod tests {
     #[test]
     fn only_the_exact_challenge_path_is_answered() {
         let answer = |token: &str, tls_alpn| wire::AcmeAnswer {
+            dns_name: String::new(),
+            dns_value: String::new(),
             host: "shop.test".to_owned(),
             token: token.to_owned(),
             proof: format!("{token}.thumb"),

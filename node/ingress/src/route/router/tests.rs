@@ -58,6 +58,7 @@ fn outdated_since(version: u64) -> wire::OldestRoutes {
 
 fn request(host: &str, entropy: u64) -> RouteRequest<'_> {
     RouteRequest {
+        path: "/",
         host,
         client: [192, 0, 2, 7].into(),
         headers: &NO_HEADERS,

@@ -36,9 +36,7 @@ fn identity<C>(table: &Table<C>, sni: Option<&str>) -> Option<Identity> {
         .as_deref()
         .and_then(|host| Some((host, table.lookup(host)?)));
     match route {
-        Some((host, route)) => table
-            .tls
-            .identity(&route.environment.routes.certificate, host),
+        Some((host, route)) => table.tls.identity(route.certificate(), host),
         None => host
             .and_then(|host| table.tls.covering(&host))
             .or_else(|| table.tls.self_signed(None)),

@@ -109,11 +109,12 @@ impl Transport {
             Self::Plain { https: None } => Decision::Proceed,
             // Browsers cache the redirect, so it must not lead to a certificate that they reject.
             Self::Plain { https: Some(port) }
-                if environment.routes.redirect
+                if table
+                    .find(&target.host, target.path.path())
+                    .unwrap_or(route)
+                    .requires_https()
                     && proto == "http"
-                    && table
-                        .tls
-                        .covers(&environment.routes.certificate, &target.host) =>
+                    && table.tls.covers(route.certificate(), &target.host) =>
             {
                 location(target, *port).map_or(Decision::Proceed, Decision::Redirect)
             }
@@ -123,7 +124,7 @@ impl Transport {
                 let matches_certificate = match sni {
                     Some(sni) => sni.environment.key == environment.key,
                     // Without a known server name, the connection got a self-signed certificate.
-                    None => table.tls.is_self_signed(&environment.routes.certificate),
+                    None => table.tls.is_self_signed(route.certificate()),
                 };
                 if matches_certificate {
                     Decision::Proceed

@@ -27,6 +27,8 @@ fn with_challenges(upstream: &MockUpstream, prod: &TestCertificate) -> wire::Rou
     let mut routes = with_certificates(table(1, &[upstream]), &["prod"], certificates);
     routes.environments[0].redirect = true;
     let challenge = |token: &str, tls_alpn| wire::AcmeAnswer {
+        dns_name: String::new(),
+        dns_value: String::new(),
         host: HOST.to_owned(),
         token: token.to_owned(),
         proof: format!("{token}.thumb"),

@@ -80,6 +80,8 @@ fn put(state: &mut State, (id, node): (u64, u64), service: &str, phase: Phase) -
 fn activate(state: &mut State, release: &LoadedKey) {
     let key = release.environment.clone();
     let environment = Environment {
+        domains: Default::default(),
+        stored_app: None,
         active: Some(release.release.clone()),
         key: key.clone(),
         created: Time::default(),

@@ -235,6 +235,7 @@ fn change() -> impl Strategy<Value = VariableChange> {
         base,
     )
         .prop_map(|(set, unset, replace, base)| VariableChange {
+            only_missing: false,
             set: set.into_iter().map(|(k, v)| (k.into(), v.into())).collect(),
             unset: unset.into_iter().map(Arc::from).collect(),
             replace,

@@ -95,6 +95,7 @@ fn managed() -> impl Strategy<Value = NewManaged> {
         let (email, roots) = account;
         let (use_http, replace) = flags;
         NewManaged {
+            dns: None,
             name,
             directory: "https://ca.test/".into(),
             email,

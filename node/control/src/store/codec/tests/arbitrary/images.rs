@@ -97,6 +97,8 @@ pub(super) fn runtime() -> BoxedStrategy<RuntimeOptions> {
         super::volumes::mounts(),
     )
         .prop_map(|(texts, flags, ids, add, drop, mounts)| RuntimeOptions {
+            container: Default::default(),
+            lifetime: Default::default(),
             directory: texts[0].clone(),
             init_image: texts[1].clone(),
             security_error: texts[2].clone(),

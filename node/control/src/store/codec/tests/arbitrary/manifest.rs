@@ -39,6 +39,7 @@ pub(super) fn manifest() -> impl Strategy<Value = Manifest> {
                 (v1_timers, v1_resources, balancers),
                 resources,
             )| Manifest {
+                defaults: Default::default(),
                 text,
                 environment,
                 services,

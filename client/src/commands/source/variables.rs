@@ -1,0 +1,101 @@
+//! The variables for a Compose file, and the import of those in local files such as `.env`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fleet_package::Report;
+use fleet_proto::v1::{
+    ListVariablesRequest, SetVariablesRequest, variables_client::VariablesClient,
+};
+
+use crate::connection::request_id;
+use crate::failure::{Failure, Result};
+use crate::session::Session;
+
+const MAX_LISTED: usize = 12;
+
+/// Returns the variables of the environment after the import. `local` has each value with its file.
+pub(super) async fn import(
+    session: &mut Session,
+    mut local: BTreeMap<String, (String, String)>,
+    choice: Option<bool>,
+    report: &mut Report,
+) -> Result<BTreeMap<String, Option<String>>> {
+    let request = ListVariablesRequest {
+        app: session.app().await?,
+        environment: session.environment(),
+        ..Default::default()
+    };
+    let listed = session.read(VariablesClient::list, request).await?;
+    let mut all = listed.values();
+    local.retain(|name, (value, _)| match all.get(name) {
+        Some(Some(set)) => set != value,
+        Some(None) => choice == Some(true),
+        None => true,
+    });
+    if local.is_empty() || choice == Some(false) {
+        return Ok(all);
+    }
+    let files = Vec::from_iter(BTreeSet::from_iter(
+        local.values().map(|(_, file)| file.as_str()),
+    ))
+    .join(", ");
+    let (changed, new): (Vec<_>, Vec<_>) = local
+        .keys()
+        .map(String::as_str)
+        .partition(|it| all.contains_key(*it));
+    let parts = [("adds", &new), ("changes", &changed)]
+        .into_iter()
+        .filter(|it| !it.1.is_empty());
+    let summary =
+        Vec::from_iter(parts.map(|(verb, names)| format!("{verb} {}", list(names)))).join(", and ");
+    let summary = format!(
+        "importing {files} into {}/{} {summary}",
+        listed.app, listed.environment
+    );
+    if choice.is_none() && !ask(session, &summary)? {
+        return Ok(all);
+    }
+    let variables: BTreeMap<_, _> = local
+        .into_iter()
+        .map(|(name, (value, _))| (name, value))
+        .collect();
+    all.extend(
+        variables
+            .iter()
+            .map(|(name, value)| (name.clone(), Some(value.clone()))),
+    );
+    let request = SetVariablesRequest {
+        request_id: request_id(),
+        app: listed.app,
+        environment: listed.environment,
+        variables,
+        ..Default::default()
+    };
+    session.write(VariablesClient::set, request).await?;
+    report.notes.extend(choice.map(|_| summary));
+    Ok(all)
+}
+
+fn ask(session: &mut Session, summary: &str) -> Result<bool> {
+    let undecided = || {
+        Failure::usage(format!("the app needs a decision: {summary}"))
+        .hint("add --import-env to do that, or --import-env=false to use only the variables of fleet env set")
+    };
+    if !session.invocation.stdin_is_terminal || session.console.is_json() {
+        return Err(undecided());
+    }
+    session.console.eprintln(&format!("note: {summary}"));
+    session.console.eprint("Import? [y/n] ");
+    match &*session.console.read_line()?.trim().to_ascii_lowercase() {
+        "y" | "yes" => Ok(true),
+        "n" | "no" => Ok(false),
+        _ => Err(undecided()),
+    }
+}
+
+fn list(names: &[&str]) -> String {
+    match names.split_at_checked(MAX_LISTED) {
+        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
+}

@@ -1,0 +1,95 @@
+//! The routes of added domains and of former names.
+
+use super::{EnvironmentRoutes, Target, is_main_service};
+use crate::{
+    State,
+    app::environment::Environment,
+    base::rejection::{Code, Rejection},
+    builtin::SELF_SIGNED,
+    ids::{EnvironmentKey, ServiceName},
+    manifest::Service,
+    rules::timers::active_release,
+    traffic::domain::{Domain, Pattern},
+};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DomainRoute {
+    pub pattern: Pattern,
+    pub domain: Domain,
+    pub target: Target,
+    pub certificate: String,
+    /// Whether plain HTTP is redirected.
+    pub requires_https: bool,
+}
+
+/// A domain follows the generated host of its service through every rollout. Without that service
+/// it has no frontends, so that its requests do not fall through to another app.
+pub(super) fn add(state: &State, environment: &Environment, routes: &mut EnvironmentRoutes) {
+    let suffixes = state.host_suffixes(&environment.key);
+    let Ok(none) = ServiceName::parse("unrouted-domains") else {
+        return;
+    };
+    for (pattern, domain) in &environment.domains {
+        let target = domain
+            .service()
+            .and_then(|it| routes.hosts.get(&format!("{it}.{}", suffixes[0])))
+            .cloned();
+        let target = target.unwrap_or(Target {
+            release: None,
+            service: none.clone(),
+        });
+        routes.backends.entry(target.clone()).or_default();
+        let certificate = state.certificate_for_host(&pattern.host);
+        routes.domains.push(DomainRoute {
+            pattern: pattern.clone(),
+            domain: domain.clone(),
+            target,
+            certificate: certificate.map_or(SELF_SIGNED, |it| &it.name).to_owned(),
+            requires_https: environment.settings.redirect && certificate.is_some(),
+        });
+    }
+    let generated = routes
+        .hosts
+        .iter()
+        .filter_map(|(host, target)| Some((host.strip_suffix(&suffixes[0])?, target)));
+    let former: Vec<_> = generated
+        .flat_map(|(labels, target)| {
+            suffixes[1..]
+                .iter()
+                .map(move |it| (format!("{labels}{it}"), target.clone()))
+        })
+        .collect();
+    routes.hosts.extend(former);
+}
+
+/// Returns the public services of the active release.
+pub fn public_services<'a>(
+    state: &'a State,
+    key: &EnvironmentKey,
+) -> impl Iterator<Item = (&'a ServiceName, &'a Service)> + use<'a> {
+    active_release(state, key)
+        .into_iter()
+        .flat_map(|it| &it.manifest.services)
+        .filter(|(_, it)| it.public())
+}
+
+/// Returns the service for a domain that names none.
+pub fn default_service(state: &State, key: &EnvironmentKey) -> Result<ServiceName, Rejection> {
+    let all: Vec<_> = public_services(state, key).map(|it| it.0).collect();
+    if let Some(name) = all
+        .iter()
+        .find(|it| all.len() == 1 || is_main_service(it.as_str()))
+    {
+        return Ok((*name).clone());
+    }
+    let names = Vec::from_iter(all.iter().map(|it| it.as_str())).join(", ");
+    Err(match all.is_empty() {
+        true => Rejection::new(Code::NotReady, format!("{key} runs no public service"))
+            .hint("deploy it first"),
+        false => Rejection::new(
+            Code::Ambiguous,
+            format!("{key} has several public services: {names}"),
+        )
+        .hint("choose one with --service"),
+    })
+}

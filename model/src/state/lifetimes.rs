@@ -1,0 +1,125 @@
+//! What the start of a service waits for: the services that it depends on, and its predecessor if
+//! it is stateful.
+
+use super::State;
+use crate::{
+    app::environment::Loaded,
+    build::image::Image,
+    cluster::node::Lease,
+    ids::{LoadedKey, ServiceName},
+    manifest::{Completion, Condition, Manifest},
+    process::frontend::{Frontend, Phase},
+};
+
+impl State {
+    /// Returns the image that a service of a loaded release runs.
+    #[must_use]
+    pub fn image_of(&self, loaded: &Loaded, service: &ServiceName) -> Option<&Image> {
+        let build = loaded.kept_images.get(service).unwrap_or(&loaded.build);
+        self.builds.get(build)?.image_of(service)
+    }
+
+    /// Returns an entry of the service's `dependsOn` that does not hold yet.
+    pub(crate) fn awaited_service(
+        &self,
+        key: &LoadedKey,
+        service: &ServiceName,
+    ) -> Option<(&ServiceName, Condition)> {
+        let loaded = self.loaded.get(key)?;
+        let all = &loaded
+            .manifest
+            .services
+            .get(service)?
+            .runtime
+            .lifetime
+            .depends_on;
+        let settings = &self.environments.get(&key.environment)?.settings;
+        // A check may need the waiting service. Without one, healthy only means that it runs.
+        let has_check = |name: &ServiceName| {
+            let spec = loaded.manifest.services.get(name);
+            spec.is_some_and(|it| it.port.is_some() || it.runtime.overrides_healthcheck)
+                || self
+                    .image_of(loaded, name)
+                    .is_some_and(Image::has_healthcheck)
+        };
+        let holds = |name: &ServiceName, condition| {
+            let mut frontends = self
+                .frontends_of(key)
+                .filter(|it| it.service == *name && it.holds_slot());
+            // The maximum is 0 for a service that has completed or is turned off.
+            loaded.bounds(name, settings).max == 0
+                || match condition {
+                    Condition::Started if has_check(name) => {
+                        frontends.any(|it| it.observed.phase >= Phase::Starting)
+                    }
+                    Condition::Started | Condition::Healthy => frontends.any(Frontend::healthy),
+                    Condition::Completed => false,
+                }
+        };
+        all.iter()
+            .map(|(name, it)| (name, *it))
+            .find(|(name, it)| !holds(name, *it))
+    }
+
+    /// Returns how many frontends of a service count towards the end of a rollout.
+    pub(crate) fn ready_count(&self, key: &LoadedKey, service: &ServiceName) -> u32 {
+        let spec = self
+            .loaded
+            .get(key)
+            .and_then(|it| it.manifest.services.get(service));
+        match spec.map(|it| it.runtime.lifetime.completion) {
+            Some(Completion::Required) => 0,
+            _ => self.group(key, service).map_or(0, super::Group::healthy),
+        }
+    }
+
+    /// Whether a frontend of any release may still use the data of this stateful service.
+    pub(crate) fn has_live_predecessor(&self, key: &LoadedKey, service: &ServiceName) -> bool {
+        let Some(own) = self.loaded.get(key) else {
+            return false;
+        };
+        // A node that has returned has not reported its frontends yet.
+        let may_run = |frontend: &Frontend| {
+            let node = self.nodes.get(&frontend.node);
+            frontend.is_live()
+                || frontend.observed.phase == Phase::Lost
+                    && node.is_some_and(|it| it.lease == Lease::Ready)
+        };
+        own.manifest.is_stateful(service)
+            && self.loaded_in(&key.environment).any(|(other_key, other)| {
+                let mut frontends = self.frontends_of(other_key).filter(|it| may_run(it));
+                frontends.any(|it| {
+                    self.is_successor(
+                        key,
+                        (&own.manifest, service),
+                        (&other.manifest, &it.service),
+                    )
+                })
+            })
+    }
+
+    /// Whether the service `new` takes the place of `old`: it has the same name, or `old` was
+    /// removed and wrote to one of its volumes.
+    pub(crate) fn is_successor(
+        &self,
+        key: &LoadedKey,
+        new: (&Manifest, &ServiceName),
+        old: (&Manifest, &ServiceName),
+    ) -> bool {
+        let volumes = |(manifest, name): (&Manifest, &ServiceName)| {
+            let names = manifest
+                .services
+                .get(name)
+                .into_iter()
+                .flat_map(|it| it.written_volumes());
+            Vec::from_iter(
+                names.filter_map(|(name, _)| Some(self.named_volume(&key.environment, name)?.id)),
+            )
+        };
+        new.1 == old.1
+            || !new.0.services.contains_key(old.1) && {
+                let old = volumes(old);
+                volumes(new).iter().any(|id| old.contains(id))
+            }
+    }
+}

@@ -1,0 +1,125 @@
+//! What users must know after a change of domains or names.
+
+use crate::traffic::certificate::{Certificate, acme::Method};
+use crate::{
+    State,
+    ids::EnvironmentKey,
+    rules::dashboard,
+    traffic::domain::{Action, Domain, Pattern},
+};
+
+#[must_use]
+pub fn after_adding(
+    before: &State,
+    state: &State,
+    key: &EnvironmentKey,
+    pattern: &Pattern,
+    wants_certificate: bool,
+) -> Vec<String> {
+    let (host, mut warnings) = (&pattern.host, Vec::new());
+    let options = |state: &State| {
+        state
+            .added_domains()
+            .find(|it| it.1 == pattern)
+            .map(|it| options(it.2))
+            .unwrap_or_default()
+    };
+    let (mut dropped, kept) = (options(before), options(state));
+    dropped.retain(|it| !kept.contains(it));
+    if !dropped.is_empty() {
+        warnings.push(format!(
+            "options that were not given again are removed: {}",
+            dropped.join(", ")
+        ));
+    }
+    if wants_certificate
+        && !host.ends_with(".localhost")
+        && state
+            .certificate_for_host(host)
+            .or(state.order_for_host(host))
+            .is_none()
+    {
+        warnings.push(match host.starts_with('*') {
+            true => format!("a wildcard has no certificate until an admin runs: fleet cert add NAME --acme --challenge dns-01 --domain '{host}'"),
+            false => format!("no public authority issues a certificate for {host}; add one with fleet cert add"),
+        });
+    }
+    for other in state
+        .environments
+        .values()
+        .filter(|it| it.key != *key && pattern.path.is_empty())
+    {
+        if state.manifest_domains(other).any(|it| it == host) {
+            warnings.push(format!(
+                "{host} in the manifest of {} has no effect now; remove it there",
+                other.key
+            ));
+        }
+    }
+    if !state.is_private() {
+        warnings.push(
+            "ingresses of fleet 0.2 do not route it; complete the upgrade: fleet cluster upgrade"
+                .to_owned(),
+        );
+    }
+    warnings
+}
+
+fn options(domain: &Domain) -> Vec<String> {
+    let flags = [
+        ("compress", domain.compress),
+        (
+            "strip",
+            matches!(domain.action, Action::Forward { strip: true, .. }),
+        ),
+    ];
+    flags
+        .into_iter()
+        .filter(|it| it.1)
+        .map(|it| it.0.to_owned())
+        .chain(domain.headers.keys().cloned())
+        .collect()
+}
+
+#[must_use]
+pub fn after_removing(state: &State, pattern: &Pattern) -> Option<String> {
+    (pattern.path.is_empty() && !state.users_of_host(&pattern.host).is_empty()).then(|| {
+        format!("{pattern} still gets requests, through a manifest or a domain with a path")
+    })
+}
+
+#[must_use]
+pub fn after_changing_cluster_domain(state: &State, old: &str) -> Vec<String> {
+    let new = &state.cluster.domain;
+    let mut notes = vec![
+        format!("*.{new} must resolve to the ingresses, and certificates must cover the new hosts"),
+        format!(
+            "the dashboard moves to {}, and the CA self-signed is replaced",
+            dashboard::host(new)
+        ),
+        format!("the hosts of apps below {old} work until: fleet cluster domain --forget {old}"),
+    ];
+    let providers = state
+        .team
+        .providers
+        .iter()
+        .filter(|(_, it)| it.cluster_host().ends_with(&format!(".{old}")));
+    notes.extend(providers.map(|(name, it)| {
+        format!(
+            "the sign-in with {name} still returns to {}; change that there and with fleet sso add",
+            it.cluster_host()
+        )
+    }));
+    notes
+}
+
+/// Returns what a certificate needs whose DNS challenges the ingresses answer.
+#[must_use]
+pub fn delegations(certificate: &Certificate) -> Vec<String> {
+    let managed = certificate
+        .managed
+        .iter()
+        .filter(|it| it.method == Method::Dns && it.dns.is_none());
+    managed.map(|it| { let host = it.domains.first().map_or("HOST", |it| it.trim_start_matches("*."));
+format!("each host needs an NS record, as for _acme-challenge.{host}, that names ingresses with the setting dns_listen") }).collect()
+}

@@ -1,0 +1,188 @@
+//! Compresses responses. What the upstream has sent is passed on whenever it pauses, so no part of
+//! a response waits for a later one.
+
+mod encoder;
+
+use std::{
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header};
+use http_body_util::BodyExt as _;
+use hyper::body::{Body, Frame};
+
+pub(super) use self::encoder::Coding;
+use self::encoder::{Encoder, Step};
+use super::{response_body::ResponseBody, upstream::error::UpstreamError};
+
+/// A shorter body fits into one packet either way.
+const MIN_BYTES: u64 = 1024;
+/// After this much input, other requests get their turn.
+const BYTES_PER_TURN: usize = 256 << 10;
+const TYPES: [&str; 7] = [
+    "application/json",
+    "application/javascript",
+    "application/x-javascript",
+    "application/xml",
+    "application/wasm",
+    "font/ttf",
+    "font/otf",
+];
+
+/// Returns the coding that a client prefers (RFC 9110, section 12.5.3).
+pub(super) fn accepted<B>(request: &Request<B>) -> Option<Coding> {
+    let offers = items(request.headers(), header::ACCEPT_ENCODING).filter_map(|item| {
+        let (name, parameter) = item.split_once(';').unwrap_or((item, "q=1"));
+        let coding = [Coding::Gzip, Coding::Zstd]
+            .into_iter()
+            .find(|it| name.trim().eq_ignore_ascii_case(it.name()))?;
+        let weight: f32 = parameter
+            .trim()
+            .strip_prefix(['q', 'Q'])?
+            .strip_prefix('=')?
+            .parse()
+            .ok()?;
+        (weight > 0.0).then_some(((weight * 1000.0) as u32, coding))
+    });
+    offers
+        .max()
+        .map(|(_, coding)| coding)
+        .filter(|_| request.method() != Method::HEAD)
+}
+
+pub(super) fn compress(
+    mut response: Response<ResponseBody>,
+    coding: Option<Coding>,
+) -> Response<ResponseBody> {
+    if !matches!(response.status().as_u16(), 200..=203 | 403 | 404)
+        || !is_compressible(response.headers())
+    {
+        return response;
+    }
+    let is_long = response
+        .body()
+        .size_hint()
+        .exact()
+        .is_none_or(|it| it >= MIN_BYTES);
+    let headers = response.headers_mut();
+    if !items(headers, header::VARY)
+        .any(|it| it == "*" || it.eq_ignore_ascii_case("accept-encoding"))
+    {
+        headers.append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
+    }
+    let Some((coding, encoder)) = coding
+        .filter(|_| is_long)
+        .and_then(|it| Some((it, Encoder::take(it)?)))
+    else {
+        return response;
+    };
+    headers.insert(
+        header::CONTENT_ENCODING,
+        HeaderValue::from_static(coding.name()),
+    );
+    headers.remove(header::CONTENT_LENGTH);
+    headers.remove(header::ACCEPT_RANGES);
+    if let Some(tag) = headers
+        .get_mut(header::ETAG)
+        .filter(|it| !it.as_bytes().starts_with(b"W/"))
+        && let Ok(weak) = HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat())
+    {
+        *tag = weak;
+    }
+    response.map(|inner| {
+        ResponseBody::Relayed(
+            Compressed {
+                inner,
+                encoder: Some(encoder),
+                has_unsent: false,
+                trailers: None,
+            }
+            .boxed_unsync(),
+        )
+    })
+}
+
+fn is_compressible(headers: &HeaderMap) -> bool {
+    let kind = headers
+        .get(header::CONTENT_TYPE)
+        .and_then(|it| it.to_str().ok()?.split(';').next());
+    let kind = kind.unwrap_or_default().trim().to_ascii_lowercase();
+    let is_text = kind.starts_with("text/")
+        || kind.ends_with("+json")
+        || kind.ends_with("+xml")
+        || TYPES.contains(&&*kind);
+    let is_stream = ["stream", "grpc", "connect+"]
+        .iter()
+        .any(|it| kind.contains(it))
+        || headers
+            .get("x-accel-buffering")
+            .is_some_and(|it| it == "no");
+    is_text
+        && !is_stream
+        && !["content-encoding", "content-digest", "repr-digest"]
+            .iter()
+            .any(|it| headers.contains_key(*it))
+        && !items(headers, header::CACHE_CONTROL).any(|it| it.eq_ignore_ascii_case("no-transform"))
+}
+
+fn items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
+    headers
+        .get_all(name)
+        .into_iter()
+        .flat_map(|it| it.to_str().unwrap_or_default().split(','))
+        .map(str::trim)
+}
+
+struct Compressed {
+    inner: ResponseBody,
+    /// `None` after the end of the data.
+    encoder: Option<Encoder>,
+    has_unsent: bool,
+    trailers: Option<Frame<Bytes>>,
+}
+
+impl Body for Compressed {
+    type Data = Bytes;
+    type Error = UpstreamError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, UpstreamError>>> {
+        let this = self.get_mut();
+        let (mut output, mut read) = (Vec::new(), 0);
+        while output.is_empty() {
+            let Some(encoder) = &mut this.encoder else {
+                return Poll::Ready(this.trailers.take().map(Ok));
+            };
+            if read >= BYTES_PER_TURN {
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            let (data, step) = match Pin::new(&mut this.inner)
+                .poll_frame(cx)?
+                .map(|it| it.map(Frame::into_data))
+            {
+                Poll::Pending if this.has_unsent => (Bytes::new(), Step::Flush),
+                Poll::Pending => return Poll::Pending,
+                Poll::Ready(Some(Ok(data))) if this.inner.is_end_stream() => (data, Step::Finish),
+                Poll::Ready(Some(Ok(data))) => (data, Step::Continue),
+                Poll::Ready(end) => {
+                    this.trailers = end.and_then(Result::err);
+                    (Bytes::new(), Step::Finish)
+                }
+            };
+            read += data.len();
+            encoder.write(&data, step, &mut output)?;
+            this.has_unsent = step == Step::Continue;
+            this.encoder.take_if(|_| step == Step::Finish);
+        }
+        Poll::Ready(Some(Ok(Frame::data(output.into()))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.encoder.is_none() && self.trailers.is_none()
+    }
+}

@@ -1,0 +1,124 @@
+//! Finds the Compose files of a source, and translates them.
+
+use std::path::Path;
+
+use fleet_manifest::compose::{self, Input, NAMES, OVERLAY, PathKind, Translation};
+
+use crate::{
+    error::Error,
+    options::Options,
+    text::decode,
+    tree::{Tree, normalize},
+};
+
+/// The Compose files of a source, with their texts.
+pub(super) struct Files(pub(super) Vec<(String, String)>);
+
+impl Files {
+    /// Returns the files that `--manifest` names, or else the one with a default name.
+    pub(super) fn find(tree: &impl Tree, options: &Options) -> Result<Option<Self>, Error> {
+        let mut files = Vec::new();
+        for path in &options.manifests {
+            let path = path.trim_start_matches("./");
+            match read(tree, path)? {
+                Some(text) if !files.is_empty() || compose::is_compose(path, &text) => {
+                    files.push((path.to_owned(), text))
+                }
+                _ if options.manifests.len() == 1 => return Ok(None),
+                Some(_) => {
+                    return Err(Error::usage("only Compose files can be merged")
+                        .hint("give --manifest once"));
+                }
+                None => return Err(Error::invalid(format!("no {path} in {}", tree.name()))),
+            }
+            if normalize(Path::new(path)).is_none() {
+                return Err(Error::invalid(format!("{path} is outside the source"))
+                    .hint("give --manifest a path relative to the source"));
+            }
+        }
+        for name in NAMES {
+            if files.is_empty() {
+                files.extend(read(tree, name)?.map(|text| (name.to_owned(), text)));
+            }
+        }
+        let mut files = Self(files);
+        let Some(overlay) = files.overlay_path() else {
+            return Ok(None);
+        };
+        if files.0.iter().all(|(path, _)| *path != overlay) {
+            files
+                .0
+                .extend(read(tree, &overlay)?.map(|text| (overlay, text)));
+        }
+        Ok(Some(files))
+    }
+
+    pub(super) fn overlay_path(&self) -> Option<String> {
+        Some(
+            Path::new(&self.0.first()?.0)
+                .with_file_name(OVERLAY)
+                .display()
+                .to_string(),
+        )
+    }
+
+    pub(super) fn path(&self) -> &str {
+        &self.0[0].0
+    }
+
+    /// Whether it only starts the databases for the development of the app beside it.
+    pub(super) fn is_for_development(&self, tree: &impl Tree, options: &Options) -> bool {
+        let builds =
+            |(_, text): &(String, String)| text.contains("build:") || text.contains("x-fleet");
+        options.manifests.is_empty()
+            && tree.kind(Path::new("Procfile")) == PathKind::File
+            && !self.0.iter().any(builds)
+    }
+
+    pub(super) fn translate(&self, tree: &impl Tree, options: &Options) -> Translation {
+        let mut translation = compose::translate(&Input {
+            files: &self.0,
+            source: &Source(tree),
+            variables: options.variables.as_ref(),
+        });
+        let overrides = NAMES.map(|name| name.replace("compose.", "compose.override."));
+        for name in overrides
+            .iter()
+            .filter(|it| options.manifests.is_empty() && tree.kind(it.as_ref()) != PathKind::Absent)
+        {
+            translation.warnings.push(format!(
+                "{name} is not used, because it usually has settings for development; \
+                 to use it: --manifest {} --manifest {name}",
+                self.path()
+            ));
+        }
+        translation
+    }
+}
+
+fn read(tree: &impl Tree, path: &str) -> Result<Option<String>, Error> {
+    let text = |bytes| {
+        decode(bytes).ok_or_else(|| {
+            Error::invalid(format!("{path} is not UTF-8 text")).hint("save it as UTF-8")
+        })
+    };
+    tree.read(Path::new(path))?.map(text).transpose()
+}
+
+struct Source<'a, T>(&'a T);
+
+impl<T: Tree> compose::Source for Source<'_, T> {
+    fn read(&self, path: &str) -> Result<String, String> {
+        read(self.0, path)
+            .map_err(|it| it.message)?
+            .ok_or_else(|| "it is not a file".to_owned())
+    }
+
+    fn kind(&self, path: &str) -> PathKind {
+        self.0.kind(Path::new(path))
+    }
+
+    fn is_tracked(&self, path: &str) -> bool {
+        self.0.is_tracked(Path::new(path))
+    }
+}

@@ -1,0 +1,96 @@
+//! Writes the `fleet.yml` of an app that has none.
+
+use std::fmt::Write as _;
+
+use fleet_manifest::compose::quoted;
+
+use super::{app_json::AppJson, resources::Resource, shell};
+
+/// Heroku defines these for `heroku run`. They need a terminal.
+pub(super) const INTERACTIVE_PROCESSES: [&str; 2] = ["console", "rake"];
+
+pub(super) struct Manifest<'a> {
+    pub(super) app: Option<&'a str>,
+    /// Names, with commands.
+    pub(super) services: Vec<(&'a str, Option<&'a str>)>,
+    pub(super) release: Option<&'a str>,
+    /// The value of the key `build`.
+    pub(super) build: String,
+    pub(super) port: u16,
+    pub(super) health: Option<String>,
+    pub(super) removes_entrypoint: bool,
+    pub(super) heroku: &'a AppJson,
+    /// Written as comments.
+    pub(super) suggested: Vec<Resource>,
+}
+
+impl Manifest<'_> {
+    pub(super) fn text(&self) -> String {
+        let mut text = "# `man fleet.yml` lists all keys.\n".to_owned();
+        if let Some(app) = self.app {
+            let _ = writeln!(text, "app: {}", quoted(app));
+        }
+        for (key, entries) in [
+            ("environment", &self.heroku.environment),
+            ("generate", &self.heroku.generated),
+        ] {
+            if !entries.is_empty() {
+                let _ = writeln!(text, "{key}:");
+                text.extend(entries.iter().map(|it| format!("  - {}\n", quoted(it))));
+            }
+        }
+        text += &self.resources("", Resource::definition);
+        text += "services:\n";
+        for (name, command) in &self.services {
+            self.service(name, *command, &mut text);
+        }
+        let main = self.services.iter().min_by_key(|(name, _)| *name != "web");
+        if let Some((command, (service, _))) = self.release.zip(main) {
+            let _ = writeln!(
+                text,
+                "release:\n  service: {service}\n  command: {}",
+                shell::command(command)
+            );
+        }
+        text
+    }
+
+    fn service(&self, name: &str, command: Option<&str>, text: &mut String) {
+        let _ = writeln!(text, "  {name}:\n    build: {}", self.build);
+        if self.removes_entrypoint {
+            *text += "    entrypoint: []\n";
+        }
+        if let Some(command) = command {
+            let _ = writeln!(text, "    command: {}", shell::command(command));
+        }
+        if name == "web" {
+            let _ = writeln!(text, "    port: {}", self.port);
+            text.extend(
+                self.health
+                    .iter()
+                    .map(|path| format!("    health: {path}\n")),
+            );
+        }
+        let default = (name != "web").then(|| u64::from(!INTERACTIVE_PROCESSES.contains(&name)));
+        if let Some(count) = self.heroku.counts.get(name).copied().or(default) {
+            let _ = writeln!(text, "    scale: {count}");
+        }
+        *text += &self.resources("    ", |it| format!("- {}", it.binding()));
+    }
+
+    fn resources(&self, indent: &str, entry: impl Fn(&Resource) -> String) -> String {
+        let all = self
+            .heroku
+            .resources
+            .iter()
+            .map(|it| ("", it))
+            .chain(self.suggested.iter().map(|it| ("# ", it)));
+        let heading = all
+            .clone()
+            .take(1)
+            .map(|(comment, _)| format!("{indent}{comment}resources:\n"));
+        heading
+            .chain(all.map(|(comment, it)| format!("{indent}{comment}  {}\n", entry(it))))
+            .collect()
+    }
+}

@@ -1,0 +1,85 @@
+//! Detects a Ruby app.
+
+use super::{
+    directory::Directory,
+    install::{Install, copy, install_and_copy, without_match, without_paths},
+    node,
+    stack::{Stack, generate_dockerfile, parse_version},
+};
+use crate::error::Result;
+
+pub(super) fn detect(directory: &Directory) -> Result<Option<Stack>> {
+    let Some(gemfile) = directory.read("Gemfile")? else {
+        return Ok(None);
+    };
+    let line = gemfile.lines().find(|line| line.starts_with("ruby "));
+    let requested_version = directory.version(&[".ruby-version"], &["ruby"], 3)?;
+    let lock = directory
+        .read("Gemfile.lock")
+        .ok()
+        .flatten()
+        .unwrap_or_default();
+    let requested_version = requested_version
+        .or_else(|| parse_version(lock.split_once("RUBY VERSION")?.1, 3))
+        .or_else(|| parse_version(line?, 3));
+    let ruby = requested_version.as_deref().unwrap_or("3");
+    let command = match directory.first_existing(&["bin/rails", "config.ru"]) {
+        Some("bin/rails") => Ok("bundle exec rails server --port $PORT"),
+        Some(_) => Ok("bundle exec rackup --port $PORT"),
+        None => Err("there is no config.ru"),
+    };
+    let has_assets = directory.has("config/initializers/assets.rb");
+    // A Rails app with assets and a `package.json` needs Node to compile the assets.
+    let node = node::Package::read(directory)?.filter(|_| has_assets);
+    let node_files = node.as_ref().map(|package| {
+        let image = package.image();
+        format!(
+            "COPY --from={image}-slim /usr/local /usr/local\nCOPY --from={image}-slim /opt /opt"
+        )
+    });
+    let mut installs = vec![Install {
+        inputs: inputs(directory, &gemfile),
+        run: "RUN bundle install".to_owned(),
+    }];
+    installs.extend(node.map(|package| package.install(directory)));
+    Ok(Some(Stack {
+        finding: format!("Gemfile: Ruby {ruby}"),
+        dockerfile: generate_dockerfile(&[
+            &format!("FROM ruby:{ruby}"),
+            "ENV RACK_ENV=production RAILS_ENV=production RAILS_LOG_TO_STDOUT=1 BUNDLE_WITHOUT=development:test",
+            "WORKDIR /app",
+            &node_files.unwrap_or_default(),
+            &install_and_copy(&installs),
+            match installs[0].inputs {
+                // Bundler may have completed Gemfile.lock, which the second copy has replaced.
+                Ok(_) => "RUN bundle check || bundle install",
+                Err(_) => "",
+            },
+            match has_assets {
+                true => "RUN SECRET_KEY_BASE=unused bundle exec rails assets:precompile",
+                false => "",
+            },
+        ]),
+        command: command.map(|command| Some(command.to_owned())),
+        port: 3000,
+    }))
+}
+
+fn inputs(directory: &Directory, gemfile: &str) -> Result<String, String> {
+    // A Gemfile is a program, and can read any file.
+    let reads_files = r#"\b(gemspec|eval_gemfile|require_relative|File|Dir|IO|Pathname|path)\b|^(require|load)\b|\bfile:\s*['"][^.]"#;
+    without_match("Gemfile", gemfile, reads_files)?;
+    without_paths(directory, &[".bundle/config", "vendor/cache"])?;
+    let optional = ["Gemfile.lock", ".ruby-version", ".tool-versions"];
+    Ok(copy(directory, "Gemfile", &optional))
+}
+
+/// Returns the path of the health check that Rails provides, if the app has a route to it.
+pub(super) fn health_path(directory: &Directory) -> Result<Option<String>> {
+    let routes = directory.read("config/routes.rb")?.unwrap_or_default();
+    // A route with more indentation is in a scope, which changes its path.
+    let pattern = r#"(?m)^ {0,2}get[ (]+["']/?([\w/-]+)["'][^#\n]*["']rails/health#show"#;
+    let route = regex::Regex::new(pattern).ok();
+    let route = route.and_then(|pattern| pattern.captures(&routes));
+    Ok(route.map(|route| format!("/{}", &route[1])))
+}

@@ -1,0 +1,19 @@
+//! How a source is read.
+
+use std::collections::BTreeMap;
+
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// The manifest, or Compose files, relative to the source. Empty tries the default names.
+    pub manifests: Vec<String>,
+    /// Pack nothing else, because an image is deployed.
+    pub manifest_only: bool,
+    /// See [`fleet_manifest::compose::Input::variables`].
+    pub variables: Option<BTreeMap<String, Option<String>>>,
+}
+
+impl Options {
+    pub(crate) fn manifest(&self) -> Option<&str> {
+        self.manifests.first().map(String::as_str)
+    }
+}

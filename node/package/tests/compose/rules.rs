@@ -1,0 +1,219 @@
+//! What the translation decides, and what it refuses.
+
+use fleet_model::manifest::Completion;
+use fleet_package::{Options, Source};
+
+use crate::project::{Packed, commit, directory};
+
+fn services(text: &str) -> Packed {
+    Packed::of(&[(
+        "compose.yaml",
+        &format!("services:\n  {}", text.replace('\n', "\n  ")),
+    )])
+}
+
+#[test]
+fn only_the_one_web_service_becomes_public() {
+    let packed = services(
+        "git: {image: gitea, ports: ['2222:22', '80:3000']}\ndb: {image: 'r:5000/bitnami/postgresql:16', ports: [80]}",
+    );
+    assert_eq!(packed.service("git").port.as_ref().unwrap().number, 3000);
+    assert!(!packed.service("db").public() && packed.service("db").is_stateful());
+    for text in [
+        "db: {image: postgres, ports: [8080]}",
+        "db: {image: own, ports: [5432]}",
+        "ui: {image: adminer, ports: [80]}",
+        "a: {image: a, ports: [80]}\nb: {image: b, ports: [81]}",
+    ] {
+        assert!(
+            services(text).problems.contains("fleet init --public"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn every_problem_has_its_line() {
+    for (keys, problem) in [
+        ("network_mode: host", "network_mode is not supported"),
+        ("enviroment: []", "did you mean environment?"),
+        (
+            "volumes: ['/var/run/docker.sock:/s']",
+            "{mounts: {/s: skip}}",
+        ),
+        ("volumes: ['/proc:/host']", "cannot mount /proc"),
+        (
+            "volumes: ['./a.conf:/a.conf']",
+            "a.conf is not in the source",
+        ),
+        ("volumes: ['$UNSET:/data']", "must be SOURCE:/PATH"),
+        ("volumes: data", "must be a list"),
+        ("depends_on: [b]", "depends on itself"),
+        ("depends_on: [c]", "not defined"),
+        ("container_name: a", "both have the host name"),
+        ("environment: {A: '${B'}", "write $$"),
+        ("command: a 'b", "quote"),
+        (
+            "healthcheck: {test: [a], interval: 1}",
+            "must begin with CMD",
+        ),
+        ("expose: [70000]", "a port must be"),
+        ("deploy: 1", "must be a mapping"),
+        ("x-fleet: {domian: a}", "did you mean domain?"),
+    ] {
+        let problems = services(&format!(
+            "a: {{image: a, ports: [80]}}\nb: {{image: b, {keys}}}"
+        ))
+        .problems;
+        assert!(
+            problems.starts_with("compose.yaml: line 3: ") && problems.contains(problem),
+            "{keys}: {problems}"
+        );
+    }
+    assert_eq!(
+        services("a: {image: a, ports: [80], pid: host, devices: [a]}")
+            .problems
+            .lines()
+            .count(),
+        2
+    );
+    for text in [
+        "",
+        "[]",
+        "services: 1",
+        "services: {a: }",
+        "services: {a: {image: []}}",
+        "a: [\n",
+    ] {
+        assert!(
+            !Packed::of(&[("compose.yaml", text)]).problems.is_empty(),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn only_a_service_that_may_end_completes() {
+    let packed = services(
+        "web: {image: a, ports: [80]}\ndb: {image: redis}\njob: {image: a}\nworker: {image: a, restart: always}",
+    );
+    let completion = |name| packed.service(name).runtime.lifetime.completion;
+    assert_eq!(
+        ["web", "db", "worker"].map(completion),
+        [Completion::Never; 3]
+    );
+    assert_eq!(completion("job"), Completion::Allowed);
+}
+
+const MOUNTS: [(&str, &str); 8] = [
+    (
+        "compose.yaml",
+        "services: {a: {image: a, ports: [80], env_file: .env, volumes: ['./conf:/c', './data:/d', './logs:/l', './key.pem:/key.pem']}}",
+    ),
+    (".gitignore", "data\nkey.pem\n.env\n"),
+    (".dockerignore", "*"),
+    (".env", "PASSWORD=hunter2"),
+    ("conf/a.ini", "a"),
+    ("data/table", "rows"),
+    ("logs/.gitkeep", ""),
+    ("key.pem", "private"),
+];
+
+#[test]
+fn data_and_secrets_are_not_uploaded_and_a_commit_gives_the_same_manifest() {
+    let directory = directory(&MOUNTS);
+    let packed = Packed::at(directory.path());
+    assert_eq!(packed.files, ["conf/a.ini", "fleet.yml"]);
+    assert_eq!(
+        Vec::from_iter(packed.variables.keys().map(|it| &**it)),
+        ["FILE_KEY_PEM", "PASSWORD"]
+    );
+    let text = &packed.manifest.text;
+    assert!(
+        text.contains(r#"volumes: ["./data:/d", "./logs:/l"]"#)
+            && !text.contains("hunter2")
+            && !text.contains("private"),
+        "{text}"
+    );
+
+    let variables = Some(
+        packed
+            .variables
+            .keys()
+            .map(|it| (it.to_string(), None))
+            .collect(),
+    );
+    let pushed = Packed::new(
+        &commit(directory.path()),
+        &Options {
+            variables,
+            ..Options::default()
+        },
+    );
+    assert_eq!(
+        (pushed.manifest, pushed.files),
+        (packed.manifest, packed.files)
+    );
+}
+
+#[test]
+fn files_are_merged_only_on_request() {
+    let directory = directory(&[
+        (
+            "compose.yaml",
+            "services: {a: {image: a, command: [a], ports: [80], environment: [A=1, B=1], volumes: ['one:/v']}}",
+        ),
+        (
+            "compose.override.yaml",
+            "services: {a: {command: [b], ports: [81], environment: {B: 2}, volumes: ['two:/v']}}",
+        ),
+        (
+            "compose.fleet.yaml",
+            "services: {a: {x-fleet: {stateful: false, scale: 3}}}",
+        ),
+    ]);
+    let packed = Packed::at(directory.path());
+    assert!(
+        packed
+            .messages
+            .contains("compose.override.yaml is not used")
+            && packed.manifest.text.contains("one:/v")
+    );
+    let manifests = ["compose.yaml", "./compose.override.yaml"]
+        .map(String::from)
+        .into();
+    let merged = Packed::new(
+        &Source::Directory(directory.path().into()),
+        &Options {
+            manifests,
+            ..Options::default()
+        },
+    );
+    for line in [
+        "command: [b]",
+        "port: 80",
+        "ports: [81]",
+        r#"{A: "1", B: "2"}"#,
+        r#"volumes: ["two:/v"]"#,
+        "scale: 3",
+    ] {
+        assert!(
+            merged.manifest.text.contains(line),
+            "{line} in {}",
+            merged.manifest.text
+        );
+    }
+}
+
+#[test]
+fn any_text_stays_text() {
+    let value = "a: b\n  privileged: true #\u{7f}\u{85}\u{feff}\"'\\ é";
+    let text = format!(
+        "a: {{image: a, ports: [80], environment: {{\"null\": {}}}}}",
+        fleet_manifest::compose::quoted(value)
+    );
+    assert_eq!(
+        services(&text).service("a").runtime.container.variables["null"],
+        value
+    );
+}

@@ -41,6 +41,8 @@ pub struct App {
     /// See [`Self::stored_name`].
     #[wire(3601)]
     pub first_name: Option<AppName>,
+    #[wire(3602)]
+    pub renamed: Option<Time>,
 }
 
 impl App {

@@ -233,7 +233,7 @@ async fn an_acme_order_is_sent_and_its_state_is_shown() {
         "cert add shop --acme --force",
         "cert add shop --domain a.test",
         "cert add shop --directory https://ca.test",
-        "cert add shop --acme --challenge dns-01",
+        "cert add shop --acme --challenge dns-02",
     ] {
         let outcome = fleet(words, &[&address])
             .directory(work_dir.path())

@@ -110,6 +110,7 @@ async fn paths_redirects_headers_and_compression() -> Result<()> {
         "{head}"
     );
     for (arguments, problem) in [
+        ("b.example --redirect a.example/old", "would not end"),
         ("a.example --redirect www.a.example", "would not end"),
         ("a.example/api/blog", "belongs to blog/prod"),
         ("a.example --header Content-Length:1", "cannot be changed"),

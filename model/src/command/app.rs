@@ -35,6 +35,7 @@ pub(super) fn create(state: &mut State, name: &str, actor: &Arc<str>) -> Result<
     super::app_rename::release_name(state, &name);
     let app = App {
         former_names: Vec::new(),
+        renamed: None,
         first_name: None,
         name: name.clone(),
         created: state.now,
@@ -194,14 +195,9 @@ pub(super) fn create_owned(
 ) -> Result<Detail, Rejection> {
     create(state, name, actor)?;
     let app = AppName::parse(name).map_err(invalid)?;
-    let snapshots = state.snapshots.values().map(|it| &it.environment);
-    let volumes = state.kept_volumes.values().map(|it| &it.volume.environment);
-    // The owner could restore that data.
-    if snapshots.chain(volumes).any(|key| key.app == app) {
-        let message = format!("the data of an earlier app {app} is still kept");
-        return Err(Rejection::new(Code::InUse, message)
-            .hint("choose another name, or ask an admin of the cluster to create it"));
-    }
+    super::checks::refuse_kept_data(state, &app).map_err(|it| {
+        it.hint("choose another name, or ask an admin of the cluster to create it")
+    })?;
     super::team::set_role(state, owner, (&app).into(), Some(Role::Admin), actor)?;
     Ok(Detail::Done)
 }

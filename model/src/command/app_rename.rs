@@ -10,7 +10,9 @@ use imbl::OrdMap;
 
 use super::{
     Code, Detail, Rejection,
-    checks::{find_app, refuse_if_paused, refuse_if_rolling, writable_environment},
+    checks::{
+        find_app, refuse_if_paused, refuse_if_rolling, refuse_kept_data, writable_environment,
+    },
 };
 use crate::{
     State,
@@ -36,6 +38,7 @@ pub(super) fn apply(
         app.first_name.get_or_insert(from.clone());
         app.former_names.insert(0, from.clone());
         app.former_names.truncate(MAX_FORMER_NAMES);
+        app.renamed = Some(state.now);
         (app.name, app.revision) = (to.clone(), state.index);
         state.apps.insert(to.clone(), app);
     }
@@ -53,6 +56,9 @@ pub(super) fn apply(
     renaming.of_releases(state);
     renaming.of_data(state);
     renaming.of_access(state);
+    for key in Vec::from_iter(state.environments_of(to).map(|it| it.key.clone())) {
+        super::domains::copy_to_new_hosts(state, &key);
+    }
     state.record_for_app(
         actor,
         to,
@@ -122,22 +128,8 @@ fn check(state: &State, from: &AppName, to: &AppName) -> Result<(), Rejection> {
             return busy("a move or restore of data");
         }
     }
-    let of = |app| {
-        state
-            .snapshots
-            .values()
-            .filter(move |it| &it.environment.app == app)
-    };
-    if let Some(old) = of(to).find(|old| {
-        of(from).any(|it| (&it.environment.name, &it.name) == (&old.environment.name, &old.name))
-    }) {
-        let message = format!(
-            "both {from} and the deleted app {to} have a snapshot {}",
-            old.name
-        );
-        return Err(Rejection::new(Code::AlreadyExists, message)
-            .hint("choose another name, or wait until that of the deleted app has expired"));
-    }
+    refuse_kept_data(state, to)
+        .map_err(|it| it.hint("choose another name, or wait until that data has expired"))?;
     for (key, loaded) in state
         .loaded
         .iter()
@@ -241,6 +233,10 @@ impl Renaming<'_> {
             state.jobs.put(job);
         }
         update(&mut state.events, |it| {
+            // The events of a deleted app with the new name are not for the members of this one.
+            if it.app_name() == Some(self.to) {
+                (it.app, it.environment) = (None, None);
+            }
             it.environment
                 .iter_mut()
                 .map(|it| &mut it.app)

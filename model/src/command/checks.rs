@@ -152,3 +152,14 @@ pub(super) fn find_app<'a>(state: &'a State, name: &AppName) -> Result<&'a App, 
     let app = state.apps.get(name);
     app.ok_or_else(|| reference::unknown_app(state, name.as_str()))
 }
+
+/// The admins of an app with this name could restore the data of a deleted one.
+pub(super) fn refuse_kept_data(state: &State, app: &AppName) -> Result<(), Rejection> {
+    let snapshots = state.snapshots.values().map(|it| &it.environment);
+    let volumes = state.kept_volumes.values().map(|it| &it.volume.environment);
+    if snapshots.chain(volumes).any(|key| key.app == *app) {
+        let message = format!("the data of an earlier app {app} is still kept");
+        return Err(Rejection::new(Code::InUse, message));
+    }
+    Ok(())
+}

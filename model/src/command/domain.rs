@@ -49,7 +49,9 @@ pub(super) fn refuse_if_taken(
                 .hint("choose another domain; fleet sso list shows the host"));
         }
         if let Some(owner) = owner(state, key, domain) {
-            return Err(domain_in_use(domain, service, &owner));
+            let rejection = domain_in_use(domain, service, &owner);
+            return Err(match state.added_domains().any(|it| it.1.host == **domain) {
+true => rejection.hint(format!("deploy without it, and then take it over: fleet domains add {domain} --move")), false => rejection, });
         }
     }
     Ok(())

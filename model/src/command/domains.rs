@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     State,
+    base::maps,
     cluster::event,
     ids::EnvironmentKey,
     manifest::check,
@@ -55,12 +56,14 @@ pub(super) fn apply(
     change: DomainChange,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
+    let before = state.clone();
     match change {
         DomainChange::Add(new) => add(state, new, actor)?,
         DomainChange::Remove(key, pattern) => remove(state, &key, &pattern, actor)?,
         DomainChange::SetClusterDomain(name) => set_cluster_domain(state, &name, actor)?,
         DomainChange::ForgetClusterDomain(name) => forget_cluster_domain(state, &name, actor)?,
     }
+    refuse_new_loops(&before, state)?;
     automatic::remove_unused(state);
     Ok(Detail::Done)
 }
@@ -79,7 +82,7 @@ fn add(state: &mut State, new: NewDomain, actor: &Arc<str>) -> Result<(), Reject
     check_host(state, key, &pattern.host)?;
     check_service(state, key, &new.domain)?;
     if state
-        .users_of_host(&pattern.host)
+        .receivers_of_host(&pattern.host)
         .iter()
         .any(|it| it != key && !new.checked.contains(it))
     {
@@ -102,7 +105,7 @@ fn add(state: &mut State, new: NewDomain, actor: &Arc<str>) -> Result<(), Reject
         );
     }
     edit(state, key, pattern, Some(new.domain), "added", actor);
-    refuse_loop(state, pattern)?;
+
     match new.orders_certificate {
         true => automatic::order(state, key, &pattern.host, actor),
         false => Ok(()),
@@ -223,32 +226,55 @@ fn check_service(state: &State, key: &EnvironmentKey, domain: &Domain) -> Result
 }
 
 /// Browsers remember a permanent redirect, so a loop outlasts its correction.
-fn refuse_loop(state: &State, start: &Pattern) -> Result<(), Rejection> {
-    let mut request = start.clone();
-    for _ in 0..MAX_REDIRECTS {
-        let is_exact = !state.users_of_host(&request.host).is_empty();
-        let matching = state
-            .added_domains()
-            .filter(|(_, it, _)| it.includes(&request) && (!is_exact || it.host == request.host));
-        let best = matching.max_by_key(|(_, it, _)| (it.host.len(), it.path.len()));
-        let Some((
-            _,
-            pattern,
-            Domain {
-                action: Action::Redirect { to, .. },
-                ..
-            },
-        )) = best
-        else {
-            return Ok(());
-        };
-        request = Pattern {
+fn refuse_new_loops(before: &State, state: &State) -> Result<(), Rejection> {
+    let mut redirects = state.added_domains().filter(|it| it.2.service().is_none());
+    match redirects.find(|it| loops(state, it.1) && !loops(before, it.1)) {
+        Some((_, start, _)) => Err(invalid(format!("the redirects from {start} would not end"))
+            .hint("its target must be a domain of a service")),
+        None => Ok(()),
+    }
+}
+
+fn loops(state: &State, start: &Pattern) -> bool {
+    std::iter::successors(Some(start.clone()), |it| redirected(state, it))
+        .nth(MAX_REDIRECTS)
+        .is_some()
+}
+
+fn redirected(state: &State, request: &Pattern) -> Option<Pattern> {
+    let matching = state.added_domains().filter(|it| it.1.includes(request));
+    let (_, pattern, domain) = matching
+        .max_by_key(|(_, it, _)| (it.host == request.host, it.host.len(), it.path.len()))?;
+    let Action::Redirect { to, .. } = &domain.action else {
+        return None;
+    };
+    let in_manifest = |it| state.manifest_domains(it).any(|it| *it == request.host);
+    (pattern.host == request.host || !state.environments.values().any(in_manifest)).then(|| {
+        Pattern {
             host: to.host.clone(),
             path: format!("{}{}", to.path, &request.path[pattern.path.len()..]),
-        };
+        }
+    })
+}
+
+/// Gives the generated hosts the rules that they had under a former name of the app or cluster.
+pub(super) fn copy_to_new_hosts(state: &mut State, key: &EnvironmentKey) {
+    let suffixes = state.host_suffixes(key);
+    let Some(environment) = state.environments.get_mut(key) else {
+        return;
+    };
+    for (pattern, domain) in environment.domains.clone() {
+        if let Some(labels) = suffixes
+            .iter()
+            .find_map(|it| pattern.host.strip_suffix(&format!(".{it}")))
+        {
+            let host = format!("{labels}.{}", suffixes[0]);
+            environment
+                .domains
+                .entry(Pattern { host, ..pattern })
+                .or_insert(domain);
+        }
     }
-    Err(invalid(format!("the redirects from {start} would not end"))
-        .hint("first add its target as a domain of a service"))
 }
 
 fn set_cluster_domain(state: &mut State, name: &str, actor: &Arc<str>) -> Result<(), Rejection> {
@@ -290,6 +316,9 @@ fn set_cluster_domain(state: &mut State, name: &str, actor: &Arc<str>) -> Result
         check_host(state, key, &pattern.host)
             .map_err(|it| it.hint(format!("first remove that domain from {key}")))?;
     }
+    for key in state.environments.clone().keys() {
+        copy_to_new_hosts(state, key);
+    }
     cluster_domain_changed(state, &name, "is now the domain of the cluster", actor);
     Ok(())
 }
@@ -301,6 +330,10 @@ fn forget_cluster_domain(state: &mut State, name: &str, actor: &Arc<str>) -> Res
         invalid(format!("{name} is not a former domain of the cluster"))
             .hint("list them: fleet cluster domain")
     })?);
+    maps::update(&mut state.environments, |it| {
+        let suffix = format!(".{}.{}.{name}", it.key.name, it.key.app);
+        maps::retain(&mut it.domains, |it, _| !it.host.ends_with(&suffix));
+    });
     cluster_domain_changed(state, name, "is not routed from now on", actor);
     Ok(())
 }

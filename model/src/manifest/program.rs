@@ -89,6 +89,11 @@ impl Manifest {
 impl Expander<'_> {
     fn text(&mut self, key: &str, text: &str) -> String {
         let result = template::expand(text, &mut |name, if_unset| {
+            // A long default takes time also if it expands to nothing.
+            self.added_bytes += self.manifest.defaults.get(name).map_or(0, String::len);
+            if self.added_bytes > MAX_ADDED_BYTES {
+                return None;
+            }
             let value = self.manifest.value(name, self.variables);
             if value.is_none() && if_unset == IfUnset::Empty {
                 self.program.unset.insert(name.to_owned());

@@ -8,7 +8,7 @@ use crate::{
     builtin::SELF_SIGNED,
     ids::{EnvironmentKey, ServiceName},
     manifest::Service,
-    rules::timers::active_release,
+    rules::{dashboard, timers::active_release},
     traffic::domain::{Domain, Pattern},
 };
 
@@ -26,18 +26,19 @@ pub struct DomainRoute {
 /// it has no frontends, so that its requests do not fall through to another app.
 pub(super) fn add(state: &State, environment: &Environment, routes: &mut EnvironmentRoutes) {
     let suffixes = state.host_suffixes(&environment.key);
-    let Ok(none) = ServiceName::parse("unrouted-domains") else {
+    let Ok(service) = ServiceName::parse("unrouted-domains") else {
         return;
+    };
+    let none = Target {
+        release: None,
+        service,
     };
     for (pattern, domain) in &environment.domains {
         let target = domain
             .service()
             .and_then(|it| routes.hosts.get(&format!("{it}.{}", suffixes[0])))
             .cloned();
-        let target = target.unwrap_or(Target {
-            release: None,
-            service: none.clone(),
-        });
+        let target = target.unwrap_or(none.clone());
         routes.backends.entry(target.clone()).or_default();
         let certificate = state.certificate_for_host(&pattern.host);
         routes.domains.push(DomainRoute {
@@ -60,6 +61,18 @@ pub(super) fn add(state: &State, environment: &Environment, routes: &mut Environ
         })
         .collect();
     routes.hosts.extend(former);
+    // Browsers still send their session to a former host of the dashboard, so no wildcard gets it.
+    for host in state
+        .cluster
+        .former_domains
+        .iter()
+        .map(|it| dashboard::host(it))
+    {
+        if state.receivers_of_host(&host).first() == Some(&environment.key) {
+            routes.backends.entry(none.clone()).or_default();
+            routes.hosts.insert(host, none.clone());
+        }
+    }
 }
 
 /// Returns the public services of the active release.

@@ -96,7 +96,9 @@ pub(crate) fn is_same_volume(state: &State, volume: &Volume, finding: &Finding) 
     *id == volume.id
         && match &finding.label {
             Some(Label { volume: it, .. }) => {
-                (it.id, it.created, &it.environment) == (*id, volume.created, &volume.environment)
+                // The app may have been renamed since.
+                (it.id, it.created, &it.environment.name)
+                    == (*id, volume.created, &volume.environment.name)
             }
             None => {
                 *cluster == state.cluster.id

@@ -78,6 +78,21 @@ impl State {
             .collect()
     }
 
+    /// Returns the environments from which a domain with this host can take requests.
+    #[must_use]
+    pub fn receivers_of_host(&self, host: &str) -> BTreeSet<EnvironmentKey> {
+        let is_custom = !host.ends_with(&format!(".{}", self.cluster.domain));
+        let wildcards = host
+            .match_indices('.')
+            .filter(|_| is_custom)
+            .map(|(at, _)| format!("*{}", &host[at..]));
+        std::iter::once(host.to_owned())
+            .chain(wildcards)
+            .map(|it| self.users_of_host(&it))
+            .find(|it| !it.is_empty())
+            .unwrap_or_default()
+    }
+
     /// Returns the certificate for the host of an added domain: of those that cover it, the one that
     /// expires last. It does not depend on the environment, so a move does not change it.
     #[must_use]

@@ -98,8 +98,8 @@ impl State {
             })
     }
 
-    /// Whether the service `new` takes the place of `old`: it has the same name, or `old` was
-    /// removed and wrote to one of its volumes.
+    /// Whether the service `new` takes the place of `old`: it has the same name, or it takes
+    /// over a volume that `old` wrote to.
     pub(crate) fn is_successor(
         &self,
         key: &LoadedKey,
@@ -116,10 +116,11 @@ impl State {
                 names.filter_map(|(name, _)| Some(self.named_volume(&key.environment, name)?.id)),
             )
         };
-        new.1 == old.1
-            || !new.0.services.contains_key(old.1) && {
-                let old = volumes(old);
-                volumes(new).iter().any(|id| old.contains(id))
-            }
+        new.1 == old.1 || {
+            let (shared, old) = (volumes((new.0, old.1)), volumes(old));
+            volumes(new)
+                .iter()
+                .any(|id| old.contains(id) && !shared.contains(id))
+        }
     }
 }

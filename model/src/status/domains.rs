@@ -56,6 +56,12 @@ pub fn after_adding(
             ));
         }
     }
+    let others = state
+        .added_domains()
+        .filter(|it| it.0 != key && it.1.host == *host && pattern.includes(it.1));
+    warnings.extend(others.map(|(other, it, _)| {
+        format!("{it} stays with {other}; to move it too, add it with --move")
+    }));
     if !state.is_private() {
         warnings.push(
             "ingresses of fleet 0.2 do not route it; complete the upgrade: fleet cluster upgrade"

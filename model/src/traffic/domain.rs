@@ -84,7 +84,7 @@ impl Pattern {
             .to_owned();
         if check::domain(&host).is_err() {
             let form = if host.is_ascii() {
-                "without a port, as shop.example.org"
+                "with a dot, as shop.example.org or *.example.org, and no address or port"
             } else {
                 "in its ASCII form, with xn--"
             };

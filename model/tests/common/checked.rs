@@ -103,8 +103,11 @@ impl CheckedState {
         route_changes_are_versioned(&before, after, &context);
         data::volumes_are_kept(&before, after, &entry.command, &context);
         // `SetClock` shifts the end time that the rollout phase `Guarding` contains, which is not a
-        // phase transition.
-        if !matches!(entry.command, Command::SetClock { .. }) {
+        // phase transition. A rename changes the keys.
+        if !matches!(
+            entry.command,
+            Command::SetClock { .. } | Command::RenameApp(..)
+        ) {
             statuses_follow_their_table(&before, after, &context);
         }
         self.frontends_only_move_forward(&before, &context);
@@ -381,10 +384,12 @@ fn counts_are_kept(before: &State, after: &State, context: &str) {
             continue;
         }
         for (service, wanted) in &loaded.desired {
-            // Singletons and agent services stop before their replacement starts, and the deadline
+            // Singleton, stateful and agent services stop before their replacement starts, and the deadline
             // of a drain overrides the count.
             let spec = loaded.manifest.services.get(service);
-            if spec.is_some_and(|s| s.singleton || s.agent) || any_drain_is_forced(after) {
+            if spec.is_some_and(|s| s.singleton || s.agent || s.is_stateful())
+                || any_drain_is_forced(after)
+            {
                 continue;
             }
             let (was, is) = (healthy(before, key, service), healthy(after, key, service));

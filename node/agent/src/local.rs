@@ -387,7 +387,7 @@ fn status(error: MembershipError) -> Status {
         MembershipError::Domain(_) => (
             Code::InvalidArgument,
             "INVALID_DOMAIN",
-            "apps get subdomains of it, and it cannot be changed later",
+            "apps get subdomains of it",
         ),
         MembershipError::NoControl => (
             Code::FailedPrecondition,

@@ -33,8 +33,6 @@ use crate::{Error, error::Context as _, keeper};
 
 /// `fleetd keep-exec DIRECTORY PROGRAM [ARGUMENT]...` ends with the status of the command.
 pub const SUBCOMMAND: &str = "keep-exec";
-/// Has the id of the container's first process, in the keeper's directory.
-pub(crate) const PID_FILE: &str = "container.pid";
 
 const VERSION: u8 = 1;
 const SOCKET: &str = "exec.sock";
@@ -187,7 +185,7 @@ pub(crate) fn reply(mut client: &UnixStream, reply: &Reply) {
 pub async fn is_listening(directory: &Path) -> io::Result<bool> {
     let directory = directory.to_owned();
     tokio::task::spawn_blocking(move || {
-        let pid = std::fs::read_to_string(directory.join(PID_FILE))?
+        let pid = std::fs::read_to_string(directory.join(keeper::PID_FILE))?
             .parse()
             .map_err(io::Error::other)?;
         let all = crate::network::namespace::run_in(pid, || {

@@ -46,6 +46,9 @@ use crate::{
     sys,
 };
 
+/// Has the id of the container's first process, in the keeper's directory.
+pub(crate) const PID_FILE: &str = "container.pid";
+
 /// The file in the container's directory that holds its raw `waitpid` status in decimal.
 const STATUS_FILE: &str = "status";
 
@@ -148,10 +151,7 @@ impl<'a> Container<'a> {
             return Ok(Vec::new());
         };
         let pid = self.pid.as_raw_pid().cast_unsigned();
-        let _ = fs::write(
-            self.spec.directory.join(crate::exec::PID_FILE),
-            pid.to_string(),
-        );
+        let _ = fs::write(self.spec.directory.join(PID_FILE), pid.to_string());
         let address = network::attach(&container_network.settings, pid).inspect_err(|error| {
             log(format!(
                 "warning: the container has no outbound network: {error}"

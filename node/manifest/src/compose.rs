@@ -69,6 +69,7 @@ pub fn translate(input: &Input<'_>) -> Translation {
     let root = crate::on_large_stack(|| load::merged(files)).and_then(|it| it);
     let manifest = match root {
         Ok(root) => {
+            environment::read_project_file(&mut reader, &root);
             let project = Project::read(&mut reader, &root);
             manifest(&mut reader, &project)
         }

@@ -308,7 +308,7 @@ fn errors_name_the_position_and_the_problem() {
         ),
         (
             "services: {www: {command: a, health: {zzz: 1}}}",
-            r#"line 1, column 39: unknown key "zzz" in health of service www; expected one of disable, grace, interval, path, port, timeout"#,
+            r#"line 1, column 39: unknown key "zzz" in health of service www; expected one of command, disable, grace, interval, path, port, retries, timeout"#,
         ),
         (
             "services:\n  Www: {command: a}",

@@ -92,7 +92,14 @@ impl Tree for DirectoryTree {
 
     fn kind(&self, path: &Path) -> PathKind {
         let real_path = self.root.join(path);
-        match (fs::metadata(&real_path), self.rules_in(path)) {
+        // A link in a repository must not upload another file of this machine.
+        let is_inside = real_path
+            .canonicalize()
+            .is_ok_and(|it| it.starts_with(&self.root));
+        match (
+            fs::metadata(&real_path),
+            self.rules_in(path).filter(|_| is_inside),
+        ) {
             (Err(_), _) => PathKind::Absent,
             (Ok(it), Some(_)) if !it.is_dir() => PathKind::File,
             (Ok(it), None) if !it.is_dir() => PathKind::IgnoredFile,
@@ -127,7 +134,7 @@ impl ListSelected for DirectoryTree {
                 .notes
                 .push(format!("skipped sockets, pipes and devices: {names}"));
         }
-        if walk.entries.is_empty() && !self.top_level().is_empty() {
+        if walk.entries.is_empty() && !selection.only_listed && !self.top_level().is_empty() {
             let warning = "all files are ignored; check .dockerignore and git status --ignored";
             walk.report.warnings.push(warning.to_owned());
         }

@@ -11,7 +11,7 @@ use super::Options;
 use super::report::join_paths;
 use super::tree::{Entries, Entry, Tree, ensure_file, normalize};
 use crate::error::Error;
-use crate::{compose::Files, init, report::Report};
+use crate::{compose::Files, init::generate, report::Report};
 
 /// The cluster uses the first of these that the uploaded archive has.
 const DEFAULT_NAMES: [&str; 2] = ["fleet.yml", "convox.yml"];
@@ -99,7 +99,8 @@ impl Manifest {
         {
             return Err(missing(&tree.name(), options, hint));
         }
-        let setup = tree.on_disk(|path| init::of_source(path, &init::Request::default()))?;
+        let setup =
+            tree.on_disk(|path| generate::of_source(path, &generate::Request::default()))?;
         report.notes.extend(setup.findings);
         report.notes.extend(Files::find(tree, options)?.map(|it| {
             format!(
@@ -137,9 +138,9 @@ impl Manifest {
     /// often has data and secrets beside them.
     pub(super) fn needs_only_listed_paths(&self) -> bool {
         let root = self.value();
-        root["services"]
-            .as_object()
-            .is_some_and(|all| all.values().all(|it| it["dockerDefaults"] == true))
+        root["services"].as_object().is_some_and(|all| {
+            !all.is_empty() && all.values().all(|it| it["dockerDefaults"] == true)
+        })
     }
 
     /// Adds the manifest under the name that the cluster expects. Returns whether that added the

@@ -33,7 +33,7 @@ pub(super) struct Selection {
     /// The paths that services mount. `.dockerignore` does not apply to them.
     mounted: Vec<PathBuf>,
     /// Nothing is uploaded besides `contexts` and `mounted`.
-    only_listed: bool,
+    pub(super) only_listed: bool,
     /// See [`Manifest::generated`].
     generated: BTreeMap<PathBuf, Vec<u8>>,
     linked_files: BTreeMap<PathBuf, Vec<u8>>,

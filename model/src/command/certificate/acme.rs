@@ -97,6 +97,7 @@ fn manage(state: &mut State, new: NewManaged, actor: &Arc<str>) -> Result<Detail
             .and_then(|before| before.managed.as_ref()?.renewal_window),
     };
     account::upsert(state, &new)?;
+    replace_keys(state, &new)?;
     let had_challenges = before.as_ref().is_some_and(has_challenges);
     let certificate = Certificate {
         managed: Some(Arc::new(managed)),
@@ -414,4 +415,22 @@ pub(super) fn reset_after_restore(state: &mut State) {
     for directory in directories {
         account::reset(state, &directory);
     }
+}
+
+/// Passes the new keys of a DNS zone on to the certificates that have a copy of the old ones.
+fn replace_keys(state: &mut State, new: &NewManaged) -> Result<(), Rejection> {
+    let old = state
+        .certificates
+        .get(&new.name)
+        .and_then(|it| it.managed.as_ref()?.dns.clone());
+    if old.is_none() || new.dns.is_none() {
+        return Ok(());
+    }
+    let copies = state
+        .acme_certificates()
+        .filter(|(_, it)| it.automatic && it.dns == old);
+    for name in Vec::from_iter(copies.map(|(it, _)| it.name.clone())) {
+        self::managed(state, &name)?.dns.clone_from(&new.dns);
+    }
+    Ok(())
 }

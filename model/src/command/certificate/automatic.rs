@@ -30,15 +30,12 @@ pub(in crate::command) fn order(
     host: &str,
     actor: &Arc<str>,
 ) -> Result<(), Rejection> {
+    if has_upload(state, host) {
+        return Ok(());
+    }
     if let Some(name) = state.order_for_host(host).map(|it| it.name.clone()) {
         let managed = acme::managed(state, &name)?;
         managed.not_before = Time::default();
-        return Ok(());
-    }
-    let covering = state.certificate_for_host(host);
-    if covering.is_some_and(|it| {
-        it.managed.is_none() && it.issued.as_ref().is_some_and(|it| it.expires > state.now)
-    }) {
         return Ok(());
     }
     let (own, is_wildcard) = (
@@ -52,7 +49,10 @@ pub(in crate::command) fn order(
         .acme_certificates()
         .filter(|(_, it)| !it.automatic && (!is_wildcard || it.method == Method::Dns));
     let model = manual.max_by_key(|(it, _)| (Some(&*it.name) == own, it.created));
-    let directory = model.map_or(PUBLIC_DIRECTORY.into(), |(_, it)| it.directory.clone());
+    // Browsers do not trust the certificates of a trial.
+    let directory = model
+        .filter(|(_, it)| !it.directory.contains("staging"))
+        .map_or(PUBLIC_DIRECTORY.into(), |(_, it)| it.directory.clone());
     // The keys of a DNS zone are used only for the environment that an admin gave them to.
     let model = model
         .filter(|(it, managed)| managed.method != Method::Dns || Some(&*it.name) == own)
@@ -94,7 +94,8 @@ pub(in crate::command) fn remove_unused(state: &mut State) {
         .collect();
     let unused = state.acme_certificates().filter(|(it, managed)| {
         managed.automatic
-            && managed.domains.is_disjoint(&needed)
+            && (managed.domains.is_disjoint(&needed)
+                || it.issued.is_none() && managed.domains.iter().all(|it| has_upload(state, it)))
             && state
                 .environments_with_certificate(&it.name)
                 .next()
@@ -104,4 +105,10 @@ pub(in crate::command) fn remove_unused(state: &mut State) {
         state.certificates.remove(&name);
         super::bump_route_version(state);
     }
+}
+
+fn has_upload(state: &State, host: &str) -> bool {
+    state.certificate_for_host(host).is_some_and(|it| {
+        it.managed.is_none() && it.issued.as_ref().is_some_and(|it| it.expires > state.now)
+    })
 }

@@ -148,7 +148,8 @@ pub(super) fn revert(
         return Err(stale(key));
     };
     if let Some((incoming, outgoing)) = rollout.incoming_key().zip(rollout.outgoing_key()) {
-        if outcome == Outcome::Failed {
+        // Only a user who rolls an active release back asks for the old images.
+        if outcome == Outcome::Failed || !matches!(rollout.phase, Phase::Guarding { .. }) {
             for service in stateful::keep_images(state, &incoming, &outgoing) {
                 reason +=
                     &format!("\n{service} keeps its new image, which may have converted its data");

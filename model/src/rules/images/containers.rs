@@ -12,7 +12,12 @@ impl Selector<'_> {
             return;
         };
         let mut kept = Vec::new();
-        for entry in &mut self.selection.images {
+        for entry in self
+            .selection
+            .images
+            .iter_mut()
+            .filter(|it| it.image.is_none())
+        {
             let ImageSource::Registry { reference } = &entry.source else {
                 continue;
             };

@@ -50,7 +50,8 @@ fn search(
     // An earlier app may have had the same name.
     let is_of_own_app = |it: &Record| {
         let app = it.scope.app.as_ref().and_then(|app| state.apps.get(app));
-        app.is_some_and(|app| app.created <= it.at) && me.has(Role::Admin, &it.scope)
+        app.is_some_and(|app| app.renamed.unwrap_or(app.created) <= it.at)
+            && me.has(Role::Admin, &it.scope)
     };
     let matches = |it: &Record| {
         period.contains(&it.at.0)

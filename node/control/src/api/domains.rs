@@ -37,7 +37,7 @@ impl Domains for Api {
             .await?;
         let wanted = request.domain.unwrap_or_default();
         let (pattern, domain) = (pattern(&wanted.name)?, domain(&before, &key, &wanted)?);
-        let checked = before.users_of_host(&pattern.host);
+        let checked = before.receivers_of_host(&pattern.host);
         if checked
             .iter()
             .any(|it| self.require_environment(&it.app, it.name.as_str()).is_err())

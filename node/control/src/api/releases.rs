@@ -31,9 +31,7 @@ fn add_deploy_warnings(state: &State, receipt: &mut v1::Receipt) {
             build,
             &release.variables,
         ));
-        all.extend(fleet_model::status::notes::restarted_services(
-            state, release,
-        ));
+
         Some(all)
     });
     for warning in warnings.unwrap_or_default() {
@@ -138,6 +136,11 @@ impl Releases for Api {
                     .iter()
                     .filter_map(|it| notes::former_names(&after, it));
                 receipt.notices.extend(renamed);
+                let incoming = release.as_ref().and_then(|it| after.releases.get(it));
+                receipt::warn(
+                    &mut receipt,
+                    incoming.and_then(|it| notes::restarted_services(&after, it)),
+                );
             }
             _ => add_restart_wait(&state, &key, &outcome, &mut receipt),
         }

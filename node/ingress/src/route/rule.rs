@@ -48,6 +48,11 @@ impl Rule {
             .get(self.message.path.len()..)
             .filter(|it| !it.starts_with('*'))
             .unwrap_or_default();
+        // The target may be a page, which must not get a slash.
+        let rest = rest
+            .strip_prefix('/')
+            .filter(|_| uri.path() == "/")
+            .unwrap_or(rest);
         let prefix = if prefix.is_empty() && !rest.starts_with('/') {
             "/"
         } else {

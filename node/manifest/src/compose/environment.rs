@@ -20,6 +20,7 @@ use crate::{
 
 /// Stands for the `$` of a reference in text that is otherwise literal.
 const REFERENCE: char = '\0';
+const MAX_FILES: usize = 16;
 const MAX_EXPANDED_BYTES: usize = 1 << 20;
 
 /// Reads the `.env` beside the Compose file.
@@ -34,8 +35,11 @@ pub(super) fn read_project_file(reader: &mut Reader<'_>, root: &Node) {
 }
 
 pub(super) fn translate(reader: &mut Reader<'_>, service: &Service<'_>, out: &mut Section) {
-    let (mut from_files, mut gets_all) = (BTreeMap::new(), false);
-    for node in reader.list(&service.fields, "env_file") {
+    let (mut from_files, mut last_for_all) = (BTreeMap::new(), None);
+    for (index, node) in reader.list(&service.fields, "env_file").iter().enumerate() {
+        if index == MAX_FILES {
+            return reader.refuse(node, format!("env_file can list {MAX_FILES} files"));
+        }
         let fields = Fields::of(node);
         let written = reader.text(fields.get("path").unwrap_or(node));
         let path = reader.path(&written);
@@ -49,25 +53,27 @@ pub(super) fn translate(reader: &mut Reader<'_>, service: &Service<'_>, out: &mu
             from_files.extend(
                 read_file(reader, &path, node)
                     .into_iter()
-                    .map(|(name, text)| (name, (text, node))),
+                    .map(|(name, text)| (name, (text, node, index))),
             );
         } else if reader.flag(&fields, "required") != Some(false) {
             reader.notes.insert(format!(
                 "{written} is not in the source, so its services get all variables of fleet env set"
             ));
         }
-        gets_all |= stands_for_all;
+        if stands_for_all {
+            last_for_all = Some(index);
+        } else if !reader.input.source.is_tracked(&path) {
+            reader.notes.insert(format!("viewers of the app can read the values of {path}; if they are secret, add it to .gitignore"));
+        }
     }
-    if gets_all {
+    if last_for_all.is_some() {
         out.push(&["environment"], service.node, "*");
     }
-    for (name, (text, node)) in from_files {
-        // `fleet env set` overrides a default, but a variable from `.env` must not.
-        let is_fixed = text.contains('$')
-            || is_reserved(&name)
-            || !gets_all && reader.local.contains_key(&name);
-        match is_fixed {
-            true if gets_all && reader.variable(&name).is_some() => {}
+    for (name, (text, node, index)) in from_files {
+        // The variables of the environment take the place of that file, so later files override them.
+        let is_default = last_for_all >= Some(index);
+        match !is_default || text.contains('$') || is_reserved(&name) {
+            true if is_default && reader.variable(&name).is_some() => {}
             true => out.set(&["variables", &name], node, text),
             false => out.push(&["environment"], node, format!("{name}={text}")),
         }

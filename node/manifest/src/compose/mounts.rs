@@ -168,7 +168,7 @@ impl Mounter<'_, '_> {
         let is_in = |paths: &[&str]| paths.iter().any(|it| is_below(source, it));
         if is_in(&TIME_ZONE_FILES) {
             self.reader.notes.insert(format!(
-                "{source} is not mounted; set TZ for a time zone other than UTC"
+                "{source} is not mounted; for another time zone than UTC, add TZ to environment"
             ));
         } else if source.ends_with("docker.sock") || mount.target.ends_with("docker.sock") {
             self.reader.refuse(mount.node, format!("nodes run no Docker, so there is no {source}; if the service works without it, {skip}"));
@@ -260,6 +260,12 @@ impl Mounter<'_, '_> {
             );
             return self.reader.refuse(mount.node, problem);
         }
+        if may_be_data && is_data_path {
+            let problem = format!(
+                "./{path} looks like data, but would be read-only; to upload it into a volume, {copy}, or else add :ro"
+            );
+            return self.reader.refuse(mount.node, problem);
+        }
         let advice = if may_be_data {
             format!(
                 "; to write there, use x-fleet: {{mounts: {{{}: copy}}}}",
@@ -282,6 +288,11 @@ impl Mounter<'_, '_> {
     /// A file that is not uploaded usually has secrets, so its content becomes a variable.
     fn local_file(&mut self, node: &Node, path: &str, target: &str) {
         let (variable, source) = (file_variable(path), self.reader.input.source);
+        if let Some((_, other)) = self.reader.local.get(&variable).filter(|it| it.1 != path) {
+            let problem =
+                format!("{path} and {other} both need the variable {variable}; rename one");
+            return self.reader.refuse(node, problem);
+        }
         if source.kind(path) != PathKind::Absent {
             match source.read(path) {
                 Ok(text) => drop(
@@ -336,6 +347,9 @@ impl Mounter<'_, '_> {
             format!("{section}.{name}"),
         );
         if let Some((file, node)) = self.reader.field(&declared, "file") {
+            if file.starts_with(['/', '~']) {
+                return self.reader.refuse(node, format!("{file} is outside the source; use a relative path, or environment instead of file"));
+            }
             let (path, source) = (self.reader.path(&file), self.reader.input.source);
             match source.kind(&path) {
                 PathKind::File if section == "configs" || source.is_tracked(&path) => {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{environment, images::Software, reader::Reader, verdicts};
+use super::{images::Software, reader::Reader, verdicts};
 use crate::{
     fields::Fields,
     node::{Key, Node},
@@ -30,7 +30,6 @@ pub(super) struct Service<'n> {
 
 impl<'n> Project<'n> {
     pub(super) fn read(reader: &mut Reader<'_>, root: &'n Node) -> Self {
-        environment::read_project_file(reader, root);
         let mut project = Self {
             root,
             services: Vec::new(),

@@ -338,9 +338,12 @@ pub(super) fn decide_lifetime(
     let is_public = !out.get("port").is_null();
     // The image of a database also runs its client, as in a backup.
     let is_store = service.software == Software::Store;
-    let is_server = is_public
-        || service.fields.get("ports").is_some()
-        || is_store && out.get("command").is_null() && out.get("entrypoint").is_null();
+    // The image of a database also has its client, which needs another service.
+    let is_client = ["command", "entrypoint"]
+        .iter()
+        .any(|it| !out.get(it).is_null())
+        && (service.fields.get("depends_on").is_some() || out.get("volumes").is_null());
+    let is_server = is_public || service.fields.get("ports").is_some() || is_store && !is_client;
     let may_end =
         is_single && !is_server && !matches!(&*policy, "always" | "unless-stopped" | "any");
     if out.get("completion").is_null() && (is_awaited || may_end) {
@@ -359,6 +362,12 @@ pub(super) fn decide_lifetime(
     let writes = volumes.any(|it| !it.ends_with(":ro"));
     if out.get("stateful").is_null() && (writes || is_store) {
         out.set(&["stateful"], service.node, is_single);
+        if is_store && writes && !is_single && *out.get("agent") != true {
+            reader.refuse(
+                service.node,
+                format!("the replicas of {name} would write to the same files; run one"),
+            );
+        }
         if is_single && is_public {
             reader.notes.insert(format!(
                 "{name} writes to a volume, so it stops before a new version starts; \
@@ -374,6 +383,8 @@ pub(super) fn decide_lifetime(
             .next()
             .is_some_and(|it| it.rsplit('/').next() == Some("postgres"))
     {
-        reader.notes.insert(format!("{name} stays a service; as a resource, PostgreSQL would also get dumps and a console (docs/reference/data.md)"));
+        reader.notes.insert(format!(
+            "{name} stays a service; as a resource, PostgreSQL would also get dumps and a console"
+        ));
     }
 }

@@ -1,4 +1,5 @@
 a: &a [x, x, x, x, x, x, x, x, x, x]
 b: &b [*a, *a, *a, *a, *a, *a, *a, *a, *a, *a]
 c: &c [*b, *b, *b, *b, *b, *b, *b, *b, *b, *b]
-services: *c
+d: &d [*c, *c, *c, *c, *c, *c, *c, *c, *c, *c]
+services: [*d, *d, *d, *d, *d, *d, *d, *d, *d, *d]

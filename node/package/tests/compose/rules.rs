@@ -217,3 +217,26 @@ fn any_text_stays_text() {
         value
     );
 }
+
+#[test]
+fn local_data_needs_a_decision_and_a_link_uploads_no_outside_file() {
+    let file = "services: {a: {image: a, ports: [80], volumes: ['./d:/data']}}";
+    assert!(
+        Packed::of(&[("compose.yaml", file), ("d/rows", "1")])
+            .problems
+            .contains("{/data: copy}")
+    );
+    let (project, other) = (
+        directory(&[("compose.yaml", file)]),
+        directory(&[("key", "private")]),
+    );
+    std::os::unix::fs::symlink(other.path().join("key"), project.path().join("d")).unwrap();
+    assert_eq!(Packed::at(project.path()).files, ["fleet.yml"]);
+}
+
+#[test]
+fn a_later_file_overrides_imported_variables() {
+    let file = "services: {a: {image: a, ports: [80], env_file: [.env, a.env]}}";
+    let packed = Packed::of(&[("compose.yaml", file), (".env", "A=1"), ("a.env", "A=2")]);
+    assert_eq!(packed.service("a").runtime.container.variables["A"], "2");
+}

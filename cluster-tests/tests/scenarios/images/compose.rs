@@ -172,8 +172,9 @@ services:
     image: busybox
     restart: always
     init: true
-    command: [sh, -c, 'exec 9>/data/lock; flock -n 9 || echo TWICE >>/data/index.html; cat /word >>/data/index.html;
-                       ls /usr/sbin/nginx >>/data/index.html; exec httpd -f -h /data']
+    command: [sh, -c, 'trap "rmdir /data/lock; exit" TERM;
+                       mkdir /data/lock || echo TWICE >>/data/index.html; cat /word >>/data/index.html;
+                       ls /usr/sbin/nginx >>/data/index.html; httpd -f -h /data & wait']
     volumes: ["./seed:/data", "./word:/word:ro"]
     x-fleet: {port: 80, mounts: {/data: copy}}
 "#;
@@ -203,7 +204,7 @@ fn a_stateful_service_never_runs_twice_and_is_not_downgraded() -> Result<()> {
         app.replace("compose.yaml", "  store:", "  db:")?;
         app.deploy().await?;
         let starts = app.get("db", "/").await?;
-        ensure!(starts == "seed\na\nb\nb\n", "{starts}");
+        ensure!(starts == "seed\na\nb\nb", "{starts}");
 
         app.replace(
             "compose.yaml",
@@ -215,8 +216,7 @@ fn a_stateful_service_never_runs_twice_and_is_not_downgraded() -> Result<()> {
         ensure!(failed.stderr.contains("db keeps its new image"), "{failed}");
         let starts = app.get("db", "/").await?;
         ensure!(
-            starts.ends_with("b\n/usr/sbin/nginx\nb\n/usr/sbin/nginx\n")
-                && !starts.contains("TWICE"),
+            starts.ends_with("b\n/usr/sbin/nginx\nb\n/usr/sbin/nginx") && !starts.contains("TWICE"),
             "{starts}"
         );
         Ok(())
@@ -255,7 +255,8 @@ fn a_procfile_and_app_json_are_enough() -> Result<()> {
             app.deploy().await?;
             app.expect_page("one after 2 migrations").await?;
             ensure!(
-                secret.trim().len() == 64 && secret == app.cli.line("env get SECRET_KEY").await?,
+                secret.trim().len() == 64
+                    && secret.trim() == app.cli.line("env get SECRET_KEY").await?,
                 "{secret}"
             );
             Ok(())

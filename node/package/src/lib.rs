@@ -9,6 +9,7 @@ mod checks;
 mod commit;
 mod compose;
 mod directory;
+mod dockerfile;
 mod dockerignore;
 mod error;
 mod git;

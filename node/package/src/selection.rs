@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use super::dockerfile::copy_sources;
 use super::dockerignore::DockerIgnore;
 use super::manifest::Build;
 use super::manifest::Manifest;
-use super::tree::{Entries, Entry, Tree, ensure_file, normalize};
+use super::tree::{Entries, Entry, Tree, ensure_file};
 use super::{Error, Report};
 
 const IGNORE_FILE: &str = ".dockerignore";
@@ -190,21 +191,4 @@ fn parse(
     report: &mut Report,
 ) -> Option<DockerIgnore> {
     file.and_then(|(path, bytes)| report.record(DockerIgnore::parse(context, path, bytes)))
-}
-
-/// Returns the source paths of the COPY and ADD instructions. Parses only instructions on one line,
-/// which is enough because the result only serves to warn of copied files that Git ignores.
-pub(super) fn copy_sources(context: &Path, dockerfile: &[u8]) -> Vec<PathBuf> {
-    let mut paths = Vec::new();
-    for line in String::from_utf8_lossy(dockerfile).lines() {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        if let [instruction, sources @ .., _] = words.as_slice()
-            && matches!(instruction.to_uppercase().as_str(), "COPY" | "ADD")
-            && !line.contains("--from=")
-        {
-            let sources = sources.iter().map(|s| s.trim_matches(['[', '"', ',', '/']));
-            paths.extend(sources.filter_map(|source| normalize(&context.join(source))));
-        }
-    }
-    paths
 }

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use super::directory::Directory;
 use crate::{
+    dockerfile::copy_sources,
     error::{Error, Result},
-    selection::copy_sources,
 };
 
 /// Their Dockerfiles do not build the app.

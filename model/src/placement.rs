@@ -2,6 +2,7 @@
 //! ranks the rest.
 
 pub mod capacity;
+pub(crate) mod choice;
 pub mod drain;
 pub(crate) mod jobs;
 pub(crate) mod moves;
@@ -18,6 +19,7 @@ use std::{
 
 use fleet_storage::Disk;
 
+use self::choice::Demand;
 use self::{
     capacity::{Fit, Requested},
     sizes::Space,
@@ -58,9 +60,6 @@ pub struct Placer<'a> {
 /// Lower is better. The fields are in order of priority.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Score {
-    /// A full disk does not exclude the node, because the frontend can still start there if its
-    /// artefact is cached.
-    disk_full: bool,
     /// The sum of the weights of the matching affinity labels.
     affinity: Reverse<u32>,
     /// The frontends of the same service and release in the node's zone.
@@ -71,8 +70,6 @@ struct Score {
     total: u32,
     /// The node would have to download the artefact.
     must_download: bool,
-    /// The id breaks ties, so that every leader makes the same choice.
-    node: NodeId,
 }
 
 /// A possible node for a new frontend.
@@ -173,6 +170,16 @@ const FILTERS: &[Filter] = &[
     (|c| !c.has_same_agent, "already run this agent"),
 ];
 
+impl Candidate<'_> {
+    /// Returns the reason of the first filter that rejects the node.
+    fn refusal(&self) -> Option<&'static str> {
+        FILTERS
+            .iter()
+            .find(|(admits, _)| !admits(self))
+            .map(|(_, why)| *why)
+    }
+}
+
 fn allows_privileges(node: &Node, service: &Service) -> bool {
     !service.runtime.privileged || node.supports(PRIVILEGED_CAPABILITY)
 }
@@ -262,8 +269,7 @@ pub fn admits(state: &State, loaded: &LoadedKey, service: &ServiceName, node: No
         has_same_agent: spec.is_some_and(|spec| spec.agent)
             && state.frontends_of(loaded).any(is_same_agent),
     };
-    FILTERS.iter().all(|(admits, _)| admits(&candidate))
-        && volume_needs(state, loaded, service).refusal(node).is_none()
+    candidate.refusal().is_none() && volume_needs(state, loaded, service).refusal(node).is_none()
 }
 
 /// Whether a slot of a singleton or stateful service has a live frontend, which must end before the
@@ -337,7 +343,8 @@ impl<'a> Placer<'a> {
             .values()
             .filter(|f| f.desired != Desired::Stop)
         {
-            placer.add(&frontend.loaded, &frontend.service, frontend.node);
+            *placer.total.entry(frontend.node).or_default() += 1;
+            placer.count_in_service(&frontend.loaded, &frontend.service, frontend.node);
         }
         for node in state.jobs.active().filter_map(|job| job.node) {
             *placer.total.entry(node).or_default() += 1;
@@ -377,48 +384,32 @@ impl<'a> Placer<'a> {
         let request = capacity::request(self.state, loaded, service);
         let images = images(state, loaded, service);
         let needs = volume_needs(state, loaded, service);
-        let refused_by = |node: &'a Node| {
+        let now = self.now;
+        let refusal = |node: &Node, fits| {
             let candidate = Candidate {
                 node,
-                now: self.now,
-                private: self.state.is_private(),
+                now,
+                private: state.is_private(),
                 service: spec,
                 images: &images,
-                fits: self.fits(node, request),
+                fits,
                 has_same_agent: nodes_with_agent.contains(&node.id),
             };
             // Check the volumes first, so that the other reasons count only nodes that can mount
             // the volumes.
-            let filter = || FILTERS.iter().position(|(admits, _)| !admits(&candidate));
-            let general = || filter().map(|rank| (rank + 1, Cow::Borrowed(FILTERS[rank].1)));
-            needs.refusal(node).map(|why| (0, why)).or_else(general)
+            needs
+                .refusal(node)
+                .or_else(|| candidate.refusal().map(Cow::Borrowed))
         };
-        let nodes = || self.nodes.iter().copied();
-        let candidates = nodes().filter(|node| refused_by(node).is_none());
-        let best = candidates
-            .min_by_key(|node| {
-                let lacks_space = self.space.lacks(node, needs.new_bytes);
-                (lacks_space, self.score(loaded, service, spec, node))
-            })
-            .map(|n| n.id);
-        let Some(node) = best else {
-            let mut counts = BTreeMap::new();
-            for reason in nodes().filter_map(refused_by) {
-                *counts.entry(reason).or_insert(0) += 1;
-            }
-            let counts = counts.into_iter().map(|((_, why), nodes)| (why, nodes));
-            return Err(most_frequent_first(counts));
+        let demand = Demand {
+            compute: request,
+            new_bytes: needs.new_bytes,
         };
-        self.add(loaded, service, node);
-        self.reserve(node, request);
-        self.space.take(node, needs.new_bytes);
+        let node = self.assign(demand, refusal, |placer, node| {
+            placer.score(loaded, service, spec, node)
+        })?;
+        self.count_in_service(loaded, service, node);
         Ok(node)
-    }
-
-    fn reserve(&mut self, node: NodeId, request: Compute) {
-        if let Some(requested) = self.requested.get_mut() {
-            requested.entry(node).or_default().add(request);
-        }
     }
 
     fn fits(&self, node: &Node, request: Compute) -> Fit {
@@ -468,35 +459,24 @@ impl<'a> Placer<'a> {
             }
         };
         Score {
-            disk_full: self.full_disks.contains(&node.id),
             affinity: affinity(spec, node),
             in_zone,
             on_node: on(&node.id),
-            total: self.total.get(&node.id).copied().unwrap_or(0),
+            total: self.processes_on(node),
             must_download: !self
                 .with_artefact
                 .get(loaded)
                 .is_some_and(|with_artefact| with_artefact.contains(&node.id)),
-            node: node.id,
         }
     }
 
-    fn add(&mut self, loaded: &LoadedKey, service: &ServiceName, node: NodeId) {
-        *self.total.entry(node).or_default() += 1;
+    fn count_in_service(&mut self, loaded: &LoadedKey, service: &ServiceName, node: NodeId) {
         let nodes = self
             .of_service
             .entry((loaded.clone(), service.clone()))
             .or_default();
         *nodes.entry(node).or_default() += 1;
     }
-}
-
-/// Sorts reasons by their number of nodes. Equally frequent ones keep their order.
-fn most_frequent_first(counts: impl IntoIterator<Item = (Cow<'static, str>, u32)>) -> Vec<Refusal> {
-    let refusal = |(why, nodes)| Refusal { nodes, why };
-    let mut refusals: Vec<_> = counts.into_iter().map(refusal).collect();
-    refusals.sort_by_key(|refusal| Reverse(refusal.nodes));
-    refusals
 }
 
 /// Returns the nodes that store a copy of a release's artefact or run one of its frontends.

@@ -191,7 +191,10 @@ impl Shop {
     /// Lets the resource start, and the promotion end.
     fn finish(&mut self) {
         self.fleet.plan();
-        while let Some(process) = self.find_main().and_then(|main| main.process.as_ref()) {
+        while let Some(process) = self
+            .find_main()
+            .and_then(|main| main.primary.process.as_ref())
+        {
             match (&process.stop_reason, process.observed.phase) {
                 (Some(_), _) => self.report(Phase::Stopped),
                 (None, Phase::Healthy) => break,
@@ -215,7 +218,7 @@ impl Shop {
     }
 
     fn process(&self) -> (FrontendId, NodeId) {
-        let process = self.main().process.as_ref().unwrap();
+        let process = self.main().primary.process.as_ref().unwrap();
         (process.id, process.node)
     }
 
@@ -435,7 +438,13 @@ fn a_job_starts_its_resources_before_the_first_deploy() {
     let job = shop.run_job("shop/qa");
     let state = &shop.fleet.checked.state;
     assert_eq!(state.jobs.get(job).unwrap().node, None);
-    let process = state.resources_of(&qa).next().unwrap().process.clone();
+    let process = state
+        .resources_of(&qa)
+        .next()
+        .unwrap()
+        .primary
+        .process
+        .clone();
     let reports = vec![Report {
         frontend: process.unwrap().id,
         phase: Phase::Healthy,
@@ -457,7 +466,7 @@ fn a_job_starts_its_resources_before_the_first_deploy() {
 #[test]
 fn a_resource_is_removed_only_on_request_or_with_its_app() {
     let mut shop = Shop::with(1, postgres());
-    let (process, volume) = (shop.process(), shop.main().volume.unwrap());
+    let (process, volume) = (shop.process(), shop.main().primary.volume.unwrap());
     assert_eq!(shop.destroy(false).unwrap_err().code, Code::InUse);
     shop.deploy("without", None);
     assert_eq!(shop.process(), process);

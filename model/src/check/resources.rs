@@ -23,9 +23,9 @@ pub(super) fn are_consistent(state: &State, problems: &mut Vec<String>) {
             data.is_some() == keeps_data,
             "lacks its volume or needs none",
         );
-        let unshared = resource.volume.is_none_or(|id| volumes.insert(id));
+        let unshared = resource.primary.volume.is_none_or(|id| volumes.insert(id));
         require(unshared, "shares its volume");
-        let Some(process) = &resource.process else {
+        let Some(process) = &resource.primary.process else {
             continue;
         };
         let id = process.id;

@@ -81,8 +81,20 @@ fn shift_timeouts(state: &mut State, shift: Shift) {
         state.jobs.put(job);
     }
     update(&mut state.resources, |resource| {
-        shift.apply(resource.process.as_mut().map(|p| &mut p.observed.since));
-        shift.apply(resource.last_failure.as_mut().map(|last| &mut last.at));
+        shift.apply(
+            resource
+                .primary
+                .process
+                .as_mut()
+                .map(|p| &mut p.observed.since),
+        );
+        shift.apply(
+            resource
+                .primary
+                .last_failure
+                .as_mut()
+                .map(|last| &mut last.at),
+        );
     });
     update(&mut state.loaded, |loaded| shift_loaded(loaded, shift));
     update(&mut state.rollouts, |rollout| {

@@ -293,7 +293,7 @@ fn rename_data(
         SourceKind::Resource => {
             let (old, new) = (resource_key(key, from)?, resource_key(key, to)?);
             let mut resource = state.resource(&old)?.clone();
-            let volume = resource.volume;
+            let volume = resource.primary.volume;
             (resource.key, resource.revision) = (new.clone(), state.index);
             state.resources.remove(&old);
             state.resources.insert(new, resource);

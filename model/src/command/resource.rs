@@ -20,7 +20,7 @@ use crate::{
     State,
     cluster::event::{self, Description},
     data::kept::Reason,
-    data::resource::{Definition, Password, Resource, ResourceKey},
+    data::resource::{Definition, Instance, Password, Resource, ResourceKey},
     data::volume,
     ids::{EnvironmentKey, NodeId, VolumeId},
 };
@@ -97,17 +97,15 @@ pub(super) fn create(state: &mut State, key: ResourceKey, definition: Definition
         key: key.clone(),
         created: state.now,
         password: Password::default(),
-        volume: definition.keeps_data().then(|| new_volume(state, &key)),
+        primary: Instance {
+            volume: definition.keeps_data().then(|| new_volume(state, &key)),
+            ..Instance::default()
+        },
         declared_by: definition.build.clone(),
         definition,
         fallback: None,
         has_served: false,
-        node: None,
-        port: None,
-        address: None,
-        process: None,
-        failures: 0,
-        last_failure: None,
+
         temporary: false,
         revision: state.index,
     };
@@ -170,7 +168,7 @@ pub(super) fn replace_volume(
 }
 
 fn keep_data(state: &mut State, key: &ResourceKey, reason: Reason) {
-    if let Some(volume) = state.resources.get(key).and_then(|r| r.volume) {
+    if let Some(volume) = state.resources.get(key).and_then(|r| r.primary.volume) {
         state.keep_volume(volume, reason);
     }
 }
@@ -182,7 +180,10 @@ fn reset(state: &mut State, key: &ResourceKey, volume: Option<VolumeId>, reason:
     keep_data(state, key, reason);
     let volume_node = volume.and_then(|id| state.volumes.get(&id)?.node);
     let resource = Resource {
-        volume,
+        primary: Instance {
+            volume,
+            ..old.primary
+        },
         has_served: volume_node.is_some(),
         fallback: None,
         ..old

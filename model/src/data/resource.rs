@@ -55,6 +55,21 @@ pub struct Resource {
     /// Empty until the leader has generated it.
     #[wire(4)]
     pub password: Password,
+    /// The instance to which clients connect.
+    #[wire(flatten)]
+    pub primary: Instance,
+    /// It exists only to load a snapshot of the data, for a restore or to verify that the snapshot
+    /// can be restored. Services and the API do not see it.
+    #[wire(11)]
+    pub temporary: bool,
+    /// Log index of the last change.
+    #[wire(12)]
+    pub revision: u64,
+}
+
+/// One server of a resource, with its data.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
+pub struct Instance {
     /// Its data. `None` if its type keeps none; it can then move to another node.
     #[wire(5)]
     pub volume: Option<VolumeId>,
@@ -75,13 +90,6 @@ pub struct Resource {
     pub failures: u32,
     #[wire(10)]
     pub last_failure: Option<Failure>,
-    /// It exists only to load a snapshot of the data, for a restore or to verify that the snapshot
-    /// can be restored. Services and the API do not see it.
-    #[wire(11)]
-    pub temporary: bool,
-    /// Log index of the last change.
-    #[wire(12)]
-    pub revision: u64,
 }
 
 /// What a resource runs: an entry of `resources` with its variables and image resolved.
@@ -183,7 +191,7 @@ impl Resource {
     /// Returns its process if that passes its readiness check and is not being stopped.
     #[must_use]
     pub fn healthy_process(&self) -> Option<&Process> {
-        let process = self.process.as_ref();
+        let process = self.primary.process.as_ref();
         process.filter(|p| p.stop_reason.is_none() && p.observed.phase == Phase::Healthy)
     }
 
@@ -197,7 +205,7 @@ impl Resource {
     /// The name of its process in `ps`, `exec` and `proxy`.
     #[must_use]
     pub fn process_name(&self) -> Option<String> {
-        let process = self.process.as_ref()?;
+        let process = self.primary.process.as_ref()?;
         Some(format!("{}-{}", self.service_name(), process.id))
     }
 }

@@ -49,7 +49,11 @@ impl Requested {
         for job in state.jobs.active_on(node) {
             sum.add(job.spec.options.requests);
         }
-        for resource in state.resources.values().filter(|r| r.node == Some(node)) {
+        for resource in state
+            .resources
+            .values()
+            .filter(|r| r.primary.node == Some(node))
+        {
             sum.add(resource.definition.limits);
         }
         sum
@@ -69,7 +73,7 @@ impl Requested {
             }
         }
         for resource in state.resources.values() {
-            if let Some(node) = resource.node {
+            if let Some(node) = resource.primary.node {
                 sums.entry(node)
                     .or_default()
                     .add(resource.definition.limits);

@@ -2,12 +2,12 @@
 //! service. In addition, the node must support jobs, and must be the node that the job names, if it
 //! names one.
 
-use std::{borrow::Cow, collections::BTreeMap};
+use std::borrow::Cow;
 
 use super::{
-    Candidate, FILTERS, Placer, affinity,
+    Candidate, Placer, affinity,
     capacity::{Fit, Requested},
-    most_frequent_first,
+    choice::Demand,
     volumes::VolumeNeeds,
 };
 use crate::{
@@ -66,10 +66,10 @@ impl<'a> Requirements<'a> {
             // The limit of one frontend per node for `agent` services does not apply to jobs.
             has_same_agent: false,
         };
-        match FILTERS.iter().find(|(admits, _)| !admits(&candidate)) {
-            Some((_, why)) => Some(why),
-            None => (!node.supports(JOBS_CAPABILITY)).then_some("need a newer fleetd to run jobs"),
-        }
+        let is_too_old = !node.supports(JOBS_CAPABILITY);
+        candidate
+            .refusal()
+            .or(is_too_old.then_some("need a newer fleetd to run jobs"))
     }
 }
 
@@ -92,26 +92,15 @@ impl Placer<'_> {
     /// How many nodes each filter rejected, if none is left.
     pub fn place_job(&mut self, job: &Job) -> Result<NodeId, Vec<Refusal>> {
         let requirements = Requirements::of(self.state, job);
-        let request = job.spec.options.requests;
-        let mut refused = BTreeMap::new();
-        let mut candidates = Vec::new();
-        for node in &self.nodes {
-            match requirements.refusal(node, self.fits(node, request), self.now) {
-                Some(why) => *refused.entry(why).or_insert(0) += 1,
-                None => candidates.push((
-                    self.space.lacks(node, requirements.needs.new_bytes),
-                    self.full_disks.contains(&node.id),
-                    affinity(requirements.service.as_ref(), node),
-                    self.total.get(&node.id).copied(),
-                    node.id,
-                )),
-            }
-        }
-        let Some((.., node)) = candidates.into_iter().min() else {
-            return Err(most_frequent_first(refused));
+        let (now, service) = (self.now, requirements.service.as_ref());
+        let demand = Demand {
+            compute: job.spec.options.requests,
+            new_bytes: requirements.needs.new_bytes,
         };
-        *self.total.entry(node).or_default() += 1;
-        self.reserve(node, request);
-        Ok(node)
+        self.assign(
+            demand,
+            |node, fits| requirements.refusal(node, fits, now),
+            |placer, node| (affinity(service, node), placer.processes_on(node)),
+        )
     }
 }

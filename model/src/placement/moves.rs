@@ -1,12 +1,12 @@
 //! Decides which volumes move together, and chooses their new node. That node must be able to run
 //! everything that is tied to the data.
 
-use std::{borrow::Cow, cmp::Reverse, collections::BTreeMap, fmt};
+use std::{borrow::Cow, cmp::Reverse, fmt};
 
 use super::{
-    Candidate, FILTERS, affinity,
+    Candidate, affinity,
     capacity::{self, Fit, Requested},
-    images, most_frequent_first, resources,
+    choice, images, resources,
     volumes::{VolumeNeeds, ties_to_node},
 };
 use crate::{
@@ -137,8 +137,7 @@ impl<'a> VolumeGroup<'a> {
                 fits,
                 has_same_agent: false,
             };
-            let failed = FILTERS.iter().find(|(admits, _)| !admits(&candidate));
-            failed.map(|(_, why)| *why)
+            candidate.refusal()
         };
         if let Some(why) = filter(None, &[]) {
             return Some(why.into());
@@ -184,16 +183,11 @@ impl<'a> VolumeGroup<'a> {
         space: &Space,
     ) -> Result<&'a Node, Vec<Refusal>> {
         let state = self.state;
-        let (mut refused, mut candidates) = (BTreeMap::new(), Vec::new());
+
         let is_other = |node: &&Node| Some(node.id) != self.volumes[0].node;
         let nodes = state.nodes.values().filter(is_other);
-        for node in nodes.filter(|node| only.is_none_or(|id| id == node.id)) {
-            match self.refusal(node, space) {
-                Some(why) => *refused.entry(why).or_insert(0) += 1,
-                None => candidates.push(node),
-            }
-        }
-        let rank = |node: &&Node| {
+        let nodes = nodes.filter(|node| only.is_none_or(|id| id == node.id));
+        let rank = |node: &Node| {
             let related = state.volumes_on(node.id).filter(|volume| {
                 self.resource.is_none()
                     && volume.environment == *self.environment
@@ -206,11 +200,9 @@ impl<'a> VolumeGroup<'a> {
                 Reverse(related.count()),
                 Reverse(weights.fold(0, u32::saturating_add)),
                 state.volumes_on(node.id).count(),
-                node.id,
             )
         };
-        let best = candidates.into_iter().min_by_key(rank);
-        best.ok_or_else(|| most_frequent_first(refused))
+        choice::choose(nodes, |node| self.refusal(node, space), rank)
     }
 }
 

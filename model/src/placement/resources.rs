@@ -1,12 +1,12 @@
 //! Chooses the node for a resource: the one that has its data, or else one that passes the filters
 //! for frontends and can run its software.
 
-use std::{borrow::Cow, collections::BTreeMap};
+use std::borrow::Cow;
 
 use super::{
-    Candidate, FILTERS, Placer,
+    Candidate, Placer,
     capacity::{Fit, Requested},
-    most_frequent_first,
+    choice::Demand,
 };
 use crate::{
     State, Time,
@@ -57,13 +57,13 @@ fn software_refusal(
         private: state.is_private(),
         service: None,
         images: image.as_slice(),
-        fits: match resource.node == Some(node.id) {
+        fits: match resource.primary.node == Some(node.id) {
             true => Fit::ALL,
             false => fits(),
         },
         has_same_agent: false,
     };
-    if let Some((_, why)) = FILTERS.iter().find(|(admits, _)| !admits(&candidate)) {
+    if let Some(why) = candidate.refusal() {
         return Some(why);
     }
     if !node.supports(PORTS_CAPABILITY) || !node.supports(VOLUMES_CAPABILITY) {
@@ -115,30 +115,21 @@ impl Placer<'_> {
         let volume = resource.data(self.state);
         let new_volume = volume.filter(|volume| volume.node.is_none());
         let new_bytes = new_volume.and_then(Volume::size_to_enforce).unwrap_or(0);
-        let mut refused = BTreeMap::new();
-        let mut candidates = Vec::new();
-        for node in &self.nodes {
-            let fits = || self.fits(node, request);
-            match refusal(self.state, resource, node, fits, self.now) {
-                Some(why) => *refused.entry(Cow::Borrowed(why)).or_insert(0) += 1,
-                None => candidates.push((
-                    self.space.lacks(node, new_bytes),
-                    self.full_disks.contains(&node.id),
-                    // Prefer the previous node, so that the address of the resource does not
-                    // change.
-                    resource.node != Some(node.id),
-                    self.state.resources_on(node.id).count(),
-                    self.total.get(&node.id).copied(),
-                    node.id,
-                )),
-            }
-        }
-        let Some((.., node)) = candidates.into_iter().min() else {
-            return Err(most_frequent_first(refused));
-        };
-        *self.total.entry(node).or_default() += 1;
-        self.reserve(node, request);
-        self.space.take(node, new_bytes);
-        Ok(node)
+        let (state, now) = (self.state, self.now);
+        self.assign(
+            Demand {
+                compute: request,
+                new_bytes,
+            },
+            |node, fits| refusal(state, resource, node, || fits, now).map(Cow::Borrowed),
+            |placer, node| {
+                (
+                    // Prefer the previous node, so that the address of the resource does not change.
+                    resource.primary.node != Some(node.id),
+                    state.resources_on(node.id).count(),
+                    placer.processes_on(node),
+                )
+            },
+        )
     }
 }

@@ -6,6 +6,7 @@ use std::{
 };
 
 use super::Draft;
+use crate::placement::choice;
 use crate::{
     State,
     build::image::{BUILDER_CAPABILITY, CONTAINERS_CAPABILITY},
@@ -97,7 +98,6 @@ struct Score {
     without_cache: bool,
     steps: usize,
     frontends: usize,
-    node: NodeId,
 }
 
 /// Returns the best worker for a step, or the reasons why none is eligible.
@@ -107,41 +107,25 @@ fn choose_worker(
     running: &Running<'_>,
     full_disks: &BTreeSet<NodeId>,
 ) -> Result<NodeId, Vec<Refusal>> {
-    let mut refusal_counts: BTreeMap<&'static str, u32> = BTreeMap::new();
-    let mut best: Option<Score> = None;
     let earlier = state.builds_newest_first(&build.app);
     let node_with_cache = earlier.iter().find_map(|earlier| earlier.builder);
-    for node in state.nodes_with(Role::Worker) {
-        let has_cache = build.needs(BUILDER_CAPABILITY) && node_with_cache == Some(node.id);
-        // It is back or lost within seconds, and a build without its cache can take minutes.
-        if has_cache && node.lease == Lease::Suspect {
-            let why = Cow::Borrowed("not responding, but with the app's build cache");
-            return Err(vec![Refusal { nodes: 1, why }]);
-        }
-        let running = running.get(&node.id).map_or(&[][..], Vec::as_slice);
-        if let Some(why) = refusal_reason(state, node, build, running) {
-            *refusal_counts.entry(why).or_default() += 1;
-            continue;
-        }
-        let score = Score {
-            disk_full: full_disks.contains(&node.id),
-            without_cache: !has_cache,
-            steps: running.len(),
-            frontends: state.frontends_on(node.id).count(),
-            node: node.id,
-        };
-        if best.as_ref().is_none_or(|best| score < *best) {
-            best = Some(score);
-        }
+    let has_cache =
+        |node: &Node| build.needs(BUILDER_CAPABILITY) && node_with_cache == Some(node.id);
+    let workers = || state.nodes_with(Role::Worker);
+    // It is back or lost within seconds, and a build without its cache can take minutes.
+    if workers().any(|node| has_cache(node) && node.lease == Lease::Suspect) {
+        let why = Cow::Borrowed("not responding, but with the app's build cache");
+        return Err(vec![Refusal { nodes: 1, why }]);
     }
-    let refusals = || {
-        refusal_counts.into_iter().map(|(why, nodes)| Refusal {
-            nodes,
-            why: Cow::Borrowed(why),
-        })
+    let steps = |node: &Node| running.get(&node.id).map_or(&[][..], Vec::as_slice);
+    let refusal = |node: &Node| refusal_reason(state, node, build, steps(node)).map(Cow::Borrowed);
+    let score = |node: &Node| Score {
+        disk_full: full_disks.contains(&node.id),
+        without_cache: !has_cache(node),
+        steps: steps(node).len(),
+        frontends: state.frontends_on(node.id).count(),
     };
-    best.map(|best| best.node)
-        .ok_or_else(|| refusals().collect())
+    choice::choose(workers(), refusal, score).map(|node| node.id)
 }
 
 fn refusal_reason(

@@ -44,7 +44,7 @@ pub(crate) fn obstacle(state: &State, pending: &PendingData, now: Time) -> Optio
         return Some(format!("its image is lost with build {}", build.name));
     }
     let without_data = Resource {
-        volume: None,
+        primary: Default::default(),
         ..resource.clone()
     };
     let refusals = Placer::of(state, now).place_resource(&without_data).err()?;

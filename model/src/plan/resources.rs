@@ -32,7 +32,7 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
     for resource in state.resources.values() {
         let expected_revision = resource.revision;
         let mut reason = None;
-        let command = match &resource.process {
+        let command = match &resource.primary.process {
             Some(process) => must_leave(state, resource, process, new_placer)
                 .then_some(ResourceCommand::Evict { expected_revision }),
             None if !may_start(state, resource, draft) => None,
@@ -57,7 +57,7 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
             draft.wake(until);
         }
         if let Some(reason) = reason.or_else(|| not_ready(state, resource, now)) {
-            let process = resource.process.as_ref();
+            let process = resource.primary.process.as_ref();
             draft.waiting.push(Waiting {
                 environment: Some(resource.key.environment.clone()),
                 release: None,
@@ -86,9 +86,9 @@ fn must_leave<'a>(
 /// Whether a resource may start: the backoff after its last failure is over, it has its password,
 /// the node with its data is neither lost nor removed, and no move has paused it.
 fn may_start(state: &State, resource: &Resource, draft: &mut Draft) -> bool {
-    let failure = resource.last_failure.as_ref();
-    let until = failure.map(|failure| failure.at.plus(back_off(resource.failures)));
-    if let Some(until) = until.filter(|until| resource.failures > 0 && *until > draft.now) {
+    let failure = resource.primary.last_failure.as_ref();
+    let until = failure.map(|failure| failure.at.plus(back_off(resource.primary.failures)));
+    if let Some(until) = until.filter(|until| resource.primary.failures > 0 && *until > draft.now) {
         draft.wake(until);
         return false;
     }

@@ -208,7 +208,7 @@ fn load_task(state: &State, restore: &Restore) -> Result<Task, Blocked> {
         Stage::LoadingDump(name) => {
             let (environment, name) = (restore.environment.clone(), name.clone());
             let resource = state.resources.get(&ResourceKey { environment, name });
-            if let Some(id) = resource.and_then(|resource| resource.volume) {
+            if let Some(id) = resource.and_then(|resource| resource.primary.volume) {
                 volume_endpoint(state, id, &what)?;
             }
             if let Some(failure) = resource.and_then(|resource| resource.failure(state)) {
@@ -259,9 +259,10 @@ fn instance_endpoint(resource: Option<&Resource>, what: &str) -> Result<Endpoint
         return Ok(Endpoint::Instance { process, engine });
     }
     let failure = resource
+        .primary
         .last_failure
         .as_ref()
-        .filter(|_| resource.failures > 0);
+        .filter(|_| resource.primary.failures > 0);
     let failure = failure.map(|failure| format!(" (last failure: {})", failure.reason));
     Err(Blocked::Starting(format!(
         "{what} to accept connections{}",

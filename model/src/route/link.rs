@@ -307,8 +307,13 @@ fn wanted<'a>(
 fn of_resource(resource: &Resource, hosts: Vec<String>) -> Destination {
     let port = TransportPort::tcp(resource.definition.port);
     // A resource keeps its port in a restart, and has none on a new node until it is ready there.
-    let address = resource.address.clone().filter(|_| resource.port.is_some());
+    let address = resource
+        .primary
+        .address
+        .clone()
+        .filter(|_| resource.primary.port.is_some());
     let target = resource
+        .primary
         .process
         .as_ref()
         .zip(address)

@@ -107,7 +107,11 @@ fn copied_addresses(
     for resource in state.resources.values().filter(|it| !it.temporary) {
         // A loopback address stays open.
         let is_loopback = |it: &str| it.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback());
-        let address = resource.address.as_deref().filter(|it| !is_loopback(it));
+        let address = resource
+            .primary
+            .address
+            .as_deref()
+            .filter(|it| !is_loopback(it));
         let Some((host, port)) = address.and_then(|it| it.rsplit_once(':')) else {
             continue;
         };

@@ -53,7 +53,7 @@ impl<'a> Process<'a> {
     fn by_name_in(state: &'a State, key: &'a EnvironmentKey, name: &str) -> Option<Self> {
         let mut resources = state.visible_resources(key);
         match resources.find(|resource| resource.service_name() == name) {
-            Some(resource) => Some(Self::Resource(resource, resource.process.as_ref()?)),
+            Some(resource) => Some(Self::Resource(resource, resource.primary.process.as_ref()?)),
             None => Self::by_name(state, name),
         }
     }

@@ -25,7 +25,10 @@ impl State {
     /// For the volume of a resource, this saves the definition and the password, so call it before
     /// changing them.
     pub(crate) fn keep_volume(&mut self, id: VolumeId, reason: Reason) {
-        let owner = self.resources.values().find(|r| r.volume == Some(id));
+        let owner = self
+            .resources
+            .values()
+            .find(|r| r.primary.volume == Some(id));
         let is_empty = owner.is_some_and(|owner| owner.temporary || !owner.has_served);
         let resource = owner.map(|owner| {
             let last_working = owner.fallback.as_ref().unwrap_or(&owner.definition);

@@ -38,7 +38,7 @@ impl State {
     #[must_use]
     pub fn resource_with_volume<'a>(&'a self, volume: &'a Volume) -> Option<&'a Resource> {
         let mut all = self.visible_resources(&volume.environment);
-        all.find(|resource| resource.volume == Some(volume.id))
+        all.find(|resource| resource.primary.volume == Some(volume.id))
     }
 
     /// Whether a volume has data that can move. That of an agent service belongs to its node.

@@ -28,12 +28,16 @@ pub enum Status {
 impl Resource {
     #[must_use]
     pub fn status(&self, state: &State) -> Status {
-        let node = self.process.as_ref().and_then(|p| state.nodes.get(&p.node));
+        let node = self
+            .primary
+            .process
+            .as_ref()
+            .and_then(|p| state.nodes.get(&p.node));
         if self.outage(state).is_some() || node.is_some_and(|node| node.lease == Lease::Lost) {
             return Status::Lost;
         }
-        match &self.process {
-            None if self.failures > 0 => Status::Failed,
+        match &self.primary.process {
+            None if self.primary.failures > 0 => Status::Failed,
             None => Status::Pending,
             Some(process) if process.stop_reason.is_some() => Status::Stopping,
             Some(process) => match process.observed.phase {
@@ -57,10 +61,18 @@ impl Resource {
         if let Some(outage) = self.outage(state) {
             return Some(outage);
         }
-        let Some(process) = &self.process else {
-            let failure = self.last_failure.as_ref().filter(|_| self.failures > 0);
+        let Some(process) = &self.primary.process else {
+            let failure = self
+                .primary
+                .last_failure
+                .as_ref()
+                .filter(|_| self.primary.failures > 0);
             return Some(failure.map_or("waits for a node".to_owned(), |failure| {
-                format!("failed {}: {}", Times(self.failures), failure.reason)
+                format!(
+                    "failed {}: {}",
+                    Times(self.primary.failures),
+                    failure.reason
+                )
             }));
         };
         let phase = match self.status(state) {
@@ -90,9 +102,13 @@ impl Resource {
                 volume.node_name
             ));
         }
-        let failure = self.last_failure.as_ref()?;
-        (self.failures >= START_ATTEMPTS && !self.is_ready(state))
-            .then(|| failure.explain(&format!("resource {name} failed {}", Times(self.failures))))
+        let failure = self.primary.last_failure.as_ref()?;
+        (self.primary.failures >= START_ATTEMPTS && !self.is_ready(state)).then(|| {
+            failure.explain(&format!(
+                "resource {name} failed {}",
+                Times(self.primary.failures)
+            ))
+        })
     }
 
     /// Returns until when the node of its data is expected back, if that node is lost.
@@ -143,7 +159,7 @@ impl Resource {
 
     #[must_use]
     pub fn data<'a>(&self, state: &'a State) -> Option<&'a Volume> {
-        state.volumes.get(&self.volume?)
+        state.volumes.get(&self.primary.volume?)
     }
 
     /// Returns the only node on which it can run, once its data is there.

@@ -44,7 +44,7 @@ impl State {
 
     pub fn resource_processes(&self) -> impl Iterator<Item = (&Resource, &Process)> {
         let all = self.resources.values();
-        all.filter_map(|resource| Some((resource, resource.process.as_ref()?)))
+        all.filter_map(|resource| Some((resource, resource.primary.process.as_ref()?)))
     }
 
     /// Returns the resources that have a process on `node`.

@@ -96,7 +96,7 @@ impl State {
                 Some(_) => Content::Dump(definition),
                 None => Content::ResourceFiles(definition, resource.password.clone()),
             };
-            let volume = self.volumes.get(&resource.volume?)?;
+            let volume = self.volumes.get(&resource.primary.volume?)?;
             source(
                 SourceKind::Resource,
                 resource.key.name.as_str(),

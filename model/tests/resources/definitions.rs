@@ -19,12 +19,12 @@ fn a_new_version_restarts_a_resource_but_a_redeploy_or_rollback_does_not() {
     let image = shop.main().image(&shop.fleet.checked.state);
     assert_eq!(image.unwrap().id, digest(1));
 
-    let (volume, password) = (shop.main().volume, shop.main().password.clone());
+    let (volume, password) = (shop.main().primary.volume, shop.main().password.clone());
     shop.deploy("patched", Some(spec("postgres", "14.10")));
     let second = shop.process();
     assert_ne!(second, first);
     assert_eq!(
-        (shop.main().volume, &shop.main().password),
+        (shop.main().primary.volume, &shop.main().password),
         (volume, &password)
     );
 
@@ -50,14 +50,14 @@ fn only_an_image_that_the_resource_does_not_run_yet_is_pulled() {
 fn changed_options_of_the_server_restart_it_with_its_data() {
     let mut redis = spec("redis", "7");
     let mut shop = Shop::with(1, redis.clone());
-    let (first, volume) = (shop.process(), shop.main().volume);
+    let (first, volume) = (shop.process(), shop.main().primary.volume);
     redis.settings.insert("hz".to_owned(), "20".to_owned());
     shop.deploy("second", Some(redis.clone()));
     let second = shop.process();
     redis.no_password = true;
     shop.deploy("third", Some(redis));
     assert!(first != second && second != shop.process());
-    assert_eq!(shop.main().volume, volume);
+    assert_eq!(shop.main().primary.volume, volume);
     assert_eq!(
         shop.variables(true)["MAIN_URL"],
         "redis://resource-main:6379"
@@ -157,9 +157,9 @@ fn a_resource_that_never_started_can_change_freely() {
     let mut shop = Shop::new(1);
     shop.promote("first", Some(postgres())).unwrap();
     shop.fail_to_start();
-    let volume = shop.main().volume;
+    let volume = shop.main().primary.volume;
     shop.deploy("second", Some(spec("mysql", "8.4")));
-    assert_ne!(shop.main().volume, volume);
+    assert_ne!(shop.main().primary.volume, volume);
 }
 
 #[test]
@@ -183,8 +183,8 @@ fn a_change_that_fails_to_start_is_undone() {
     assert_eq!(shop.fleet.active(), "first");
     assert_eq!(shop.main().definition, before.definition);
     assert_eq!(
-        (shop.main().volume, shop.status()),
-        (before.volume, Status::Running)
+        (shop.main().primary.volume, shop.status()),
+        (before.primary.volume, Status::Running)
     );
 }
 

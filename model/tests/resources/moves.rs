@@ -75,7 +75,7 @@ fn a_database_moves_while_the_requests_of_its_users_wait() {
     assert_eq!(world.held(), [""; 0]);
     world.run_until(id, is_finishing);
     assert_eq!(world.held(), ["api", "proxy", "web"]);
-    assert_eq!(world.shop.main().process, None);
+    assert_eq!(world.shop.main().primary.process, None);
     assert!(world.finish(id).starts_with("moved resource main from"));
 
     assert_eq!((world.shop.process().1, world.node_of("main")), (to, to));

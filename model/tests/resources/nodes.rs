@@ -38,7 +38,10 @@ fn a_crashed_database_restarts_on_its_node_and_port_despite_a_drain() {
     );
     shop.fleet.advance(1);
     assert!(shop.process().0 > first);
-    assert_eq!((shop.process().1, shop.main().port), (node, Some(29000)));
+    assert_eq!(
+        (shop.process().1, shop.main().primary.port),
+        (node, Some(29000))
+    );
 }
 
 #[test]
@@ -63,7 +66,10 @@ fn a_database_never_starts_without_its_data() {
     shop.fleet
         .commit(change(process.1, NodeChange::Remove { force: true }));
     shop.fleet.advance(60);
-    assert_eq!((shop.status(), &shop.main().process), (Status::Lost, &None));
+    assert_eq!(
+        (shop.status(), &shop.main().primary.process),
+        (Status::Lost, &None)
+    );
 
     // Destroying the resource with `force` gives up its data, so that it can start empty.
     shop.destroy(true).unwrap();

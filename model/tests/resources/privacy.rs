@@ -77,7 +77,7 @@ fn a_plain_process_may_have_links_only_in_a_private_cluster() {
 #[test]
 fn a_copied_address_of_a_resource_is_an_obstacle() {
     let mut shop = Shop::with(1, postgres());
-    let address = shop.main().address.clone().unwrap();
+    let address = shop.main().primary.address.clone().unwrap();
     shop.set("COPIED", &format!("postgres://app:secret@{address}/app"));
     shop.set("SIMILAR", &format!("postgres://1{address}/app"));
     shop.deploy("second", Some(postgres()));

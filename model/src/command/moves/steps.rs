@@ -204,9 +204,9 @@ fn switch(state: &mut State, mut it: Move) {
         state.keep_volume(item.source, Reason::Moved);
         let resource = it.resource_key();
         if let Some(resource) = resource.and_then(|key| state.resources.get_mut(&key)) {
-            (resource.volume, resource.revision) = (Some(item.copy), state.index);
+            (resource.primary.volume, resource.revision) = (Some(item.copy), state.index);
             // This reserves its CPU and memory on the new node.
-            (resource.node, resource.port) = (Some(it.to.node), None);
+            (resource.primary.node, resource.primary.port) = (Some(it.to.node), None);
         }
     }
     it.switched = true;

@@ -80,7 +80,7 @@ fn update(
 ) -> Result<(), Rejection> {
     let (key, old) = (resource.key.clone(), resource.definition.clone());
     // Reset the failures, so that earlier ones do not use up the start attempts of this release.
-    resource.failures = 0;
+    resource.primary.failures = 0;
     if new.kind == old.kind && new.build.index() < resource.declared_by.index() {
         put(state, resource);
         return Ok(());

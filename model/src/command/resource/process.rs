@@ -15,13 +15,13 @@ use crate::{
 /// Assigns a new process to `node`. If a changed definition has failed to start too often, restores
 /// the last one that worked. Returns `None` if a process exists or the node is no longer suitable.
 pub(super) fn place(state: &mut State, mut resource: Resource, node: NodeId) -> Option<()> {
-    if resource.process.is_some()
+    if resource.primary.process.is_some()
         || state.move_blocks_resource(&resource.key)
         || !placement::resources::admits(state, &resource, node)
     {
         return None;
     }
-    if resource.failures >= START_ATTEMPTS
+    if resource.primary.failures >= START_ATTEMPTS
         && let Some(fallback) = resource.fallback.take()
     {
         let event = event::resource::reverted(format!(
@@ -32,13 +32,13 @@ pub(super) fn place(state: &mut State, mut resource: Resource, node: NodeId) -> 
         resource.declared_by = fallback.build.clone();
         resource.definition = fallback;
     }
-    if let Some(volume) = resource.volume {
+    if let Some(volume) = resource.primary.volume {
         state.bind_volume(volume, node);
     }
-    if resource.node.replace(node) != Some(node) {
-        resource.port = None;
+    if resource.primary.node.replace(node) != Some(node) {
+        resource.primary.port = None;
     }
-    resource.process = Some(Process {
+    resource.primary.process = Some(Process {
         id: FrontendId(state.next_id),
         node,
         placed_at: state.now,
@@ -56,7 +56,7 @@ pub(super) fn place(state: &mut State, mut resource: Resource, node: NodeId) -> 
 /// Takes the process off a lost or draining node, so that it starts elsewhere. Returns `None` if
 /// there is no such process, or the resource's data is on that node.
 pub(super) fn evict(state: &mut State, resource: &Resource) -> Option<()> {
-    let node = state.nodes.get(&resource.process.as_ref()?.node)?;
+    let node = state.nodes.get(&resource.primary.process.as_ref()?.node)?;
     if resource.data_node(state) == Some(node.id) {
         return None;
     }
@@ -67,7 +67,7 @@ pub(super) fn evict(state: &mut State, resource: &Resource) -> Option<()> {
         );
         record(state, resource, event);
         let mut resource = resource.clone();
-        (resource.process, resource.failures) = (None, 0);
+        (resource.primary.process, resource.primary.failures) = (None, 0);
         put(state, resource);
     } else if node.draining {
         stop(state, &resource.key, "its node is being drained");
@@ -83,10 +83,10 @@ pub(in crate::command) fn stop(state: &mut State, key: &ResourceKey, reason: &st
     let Some(mut resource) = state.resources.get(key).cloned() else {
         return;
     };
-    if let Some(process) = &mut resource.process {
+    if let Some(process) = &mut resource.primary.process {
         process.stop_reason.get_or_insert_with(|| reason.to_owned());
     }
-    resource.failures = 0;
+    resource.primary.failures = 0;
     put(state, resource);
 }
 
@@ -94,8 +94,12 @@ pub(in crate::command) fn stop(state: &mut State, key: &ResourceKey, reason: &st
 /// node, so a resource with data does not start elsewhere.
 pub(in crate::command) fn forget_node(state: &mut State, node: NodeId) {
     for mut resource in state.resources.clone().values().cloned() {
-        if resource.node == Some(node) {
-            (resource.node, resource.port, resource.process) = (None, None, None);
+        if resource.primary.node == Some(node) {
+            (
+                resource.primary.node,
+                resource.primary.port,
+                resource.primary.process,
+            ) = (None, None, None);
             put(state, resource);
         }
     }
@@ -126,12 +130,12 @@ fn observed(state: &State, before: &Observed, report: &Report) -> Observed {
 }
 
 pub(in crate::command) fn observe(state: &mut State, mut resource: Resource, report: Report) {
-    let Some(mut process) = resource.process.take() else {
+    let Some(mut process) = resource.primary.process.take() else {
         return;
     };
     let before = &process.observed;
     if before.phase == Phase::Healthy && state.now.since(before.since) >= STABLE_AFTER {
-        resource.failures = 0;
+        resource.primary.failures = 0;
     }
     let stop_requested = process.stop_reason.is_some();
     let reason = &report.reason;
@@ -152,8 +156,8 @@ pub(in crate::command) fn observe(state: &mut State, mut resource: Resource, rep
         record(state, &resource, event);
     }
     if report.phase == Phase::Failed && !stop_requested {
-        resource.failures = resource.failures.saturating_add(1);
-        resource.last_failure = Some(Failure {
+        resource.primary.failures = resource.primary.failures.saturating_add(1);
+        resource.primary.last_failure = Some(Failure {
             at: state.now,
             reason: report.reason,
             output: report.exit.map(|exit| exit.output).unwrap_or_default(),
@@ -163,7 +167,7 @@ pub(in crate::command) fn observe(state: &mut State, mut resource: Resource, rep
         if report.phase == Phase::Healthy && !stop_requested {
             became_ready(state, &mut resource, &process);
         }
-        resource.process = Some(process);
+        resource.primary.process = Some(process);
     }
     put(state, resource);
 }
@@ -175,8 +179,8 @@ fn became_ready(state: &mut State, resource: &mut Resource, process: &Process) {
         return;
     };
     let port = address.rsplit_once(':');
-    resource.port = port.and_then(|(_, port)| port.parse().ok());
-    let before = resource.address.replace(address.clone());
+    resource.primary.port = port.and_then(|(_, port)| port.parse().ok());
+    let before = resource.primary.address.replace(address.clone());
     if before.is_some_and(|before| before != *address) {
         // Level 2 has a new route version here, although no route changes.
         state.reroute(&resource.key.environment);

@@ -49,7 +49,7 @@ pub(super) fn prepare(state: &mut State, restore: &Restore, item: &Item) -> Resu
     }
     let instance = resource::create(state, temporary.clone(), definition);
     (instance.temporary, instance.password) = (true, password);
-    if let Some(volume) = instance.volume {
+    if let Some(volume) = instance.primary.volume {
         state.request_size(volume, size_bytes);
         if let Some(node) = current_node {
             state.bind_volume(volume, node);
@@ -85,7 +85,7 @@ pub(super) fn keep(state: &mut State, key: &EnvironmentKey, item: &Item) -> Stag
             let temporary = resource_key(key, name.clone());
             let loaded = state.resources.get_mut(&temporary).and_then(|instance| {
                 let resource = (instance.definition.clone(), instance.password.clone());
-                Some((instance.volume.take()?, Some(resource)))
+                Some((instance.primary.volume.take()?, Some(resource)))
             });
             resource::remove(state, &temporary, Reason::Destroyed);
             let Some((volume, resource)) = loaded else {

@@ -104,11 +104,11 @@ pub(super) fn observe(state: &mut State, node: NodeId, report: &Report) -> Resul
 /// Returns the resource whose data is in a volume.
 fn owner(state: &State, id: VolumeId) -> Option<ResourceKey> {
     let mut resources = state.resources.values();
-    let owner = resources.find(|resource| resource.volume == Some(id));
+    let owner = resources.find(|resource| resource.primary.volume == Some(id));
     owner.map(|resource| resource.key.clone())
 }
 
 fn is_waiting(state: &State, key: &ResourceKey) -> bool {
     let resource = state.resources.get(key);
-    resource.is_some_and(|resource| resource.process.is_none())
+    resource.is_some_and(|resource| resource.primary.process.is_none())
 }

@@ -143,7 +143,7 @@ impl Resource {
     /// resource has an address.
     #[must_use]
     pub fn credentials_by_address(&self) -> Option<Credentials> {
-        Some(self.credentials(self.address.as_ref()?))
+        Some(self.credentials(self.primary.address.as_ref()?))
     }
 
     /// Returns the credentials for a port on 127.0.0.1 that leads to the resource.

@@ -61,7 +61,7 @@ fn has_served(state: &State, id: VolumeId) -> bool {
             Kind::Temporary => false,
             Kind::Resource => {
                 let mut resources = state.visible_resources(&volume.environment);
-                resources.any(|resource| resource.volume == Some(id) && resource.has_served)
+                resources.any(|resource| resource.primary.volume == Some(id) && resource.has_served)
             }
             Kind::Local | Kind::Shared | Kind::PerNode => true,
         })

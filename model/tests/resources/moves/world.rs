@@ -199,7 +199,7 @@ impl World {
             node: it.node,
             stop: it.stop_reason.is_some(),
             is_healthy: it.observed.phase == Phase::Healthy,
-            volumes: resource.volume.into_iter().collect(),
+            volumes: resource.primary.volume.into_iter().collect(),
         });
         let all = frontends.chain(jobs).chain(resources);
         all.filter(|it| !self.silent.contains(&it.node)).collect()

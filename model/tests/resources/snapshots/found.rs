@@ -206,7 +206,7 @@ fn a_removed_node_brings_its_data_back_when_it_joins_again() {
         assert_eq!(shop.status(), Status::Lost);
         let joined = shop.join_with(&disk);
         assert_eq!((shop.status(), shop.process().1), (Status::Running, joined));
-        assert_eq!(shop.main().volume, Some(disk[0].directory.id));
+        assert_eq!(shop.main().primary.volume, Some(disk[0].directory.id));
     }
 }
 
@@ -220,7 +220,7 @@ fn data_that_was_replaced_after_the_backup_is_not_used_and_the_newest_can_be_bro
     let replacements: [fn(&mut Shop); 2] = [destroy, |old| old.load_snapshot(false)];
     for replace in replacements {
         let mut old = cluster();
-        let outdated = old.main().volume.unwrap();
+        let outdated = old.main().primary.volume.unwrap();
         replace(&mut old);
         let newest = old.database();
         let mut kept = old.all_disks();

@@ -79,7 +79,7 @@ impl Shop {
 
     /// Replaces `main` with an empty instance, and returns its old volume.
     fn empty_main(&mut self) -> VolumeId {
-        let old = self.main().volume.unwrap();
+        let old = self.main().primary.volume.unwrap();
         self.destroy(true).unwrap();
         self.run_workers();
         old
@@ -171,13 +171,16 @@ fn the_data_of_a_deleted_app_returns_with_its_image_and_password() {
         .unwrap();
     shop.fleet.settle();
     shop.fleet.advance(60);
-    let id = old.volume.unwrap();
+    let id = old.primary.volume.unwrap();
     assert!(shop.state().apps.is_empty());
     assert_eq!(shop.kept(id).reason, Reason::EnvironmentDestroyed);
 
     shop.bring_back(&[id.0], None).unwrap();
     let main = shop.main();
-    assert_eq!((main.volume, &main.password), (old.volume, &old.password));
+    assert_eq!(
+        (main.primary.volume, &main.password),
+        (old.primary.volume, &old.password)
+    );
     assert!(main.healthy_process().is_some() && main.image(shop.state()).is_some());
 
     shop.request(SnapshotCommand::DeleteApp(app("shop")))
@@ -197,12 +200,17 @@ fn frontends_get_the_password_of_the_data_that_is_brought_back() {
     let (new, web) = (shop.main().clone(), shop.fleet.healthy("web"));
     assert_ne!(shop.variables(true), variables);
 
-    shop.bring_back(&[old.volume.unwrap().0], None).unwrap();
+    shop.bring_back(&[old.primary.volume.unwrap().0], None)
+        .unwrap();
     shop.fleet.advance(60);
     assert_eq!(shop.variables(true), variables);
     let replaced = shop.fleet.healthy("web");
     assert!(replaced.len() == 2 && replaced.iter().all(|it| it.id > web[1].id));
-    let (_, password) = shop.kept(new.volume.unwrap()).resource.clone().unwrap();
+    let (_, password) = shop
+        .kept(new.primary.volume.unwrap())
+        .resource
+        .clone()
+        .unwrap();
     assert_eq!(password, new.password);
 }
 
@@ -213,7 +221,7 @@ fn data_that_the_current_version_cannot_open_goes_to_another_environment() {
     shop.deploy("without", None);
     shop.destroy(false).unwrap();
     shop.deploy("newer", Some(spec("postgres", "17")));
-    let (id, current) = (old.volume.unwrap().0, shop.main().clone());
+    let (id, current) = (old.primary.volume.unwrap().0, shop.main().clone());
     let (app, reference) = (prod().app, old.definition.build.to_string());
     let refused = shop.commit(Command::DestroyBuild { app, reference });
     assert!(
@@ -229,8 +237,8 @@ fn data_that_the_current_version_cannot_open_goes_to_another_environment() {
     let key = environment("shop/rescue");
     let rescued = shop.state().resources_of(&key).next().unwrap();
     assert_eq!(
-        (rescued.volume, &rescued.definition),
-        (old.volume, &old.definition)
+        (rescued.primary.volume, &rescued.definition),
+        (old.primary.volume, &old.definition)
     );
     assert!(rescued.healthy_process().is_some());
     assert_eq!(shop.main(), &current);

@@ -260,8 +260,8 @@ fn a_renamed_resource_serves_the_old_release_the_new_one_and_a_rollback() {
     assert_eq!(shop.connection(), connection);
     let after = shop.resource("db");
     assert_eq!(
-        (after.volume, &after.process),
-        (before.volume, &before.process)
+        (after.primary.volume, &after.primary.process),
+        (before.primary.volume, &before.primary.process)
     );
     assert_eq!(shop.state().resources.len(), 1);
 }
@@ -366,7 +366,10 @@ fn an_accepted_empty_start_can_be_corrected_with_replace() {
     let mut shop = running(with_postgres(&["main"]));
     let old = shop.resource("main").clone();
     shop.ship_empty(with_postgres(&["db"]));
-    let (empty, web) = (shop.resource("db").volume, shop.fleet.healthy("web")[0].id);
+    let (empty, web) = (
+        shop.resource("db").primary.volume,
+        shop.fleet.healthy("web")[0].id,
+    );
     shop.take_snapshot("both", None);
 
     let refused = shop.rename(SourceKind::Resource, "main", "db", false);
@@ -374,7 +377,7 @@ fn an_accepted_empty_start_can_be_corrected_with_replace() {
     shop.rename(SourceKind::Resource, "main", "db", true)
         .unwrap();
     shop.fleet.settle();
-    assert_eq!(shop.resource("db").volume, old.volume);
+    assert_eq!(shop.resource("db").primary.volume, old.primary.volume);
     assert!(shop.connection().contains(old.password.as_str()));
     assert_ne!(shop.fleet.healthy("web")[0].id, web);
     assert!(shop.state().kept_volumes.contains_key(&empty.unwrap()));
@@ -382,7 +385,7 @@ fn an_accepted_empty_start_can_be_corrected_with_replace() {
     let parts: Vec<_> = parts
         .map(|it| (&*it.source.name.name, Some(it.source.volume)))
         .collect();
-    assert_eq!(parts, [("db-old1", empty), ("db", old.volume)]);
+    assert_eq!(parts, [("db-old1", empty), ("db", old.primary.volume)]);
 }
 
 #[test]
@@ -395,7 +398,7 @@ fn snapshots_of_the_old_name_are_verified_and_restored_under_the_new_one() {
     shop.run_all_transfers();
     assert!(shop.snapshot("before").is_verified());
 
-    let old = shop.resource("db").volume;
+    let old = shop.resource("db").primary.volume;
     for snapshot in [Some(name("before")), None] {
         let selection = Selection {
             snapshot,
@@ -410,13 +413,13 @@ fn snapshots_of_the_old_name_are_verified_and_restored_under_the_new_one() {
         shop.run_all_transfers();
     }
     assert_eq!(shop.state().resources.len(), 1);
-    assert_ne!(shop.resource("main").volume, old);
+    assert_ne!(shop.resource("main").primary.volume, old);
 }
 
 #[test]
 fn a_former_name_gets_new_data_only_when_no_release_depends_on_it() {
     let mut shop = running(with_postgres(&["main", "logs"]));
-    let main = shop.resource("main").volume;
+    let main = shop.resource("main").primary.volume;
     let mut rename = |from, to, replace| shop.rename(SourceKind::Resource, from, to, replace);
     assert_eq!(rename("main", "logs", true), Err(Code::InUse));
     assert_eq!(rename("mian", "db", false), Err(Code::UnknownResource));
@@ -429,8 +432,8 @@ fn a_former_name_gets_new_data_only_when_no_release_depends_on_it() {
     assert_eq!(shop.ship(three.clone()).unwrap_err().code, Code::InUse);
     shop.ship(with_postgres(&["logs", "legacy"])).unwrap();
     shop.ship(three).unwrap();
-    assert_eq!(shop.resource("legacy").volume, main);
-    assert_ne!(shop.resource("main").volume, main);
+    assert_eq!(shop.resource("legacy").primary.volume, main);
+    assert_ne!(shop.resource("main").primary.volume, main);
 }
 
 /// A deploy of the volumes whose bits are set, a rollback, or a rename.

@@ -85,7 +85,7 @@ fn a_restore_in_place_replaces_everything_at_once_from_the_last_good_snapshots()
         assert_eq!(shop.state().kept_volumes[&volume].volume.node, Some(node));
     }
     assert_eq!(shop.main().password, main.password);
-    assert_ne!(shop.process().0, main.process.unwrap().id);
+    assert_ne!(shop.process().0, main.primary.process.unwrap().id);
     assert_ne!(shop.fleet.healthy("web")[0].id, web);
 }
 
@@ -178,7 +178,7 @@ fn a_resource_that_is_created_during_a_restore_keeps_its_password() {
     let main = shop.main().clone();
     shop.run_all_transfers();
     assert!(matches!(shop.restore_progress(), Progress::Reached(_)));
-    assert_ne!(shop.main().volume, main.volume);
+    assert_ne!(shop.main().primary.volume, main.primary.volume);
     assert_eq!(shop.main().password.as_str(), main.password.as_str());
 }
 

@@ -104,7 +104,13 @@ impl Shop {
     }
 
     fn is_stopping(&self) -> bool {
-        self.main().process.as_ref().unwrap().stop_reason.is_some()
+        self.main()
+            .primary
+            .process
+            .as_ref()
+            .unwrap()
+            .stop_reason
+            .is_some()
     }
 
     fn restore_everything(&mut self) {
@@ -188,7 +194,7 @@ fn a_resource_stays_stopped_until_its_volume_has_grown_or_that_has_failed() {
         assert!(shop.is_stopping());
         shop.report(Phase::Stopped);
         shop.fleet.advance(120);
-        assert_eq!(shop.main().process, None);
+        assert_eq!(shop.main().primary.process, None);
         shop.observe("main", Some(limit), obstacle, 0);
         assert!(!shop.is_stopping());
     }
@@ -206,9 +212,9 @@ fn a_full_volume_is_a_problem_and_its_resource_starts_when_it_has_grown() {
     }
     shop.report(Phase::Failed);
     shop.resize("main", 20).unwrap();
-    assert_eq!(shop.main().process, None);
+    assert_eq!(shop.main().primary.process, None);
     shop.observe("main", Some(20), None, 10);
-    assert!(shop.main().process.is_some());
+    assert!(shop.main().primary.process.is_some());
 }
 
 #[test]
@@ -317,7 +323,7 @@ proptest! {
             }
             prop_assert!(requested(&shop) >= enforced);
             let is_offline = shop.volume("main").is_growing_offline();
-            prop_assert!(!is_offline || shop.main().process.is_none() || shop.is_stopping());
+            prop_assert!(!is_offline || shop.main().primary.process.is_none() || shop.is_stopping());
         }
         shop.observe("main", Some(enforced), no_space(), 0);
         shop.run_workers();

@@ -126,7 +126,7 @@ impl Resources for Api {
         if state
             .resources
             .get(&key)
-            .is_some_and(|it| it.volume.is_some())
+            .is_some_and(|it| it.primary.volume.is_some())
         {
             super::kept::warn_if_not_kept(&mut receipt, &state);
         }
@@ -162,7 +162,12 @@ pub(super) fn list(api: &Api, state: &State, key: &EnvironmentKey) -> Vec<v1::Re
 fn to_api(state: &State, resource: &Resource) -> v1::Resource {
     let (definition, condition) = (&resource.definition, resource.status(state));
     let data = resource.data(state).filter(|volume| volume.node.is_some());
-    let node = || resource.node.map(|node| resolve::node_name(state, node));
+    let node = || {
+        resource
+            .primary
+            .node
+            .map(|node| resolve::node_name(state, node))
+    };
     let services = state.services_using(&resource.key);
     let mut services: Vec<_> = services.map(|(_, name)| name.to_string()).collect();
     services.sort();
@@ -191,7 +196,7 @@ fn to_api(state: &State, resource: &Resource) -> v1::Resource {
         // There is one copy of its data, or none if it keeps no data.
         copies: definition.keeps_data().into(),
         process: or_empty(resource.process_name()),
-        address: or_empty(resource.address.as_ref()),
+        address: or_empty(resource.primary.address.as_ref()),
         services,
         created: Some(instant(resource.created)),
         port: definition.port.into(),

@@ -36,7 +36,12 @@ pub(super) fn assignment(
         init: true,
         wants_port: true,
         manifest_port: image.map(|_| definition.port),
-        fixed_port: Some(resource.port.map_or(FixedPort::Choose, FixedPort::Chosen)),
+        fixed_port: Some(
+            resource
+                .primary
+                .port
+                .map_or(FixedPort::Choose, FixedPort::Chosen),
+        ),
         health: HealthCheck {
             kind: CheckKind::Tcp,
             start_deadline: fleet_model::process::health::LOAD_DEADLINE.into(),
@@ -55,7 +60,10 @@ pub(super) fn assignment(
     let path = data_path(state, resource);
     // A stopping process gets no mount. The resource's volume may have been replaced since the
     // process started, and a mount would create the new volume on the node of the old process.
-    let volume = resource.volume.filter(|_| process.stop_reason.is_none());
+    let volume = resource
+        .primary
+        .volume
+        .filter(|_| process.stop_reason.is_none());
     assignment.mounts.extend(volume.map(|id| Mount {
         exclusive: true,
         size_bytes,

@@ -1,0 +1,88 @@
+//! The loop that chooses a node for a frontend, job, resource, build or moved volume.
+
+use std::{borrow::Cow, cmp::Reverse, collections::BTreeMap};
+
+use super::{FILTERS, Placer, capacity::Fit};
+use crate::{cluster::node::Node, ids::NodeId, manifest::Compute, rules::report::Refusal};
+
+/// Why a node is rejected, as the end of a sentence that starts with "N nodes".
+pub(crate) type Why = Cow<'static, str>;
+
+/// Returns the node with the lowest `rank` among those without a `refusal`. The id breaks ties, so
+/// that every leader makes the same choice.
+///
+/// # Errors
+/// How many nodes were rejected for each reason, the most frequent first.
+pub(crate) fn choose<'a, Rank: Ord>(
+    nodes: impl IntoIterator<Item = &'a Node>,
+    refusal: impl Fn(&Node) -> Option<Why>,
+    rank: impl Fn(&Node) -> Rank,
+) -> Result<&'a Node, Vec<Refusal>> {
+    let mut counts = BTreeMap::new();
+    let admitted = nodes.into_iter().filter(|node| {
+        let Some(why) = refusal(node) else {
+            return true;
+        };
+        *counts.entry(why).or_insert(0) += 1;
+        false
+    });
+    admitted
+        .min_by_key(|node| (rank(node), node.id))
+        .ok_or_else(|| {
+            let mut all = Vec::from_iter(
+                counts
+                    .into_iter()
+                    .map(|(why, nodes)| Refusal { nodes, why }),
+            );
+            all.sort_by_key(|it| {
+                (
+                    Reverse(it.nodes),
+                    FILTERS.iter().position(|(_, why)| *why == it.why),
+                )
+            });
+            all
+        })
+}
+
+/// What a new process takes from its node.
+#[derive(Clone, Copy)]
+pub(super) struct Demand {
+    pub(super) compute: Compute,
+    /// The sum of the sizes of its volumes that are not on a node yet.
+    pub(super) new_bytes: u64,
+}
+
+impl Placer<'_> {
+    /// Chooses a node for a process, and counts it there.
+    ///
+    /// Disk space comes before `rank`. A lack of it excludes no node, because a volume also works
+    /// without its size, and a process can start from a cached artefact.
+    pub(super) fn assign<Rank: Ord>(
+        &mut self,
+        demand: Demand,
+        refusal: impl Fn(&Node, Fit) -> Option<Why>,
+        rank: impl Fn(&Self, &Node) -> Rank,
+    ) -> Result<NodeId, Vec<Refusal>> {
+        let refusal = |node: &Node| refusal(node, self.fits(node, demand.compute));
+        let rank = |node: &Node| {
+            let lacks_space = self.space.lacks(node, demand.new_bytes);
+            (
+                lacks_space,
+                self.full_disks.contains(&node.id),
+                rank(self, node),
+            )
+        };
+        let node = choose(self.nodes.iter().copied(), refusal, rank)?.id;
+        *self.total.entry(node).or_default() += 1;
+        if let Some(requested) = self.requested.get_mut() {
+            requested.entry(node).or_default().add(demand.compute);
+        }
+        self.space.take(node, demand.new_bytes);
+        Ok(node)
+    }
+
+    /// Returns the number of frontends, jobs and resources on a node.
+    pub(super) fn processes_on(&self, node: &Node) -> u32 {
+        self.total.get(&node.id).copied().unwrap_or(0)
+    }
+}

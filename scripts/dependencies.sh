@@ -35,7 +35,7 @@ ensure_all_test_tools() {
     ensure_browser
     ensure_api_client_tools
     ensure_container_tools
-    ensure_stored_database
+    ensure_postgres
     ensure_tutorial_tools
 }
 
@@ -192,13 +192,21 @@ ensure_current_buildah() {
             buildah netavark
 }
 
-# The node in cluster-tests/compat/v2 runs its database from the machine's packages. The check needs root.
-ensure_stored_database() {
+# The node in cluster-tests/compat/v2 runs its database from the machine's packages, and the scenarios of durable
+# databases use its psql. Both need root.
+ensure_postgres() {
     is_root || return 0
     local missing=()
     [ -x /usr/lib/postgresql/15/bin/postgres ] || missing+=(postgresql-15)
     compgen -G '/usr/lib/*/libnss_wrapper.so' >/dev/null || missing+=(libnss-wrapper)
-    install_packages ${missing[@]+"${missing[@]}"} || say "the check of stored format 2 will fail without: ${missing[*]}"
+    install_packages ${missing[@]+"${missing[@]}"} || say "the tests with PostgreSQL will fail without: ${missing[*]}"
+}
+
+# Its service does not start without a configuration file.
+ensure_patroni() {
+    is_root || return 0
+    ensure_postgres
+    command -v patroni >/dev/null || install_packages patroni python3-etcd
 }
 
 # The scenario `tutorial` makes the packages and installs them in new Debian systems. It needs root.

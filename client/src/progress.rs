@@ -116,7 +116,11 @@ async fn follow(session: &mut Session, target: WaitTarget, style: Style) -> Resu
     printer.stop();
     let line = last?;
     if let (ProgressOutcome::Ok, Some(rollout)) = (line.outcome(), &line.rollout) {
-        let problems = rollout.route_problems.iter().chain(&rollout.size_warnings);
+        let problems = rollout
+            .route_problems
+            .iter()
+            .chain(&rollout.size_warnings)
+            .chain(&rollout.durability_warnings);
         let problems = problems.map(|problem| format!("warning: {problem}"));
         for note in problems.chain(BalancerList::new(&rollout.balancers).notes()) {
             session.console.eprintln(&note);

@@ -35,6 +35,7 @@ mod process;
 mod promotion;
 mod registry;
 mod release;
+mod replication;
 mod resource;
 mod service;
 mod snapshot;

@@ -51,7 +51,7 @@ impl FailoverTimes {
 
 impl std::fmt::Display for FailoverTimes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "  {:<6} {:<42}", self.name, self.timers)?;
+        write!(f, "  {:<7} {:<41}", self.name, self.timers)?;
         for percent in [0, 50, 90, 100] {
             write!(f, " {:>6} ms", self.percentile(percent).as_millis())?;
         }

@@ -18,6 +18,7 @@ pub mod commits_bench;
 pub mod dashboard_bench;
 pub mod data_bench;
 pub mod disk;
+pub mod durable;
 pub mod etcd;
 pub mod failover;
 pub mod faults;

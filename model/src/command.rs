@@ -99,7 +99,7 @@ pub use recovery::{ClusterRecovery, ClusterRestore, RECOVERY_ID_GAP};
 pub use registry::RegistryChange;
 pub use release::KEPT_RELEASES;
 pub use rename::Rename;
-pub use resource::ResourceCommand;
+pub use resource::{ArchiveStep, ReplicationStep, ResourceCommand};
 pub use rollout::Advance;
 pub use rotation::{NewOperatorToken, Rotation};
 pub use scale::Scale;

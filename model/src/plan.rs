@@ -31,6 +31,7 @@ mod moves;
 pub(crate) mod pending_data;
 mod prerequisites;
 mod promotion;
+pub mod replication;
 pub mod resources;
 pub mod rollout;
 pub mod scaling;
@@ -89,6 +90,8 @@ pub struct Observations {
     pub volume_sizes: BTreeMap<NodeId, Arc<[size::Report]>>,
     /// For each worker whose volumes are on a full file system: the bytes that it lacks.
     pub volume_shortages: BTreeMap<NodeId, u64>,
+    /// The last reports of each worker about its servers of durable databases.
+    pub databases: BTreeMap<NodeId, Vec<replication::Observation>>,
 }
 
 impl Observations {

@@ -4,3 +4,4 @@ pub mod assignment;
 pub mod frontend;
 pub mod health;
 pub mod job;
+pub mod replication;

@@ -1,6 +1,7 @@
 //! Rules that read the whole state, and that commands, the planner and the API share.
 
 pub mod allow;
+pub mod archives;
 pub mod cloning;
 pub mod copies;
 pub mod coverage;
@@ -8,6 +9,7 @@ pub mod dashboard;
 pub(crate) mod empty_start;
 pub mod found;
 pub mod images;
+pub mod major_upgrade;
 pub mod mass_failure;
 pub mod mounts;
 pub mod moves;

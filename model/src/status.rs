@@ -3,6 +3,7 @@
 //! None of it is in the Raft log: it is needed most when nothing can be committed.
 
 pub mod domains;
+pub mod durability;
 pub mod goal;
 mod monitor;
 pub mod network;
@@ -123,6 +124,7 @@ pub enum ProblemKind {
     ClusterPaused,
     DataNotLoaded,
     VolumeFound,
+    DatabaseUnprotected,
     GatewayLost,
     GatewayFailed,
     NodeUnreachable,
@@ -133,7 +135,7 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
-    const NAMES: [(Self, &'static str); 24] = [
+    const NAMES: [(Self, &'static str); 25] = [
         (Self::NoLeader, "NO_LEADER"),
         (Self::NotFollowing, "NOT_FOLLOWING"),
         (Self::NoQuorum, "NO_QUORUM"),
@@ -153,6 +155,7 @@ impl ProblemKind {
         (Self::ClusterPaused, "CLUSTER_PAUSED"),
         (Self::DataNotLoaded, "DATA_NOT_LOADED"),
         (Self::VolumeFound, "VOLUME_FOUND"),
+        (Self::DatabaseUnprotected, "DATABASE_UNPROTECTED"),
         (Self::GatewayLost, "GATEWAY_LOST"),
         (Self::GatewayFailed, "GATEWAY_FAILED"),
         (Self::NodeUnreachable, "NODE_UNREACHABLE"),

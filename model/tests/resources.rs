@@ -2,6 +2,7 @@
 //! receive.
 
 mod definitions;
+mod durable;
 mod moves;
 mod nodes;
 mod privacy;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
-use fleet_proto::v1::Instant;
+use fleet_proto::v1::{Instant, PointInTime};
 use jiff::{Span, SpanRelativeTo, Timestamp, civil::DateTime, fmt::strtime, tz::Offset};
 
 #[derive(Debug, Subcommand)]
@@ -132,6 +132,21 @@ pub(super) fn log_time(text: &str) -> Result<LogTime, &'static str> {
     let absolute = timestamp(text).ok().or_else(utc).map(LogTime::At);
     let time = absolute.or_else(|| duration(text).ok().map(LogTime::Ago));
     time.ok_or("expected a time such as 10m, 2d or 2026-01-31T13:00:00Z")
+}
+
+/// Unlike for logs, a time needs its offset, because a wrong guess would restore the wrong data.
+pub(super) fn point_in_time(text: &str) -> Result<PointInTime, &'static str> {
+    if text == "latest" {
+        return Ok(PointInTime { time: None });
+    }
+    let time = timestamp(text)
+        .ok()
+        .map(LogTime::At)
+        .or_else(|| duration(text).ok().map(LogTime::Ago));
+    let time = time.ok_or("expected a time with its offset such as 2026-01-31T13:00:00Z, an age such as 10m, or latest")?;
+    Ok(PointInTime {
+        time: Some(time.instant(Timestamp::now().as_millisecond().unsigned_abs())),
+    })
 }
 
 pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {

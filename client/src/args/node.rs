@@ -10,7 +10,7 @@ pub enum NodeVerb {
         /// Name of this node; default: the host name
         #[arg(long, value_name = "NAME")]
         name: Option<String>,
-        /// Base domain of all generated host names, such as apps.example.org; cannot be changed later
+        /// Base domain of all generated host names, such as apps.example.org; `fleet cluster domain` changes it
         #[arg(long, value_name = "DOMAIN")]
         domain: Option<String>,
     },

@@ -39,6 +39,20 @@ pub enum ResourceVerb {
     Proxy(ResourceProxyArgs),
     /// Stop and start the server of a resource
     Restart { resource: String },
+    /// Make the standby of a durable database its primary
+    Switchover {
+        resource: String,
+        /// If the primary is down, use the copy that is there, although it may lack commits
+        #[arg(long)]
+        force: bool,
+    },
+    /// Copy PostgreSQL to the major version in the newest build; the old data is kept
+    Upgrade {
+        resource: String,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        no_confirm: bool,
+    },
     /// Rename a resource, so that a changed manifest finds its data
     Rename(super::volume::RenameArgs),
     /// Remove a resource; its data is kept for 7 days

@@ -61,6 +61,9 @@ pub struct SnapshotRestore {
     /// Default: the last good snapshot of each resource and volume
     #[arg(value_name = "SNAPSHOT")]
     pub name: Option<String>,
+    /// Restore PostgreSQL to just before this time, such as 2026-01-31T13:00:00Z or 10m, or to `latest`
+    #[arg(long, value_name = "TIME", value_parser = super::log::point_in_time, conflicts_with = "name")]
+    pub at: Option<fleet_proto::v1::PointInTime>,
     /// Only the resources and volumes whose node is lost
     #[arg(long)]
     pub lost: bool,
@@ -77,7 +80,7 @@ pub struct SnapshotRestore {
     #[arg(long)]
     pub no_wait: bool,
     /// Stop the restore that is running; the data stays as it is
-    #[arg(long, conflicts_with_all = ["name", "lost", "only", "kind"])]
+    #[arg(long, conflicts_with_all = ["name", "at", "lost", "only", "kind"])]
     pub cancel: bool,
 }
 

@@ -169,7 +169,7 @@ pub(super) async fn announce_only_copies(session: &mut Session, node: &str) -> R
     all.retain(|kept| {
         kept.nodes == [node]
             && kept.r#type() != KeptType::Snapshot
-            && kept.reason() != KeptReason::Moved
+            && !matches!(kept.reason(), KeptReason::Moved | KeptReason::Standby)
     });
     if all.is_empty() {
         return Ok(());

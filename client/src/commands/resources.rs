@@ -2,6 +2,7 @@
 
 mod data;
 pub(super) mod database;
+mod postgres;
 
 use fleet_proto::v1::resources_client::ResourcesClient;
 use fleet_proto::v1::{
@@ -62,6 +63,13 @@ pub(super) async fn run(session: &mut Session, verb: ResourceVerb) -> Result {
         }
         ResourceVerb::Proxy(options) => proxy(session, options).await,
         ResourceVerb::Restart { resource } => restart(session, resource).await,
+        ResourceVerb::Switchover { resource, force } => {
+            postgres::switch_over(session, resource, force).await
+        }
+        ResourceVerb::Upgrade {
+            resource,
+            no_confirm,
+        } => postgres::upgrade(session, resource, no_confirm).await,
         ResourceVerb::Rename(names) => super::rename::run(session, Subject::Resource, names).await,
         ResourceVerb::Destroy {
             resource,

@@ -107,6 +107,7 @@ async fn restore(session: &mut Session, options: SnapshotRestore) -> Result {
         r#type: to_api(options.kind),
         only: options.only,
         lost: options.lost,
+        at: options.at,
         dry_run: false,
     };
     if !options.no_confirm {

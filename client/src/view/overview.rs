@@ -4,6 +4,7 @@ use fleet_proto::v1::{EnvironmentOverview, ExplainResponse, GetOverviewResponse}
 use serde::Serialize;
 
 use super::problem::{self, ProblemView};
+use super::replication::ReplicationView;
 use crate::output::{Table, Time};
 
 /// The maximum number of problems that the text shows for one environment.
@@ -36,6 +37,8 @@ struct EnvironmentRow {
     deployed_by: String,
     deploying: bool,
     problems: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    databases: Vec<ReplicationView>,
 }
 
 impl From<EnvironmentOverview> for EnvironmentRow {
@@ -53,6 +56,7 @@ impl From<EnvironmentOverview> for EnvironmentRow {
             deployed_by: row.deployed_by,
             deploying: row.deploying,
             problems: row.problems,
+            databases: row.databases.into_iter().map(Into::into).collect(),
         }
     }
 }
@@ -112,7 +116,13 @@ impl OverviewView {
             true => "No apps. Create one with: fleet apps create NAME\n".to_owned(),
             false => table.render(),
         };
+        let databases = rows.iter().flat_map(|row| {
+            row.databases
+                .iter()
+                .map(|it| (format!("{}/{}", row.app, row.environment), it))
+        });
         table
+            + &ReplicationView::table(&Vec::from_iter(databases), now_ms)
             + &problem::section(&self.problems, &problems)
             + if self.stale { STALE_NOTE } else { "" }
     }

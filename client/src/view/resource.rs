@@ -3,6 +3,7 @@
 use fleet_proto::v1::{Resource, ResourceStatus};
 use serde::Serialize;
 
+use super::replication::{ArchiveView, ReplicationView};
 use super::snapshot_summary::{DataStore, SnapshotSummaryView, section};
 use super::volume_size::SizeView;
 use super::{List, enum_name};
@@ -37,6 +38,10 @@ pub(crate) struct ResourceView {
     services: Vec<String>,
     snapshots: Option<SnapshotSummaryView>,
     created: Time,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    replication: Option<ReplicationView>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    archive: Option<ArchiveView>,
 }
 
 impl From<&Resource> for ResourceView {
@@ -62,6 +67,8 @@ impl From<&Resource> for ResourceView {
             services: resource.services,
             snapshots: resource.snapshots.as_ref().map(SnapshotSummaryView::from),
             created: Time(resource.created),
+            replication: resource.replication.map(Into::into),
+            archive: resource.archive.map(Into::into),
         }
     }
 }
@@ -83,7 +90,12 @@ impl ResourceView {
                 &self.image
             },
         );
-        block.optional_row("Node", self.node());
+        match &self.replication {
+            Some(replication) => replication.add_rows(&mut block),
+            None => {
+                block.optional_row("Node", self.node());
+            }
+        }
         if self.copies > 0 {
             block.row("Storage", SizeView::describe(self.size.as_ref()));
             block.row("Copies", self.copies);
@@ -91,6 +103,9 @@ impl ResourceView {
                 "Last snapshot",
                 SnapshotSummaryView::cell(self.snapshots.as_ref()),
             );
+        }
+        if let Some(archive) = &self.archive {
+            archive.add_rows(&mut block);
         }
         block.optional_row("Process", &self.process);
         block.optional_row("Services", self.services.join(", "));
@@ -112,13 +127,24 @@ impl ResourceList {
         let copy_location = |resource: &ResourceView| match resource.copies {
             0 if resource.status == "external" => String::new(),
             0 => "(keeps no data)".to_owned(),
-            _ => resource.node.clone(),
+            1 => resource.node.clone(),
+            _ => {
+                let standby = resource.replication.as_ref().map_or("", |it| &it.standby);
+                format!("{}, {standby}", resource.node)
+            }
         };
         let table = Table::ruled(&self.0)
             .column("name", |resource| &resource.name)
             .column("type", |resource| &resource.r#type)
             .column("status", |resource| resource.status.to_uppercase())
-            .column("only copy on", copy_location)
+            .column(
+                if self.0.iter().any(|it| it.copies > 1) {
+                    "copies on"
+                } else {
+                    "only copy on"
+                },
+                copy_location,
+            )
             .column("last snapshot", |resource| {
                 SnapshotSummaryView::cell(resource.snapshots.as_ref())
             });

@@ -90,15 +90,22 @@ impl SnapshotList {
 /// Describes what a restore would replace.
 pub(crate) fn restore_plan(environment: &str, parts: &[SnapshotPart]) -> String {
     let parts: Vec<_> = parts.iter().map(PartView::from).collect();
+    let has_snapshot = parts.iter().any(|part| !part.snapshot.is_empty());
+    let (time, limit) = if has_snapshot {
+        ("taken", "the snapshot")
+    } else {
+        ("time", "this time")
+    };
     let table = Table::ruled(&parts)
         .column("name", |part| &part.name)
         .column("type", |part| part.kind)
         .column("snapshot", |part| &part.snapshot)
-        .column("taken", |part| part.taken)
+        .only_if(has_snapshot)
+        .column(time, |part| part.taken)
         .render();
     let environment = escape(environment);
     format!(
-        "This replaces data of {environment}. It will lack the writes after the snapshot.\n\n{table}\n"
+        "This replaces data of {environment}. It will lack the writes after {limit}.\n\n{table}\n"
     )
 }
 

@@ -2,7 +2,7 @@
 //! latency of commands, and the cost of planning. Subcommands:
 //!
 //! - `planning`: only the cost of planning.
-//! - `failover [TRIALS]`: the time to recover from the loss of the leader, compared with etcd.
+//! - `failover [TRIALS]`: the time to recover from the loss of the leader, or of a database.
 //! - `autoscale [--seed N] [--plots DIR] [--variance]`: autoscalers under simulated load.
 //! - `ingress [WORD]`: all kinds of requests, compared with haproxy and nginx. `WORD` selects rows.
 //! - `dashboard`: the cost of pages and of open tabs, with 3,000 frontends.
@@ -34,7 +34,7 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::process::{self, Process, Role};
 use fleet_cluster_tests::programs::installed;
 use fleet_cluster_tests::{
-    binaries, commits_bench, dashboard_bench, data_bench, failover, idle_bench, images,
+    binaries, commits_bench, dashboard_bench, data_bench, durable, failover, idle_bench, images,
     images_bench, ingress_bench, logs_bench, netns, peers, planning, team_bench, workload,
 };
 use fleet_proto::v1;
@@ -233,6 +233,7 @@ async fn failovers() -> Result<()> {
     if etcd.is_none() {
         println!("  (etcd is not installed)");
     }
+    Box::pin(durable::bench::measure(trials, |it| println!("{it}"))).await?;
     print_load();
     Ok(())
 }

@@ -6,6 +6,8 @@
 
 #![allow(clippy::print_stdout, reason = "the output is the result")]
 
+#[path = "fleet-demo/containers.rs"]
+mod containers;
 #[path = "fleet-demo/table.rs"]
 mod table;
 
@@ -17,7 +19,6 @@ use clap::Parser;
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::history::History;
-use fleet_cluster_tests::images::{self, Project, Registry};
 use fleet_cluster_tests::load_chart::LoadChart;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::sampler::{self, Sampler};
@@ -115,7 +116,8 @@ async fn demo(arguments: &Arguments) -> Result<()> {
         "stop the load",
         &format!("{} requests sent", history.sent()),
     );
-    container(&cluster, &mut table).await?;
+    containers::dockerfile(&cluster, &mut table).await?;
+    containers::database(&mut cluster, &mut table).await?;
     table.end();
     summary(&history, &rollback);
     let result = check_history(&history);
@@ -394,38 +396,6 @@ const STEADY_SECONDS: usize = 5;
 async fn scale(cluster: &Cluster, count: u32) -> Result<()> {
     app::scale(&cluster.cli, count).await?;
     app::wait_for_healthy_www(&cluster.api(0)?, count).await
-}
-
-/// Deploys `examples/hello`, then a change of one line under load.
-async fn container(cluster: &Cluster, table: &mut Table) -> Result<()> {
-    const STEP: &str = "deploy an app with a Dockerfile";
-    if let Err(reason) = images::check_machine() {
-        table.row(STEP, &format!("skipped: {reason}"));
-        return Ok(());
-    }
-    let registry = Registry::start().await?;
-    let hello = Project::example(cluster, "hello").await?;
-    // The Dockerfile names the local registry directly. A mirror could fall back to Docker Hub, and
-    // the demo must not use the network.
-    hello.replace("Dockerfile", "busybox", &registry.add_base("busybox")?)?;
-    hello.deploy().await?;
-    table.row(STEP, &format!("GET /: {}", hello.get("web", "/").await?));
-
-    let before = images::layer_blobs(&cluster.nodes)?;
-    let load = hello.load(RATE);
-    hello.replace("index.html", "Hello", "Hello again")?;
-    hello.deploy().await?;
-    hello.expect_page("Hello again").await?;
-    let history = load.stop_without_failures().await?;
-    let mut new = images::layer_blobs(&cluster.nodes)?;
-    new.retain(|name, _| !before.contains_key(name));
-    let (bytes, sent) = (new.values().sum::<u64>(), history.sent());
-    let observed = format!(
-        "{} new layer of {bytes} bytes; 0 of {sent} requests failed",
-        new.len()
-    );
-    table.row("change one line and deploy again", &observed);
-    Ok(())
 }
 
 fn summary(history: &History, rollback: &Switch) {

@@ -89,7 +89,12 @@ impl Registry {
 
     /// Pushes a [base image](base_image) and returns its full reference.
     pub fn add_base(&self, name: &str) -> Result<String> {
-        let reference = format!("{}/library/{name}", self.address());
+        self.add_as(name, &format!("library/{name}"))
+    }
+
+    /// Like [`Self::add_base`], under any repository and tag.
+    pub fn add_as(&self, name: &str, path: &str) -> Result<String> {
+        let reference = format!("{}/{path}", self.address());
         run(Command::new("skopeo")
             .args([
                 "copy",

@@ -8,6 +8,7 @@ mod compose;
 mod crashes;
 mod databases;
 mod durability;
+mod durable;
 mod engines;
 mod examples;
 mod full_disk;

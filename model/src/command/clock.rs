@@ -81,20 +81,13 @@ fn shift_timeouts(state: &mut State, shift: Shift) {
         state.jobs.put(job);
     }
     update(&mut state.resources, |resource| {
-        shift.apply(
-            resource
-                .primary
-                .process
-                .as_mut()
-                .map(|p| &mut p.observed.since),
-        );
-        shift.apply(
-            resource
-                .primary
-                .last_failure
-                .as_mut()
-                .map(|last| &mut last.at),
-        );
+        for instance in resource.instances_mut() {
+            shift.apply(instance.process.as_mut().map(|p| &mut p.observed.since));
+            shift.apply(instance.last_failure.as_mut().map(|last| &mut last.at));
+        }
+        if resource.is_durable() {
+            shift.apply([&mut resource.replication.since]);
+        }
     });
     update(&mut state.loaded, |loaded| shift_loaded(loaded, shift));
     update(&mut state.rollouts, |rollout| {

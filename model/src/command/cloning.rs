@@ -13,6 +13,7 @@ use super::{
     status::touch,
     system_actor,
 };
+use crate::rules::archives;
 use crate::{
     State,
     app::environment::Environment,
@@ -103,7 +104,7 @@ fn select_data(
         kind: Some(kind),
         names: Vec::new(),
     };
-    let filter = match origin.no_volumes || origin.volume_snapshot.is_some() {
+    let mut filter = match origin.no_volumes || origin.volume_snapshot.is_some() {
         true => filter_by_kind(SourceKind::Resource),
         false => Filter::default(),
     };
@@ -111,9 +112,22 @@ fn select_data(
     if let Some(name) = &origin.snapshot {
         items = parts(state.snapshot_named(app, name)?, &filter)?;
     } else if let Some(source) = source.filter(|_| origin.takes_snapshot()) {
-        own_snapshot = begin_snapshot(state, source, &filter, actor)?;
+        if let Some(moment) = origin.at {
+            items = archives::items(state, &source.key, &filter, moment)?;
+            filter.names.extend(
+                archives::other_sources(state, &source.key, &items)
+                    .into_iter()
+                    .map(|it| it.name),
+            );
+        }
+        if items.is_empty() || !filter.names.is_empty() {
+            own_snapshot = begin_snapshot(state, source, &filter, actor)?;
+        }
         if let Some(snapshot) = own_snapshot.and_then(|id| state.snapshots.get(&id)) {
-            items = parts(snapshot, &filter)?;
+            // A volume can have the name of a resource.
+            let mut others = parts(snapshot, &filter)?;
+            others.retain(|other| items.iter().all(|it| it.source != other.source));
+            items.extend(others);
         }
     }
     if let Some(name) = &origin.volume_snapshot {

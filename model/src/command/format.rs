@@ -45,6 +45,8 @@ impl Command {
             Self::CreateBuild(build) if build.records_origin() => FormatLevel::V3,
             Self::SetRegistry(change) if change.mirrors.iter().any(|m| m.contains('/')) => FormatLevel::V3,
             Self::CreateBuild(build) if build.manifest.format_level() > V2 => FormatLevel::V3,
+            Self::Resource(_, R::Replicate { .. } | R::SwitchOver { .. } | R::Archive { .. }) => FormatLevel::V3,
+            Self::CloneEnvironment { clone, .. } if clone.origin.at.is_some() => FormatLevel::V3,
             Self::Resource(key, _) if has_underscore(&key.name) => FormatLevel::V3,
             Self::SqlScript(_, Sql::Save(script)) if script.resource.iter().any(has_underscore) => FormatLevel::V3,
             Self::CreateBuild(build) if !build.images.is_empty() || !build.layers.is_empty() => V2,
@@ -98,7 +100,8 @@ impl Command {
                 | Kept::Release { .. } => FormatLevel::V3,
             },
             Self::Snapshot(command) => match **command {
-                S::BeginDue(_, Trigger::Initial) => FormatLevel::V3,
+                S::BeginDue(_, Trigger::Initial) | S::Upgrade(_) => FormatLevel::V3,
+                S::Restore(_, ref selection) if selection.at.is_some() => FormatLevel::V3,
                 S::Create { .. } | S::Destroy { .. } | S::SetSchedule(..) | S::Restore(..)
                 | S::CancelRestore(..) | S::DestroyEnvironment(..) | S::DeleteApp(..)
                 | S::BeginDue(..) | S::Publish(..) | S::Expire(..) | S::Transfer { .. } => V2,
@@ -202,7 +205,12 @@ impl Manifest {
                 .values()
                 .any(|it| it.runtime.entrypoint.is_some() || !it.runtime.volume_sizes.is_empty())
             || self.resources.iter().any(|(name, spec)| {
-                has_underscore(name) || spec.no_password || !spec.settings.is_empty()
+                has_underscore(name)
+                    || spec.no_password
+                    || spec.cache
+                    || !spec.durable.is_empty()
+                    || spec.kind == "valkey" && spec.image.is_none()
+                    || !spec.settings.is_empty()
             })
     }
 

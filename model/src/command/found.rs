@@ -80,6 +80,7 @@ fn attach(state: &mut State, node: &Node, finding: &Finding, volume: Volume) {
         // The state can be older than the first start, and would then let a deploy empty it.
         resource.has_served = true;
         resource::stop(state, &owner, "its data was found");
+        resource::distrust(state, &owner);
     }
     let volume = placed(state, node, finding, volume);
     state.volumes.insert(volume.id, volume);
@@ -90,7 +91,7 @@ fn attach(state: &mut State, node: &Node, finding: &Finding, volume: Volume) {
 
 fn keep(state: &mut State, node: &Node, finding: &Finding, doubt: Doubt) -> Result<(), Rejection> {
     let (mut volume, resource) = describe(state, finding)?;
-    if volume.kind == Kind::Temporary {
+    if matches!(volume.kind, Kind::Temporary | Kind::Standby) {
         volume.kind = resource.as_ref().map_or(Kind::Local, |_| Kind::Resource);
     }
     let (key, source) = (volume.environment.clone(), volume.source_name());
@@ -104,6 +105,7 @@ fn keep(state: &mut State, node: &Node, finding: &Finding, doubt: Doubt) -> Resu
         !has_node && found::is_same_volume(state, &kept.volume, finding)
     });
     let has_later_writes = recorded.is_some_and(|it| it.was_away && it.snapshot_taken.is_some());
+    let was_standby = recorded.is_some_and(|it| it.reason == Reason::Standby);
     volume.id = match recorded {
         Some(kept) => kept.volume.id,
         None => free_id(state, finding),
@@ -113,6 +115,7 @@ fn keep(state: &mut State, node: &Node, finding: &Finding, doubt: Doubt) -> Resu
     // Data that was given up expires as usual, unless it may be the best that is left.
     let given_up = match doubt {
         _ if has_later_writes || state.is_data_lost(&key, &source) => None,
+        _ if was_standby => Some(Reason::Standby),
         Doubt::Superseded => finding.label.as_ref().and_then(|label| label.kept),
         Doubt::Incomplete => Some(Reason::Replaced),
         _ => None,

@@ -202,8 +202,11 @@ fn stop_process(state: &mut State, id: FrontendId, actor: &Arc<str>) -> Result<D
             frontend::step(state, vec![step])?;
         }
         Some(_) => {}
-        None => match state.resource_process(id).map(|(r, _)| r.key.clone()) {
-            Some(key) => super::resource::stop(state, &key, &why),
+        None => match state
+            .resource_process(id)
+            .map(|(r, _)| (r.key.clone(), r.member_of(id)))
+        {
+            Some((key, member)) => super::resource::stop_member(state, &key, member, &why),
             None => stop(state, id, &why),
         },
     }

@@ -123,6 +123,13 @@ fn find_volume<'a>(
     let is_of_agent = |volume: &Volume| volume.kind == Kind::PerNode && volume.name == name;
     let message = if state.volumes_of(key).any(is_of_agent) {
         format!("volume {name} belongs to an agent service, which has one on each node")
+    } else if state
+        .volumes_of(key)
+        .any(|it| it.kind == Kind::Standby && it.name == name)
+    {
+        format!(
+            "resource {name} has a standby; it moves with fleet resources switchover, or when its node is drained"
+        )
     } else if (state.visible_resources(key)).any(|it| it.key.name.as_str() == name) {
         format!("resource {name} keeps no data; it moves when its node is drained")
     } else {

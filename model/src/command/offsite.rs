@@ -5,6 +5,7 @@ use std::sync::Arc;
 use fleet_wire::Wire;
 
 use super::{Code, Detail, Rejection, checks::refuse_if_paused, snapshot::lifecycle, system_actor};
+use crate::maps::update;
 use crate::{
     State, Time,
     cluster::event,
@@ -113,6 +114,7 @@ fn set_bucket(
     let old = &offsite.bucket.location;
     if !is_same_key || (&old.url, &old.endpoint) != (&url, &bucket.location.endpoint) {
         (offsite.last, offsite.since) = (None, state.now);
+        update(&mut state.resources, |it| it.archives = Default::default());
     }
     (offsite.bucket, offsite.revision, offsite.failure) = (bucket, state.index, None);
     let message = match is_same_key {
@@ -131,6 +133,7 @@ fn set_bucket(
 /// The recovery key stays, so that a later setup continues the backups that the bucket has.
 fn turn_off(state: &mut State, message: &str, actor: &Arc<str>) {
     if state.backups.offsite.take().is_some() {
+        update(&mut state.resources, |it| it.archives = Default::default());
         state.record(
             actor,
             None,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{Detail, Rejection, restore, system_actor};
+use crate::data::restore::Input;
 use crate::{
     State,
     data::pending::{ATTEMPTS, PendingData},
@@ -54,7 +55,7 @@ pub(super) fn advance(state: &mut State, volume: VolumeId) -> Result<Detail, Rej
         }
         Step::Load(snapshot) => {
             let items = vec![Item {
-                snapshot,
+                input: Input::Snapshot(snapshot),
                 source: pending.source.clone(),
                 stage: Stage::Waiting,
                 only_if_lost: true,

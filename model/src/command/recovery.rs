@@ -122,6 +122,7 @@ pub(super) fn restore(state: &mut State, restored: ClusterRestore) -> Result<Det
     let all_nodes: BTreeSet<NodeId> = state.nodes.keys().copied().collect();
     super::job::cancel_pending(state);
     node::forget(state, &all_nodes);
+    distrust_resources(state);
     let first_node = node::register(state, first_node, &system_actor())?;
     for digest in &artefacts {
         build::record_copy(state, digest, first_node)?;
@@ -187,6 +188,7 @@ pub(super) fn recover(
     super::job::cancel_pending(state);
     super::moves::abandon_all(state);
     node::forget(state, &others);
+    distrust_resources(state);
     fail_builds_without_replicas(state);
     build::complete_all(state);
     Ok(Detail::Node(survivor))
@@ -240,5 +242,11 @@ fn fail_builds_without_replicas(state: &mut State) {
         let message = format!("no copy is left of the artefacts of {} builds", lost.len());
         let event = event::build::artefacts_lost(lost.len(), message);
         state.record(&system_actor(), None, "artefacts", event);
+    }
+}
+
+fn distrust_resources(state: &mut State) {
+    for key in state.resources.clone().keys() {
+        super::resource::distrust(state, key);
     }
 }

@@ -143,7 +143,7 @@ fn refuse_if_copying(state: &State, key: &EnvironmentKey) -> Result<(), Rejectio
     let running = state.restores.values().filter(|it| it.is_running());
     let mut running = running.filter(|it| it.purpose != Purpose::Verify);
     let restore = running.find(|restore| {
-        let mut snapshots = restore.items.iter().map(|item| item.snapshot);
+        let mut snapshots = restore.items.iter().filter_map(|item| item.snapshot());
         let is_own = |id| {
             state
                 .snapshots
@@ -260,7 +260,7 @@ fn rename_copies(state: &mut State, key: &EnvironmentKey, from: &SourceName, to:
     });
     update(&mut state.restores, |restore| {
         for item in &mut restore.items {
-            if item.source == *from && renamed.contains(&item.snapshot) {
+            if item.source == *from && item.snapshot().is_some_and(|id| renamed.contains(&id)) {
                 item.source = to.clone();
             }
         }
@@ -293,11 +293,11 @@ fn rename_data(
         SourceKind::Resource => {
             let (old, new) = (resource_key(key, from)?, resource_key(key, to)?);
             let mut resource = state.resource(&old)?.clone();
-            let volume = resource.primary.volume;
+            let volumes = resource.instances().filter_map(|it| it.volume).collect();
             (resource.key, resource.revision) = (new.clone(), state.index);
             state.resources.remove(&old);
             state.resources.insert(new, resource);
-            Vec::from_iter(volume)
+            volumes
         }
     };
     for id in ids {

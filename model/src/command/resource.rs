@@ -1,15 +1,20 @@
 //! Creates, places, restarts and removes resources, and applies the reports of their processes.
 
+mod archive;
 mod declare;
 mod process;
+mod replication;
+mod standby;
 
 use std::sync::Arc;
 
 use fleet_wire::Wire;
 
+pub use self::{archive::ArchiveStep, replication::ReplicationStep};
 pub(super) use self::{
     declare::{add, declare},
-    process::{changed_by, forget_node, observe, restart_users, stop},
+    process::{changed_by, forget_node, observe, restart_users, stop, stop_member},
+    replication::distrust,
 };
 use super::{
     Code, Detail, Rejection,
@@ -24,6 +29,7 @@ use crate::{
     data::volume,
     ids::{EnvironmentKey, NodeId, VolumeId},
 };
+use crate::{ids::FrontendId, process::replication::Member};
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum ResourceCommand {
@@ -49,6 +55,27 @@ pub enum ResourceCommand {
     /// replaced by an empty one.
     #[wire(6)]
     Destroy { force: bool },
+    /// From the planner. Steps that were planned from the same state exclude each other.
+    #[wire(20)]
+    Replicate {
+        #[wire(1)]
+        expected_revision: u64,
+        #[wire(2)]
+        step: ReplicationStep,
+    },
+    /// Makes the standby the primary. With `force`, also if it may lack commits.
+    #[wire(21)]
+    SwitchOver { force: bool },
+    /// From the leader, which has read the WAL of `process` for the open archive `directory`.
+    #[wire(22)]
+    Archive {
+        #[wire(1)]
+        process: FrontendId,
+        #[wire(2)]
+        directory: Option<String>,
+        #[wire(3)]
+        step: ArchiveStep,
+    },
 }
 
 pub(super) fn apply(
@@ -78,13 +105,28 @@ pub(super) fn apply(
             node,
             expected_revision,
         } => resource_at_revision(state, expected_revision)
-            .and_then(|resource| process::place(state, resource, node))
+            .and_then(|resource| process::place(state, resource, Member::Primary, node))
             .ok_or_else(stale)?,
         ResourceCommand::Evict { expected_revision } => {
             resource_at_revision(state, expected_revision)
                 .and_then(|resource| process::evict(state, &resource))
                 .ok_or_else(stale)?
         }
+        ResourceCommand::Replicate {
+            expected_revision,
+            step,
+        } => resource_at_revision(state, expected_revision)
+            .filter(Resource::is_durable)
+            .and_then(|resource| replication::apply(state, resource, step))
+            .ok_or_else(stale)?,
+        ResourceCommand::SwitchOver { force } => {
+            replication::switch_over(state, key, force, actor)?
+        }
+        ResourceCommand::Archive {
+            process,
+            directory,
+            step,
+        } => archive::apply(state, key, process, directory.as_ref(), step).ok_or_else(stale)?,
         ResourceCommand::Restart => restart(state, key, actor)?,
         ResourceCommand::Destroy { force } => destroy(state, key, force, actor)?,
     }
@@ -107,6 +149,9 @@ pub(super) fn create(state: &mut State, key: ResourceKey, definition: Definition
         has_served: false,
 
         temporary: false,
+        replication: Default::default(),
+        archives: Default::default(),
+        is_sealed: false,
         revision: state.index,
     };
     state.resources.entry(key).or_insert(resource)
@@ -126,13 +171,12 @@ pub(super) fn forget_environment(state: &mut State, environment: &EnvironmentKey
 }
 
 /// Makes the temporary `volume`, which was written with `definition` and `password`, the data of a
-/// resource. The resource is created if it does not exist; otherwise its data is kept for `reason`.
+/// resource. The resource is created if it does not exist; otherwise its data is kept.
 pub(super) fn adopt(
     state: &mut State,
     key: &ResourceKey,
     volume: VolumeId,
     (definition, password): &(Definition, Password),
-    reason: Reason,
 ) {
     if !state.resources.contains_key(key) {
         create(state, key.clone(), definition.clone());
@@ -140,13 +184,25 @@ pub(super) fn adopt(
     if let Some(volume) = state.volumes.get_mut(&volume) {
         volume.kind = volume::Kind::Resource;
     }
+    let is_other_version = definition.is_postgres()
+        && state
+            .resources
+            .get(key)
+            .is_some_and(|it| !it.definition.can_open_data_of(definition));
+    let reason = if is_other_version {
+        Reason::Upgraded
+    } else {
+        Reason::Replaced
+    };
     replace_volume(state, key, volume, reason);
     let Some(resource) = state.resources.get_mut(key) else {
         return;
     };
     // Nothing is known about the files of a resource without an engine, so they get the image that
     // wrote them. Another resource keeps its definition, which a later deploy may have changed.
-    if definition.engine().is_none() && resource.definition != *definition {
+    // Only files of another major version bring theirs along.
+
+    if is_other_version || definition.engine().is_none() && resource.definition != *definition {
         resource.declared_by = definition.build.clone();
         resource.definition = definition.clone();
     }
@@ -168,16 +224,22 @@ pub(super) fn replace_volume(
 }
 
 fn keep_data(state: &mut State, key: &ResourceKey, reason: Reason) {
-    if let Some(volume) = state.resources.get(key).and_then(|r| r.primary.volume) {
+    let Some(mut resource) = state.resources.get(key).cloned() else {
+        return;
+    };
+    standby::dissolve(state, &mut resource, reason);
+    resource.archives.is_open = false;
+    if let Some(volume) = resource.primary.volume {
         state.keep_volume(volume, reason);
     }
+    state.resources.insert(key.clone(), resource);
 }
 
 fn reset(state: &mut State, key: &ResourceKey, volume: Option<VolumeId>, reason: Reason) {
+    keep_data(state, key, reason);
     let Some(old) = state.resources.get(key).cloned() else {
         return;
     };
-    keep_data(state, key, reason);
     let volume_node = volume.and_then(|id| state.volumes.get(&id)?.node);
     let resource = Resource {
         primary: Instance {

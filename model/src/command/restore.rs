@@ -36,9 +36,8 @@ pub(super) fn begin(
             state.restores.remove(&last);
         }
         for item in &items {
-            let snapshot = state.snapshots.get(&item.snapshot);
-            let name = snapshot.map(|s| s.name.to_string()).unwrap_or_default();
-            let message = format!("restoring {} from snapshot {name}", item.source);
+            let (name, verb, origin) = stage::describe(state, item);
+            let message = format!("{verb}ing {} {origin}", item.source);
             let event = event::restore::started(&item.source, message);
             state.record(actor, Some(key), name, event);
         }
@@ -164,10 +163,11 @@ pub(super) fn end(state: &mut State, id: RestoreId, failure: Option<String>) {
             None => stage::adopt(state, &key, item, restore.purpose),
         }
         item.stage = Stage::Done;
+        stage::unseal(state, &key, item);
     }
     if restore.purpose == Purpose::Verify {
-        if let Some(item) = restore.items.first() {
-            lifecycle::verified(state, item.snapshot, failure);
+        if let Some(snapshot) = restore.items.first().and_then(Item::snapshot) {
+            lifecycle::verified(state, snapshot, failure);
         }
         return;
     }

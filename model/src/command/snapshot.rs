@@ -25,6 +25,7 @@ use crate::{
     rules::restores::{self, Selection},
     rules::{copies, reference, snapshots::due, snapshots::retention},
 };
+use crate::{data::resource::ResourceKey, rules::major_upgrade};
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum SnapshotCommand {
@@ -79,6 +80,9 @@ pub enum SnapshotCommand {
         #[wire(3)]
         step: TransferStep,
     },
+    /// Begins the major upgrade of a resource, which is a restore from its own dump.
+    #[wire(20)]
+    Upgrade(ResourceKey),
 }
 
 /// New values of a [`crate::data::snapshot::Schedule`]. `None` keeps the current value.
@@ -113,6 +117,7 @@ pub(super) fn apply(
             let id = restore::begin(state, &key, Purpose::Replace, items, Vec::new(), actor)?;
             return Ok(Detail::Restore(id));
         }
+        SnapshotCommand::Upgrade(key) => return upgrade(state, &key, actor),
         SnapshotCommand::CancelRestore(key) => {
             reference::environment(state, &key)?;
             if !restore::cancel(state, &key, &format!("cancelled by {actor}")) {
@@ -303,4 +308,17 @@ fn publish(state: &mut State, id: SnapshotId) -> Result<(), Rejection> {
         return Ok(());
     }
     restore::verify(state, &snapshot)
+}
+
+fn upgrade(state: &mut State, key: &ResourceKey, actor: &Arc<str>) -> Result<Detail, Rejection> {
+    let items = vec![major_upgrade::item(state, key)?];
+    restore::begin(
+        state,
+        &key.environment,
+        Purpose::Replace,
+        items,
+        Vec::new(),
+        actor,
+    )
+    .map(Detail::Restore)
 }

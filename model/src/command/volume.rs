@@ -217,7 +217,15 @@ fn jobs_using<'a>(
 /// # Errors
 /// If the node has a volume other than those of agent services, whose data is specific to the node.
 pub fn refuse_if_node_has_volumes(state: &State, node: NodeId) -> Result<(), Rejection> {
-    let mut volumes = state.volumes_on(node).filter(|v| v.kind != Kind::PerNode);
+    let is_spare = |id| {
+        state
+            .resources
+            .values()
+            .any(|it| it.replication.standby.volume == Some(id) && it.is_ready(state))
+    };
+    let mut volumes = state
+        .volumes_on(node)
+        .filter(|v| v.kind != Kind::PerNode && !is_spare(v.id));
     let Some(first) = volumes.next() else {
         return Ok(());
     };

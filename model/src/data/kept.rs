@@ -72,6 +72,12 @@ pub enum Reason {
     /// It was found on a node, and could not be attached safely.
     #[wire(5)]
     Found,
+    /// It belonged to a standby that was given up.
+    #[wire(6)]
+    Standby,
+    /// A major upgrade has copied it. It brings its version back with it.
+    #[wire(7)]
+    Upgraded,
 }
 
 /// Why a [found](super::found) volume was not attached.
@@ -117,6 +123,13 @@ pub struct Released {
 pub enum Kept<'a> {
     Volume(&'a KeptVolume),
     Snapshot(&'a Snapshot),
+}
+
+impl Reason {
+    /// Whether the data in use has everything that this copy has.
+    pub(crate) fn is_redundant(self) -> bool {
+        matches!(self, Self::Moved | Self::Standby)
+    }
 }
 
 impl KeptVolume {

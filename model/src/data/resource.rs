@@ -1,19 +1,23 @@
 //! Resources: the databases and caches of an environment (docs/reference/data.md).
 //!
 //! A resource belongs to its environment, not to a release. It is created when a release or job
-//! that declares it starts, and is removed only on request or with the environment. Its volume ties
-//! it to one node, so a second instance cannot start elsewhere. Its process therefore needs no
-//! lease, and keeps running without a quorum.
+//! that declares it starts, and is removed only on request or with the environment. Each instance is
+//! tied to one node by its volume, so it cannot run twice. Its process therefore needs no lease, and
+//! keeps running without a quorum.
 
+pub mod archive;
 pub mod credentials;
 mod definition;
 pub mod engine;
+pub mod replication;
+pub mod wal;
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use fleet_wire::{Wire, text_value, with};
 
 pub use crate::ids::ResourceName;
+use crate::process::health::back_off;
 use crate::{
     Time,
     ids::{BuildId, EnvironmentKey, FrontendId, NodeId, VolumeId},
@@ -65,6 +69,13 @@ pub struct Resource {
     /// Log index of the last change.
     #[wire(12)]
     pub revision: u64,
+    #[wire(20, with = with::omit_default)]
+    pub replication: replication::Replication,
+    #[wire(21, with = with::omit_default)]
+    pub archives: archive::Archives,
+    /// Its processes admit no clients, because a major upgrade copies the data.
+    #[wire(22)]
+    pub is_sealed: bool,
 }
 
 /// One server of a resource, with its data.
@@ -126,6 +137,15 @@ pub struct Definition {
     /// `options.password` is `false`.
     #[wire(10)]
     pub no_password: bool,
+    /// `options.durable`. Only PostgreSQL has it.
+    #[wire(11)]
+    pub durable: bool,
+    /// `options.cache`.
+    #[wire(12)]
+    pub cache: bool,
+    /// The type `valkey` is the engine, and not a custom type of that name.
+    #[wire(13)]
+    pub is_valkey: bool,
 }
 
 /// The server process of a resource. Its node receives it in the same form as a frontend, so it has
@@ -145,6 +165,9 @@ pub struct Process {
     /// is lost.
     #[wire(4)]
     pub observed: Observed,
+    /// The definition that it runs, if its durable resource has another one by now.
+    #[wire(6)]
+    pub outdated: Option<Box<Definition>>,
 }
 
 /// The generated password of a resource. `Debug` does not show it.
@@ -156,6 +179,12 @@ text_value!(Password, |password| password.0, |text| Some(Self(
 )));
 
 impl Password {
+    /// Reads it from the [variables](engine::Engine::variables) of a server.
+    #[must_use]
+    pub fn of_server(variables: &BTreeMap<String, String>) -> Option<Self> {
+        Some(Self(variables.get("FLEET_PASSWORD")?.as_str().into()))
+    }
+
     /// Returns hexadecimal digits, which need no quoting in URLs, SQL or configuration files.
     #[must_use]
     pub fn from_random(bytes: [u8; 16]) -> Self {
@@ -188,11 +217,12 @@ impl Resource {
         }
     }
 
-    /// Returns its process if that passes its readiness check and is not being stopped.
+    /// Returns the [healthy process](Instance::healthy_process) of the primary, if clients can use it.
     #[must_use]
     pub fn healthy_process(&self) -> Option<&Process> {
-        let process = self.primary.process.as_ref();
-        process.filter(|p| p.stop_reason.is_none() && p.observed.phase == Phase::Healthy)
+        self.primary
+            .healthy_process()
+            .filter(|_| self.replication.mode.serves())
     }
 
     /// The name of its processes in place of a service name, in `ps` and in the logs. It is also
@@ -202,10 +232,47 @@ impl Resource {
         self.key.name.host()
     }
 
-    /// The name of its process in `ps`, `exec` and `proxy`.
+    /// The name of one of its processes in `ps`, `exec` and `proxy`.
+    #[must_use]
+    pub fn name_of(&self, process: &Process) -> String {
+        format!("{}-{}", self.service_name(), process.id)
+    }
+
+    /// The name of the primary's process.
     #[must_use]
     pub fn process_name(&self) -> Option<String> {
-        let process = self.primary.process.as_ref()?;
-        Some(format!("{}-{}", self.service_name(), process.id))
+        Some(self.name_of(self.primary.process.as_ref()?))
+    }
+}
+
+impl Instance {
+    /// Returns its process if that passes its readiness check and is not being stopped.
+    #[must_use]
+    pub fn healthy_process(&self) -> Option<&Process> {
+        self.process
+            .as_ref()
+            .filter(|p| p.stop_reason.is_none() && p.observed.phase == Phase::Healthy)
+    }
+
+    /// Whether its process keeps running with an earlier definition.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.process
+            .as_ref()
+            .is_some_and(|it| it.outdated.is_some() && it.stop_reason.is_none())
+    }
+
+    /// Returns the end of the backoff after its last failure.
+    pub(crate) fn backs_off_until(&self) -> Option<Time> {
+        let failure = self.last_failure.as_ref().filter(|_| self.failures > 0)?;
+        Some(failure.at.plus(back_off(self.failures)))
+    }
+
+    /// Stops the process, if there is one. The planner then starts a new one, with the count of
+    /// failures reset.
+    pub(crate) fn stop(&mut self, reason: &str) {
+        if let Some(process) = &mut self.process {
+            process.stop_reason.get_or_insert_with(|| reason.to_owned());
+        }
+        self.failures = 0;
     }
 }

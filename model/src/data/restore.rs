@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use fleet_wire::Wire;
 
+use crate::data::resource::archive::Replay;
 pub use crate::ids::RestoreId;
 use crate::{
     data::resource::{Definition, Password},
@@ -59,11 +60,11 @@ pub enum Status {
     Failed { reason: String },
 }
 
-/// One part of a snapshot, that is, the data of one resource or volume.
+/// The data of one resource or volume.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Item {
-    #[wire(1)]
-    pub snapshot: SnapshotId,
+    #[wire(flatten)]
+    pub input: Input,
     #[wire(2)]
     pub source: SourceName,
     #[wire(3)]
@@ -74,12 +75,33 @@ pub struct Item {
     pub only_if_lost: bool,
 }
 
+/// Where the data of an [`Item`] comes from.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub enum Input {
+    #[wire(1)]
+    Snapshot(SnapshotId),
+    #[wire(20)]
+    Archive(Box<Replay>),
+    #[wire(21)]
+    Upgrade(Box<Upgrade>),
+}
+
+/// A dump of the running resource is loaded into another major version.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Upgrade {
+    #[wire(1)]
+    pub definition: Definition,
+    /// The upgrade fails if another volume becomes the primary's, because that accepts writes.
+    #[wire(2)]
+    pub volume: VolumeId,
+}
+
 /// The progress of an [`Item`].
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Stage {
     #[wire(1)]
     Waiting,
-    /// This temporary resource of the environment reads a dump.
+    /// This temporary resource of the environment reads a dump, or replays an archive.
     #[wire(2)]
     LoadingDump(ResourceName),
     /// An archive is unpacked into this temporary volume.
@@ -111,6 +133,33 @@ pub struct Script {
 }
 
 impl Item {
+    pub(crate) fn new(input: Input, source: SourceName) -> Self {
+        Self {
+            input,
+            source,
+            stage: Stage::Waiting,
+            only_if_lost: false,
+        }
+    }
+
+    #[must_use]
+    pub fn snapshot(&self) -> Option<SnapshotId> {
+        match self.input {
+            Input::Snapshot(id) => Some(id),
+            Input::Archive(_) | Input::Upgrade(_) => None,
+        }
+    }
+
+    /// Returns the version that the data has after loading, unless it comes from a snapshot.
+    #[must_use]
+    pub fn definition(&self) -> Option<&Definition> {
+        match &self.input {
+            Input::Snapshot(_) => None,
+            Input::Archive(replay) => Some(&replay.definition),
+            Input::Upgrade(upgrade) => Some(&upgrade.definition),
+        }
+    }
+
     pub(crate) fn is_pending(&self) -> bool {
         !matches!(self.stage, Stage::Loaded { .. } | Stage::Done)
     }
@@ -131,6 +180,10 @@ impl Restore {
     /// Whether the restore is running and has an item from `snapshot`.
     #[must_use]
     pub fn reads(&self, snapshot: SnapshotId) -> bool {
-        self.is_running() && self.items.iter().any(|item| item.snapshot == snapshot)
+        self.is_running()
+            && self
+                .items
+                .iter()
+                .any(|item| item.snapshot() == Some(snapshot))
     }
 }

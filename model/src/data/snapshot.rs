@@ -394,7 +394,7 @@ impl volume::Volume {
     #[must_use]
     pub fn source_name(&self) -> SourceName {
         let kind = match self.kind {
-            volume::Kind::Resource => SourceKind::Resource,
+            volume::Kind::Resource | volume::Kind::Standby => SourceKind::Resource,
             _ => SourceKind::Volume,
         };
         SourceName::new(kind, &self.name)

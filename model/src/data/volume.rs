@@ -135,6 +135,9 @@ pub enum Kind {
     /// It is being filled from a snapshot, or by a move. No service can use it.
     #[wire(5)]
     Temporary,
+    /// The data of a resource's standby. A fail-over swaps it with [`Kind::Resource`].
+    #[wire(6)]
+    Standby,
 }
 
 impl Kind {

@@ -42,8 +42,8 @@ impl Manifest {
         for (name, resource) in &mut manifest.resources {
             allow(&mut resource.allow, variables)
                 .map_err(|problem| format!("{problem} (resource {name})"))?;
-            for size in resource.sizes_mut() {
-                *size = substitute(size, variables);
+            for option in resource.variable_options() {
+                *option = substitute(option, variables);
             }
             resource.sizes().map_err(|problem| {
                 format!("with the variables of this release, {problem} (resource {name})")

@@ -58,6 +58,12 @@ pub struct ResourceSpec {
     /// The other environments whose containers may connect to it: `APP` or `APP/ENVIRONMENT`.
     #[wire(3300)]
     pub allow: Vec<String>,
+    /// `options.durable`, which can contain variables like the sizes.
+    #[wire(12)]
+    pub durable: String,
+    /// `options.cache`: Redis or Valkey keeps no data.
+    #[wire(13)]
+    pub cache: bool,
 }
 
 impl ResourceSpec {
@@ -91,8 +97,24 @@ impl ResourceSpec {
         (!self.storage.trim().is_empty()).then_some(bytes)
     }
 
-    pub(super) fn sizes_mut(&mut self) -> [&mut String; 3] {
-        [&mut self.storage, &mut self.cpu, &mut self.memory]
+    /// Returns `None` if `options.durable` is not a truth value.
+    #[must_use]
+    pub fn is_durable(&self) -> Option<bool> {
+        match self.durable.trim().to_ascii_lowercase().as_str() {
+            "true" | "yes" | "on" | "1" => Some(true),
+            "false" | "no" | "off" | "0" | "" => Some(false),
+            _ => None,
+        }
+    }
+
+    /// Returns the options whose variables are replaced when a release is loaded.
+    pub(crate) fn variable_options(&mut self) -> [&mut String; 4] {
+        [
+            &mut self.storage,
+            &mut self.cpu,
+            &mut self.memory,
+            &mut self.durable,
+        ]
     }
 }
 

@@ -52,7 +52,7 @@ impl Requested {
         for resource in state
             .resources
             .values()
-            .filter(|r| r.primary.node == Some(node))
+            .filter(|r| r.instances().any(|it| it.node == Some(node)))
         {
             sum.add(resource.definition.limits);
         }
@@ -73,7 +73,7 @@ impl Requested {
             }
         }
         for resource in state.resources.values() {
-            if let Some(node) = resource.primary.node {
+            for node in resource.instances().filter_map(|it| it.node) {
                 sums.entry(node)
                     .or_default()
                     .add(resource.definition.limits);

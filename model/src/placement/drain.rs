@@ -16,6 +16,11 @@ use crate::{
     process::frontend::{Desired, Frontend, Phase},
     rules::report::{Refusal, write_refusals},
 };
+use crate::{
+    data::resource::{Instance, Resource},
+    placement::Placer,
+    process::replication::{Member, Mode},
+};
 
 /// A frontend, job or resource that remains on the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,6 +52,10 @@ pub enum WaitReason {
     Job,
     /// It is a resource whose data is on the node. The drain does not wait for it.
     Data,
+    /// It is a primary whose standby takes over.
+    Switchover,
+    /// It is a standby that no other node can take. The drain does not wait for it.
+    Standby,
     /// No other node can take it.
     Stuck {
         /// It must stop before its replacement starts.
@@ -83,8 +92,11 @@ pub fn remaining(state: &State, node: NodeId) -> Vec<Remaining> {
             frontend: process.id,
             name: resource.service_name(),
             environment: resource.key.environment.clone(),
-            reason: match resource.data_node(state) {
+            reason: match resource.primary.data_node(state) {
                 _ if lost => WaitReason::Lost,
+                _ if resource.is_durable() && resource.definition.can_replicate() => {
+                    of_durable(state, resource, resource.member_of(process.id))
+                }
                 Some(data) if data == node => WaitReason::Data,
                 _ => WaitReason::Waiting,
             },
@@ -93,6 +105,33 @@ pub fn remaining(state: &State, node: NodeId) -> Vec<Remaining> {
         .chain(jobs)
         .chain(resources)
         .collect()
+}
+
+fn of_durable(state: &State, resource: &Resource, member: Member) -> WaitReason {
+    let replication = &resource.replication;
+    let is_usable = |instance: &Instance| {
+        instance
+            .node
+            .and_then(|id| state.nodes.get(&id))
+            .is_some_and(|it| it.lease != Lease::Lost && !it.draining)
+    };
+    let has_other_node = || Placer::of(state, state.now).can_replace_standby(resource);
+    match member {
+        Member::Primary
+            if replication.obstacle.is_none()
+                && (is_usable(&replication.standby) || has_other_node()) =>
+        {
+            WaitReason::Switchover
+        }
+        Member::Primary => WaitReason::Data,
+        Member::Standby
+            if replication.mode == Mode::Promoting
+                || resource.is_ready(state) && has_other_node() =>
+        {
+            WaitReason::Waiting
+        }
+        Member::Standby => WaitReason::Standby,
+    }
 }
 
 /// Names the data that stays on a node, and the command that moves it.
@@ -201,6 +240,10 @@ impl fmt::Display for WaitReason {
             Self::Waiting => f.write_str("waits to be placed on another node"),
             Self::Job => f.write_str("is a job and runs until it ends"),
             Self::Data => f.write_str("keeps running, because the only copy of its data is there"),
+            Self::Switchover => f.write_str("switches over as soon as its standby is in sync"),
+            Self::Standby => {
+                f.write_str("keeps its standby there, because no other node can take it")
+            }
             Self::Agent => f.write_str("belongs to an agent service and stops last"),
             Self::Stuck {
                 singleton,

@@ -8,6 +8,7 @@ use super::{
     capacity::{Fit, Requested},
     choice::Demand,
 };
+use crate::process::replication::Member;
 use crate::{
     State, Time,
     cluster::node::{Lease, Node},
@@ -23,23 +24,50 @@ use crate::{
 fn refusal(
     state: &State,
     resource: &Resource,
+    member: Member,
     node: &Node,
     fits: impl FnOnce() -> Fit,
     now: Time,
 ) -> Option<&'static str> {
-    let volume = resource.data(state);
+    let instance = resource.instance(member);
+    let volume = instance.data(state);
     if volume.is_some_and(Volume::is_growing) {
         return Some("cannot mount its volume until that has grown");
     }
     // The node with the data has no alternative, so it only has to send heartbeats (`lease`). It is
     // accepted even while draining or quarantined (avoided after repeated outages), and the CPU and
     // memory of the resource are already reserved there.
-    match resource.data_node(state) {
+    match instance.data_node(state) {
         Some(id) if id != node.id => return Some("do not have its data"),
         Some(_) => return (node.lease != Lease::Ready).then_some("do not respond"),
         None => {}
     }
+    if member == Member::Standby
+        && let Some(why) = standby_refusal(state, resource, node)
+    {
+        return Some(why);
+    }
     software_refusal(state, resource, node, fits, now)
+}
+
+/// Returns why a node cannot get a new copy of the primary's files.
+fn standby_refusal(state: &State, resource: &Resource, node: &Node) -> Option<&'static str> {
+    let primary = resource
+        .primary
+        .data_node(state)
+        .and_then(|id| state.nodes.get(&id))?;
+    if primary.id == node.id {
+        Some("run its primary")
+    } else if !state.is_private() {
+        Some("need the private network: fleet cluster upgrade --finish")
+    } else if state
+        .move_of(resource.primary.volume?)
+        .is_some_and(|it| it.is_running())
+    {
+        Some("cannot copy it during its move")
+    } else {
+        move_refusal(state, resource, primary, node)
+    }
 }
 
 /// Like [`refusal`], wherever the data is.
@@ -50,7 +78,7 @@ fn software_refusal(
     fits: impl FnOnce() -> Fit,
     now: Time,
 ) -> Option<&'static str> {
-    let image = resource.image(state);
+    let image = resource.definition.image(state);
     let candidate = Candidate {
         node,
         now,
@@ -98,38 +126,52 @@ pub(super) fn move_refusal(
 }
 
 /// Checks a planned placement again when it is applied.
-pub(crate) fn admits(state: &State, resource: &Resource, node: NodeId) -> bool {
+pub(crate) fn admits(state: &State, resource: &Resource, member: Member, node: NodeId) -> bool {
     state.nodes.get(&node).is_some_and(|node| {
         let fits = || Requested::on(state, node.id).has_capacity(node, resource.definition.limits);
-        refusal(state, resource, node, fits, state.now).is_none()
+        refusal(state, resource, member, node, fits, state.now).is_none()
     })
 }
 
 impl Placer<'_> {
-    /// Chooses a node for a resource and counts it there.
+    /// Chooses a node for one instance of a resource and counts it there.
     ///
     /// # Errors
     /// How many nodes each filter rejected, if none is left.
-    pub fn place_resource(&mut self, resource: &Resource) -> Result<NodeId, Vec<Refusal>> {
-        let request = resource.definition.limits;
-        let volume = resource.data(self.state);
-        let new_volume = volume.filter(|volume| volume.node.is_none());
-        let new_bytes = new_volume.and_then(Volume::size_to_enforce).unwrap_or(0);
-        let (state, now) = (self.state, self.now);
-        self.assign(
-            Demand {
-                compute: request,
-                new_bytes,
-            },
-            |node, fits| refusal(state, resource, node, || fits, now).map(Cow::Borrowed),
-            |placer, node| {
-                (
-                    // Prefer the previous node, so that the address of the resource does not change.
-                    resource.primary.node != Some(node.id),
-                    state.resources_on(node.id).count(),
-                    placer.processes_on(node),
-                )
-            },
-        )
+    pub fn place_instance(
+        &mut self,
+        resource: &Resource,
+        member: Member,
+    ) -> Result<NodeId, Vec<Refusal>> {
+        let (state, now, instance) = (self.state, self.now, resource.instance(member));
+        let size = resource.data(state).and_then(Volume::size_to_enforce);
+        let demand = Demand {
+            compute: resource.definition.limits,
+            new_bytes: size
+                .filter(|_| instance.data_node(state).is_none())
+                .unwrap_or(0),
+        };
+        let primary = resource.primary.node.filter(|_| member == Member::Standby);
+        let zone = primary.and_then(|id| state.nodes.get(&id)?.zone());
+        let refusal = |node: &Node, fits| {
+            refusal(state, resource, member, node, || fits, now).map(Cow::Borrowed)
+        };
+        self.assign(demand, refusal, |placer, node| {
+            (
+                zone.is_some() && node.zone() == zone,
+                resource.replication.avoided == Some(node.id),
+                // Prefer the previous node, so that the address of the resource does not change.
+                instance.node != Some(node.id),
+                state.resources_on(node.id).count(),
+                placer.processes_on(node),
+            )
+        })
+    }
+
+    /// Whether a node could take a new standby in place of the current one.
+    pub(crate) fn can_replace_standby(mut self, resource: &Resource) -> bool {
+        let mut resource = resource.clone();
+        resource.replication.standby = Default::default();
+        self.place_instance(&resource, Member::Standby).is_ok()
     }
 }

@@ -78,6 +78,9 @@ impl Observations {
     pub fn restart(&mut self, now: Time) {
         self.since = now;
         self.workers.clear();
+        for database in self.databases.values_mut().flatten() {
+            database.since = now;
+        }
         self.signals = Signals::new(now);
         for ingress in self.ingresses.values_mut().flat_map(|all| all.values_mut()) {
             ingress.last_seen = now;

@@ -7,7 +7,7 @@ use crate::{
     Command, State,
     cluster::node::{Lease, Node},
     command::KeptCommand,
-    data::kept::{Kept, MAX_IDS, Reason},
+    data::kept::{Kept, MAX_IDS},
     time::Millis,
 };
 
@@ -69,7 +69,7 @@ fn least_valuable(state: &State, node: &Node, mut shortage: Shortage) -> BTreeSe
     };
     let mut candidates: Vec<_> = state.kept().filter(is_here).collect();
     candidates.sort_by_key(|kept| match kept {
-        Kept::Volume(kept) if kept.reason == Reason::Moved => (0, Some(kept.until)),
+        Kept::Volume(kept) if kept.reason.is_redundant() => (0, Some(kept.until)),
         Kept::Snapshot(snapshot) => (1, snapshot.kept_until),
         // No user has decided to give these up.
         Kept::Volume(kept) if kept.was_away => (2, Some(kept.until)),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Draft, transfers::MAX_CONCURRENT};
+use crate::process::replication::Member;
 use crate::{
     Command, State, Time,
     cluster::node::{Lease, Role},
@@ -47,7 +48,9 @@ pub(crate) fn obstacle(state: &State, pending: &PendingData, now: Time) -> Optio
         primary: Default::default(),
         ..resource.clone()
     };
-    let refusals = Placer::of(state, now).place_resource(&without_data).err()?;
+    let refusals = Placer::of(state, now)
+        .place_instance(&without_data, Member::Primary)
+        .err()?;
     let resource = without_data.key.name;
     Some(Reason::NoNodeForResource { resource, refusals }.to_string())
 }

@@ -1,6 +1,8 @@
 //! Keeps one process running for each resource, and reports those that are not ready.
 
-use super::{Draft, Observations};
+use super::{Draft, Observations, replication};
+use crate::process::replication::Member;
+use crate::process::replication::Mode;
 use crate::{
     State, Time,
     app::environment::{Loaded, LoadedStatus},
@@ -9,7 +11,6 @@ use crate::{
     data::resource::{Password, Process, Resource},
     ids::{LoadedKey, ServiceName},
     placement::Placer,
-    process::health::back_off,
     rules::report::{Reason, Waiting},
     state::{dependencies::Dependencies, resource_status::Status},
 };
@@ -32,13 +33,21 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
     for resource in state.resources.values() {
         let expected_revision = resource.revision;
         let mut reason = None;
+        let step = resource
+            .is_durable()
+            .then(|| replication::step(state, observations, resource, draft))
+            .flatten();
         let command = match &resource.primary.process {
+            _ if step.is_some() => step.map(|step| ResourceCommand::Replicate {
+                expected_revision,
+                step,
+            }),
             Some(process) => must_leave(state, resource, process, new_placer)
                 .then_some(ResourceCommand::Evict { expected_revision }),
             None if !may_start(state, resource, draft) => None,
             None => match placer
                 .get_or_insert_with(new_placer)
-                .place_resource(resource)
+                .place_instance(resource, Member::Primary)
             {
                 Ok(node) => Some(ResourceCommand::Place {
                     node,
@@ -78,17 +87,20 @@ fn must_leave<'a>(
 ) -> bool {
     state.nodes.get(&process.node).is_some_and(|node| {
         let drained = node.draining && process.stop_reason.is_none();
-        resource.data_node(state) != Some(node.id)
-            && (node.lease == Lease::Lost || drained && placer().place_resource(resource).is_ok())
+        resource.primary.data_node(state) != Some(node.id)
+            && (node.lease == Lease::Lost
+                || drained && placer().place_instance(resource, Member::Primary).is_ok())
     })
 }
 
 /// Whether a resource may start: the backoff after its last failure is over, it has its password,
 /// the node with its data is neither lost nor removed, and no move has paused it.
 fn may_start(state: &State, resource: &Resource, draft: &mut Draft) -> bool {
-    let failure = resource.primary.last_failure.as_ref();
-    let until = failure.map(|failure| failure.at.plus(back_off(resource.primary.failures)));
-    if let Some(until) = until.filter(|until| resource.primary.failures > 0 && *until > draft.now) {
+    if let Some(until) = resource
+        .primary
+        .backs_off_until()
+        .filter(|until| *until > draft.now)
+    {
         draft.wake(until);
         return false;
     }
@@ -99,7 +111,8 @@ fn may_start(state: &State, resource: &Resource, draft: &mut Draft) -> bool {
 
 fn not_ready(state: &State, resource: &Resource, now: Time) -> Option<Reason> {
     let status = resource.status(state);
-    let is_failing = matches!(status, Status::Unhealthy | Status::Failed | Status::Lost);
+    let is_failing = matches!(status, Status::Unhealthy | Status::Failed | Status::Lost)
+        || resource.replication.mode == Mode::Comparing;
     // A temporary resource exists only to load a snapshot during a restore. Report only its
     // failures: the restore already reports the wait for it, under the name that the user knows.
     if resource.temporary && !is_failing {
@@ -111,7 +124,13 @@ fn not_ready(state: &State, resource: &Resource, now: Time) -> Option<Reason> {
     }
     let growing = resource.data(state).filter(|volume| volume.is_growing());
     let growing = || growing.map(|_| "waits for its volume to grow".to_owned());
-    let mut why = resource.reason(state).or_else(growing)?;
+    let updating = || {
+        resource
+            .primary
+            .is_outdated()
+            .then(|| "updates its standby, and then switches over".to_owned())
+    };
+    let mut why = resource.reason(state).or_else(growing).or_else(updating)?;
     if let Some(advice) = resource.advice(state, now).filter(|_| !resource.temporary) {
         why = format!("{why}; {advice}");
     }

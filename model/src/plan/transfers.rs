@@ -15,6 +15,11 @@ use crate::{
     rules::report::{Reason, Waiting},
     time::Millis,
 };
+use crate::{
+    data::resource::archive::Replay,
+    data::restore::{Input, Item},
+    rules::restores,
+};
 
 /// The number of parts that are copied at once. Each can keep a core busy with compression.
 pub const MAX_CONCURRENT: usize = 4;
@@ -46,6 +51,13 @@ pub enum Direction {
     Save,
     /// From a blob into the endpoint. The SQL scripts run afterwards.
     Load { blob: Digest, scripts: Vec<Script> },
+    /// Replays an archive beside the instance, and runs the scripts on the result.
+    Replay {
+        replay: Box<Replay>,
+        scripts: Vec<Script>,
+    },
+    /// Loads a dump of this process.
+    Upgrade { from: FrontendId },
 }
 
 /// Why there is no task.
@@ -147,6 +159,7 @@ fn describe(state: &State, work: TransferId, task: &Task) -> String {
     let action = match work {
         TransferId::Snapshot(_) => "snapshot",
         TransferId::Restore(id) if verifies(id) => "verification",
+        TransferId::Restore(_) if matches!(task.direction, Direction::Upgrade { .. }) => "upgrade",
         TransferId::Restore(_) => "restore",
     };
     format!("the {action} of {}", task.source)
@@ -199,12 +212,20 @@ fn load_task(state: &State, restore: &Restore) -> Result<Task, Blocked> {
     let item = restore
         .current_item()
         .ok_or_else(|| failed("it has ended"))?;
-    let data = state.part_of(item).and_then(|part| part.data.as_ref());
-    let data = data.filter(|data| !data.blob.replicas.is_empty());
-    let data = data.ok_or_else(|| failed("no copy of the snapshot is left"))?;
+    let is_for_item = |script: &&Script| script.resource.as_str() == item.source.name;
+    let scripts = restore
+        .scripts
+        .iter()
+        .filter(is_for_item)
+        .cloned()
+        .collect();
+    let direction = direction(state, restore, item, scripts);
+    if let Err(failure @ Blocked::Failed(_)) = direction {
+        return Err(failure);
+    }
     let what = format!("the new copy of {}", item.source);
-    let (endpoint, scripts) = match &item.stage {
-        Stage::LoadingFiles(id) => (volume_endpoint(state, *id, &what)?, Vec::new()),
+    let endpoint = match &item.stage {
+        Stage::LoadingFiles(id) => volume_endpoint(state, *id, &what)?,
         Stage::LoadingDump(name) => {
             let (environment, name) = (restore.environment.clone(), name.clone());
             let resource = state.resources.get(&ResourceKey { environment, name });
@@ -214,23 +235,67 @@ fn load_task(state: &State, restore: &Restore) -> Result<Task, Blocked> {
             if let Some(failure) = resource.and_then(|resource| resource.failure(state)) {
                 return Err(Blocked::Failed(format!("{what} cannot start: {failure}")));
             }
-            let is_for_item = |script: &&Script| script.resource.as_str() == item.source.name;
-            let scripts = restore
-                .scripts
-                .iter()
-                .filter(is_for_item)
-                .cloned()
-                .collect();
-            (instance_endpoint(resource, &what)?, scripts)
+            instance_endpoint(resource, &what)?
         }
         _ => return Err(failed("it has nothing to load")),
     };
-    let blob = data.blob.digest.clone();
+
     Ok(Task {
         source: item.source.clone(),
         endpoint,
-        direction: Direction::Load { blob, scripts },
+        direction: direction?,
     })
+}
+
+fn direction(
+    state: &State,
+    restore: &Restore,
+    item: &Item,
+    scripts: Vec<Script>,
+) -> Result<Direction, Blocked> {
+    let (source, failed) = (&item.source, |reason: &str| {
+        Blocked::Failed(reason.to_owned())
+    });
+    match &item.input {
+        Input::Snapshot(_) => {
+            let data = state.part_of(item).and_then(|part| part.data.as_ref());
+            let data = data.filter(|data| !data.blob.replicas.is_empty());
+            let blob = data
+                .ok_or_else(|| failed("no copy of the snapshot is left"))?
+                .blob
+                .digest
+                .clone();
+            Ok(Direction::Load { blob, scripts })
+        }
+        Input::Archive(replay) => {
+            let mut all = state.resources.values().flat_map(|it| &it.archives.all);
+            let archive = all
+                .find(|it| it.directory == replay.directory)
+                .ok_or_else(|| failed("the archive was removed"))?;
+            match archive.until < replay.time {
+                true => Err(Blocked::Starting(format!(
+                    "the WAL of {source} to reach the bucket"
+                ))),
+                false => Ok(Direction::Replay {
+                    replay: replay.clone(),
+                    scripts,
+                }),
+            }
+        }
+        Input::Upgrade(upgrade) => {
+            if let Some(conflict) = restores::conflict(state, &restore.environment, item) {
+                return Err(Blocked::Failed(conflict));
+            }
+            volume_endpoint(state, upgrade.volume, &source.to_string())?;
+            let resource = state
+                .source_resource(&restore.environment, source)
+                .filter(|it| it.is_sealed);
+            let process = resource.and_then(Resource::healthy_process);
+            process
+                .map(|it| Direction::Upgrade { from: it.id })
+                .ok_or_else(|| Blocked::Starting(format!("{source} to restart without clients")))
+        }
+    }
 }
 
 fn volume_endpoint(state: &State, id: VolumeId, what: &str) -> Result<Endpoint, Blocked> {

@@ -176,6 +176,9 @@ pub struct Assignment {
     /// The name of a renamed app. `app` stays, because the node keeps logs and user ids by it.
     #[wire(3604)]
     pub renamed_app: Option<String>,
+    /// `None` unless it is a server of a durable database.
+    #[wire(3700)]
+    pub duty: Option<super::replication::Duty>,
 }
 
 impl Assignment {
@@ -233,6 +236,7 @@ impl Assignment {
             hostname: String::new(),
             extra_hosts: BTreeMap::new(),
             stateful: false,
+            duty: None,
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use imbl::OrdMap;
 
+use crate::process::replication::{Member, Mode};
 use crate::{
     State,
     build::Build,
@@ -230,6 +231,7 @@ impl LinkGroup {
                         .declared_ports()
                         .collect(),
                     targets: self.targets(state, &pools, name),
+                    fails_over: false,
                 }
             }
         })
@@ -251,6 +253,7 @@ impl LinkGroup {
                     hosts,
                     ports: services.flat_map(Service::declared_ports).collect(),
                     targets: self.targets(state, &[&sharing, &import.releases], name),
+                    fails_over: false,
                 }
             }
         })
@@ -305,6 +308,29 @@ fn wanted<'a>(
 }
 
 fn of_resource(resource: &Resource, hosts: Vec<String>) -> Destination {
+    let has_started = resource
+        .primary
+        .process
+        .as_ref()
+        .is_some_and(|it| it.observed.phase > Phase::Starting);
+    of_primary(
+        resource,
+        hosts,
+        !resource.is_durable() || has_started && resource.replication.mode.serves(),
+    )
+}
+
+/// Returns the destination from which a process of a durable resource replicates.
+#[must_use]
+pub fn upstream(resource: &Resource, member: Member) -> Destination {
+    of_primary(
+        resource,
+        vec!["fleet-primary".to_owned()],
+        member == Member::Standby && resource.replication.mode != Mode::Comparing,
+    )
+}
+
+fn of_primary(resource: &Resource, hosts: Vec<String>, is_open: bool) -> Destination {
     let port = TransportPort::tcp(resource.definition.port);
     // A resource keeps its port in a restart, and has none on a new node until it is ready there.
     let address = resource
@@ -325,7 +351,8 @@ fn of_resource(resource: &Resource, hosts: Vec<String>) -> Destination {
     Destination {
         hosts,
         ports: [port].into(),
-        targets: Vec::from_iter(target),
+        targets: Vec::from_iter(target.filter(|_| is_open)),
+        fails_over: resource.is_durable(),
     }
 }
 

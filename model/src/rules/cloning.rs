@@ -57,6 +57,9 @@ pub struct Origin {
     /// Copies no volumes, except those of `volume_snapshot`.
     #[wire(6)]
     pub no_volumes: bool,
+    /// PostgreSQL gets the data that `environment` had at this time.
+    #[wire(20)]
+    pub at: Option<crate::data::resource::archive::Moment>,
 }
 
 /// What happens when a [`ClonePhase`] ends.
@@ -103,8 +106,8 @@ pub(crate) fn transition(state: &State, environment: &Environment) -> Option<Tra
     match &cloning.filter(|_| !environment.destroying)?.phase {
         ClonePhase::Waiting { items, scripts } => {
             let mut is_available = true;
-            for item in items {
-                let Some(snapshot) = state.snapshots.get(&item.snapshot) else {
+            for id in items.iter().filter_map(Item::snapshot) {
+                let Some(snapshot) = state.snapshots.get(&id) else {
                     return Some(Transition::Fail("its snapshot was destroyed".to_owned()));
                 };
                 if let snapshot::Status::Failed { .. } = snapshot.status {

@@ -160,6 +160,7 @@ fn are_alike(a: &Definition, b: &Definition) -> bool {
     let protocol = |definition: &Definition| match definition.engine()? {
         Engine::Postgis => Some(Engine::Postgres),
         Engine::Mariadb => Some(Engine::Mysql),
+        Engine::Valkey => Some(Engine::Redis),
         engine => Some(engine),
     };
     a.kind == b.kind || protocol(a).is_some_and(|it| protocol(b) == Some(it))

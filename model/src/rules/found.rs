@@ -42,7 +42,7 @@ pub fn labels(state: &State, node: NodeId) -> impl Iterator<Item = Label> {
 pub(crate) fn owner<'a>(state: &'a State, volume: &Volume) -> Option<&'a Resource> {
     let name = crate::ids::ResourceName::parse(&volume.name).ok()?;
     let resource = state.declared_resource(&volume.environment, &name)?;
-    (resource.primary.volume == Some(volume.id)).then_some(resource)
+    resource.member_with(volume.id).map(|_| resource)
 }
 
 /// Returns those of a worker's directories that need a decision, in the order for it: the newest

@@ -6,11 +6,15 @@ use fleet_wire::Wire;
 
 use crate::{
     Rejection, State, Time,
-    data::restore::{Item, Stage},
+    data::restore::Item,
     data::snapshot::{Filter, Snapshot, Source, SourceName, Status},
     ids::{EnvironmentKey, NodeId, SnapshotName},
     rejection::Code,
     rules::{coverage::Saved, reference},
+};
+use crate::{
+    data::{resource::archive::Moment, restore::Input},
+    rules::archives,
 };
 
 /// What a user wants to restore.
@@ -24,6 +28,9 @@ pub struct Selection {
     /// Only resources and volumes whose node is lost or was removed.
     #[wire(3)]
     pub lost: bool,
+    /// Restore PostgreSQL from its archive, instead of a snapshot.
+    #[wire(20)]
+    pub at: Option<Moment>,
 }
 
 /// Returns the items that replace the data of an environment.
@@ -44,9 +51,12 @@ pub fn replacing(
         let message = format!("no resource or volume of {name} is on a lost node");
         return Err(Rejection::new(Code::NoData, message));
     }
-    let mut items = match &selection.snapshot {
-        Some(snapshot) => of_snapshot(state.snapshot_named(app, snapshot.as_str())?, filter)?,
-        None => last_good(state, key, filter),
+    let mut items = match (&selection.snapshot, selection.at) {
+        (_, Some(moment)) => archives::items(state, key, filter, moment)?,
+        (Some(snapshot), None) => {
+            of_snapshot(state.snapshot_named(app, snapshot.as_str())?, filter)?
+        }
+        (None, None) => last_good(state, key, filter),
     };
     items.retain(|item| !selection.lost || lost.contains(&&item.source));
     let is_missing = |name: &&String| !items.iter().any(|item| item.source.name == **name);
@@ -149,7 +159,12 @@ pub fn lost_node_warnings(
             item.source
         ))
     });
-    nodes.into_iter().filter_map(warning).chain(newer).collect()
+    nodes
+        .into_iter()
+        .filter_map(warning)
+        .chain(newer)
+        .chain(archives::warnings(state, key, &items))
+        .collect()
 }
 
 /// Returns a warning if a restore would load data from an initial snapshot. The user may take that
@@ -162,7 +177,7 @@ pub fn initial_snapshot_warning(
     now: Time,
 ) -> Option<String> {
     let describe = |item: &Item| {
-        let saved = Saved::of(state.snapshots.get(&item.snapshot)?, &item.source)?;
+        let saved = Saved::of(state.snapshots.get(&item.snapshot()?)?, &item.source)?;
         let age = now.since(saved.taken).rounded();
         saved
             .initial
@@ -213,17 +228,22 @@ pub(crate) fn matching(snapshot: &Snapshot, filter: &Filter) -> Vec<Item> {
 }
 
 fn item(snapshot: &Snapshot, source: SourceName) -> Item {
-    Item {
-        snapshot: snapshot.id,
-        source,
-        stage: Stage::Waiting,
-        only_if_lost: false,
-    }
+    Item::new(Input::Snapshot(snapshot.id), source)
 }
 
 /// Returns why a loaded item must not replace the present data. While it was loading, a node can
 /// have returned, or a deploy can have created a resource.
 pub(crate) fn conflict(state: &State, key: &EnvironmentKey, item: &Item) -> Option<String> {
+    if let Input::Upgrade(upgrade) = &item.input
+        && state
+            .source_resource(key, &item.source)
+            .is_none_or(|it| it.primary.volume != Some(upgrade.volume))
+    {
+        return Some(format!(
+            "{} has failed over or was replaced during its upgrade; run it again",
+            item.source
+        ));
+    }
     let is_live =
         |source: &Source| source.name == item.source && state.source_outage(source).is_none();
     if item.only_if_lost && state.snapshot_sources(key).iter().any(is_live) {
@@ -239,16 +259,19 @@ pub(crate) fn conflict(state: &State, key: &EnvironmentKey, item: &Item) -> Opti
 /// Refuses to load a part into a resource that could not read it.
 fn check_type(state: &State, key: &EnvironmentKey, item: &Item) -> Result<(), Rejection> {
     let stored = state.part_of(item);
-    let stored = stored.and_then(|part| part.source.content.definition());
+    let stored = stored
+        .and_then(|part| part.source.content.definition())
+        .or(item.definition());
     let current = state.source_resource(key, &item.source);
     let (Some(stored), Some(current)) = (stored, current.map(|r| &r.definition)) else {
         return Ok(());
     };
-    if stored.kind == current.kind && stored.engine() == current.engine() {
+    if stored.kind == current.kind && stored.engine() == current.engine() && !current.cache {
         return Ok(());
     }
     let (source, old, new) = (&item.source, &stored.kind, &current.kind);
     let message = match old == new {
+        true if current.cache => format!("{source} is a cache now"),
         true => format!("{source} has another image than in the snapshot"),
         false => format!("{source} has type {new}, but type {old} in the snapshot"),
     };

@@ -72,7 +72,7 @@ impl<'a> Process<'a> {
         match self {
             Self::Frontend(frontend) => frontend.name(),
             Self::Job(job) => job.name(),
-            Self::Resource(resource, _) => resource.process_name().unwrap_or_default(),
+            Self::Resource(resource, process) => resource.name_of(process),
         }
     }
 

@@ -43,7 +43,11 @@ pub fn find<'a>(
     key: &'a EnvironmentKey,
     name: &str,
 ) -> Result<&'a Volume, Rejection> {
-    let all = || state.volumes_of(key).filter(|v| v.kind != Kind::Temporary);
+    let all = || {
+        state
+            .volumes_of(key)
+            .filter(|v| !matches!(v.kind, Kind::Temporary | Kind::Standby))
+    };
     let mut named = all().filter(|volume| volume.name == name);
     let Some(first) = named.next() else {
         return all().find(|v| v.id.to_string() == name).ok_or_else(|| {

@@ -74,7 +74,10 @@ impl<'a> Dependencies<'a> {
             let is_used = service.is_none_or(|service| self.manifest.binds(service, name));
             // A growing volume may restart the server, which would interrupt a migration.
             let is_growing = resource.data(state).is_some_and(Volume::is_growing);
-            (is_used && (!resource.is_ready(state) || is_growing)).then_some(resource)
+            // A release has not succeeded until its definition runs.
+            let is_updating = service.is_none() && resource.primary.is_outdated();
+            (is_used && (!resource.is_ready(state) || is_growing || is_updating))
+                .then_some(resource)
         })
     }
 

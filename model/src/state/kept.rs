@@ -55,6 +55,9 @@ impl State {
                 "a copy of {source} is kept on node {name} until it is restored or purged; see \
                  fleet kept"
             ),
+            Some(_) if kept.reason == Reason::Standby => format!(
+                "the copy of {source} on node {name} is outdated, and is kept for at most {period}"
+            ),
             Some(Lease::Lost) => format!(
                 "the old data of {source} is kept for {period} after node {name} returns; see \
                  fleet kept"
@@ -126,7 +129,11 @@ impl State {
     /// Whether the node of a resource's data or of a volume is lost or was removed.
     pub(crate) fn is_data_lost(&self, key: &EnvironmentKey, source: &SourceName) -> bool {
         let mut volumes = self.volumes_of(key);
-        volumes.any(|it| it.source_name() == *source && self.volume_outage(it).is_some())
+        volumes.any(|it| {
+            it.kind != Kind::Standby
+                && it.source_name() == *source
+                && self.volume_outage(it).is_some()
+        })
     }
 
     /// Advises the copy that a move has left of lost data, if it is newer than the last snapshot.
@@ -144,7 +151,7 @@ impl State {
         });
         let KeptVolume { volume, since, .. } = copies.max_by_key(|kept| kept.since)?;
         Some(format!(
-            "use the copy of {} that a move has left on node {}: `fleet kept restore {}`",
+            "use the copy of {} that is kept on node {}: `fleet kept restore {}`",
             since.utc(),
             volume.node_name,
             volume.id
@@ -156,7 +163,7 @@ impl State {
     pub fn kept_data_warnings(&self, node: NodeId) -> impl Iterator<Item = String> {
         let only_copies = self.kept_volumes_on(node);
         let only_copies = only_copies
-            .filter(|kept| kept.reason != Reason::Moved || kept.is_copy_of_lost_data(self));
+            .filter(|kept| !kept.reason.is_redundant() || kept.is_copy_of_lost_data(self));
         only_copies.map(|kept| {
             let (volume, source) = (&kept.volume, kept.source());
             format!(
@@ -175,7 +182,7 @@ impl KeptVolume {
     }
 
     fn is_copy_of_lost_data(&self, state: &State) -> bool {
-        self.reason == Reason::Moved && state.is_data_lost(&self.volume.environment, &self.source())
+        self.reason.is_redundant() && state.is_data_lost(&self.volume.environment, &self.source())
     }
 
     /// Returns when it is deleted, or `None` while its node is lost or it may be the newest data.

@@ -45,7 +45,9 @@ impl State {
     #[must_use]
     pub fn is_movable(&self, volume: &Volume) -> bool {
         matches!(volume.kind, Kind::Local | Kind::Shared)
-            || self.resource_with_volume(volume).is_some()
+            || self
+                .resource_with_volume(volume)
+                .is_some_and(|it| it.replication.standby.volume.is_none())
     }
 
     pub fn movable_volumes_on(&self, node: NodeId) -> impl Iterator<Item = &Volume> {

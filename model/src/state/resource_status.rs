@@ -10,6 +10,10 @@ use crate::{
     process::frontend::Phase,
     process::health::{START_ATTEMPTS, Times},
 };
+use crate::{
+    data::resource::{Definition, Instance},
+    process::replication::Mode,
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
@@ -25,19 +29,15 @@ pub enum Status {
     Lost,
 }
 
-impl Resource {
+impl Instance {
     #[must_use]
     pub fn status(&self, state: &State) -> Status {
-        let node = self
-            .primary
-            .process
-            .as_ref()
-            .and_then(|p| state.nodes.get(&p.node));
+        let node = self.process.as_ref().and_then(|p| state.nodes.get(&p.node));
         if self.outage(state).is_some() || node.is_some_and(|node| node.lease == Lease::Lost) {
             return Status::Lost;
         }
-        match &self.primary.process {
-            None if self.primary.failures > 0 => Status::Failed,
+        match &self.process {
+            None if self.failures > 0 => Status::Failed,
             None => Status::Pending,
             Some(process) if process.stop_reason.is_some() => Status::Stopping,
             Some(process) => match process.observed.phase {
@@ -49,30 +49,16 @@ impl Resource {
         }
     }
 
-    /// Whether the services and jobs that use it may start.
-    #[must_use]
-    pub fn is_ready(&self, state: &State) -> bool {
-        self.status(state) == Status::Running
-    }
-
     /// Returns why it is not ready, as the rest of a sentence that begins with its name.
     #[must_use]
     pub fn reason(&self, state: &State) -> Option<String> {
         if let Some(outage) = self.outage(state) {
             return Some(outage);
         }
-        let Some(process) = &self.primary.process else {
-            let failure = self
-                .primary
-                .last_failure
-                .as_ref()
-                .filter(|_| self.primary.failures > 0);
+        let Some(process) = &self.process else {
+            let failure = self.last_failure.as_ref().filter(|_| self.failures > 0);
             return Some(failure.map_or("waits for a node".to_owned(), |failure| {
-                format!(
-                    "failed {}: {}",
-                    Times(self.primary.failures),
-                    failure.reason
-                )
+                format!("failed {}: {}", Times(self.failures), failure.reason)
             }));
         };
         let phase = match self.status(state) {
@@ -90,6 +76,111 @@ impl Resource {
         })
     }
 
+    /// Returns why its data is unavailable, if the node that has it is lost or was removed.
+    pub(crate) fn outage(&self, state: &State) -> Option<String> {
+        state.volume_outage(self.data(state)?)
+    }
+
+    #[must_use]
+    pub fn data<'a>(&self, state: &'a State) -> Option<&'a Volume> {
+        state.volumes.get(&self.volume?)
+    }
+
+    /// Returns the only node on which it can run, once its data is there.
+    pub(crate) fn data_node(&self, state: &State) -> Option<NodeId> {
+        self.data(state)?.node
+    }
+
+    /// Returns the name of the node that has its data, or an empty string.
+    #[must_use]
+    pub fn node_name<'a>(&self, state: &'a State) -> &'a str {
+        self.data(state).map_or("", |volume| &volume.node_name)
+    }
+}
+
+impl Resource {
+    #[must_use]
+    pub fn status(&self, state: &State) -> Status {
+        match self.primary.status(state) {
+            Status::Running if self.is_sealed || !self.replication.mode.serves() => {
+                Status::Starting
+            }
+            status => status,
+        }
+    }
+
+    /// Like [`Instance::reason`], for the resource as its clients see it.
+    #[must_use]
+    pub fn reason(&self, state: &State) -> Option<String> {
+        let (primary, standby) = (
+            self.primary.node_name(state),
+            self.replication.standby.node_name(state),
+        );
+        match self.replication.mode {
+            Mode::Comparing => Some(format!(
+                "waits for its servers on nodes {primary} and {standby}, to find the newer copy; to continue with the one that is there: {}",
+                self.force_command()
+            )),
+            _ if self.outage(state).is_some() && !standby.is_empty() => Some(format!(
+                "has its primary on node {primary}, which does not respond, and its standby cannot take over"
+            )),
+            _ if self.is_sealed => Some("is being upgraded, and admits no clients".to_owned()),
+            mode => self
+                .primary
+                .reason(state)
+                .or_else(|| (!mode.serves()).then(|| "is changing its primary".to_owned())),
+        }
+    }
+
+    fn force_command(&self) -> String {
+        let (name, key) = (&self.key.name, &self.key.environment);
+        format!(
+            "`fleet resources switchover {name} --force -e {} -a {}`",
+            key.name, key.app
+        )
+    }
+
+    /// Describes what a forced switchover may lose.
+    #[must_use]
+    pub fn loss_by_force(&self, state: &State) -> String {
+        let replication = &self.replication;
+        let node = replication.standby.node_name(state);
+        match replication.mode {
+            Mode::Comparing => "the other copy may have newer commits".to_owned(),
+            mode if mode.waits() && mode != Mode::Joining => {
+                format!("the standby on node {node} may lack asynchronous commits")
+            }
+            _ => format!(
+                "the standby on node {node} may lack the commits since {}",
+                replication.complete_until.utc()
+            ),
+        }
+    }
+
+    /// Returns how to restore it from the archive, if that has commits after `snapshot`.
+    pub(crate) fn archive_advice(&self, snapshot: Option<Time>) -> Option<String> {
+        let (_, until) = self.archives.all.last()?.period()?;
+        let (name, key) = (&self.key.name, &self.key.environment);
+        (Some(until) > snapshot).then(|| format!("restore its archive, which reaches {}: `fleet snapshot restore --lost --at latest --only {name} -e {} -a {}`", until.utc(), key.name, key.app))
+    }
+
+    /// The [outage](Instance::outage) of the primary.
+    pub(crate) fn outage(&self, state: &State) -> Option<String> {
+        self.primary.outage(state)
+    }
+
+    /// The volume of the primary.
+    #[must_use]
+    pub fn data<'a>(&self, state: &'a State) -> Option<&'a Volume> {
+        self.primary.data(state)
+    }
+
+    /// Whether the services and jobs that use it may start.
+    #[must_use]
+    pub fn is_ready(&self, state: &State) -> bool {
+        self.status(state) == Status::Running
+    }
+
     /// Returns why a release or job stops waiting for it: its data is unavailable, or it has used
     /// up its start attempts.
     pub(crate) fn failure(&self, state: &State) -> Option<String> {
@@ -102,18 +193,27 @@ impl Resource {
                 volume.node_name
             ));
         }
-        let failure = self.primary.last_failure.as_ref()?;
-        (self.primary.failures >= START_ATTEMPTS && !self.is_ready(state)).then(|| {
-            failure.explain(&format!(
-                "resource {name} failed {}",
-                Times(self.primary.failures)
-            ))
-        })
+        // The standby tries a changed definition first.
+        let is_updating = self.primary.is_outdated();
+        let instance = if is_updating {
+            &self.replication.standby
+        } else {
+            &self.primary
+        };
+        let failure = instance.last_failure.as_ref()?;
+        (instance.failures >= START_ATTEMPTS && instance.status(state) != Status::Running).then(
+            || {
+                failure.explain(&format!(
+                    "resource {name} failed {}",
+                    Times(instance.failures)
+                ))
+            },
+        )
     }
 
     /// Returns until when the node of its data is expected back, if that node is lost.
     pub(crate) fn expected_back(&self, state: &State) -> Option<Time> {
-        state.expected_back(self.data_node(state)?)
+        state.expected_back(self.primary.data_node(state)?)
     }
 
     /// Returns the ways to continue without the node of its data, once that node was removed or is
@@ -132,16 +232,36 @@ impl Resource {
             return Some("data with its name was found: see `fleet kept`".to_owned());
         }
         let join = match self
+            .primary
             .data_node(state)
             .is_some_and(|it| state.nodes.contains_key(&it))
         {
             true => "",
             false => "it starts again when the machine with that disk joins; ",
         };
-        let restore = state.moved_copy_advice(key, &source).or_else(|| {
-            state.last_good_snapshot(key, &source)?;
-            Some(format!("run `fleet snapshot restore --lost {target}`"))
+        let standby = &self.replication.standby;
+        let has_standby = standby.address.is_some() && standby.outage(state).is_none();
+        let forced = has_standby.then(|| {
+            format!(
+                "run {} ({})",
+                self.force_command(),
+                self.loss_by_force(state)
+            )
         });
+        let taken = state.last_good_snapshot(key, &source).map(|it| it.created);
+        let ways = [
+            forced,
+            self.archive_advice(taken),
+            state.moved_copy_advice(key, &source),
+        ];
+        let restore = ways
+            .into_iter()
+            .flatten()
+            .reduce(|a, b| format!("{a}, or {b}"))
+            .or_else(|| {
+                state.last_good_snapshot(key, &source)?;
+                Some(format!("run `fleet snapshot restore --lost {target}`"))
+            });
         let advice = is_over.then(|| match restore {
             Some(restore) => format!("if the node does not return, switch it off and {restore}"),
             None => format!(
@@ -151,27 +271,14 @@ impl Resource {
         });
         Some(format!("{join}{}", advice?))
     }
+}
 
-    /// Returns why its data is unavailable, if the node that has it is lost or was removed.
-    pub(crate) fn outage(&self, state: &State) -> Option<String> {
-        state.volume_outage(self.data(state)?)
-    }
-
-    #[must_use]
-    pub fn data<'a>(&self, state: &'a State) -> Option<&'a Volume> {
-        state.volumes.get(&self.primary.volume?)
-    }
-
-    /// Returns the only node on which it can run, once its data is there.
-    pub(crate) fn data_node(&self, state: &State) -> Option<NodeId> {
-        self.data(state)?.node
-    }
-
+impl Definition {
     /// Returns its container image, or `None` if it runs from the distribution packages that are
     /// installed on its node.
     #[must_use]
     pub fn image<'a>(&self, state: &'a State) -> Option<&'a Image> {
-        let build = state.builds.get(&self.definition.build)?;
-        build.pulled_image(self.definition.image.as_ref()?)
+        let build = state.builds.get(&self.build)?;
+        build.pulled_image(self.image.as_ref()?)
     }
 }

@@ -3,6 +3,7 @@
 //! A temporary resource exists only while a snapshot is restored or verified. Users do not see it.
 
 use super::State;
+use crate::data::restore::Stage;
 use crate::{
     Rejection,
     data::resource::{Process, Resource, ResourceKey},
@@ -44,7 +45,7 @@ impl State {
 
     pub fn resource_processes(&self) -> impl Iterator<Item = (&Resource, &Process)> {
         let all = self.resources.values();
-        all.filter_map(|resource| Some((resource, resource.primary.process.as_ref()?)))
+        all.flat_map(|resource| resource.processes().map(move |process| (resource, process)))
     }
 
     /// Returns the resources that have a process on `node`.
@@ -117,7 +118,10 @@ impl State {
         let of_snapshots = of_snapshots.map(|(id, s)| (id, format!("snapshot {}", s.name)));
         let of_resources = self.resources.values().flat_map(|resource| {
             let ResourceKey { environment, name } = &resource.key;
-            let definitions = std::iter::once(&resource.definition).chain(&resource.fallback);
+            let definitions = std::iter::once(&resource.definition)
+                .chain(&resource.fallback)
+                .chain(resource.processes().filter_map(|it| it.outdated.as_deref()))
+                .chain(resource.archives.all.iter().map(|it| &it.definition));
             definitions.map(move |d| (&d.build, format!("resource {name} of {environment}")))
         });
         let of_kept = self.kept_volumes.iter().filter_map(|(id, kept)| {
@@ -133,8 +137,27 @@ impl State {
                 .iter()
                 .map(move |(name, id)| (id, format!("service {name} of {}", key.environment)))
         });
+        let items = self
+            .restores
+            .values()
+            .filter(|it| it.is_running())
+            .flat_map(|it| &it.items);
+        let of_restores = items.flat_map(|item| {
+            let loaded = match &item.stage {
+                Stage::Loaded {
+                    resource: Some((definition, _)),
+                    ..
+                } => Some(definition),
+                _ => None,
+            };
+            loaded
+                .into_iter()
+                .chain(item.definition())
+                .map(|it| (&it.build, format!("the restore of {}", item.source)))
+        });
         of_resources
             .chain(of_snapshots)
+            .chain(of_restores)
             .chain(of_kept)
             .chain(of_services)
     }

@@ -6,7 +6,7 @@ use super::State;
 use crate::{
     Rejection,
     data::resource::{Resource, ResourceKey},
-    data::restore::{self, Item, Purpose, Restore, Stage},
+    data::restore::{self, Item, Purpose, Restore},
     data::snapshot::{
         self, Content, FinalSnapshot, Part, Snapshot, Source, SourceKind, SourceName, Transfer,
         TransferId, Trigger, Verification,
@@ -174,7 +174,7 @@ impl State {
     /// Returns the part that an item of a restore loads.
     #[must_use]
     pub fn part_of(&self, item: &Item) -> Option<&Part> {
-        self.snapshots.get(&item.snapshot)?.part(&item.source)
+        self.snapshots.get(&item.snapshot()?)?.part(&item.source)
     }
 
     /// Returns the snapshots and restores in progress, each with its environment.
@@ -212,23 +212,14 @@ impl State {
         }
     }
 
-    /// Returns the builds whose images are needed to start the resources of snapshots and restores.
+    /// Returns the builds whose images are needed to start the resources of snapshots.
     /// Each build comes with the snapshot that needs it.
     pub(crate) fn builds_of_snapshots(&self) -> impl Iterator<Item = (&BuildId, &Snapshot)> {
         let snapshots = self.snapshots.values();
         let snapshots = snapshots.filter(|s| !matches!(s.status, snapshot::Status::Failed { .. }));
-        let stored = snapshots.flat_map(|snapshot| {
+        snapshots.flat_map(|snapshot| {
             let parts = snapshot.parts.iter();
             parts.filter_map(move |part| Some((&part.source.content.definition()?.build, snapshot)))
-        });
-        let items = self.restores.values().flat_map(|restore| &restore.items);
-        let loaded = items.filter_map(|item| match &item.stage {
-            Stage::Loaded {
-                resource: Some((definition, _)),
-                ..
-            } => Some((&definition.build, self.snapshots.get(&item.snapshot)?)),
-            _ => None,
-        });
-        stored.chain(loaded)
+        })
     }
 }

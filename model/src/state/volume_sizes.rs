@@ -53,6 +53,13 @@ impl State {
             request,
         });
         self.note_unenforceable_size(id);
+        let owner = self
+            .resources
+            .values()
+            .find(|it| it.primary.volume == Some(id));
+        if let Some(standby) = owner.and_then(|it| it.replication.standby.volume) {
+            self.request_size(standby, Some(bytes));
+        }
     }
 
     /// Records at once that the node of a volume cannot enforce its size. A worker of version 0.2.0

@@ -39,6 +39,8 @@ pub enum Goal {
     /// These moves have ended, and then the node is drained, if one is named.
     Moved(Vec<MoveId>, Option<NodeId>),
     ResourceReady(ResourceKey),
+    /// The resource is ready, and its last switchover was not given up.
+    SwitchedOver(ResourceKey),
     /// A snapshot of databases and volumes is complete and has passed a trial restore.
     SnapshotVerified(EnvironmentKey, SnapshotId),
     /// The data is restored, and the restored resources accept connections.
@@ -72,7 +74,7 @@ impl Goal {
             Self::BuildAvailable(_) | Self::Drained(_) | Self::Moved(..) => None,
             Self::SnapshotVerified(key, _) | Self::Restored(key, _) => Some(key),
             Self::RolloutComplete(key, ..) | Self::Created(key) | Self::Gone(key) => Some(key),
-            Self::ResourceReady(key) => Some(&key.environment),
+            Self::ResourceReady(key) | Self::SwitchedOver(key) => Some(&key.environment),
             Self::Loaded(key) | Self::Unloaded(key) | Self::CountReached(key) => {
                 Some(&key.environment)
             }
@@ -117,6 +119,7 @@ impl Goal {
             },
             Self::CountReached(key) => count(state, key),
             Self::ResourceReady(key) => resource(state, key),
+            Self::SwitchedOver(key) => switched_over(state, key),
             Self::Drained(node) => drained(state, *node),
             Self::Moved(ids, node) => match (moves::moved(state, ids), node) {
                 (Progress::Reached(_), Some(node)) => drained(state, *node),
@@ -125,6 +128,23 @@ impl Goal {
             Self::SnapshotVerified(_, id) => snapshots::verified(state, *id),
             Self::Restored(key, id) => snapshots::restored(state, key, *id),
         }
+    }
+}
+
+fn switched_over(state: &State, key: &ResourceKey) -> Progress {
+    match (resource(state, key), state.resources.get(key)) {
+        (Progress::Reached(_), Some(found)) => {
+            let (name, node) = (&key.name, found.primary.node_name(state));
+            match found.replication.switch_failed {
+                true => Progress::Failed(format!(
+                    "the standby did not catch up, so the primary stays on node {node}; see fleet resources info {name}"
+                )),
+                false => {
+                    Progress::Reached(format!("resource {name} has its primary on node {node}"))
+                }
+            }
+        }
+        (progress, _) => progress,
     }
 }
 
@@ -156,7 +176,7 @@ fn drained(state: &State, id: NodeId) -> Progress {
     // An agent service stops only after all other frontends of its node.
     let agents_stay = remaining.iter().any(keeps_volume);
     let stays = |remaining: &&drain::Remaining| match remaining.reason {
-        drain::WaitReason::Data => true,
+        drain::WaitReason::Data | drain::WaitReason::Standby => true,
         drain::WaitReason::Agent => agents_stay,
         _ => keeps_volume(remaining),
     };

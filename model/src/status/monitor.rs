@@ -173,6 +173,7 @@ impl Monitor {
         found.extend(super::offsite::problem(state, time));
         found.extend(super::restored::problems(state));
         found.extend(found_volumes(state));
+        found.extend(super::durability::problem(state));
         found.extend(failed_channel(state));
         self.filter_past_grace_period(found, now)
     }

@@ -127,6 +127,7 @@ pub fn problems(state: &State, waiting: &[Waiting], environment: &Environment) -
             problems.push(format!("volume {} {outage}", volume.name));
         }
     }
+    problems.extend(super::durability::problems(state, key));
     let kept = state.kept_volumes_of(key);
     problems.extend(kept.filter_map(|kept| kept.missed_writes(state).or(kept.found_problem())));
     let is_blocking = |w: &&Waiting| w.environment.as_ref() == Some(key) && is_problem(&w.reason);

@@ -143,6 +143,7 @@ fn resize(state: &State, volume: &Volume, bytes: u64) -> String {
 fn subject(volume: &Volume) -> String {
     match volume.kind {
         Kind::Resource => format!("the volume of resource {}", volume.name),
+        Kind::Standby => format!("the standby's volume of resource {}", volume.name),
         _ => format!("volume {}", volume.name),
     }
 }

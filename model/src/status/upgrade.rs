@@ -98,6 +98,7 @@ impl UpgradeView<'_> {
                     | BackupOld
                     | ClusterPaused
                     | ProblemKind::VolumeFound
+                    | ProblemKind::DatabaseUnprotected
                     | ProblemKind::NodeUnreachable
                     | ProblemKind::PortsOpen
             )

@@ -16,7 +16,7 @@ fn a_new_version_restarts_a_resource_but_a_redeploy_or_rollback_does_not() {
     shop.pulled_image_id = 2;
     shop.deploy("moved", Some(postgres()));
     assert_eq!(shop.process(), first);
-    let image = shop.main().image(&shop.fleet.checked.state);
+    let image = shop.main().definition.image(&shop.fleet.checked.state);
     assert_eq!(image.unwrap().id, digest(1));
 
     let (volume, password) = (shop.main().primary.volume, shop.main().password.clone());

@@ -4,6 +4,7 @@
 //! snapshot by restoring it into temporary instances. A task is the copying of one part. Daily
 //! snapshots are due at 13:00.
 
+mod archives;
 mod backups;
 mod clones;
 mod destruction;
@@ -200,7 +201,9 @@ impl Shop {
             return false;
         };
         let step = match task.direction {
-            Direction::Load { .. } => TransferStep::Loaded,
+            Direction::Load { .. } | Direction::Replay { .. } | Direction::Upgrade { .. } => {
+                TransferStep::Loaded
+            }
             Direction::Save => TransferStep::Stored {
                 digest: digest(10_000 + self.state().index),
                 size: 5 << 30,

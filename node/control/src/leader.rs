@@ -1,5 +1,6 @@
 //! The background tasks that act only on the leader.
 
+pub(crate) mod archives;
 pub(crate) mod data_snapshots;
 pub(crate) mod external_metrics;
 pub(crate) mod logs;

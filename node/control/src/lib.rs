@@ -125,6 +125,7 @@ async fn run_control(node: &config::Node) -> anyhow::Result<()> {
         tokio::spawn(ssh::run(context.clone())),
         tokio::spawn(data_snapshots::run(context.clone())),
         tokio::spawn(moves::run(context.clone())),
+        tokio::spawn(leader::archives::run(context.clone())),
         tokio::spawn(git::run(context.clone())),
         tokio::spawn(self_renewal::run(context.clone())),
         tokio::spawn(format::exclude_older_versions(context.clone())),

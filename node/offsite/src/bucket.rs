@@ -40,6 +40,7 @@ pub(crate) struct Object {
     /// Relative to the directory that was listed.
     pub(crate) name: String,
     pub(crate) bytes: u64,
+    pub(crate) written_ms: u64,
 }
 
 impl Bucket {
@@ -102,7 +103,16 @@ impl Bucket {
                     .strip_prefix(&start)
                     .map(str::to_owned);
                 let bytes = object.size;
-                std::future::ready(Ok(name.map(|name| Object { name, bytes })))
+                let written_ms = object
+                    .last_modified
+                    .timestamp_millis()
+                    .try_into()
+                    .unwrap_or(0);
+                std::future::ready(Ok(name.map(|name| Object {
+                    name,
+                    bytes,
+                    written_ms,
+                })))
             });
         objects.try_collect().await.map_err(|error| explain(&error))
     }

@@ -3,6 +3,7 @@
 //! ```text
 //! PREFIX/CLUSTER_ID/blobs/KEY_ID-HASH      a blob, named by a keyed hash of its digest
 //! PREFIX/CLUSTER_ID/backups/TIME-KEY_ID    the state and the cluster key; written after its blobs
+//! PREFIX/CLUSTER_ID/wal/NUMBER/...         base backups and WAL of one database
 //! ```
 //!
 //! Every object is an age file for the [`RecoveryKey`]. [`Repository`] reads and writes them. This
@@ -24,4 +25,4 @@ pub use bucket::Bucket;
 pub use error::Error;
 pub use key::RecoveryKey;
 pub use listing::Listed;
-pub use repository::{Repository, StoredBlobs};
+pub use repository::{Repository, StoredBlobs, archive::Archived};

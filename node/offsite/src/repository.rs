@@ -1,5 +1,7 @@
 //! The backups in a bucket that one recovery key reads.
 
+pub(crate) mod archive;
+
 use std::{
     collections::BTreeMap,
     io::{Cursor, Read, Write},
@@ -203,7 +205,16 @@ impl Repository {
 
     /// Aborts the multipart uploads that a crash has left, and returns their number.
     pub async fn abort_uploads(&self, cluster_id: &str) -> Result<usize, Error> {
-        self.bucket.abort_uploads(cluster_id).await
+        // Archives are uploaded at the same time.
+        let blobs = self
+            .bucket
+            .abort_uploads(&format!("{cluster_id}/blobs"))
+            .await?;
+        Ok(blobs
+            + self
+                .bucket
+                .abort_uploads(&format!("{cluster_id}/backups"))
+                .await?)
     }
 
     /// Deletes the expired backups, after [`Self::write_backup`] has returned `newest`. Returns the
@@ -242,9 +253,16 @@ impl Repository {
 
     /// Deletes all blobs that can be deleted, and returns the last refusal.
     pub async fn delete_blobs(&self, blobs: StoredBlobs) -> Result<(), Error> {
+        let objects = blobs
+            .objects
+            .keys()
+            .map(|name| format!("{}/blobs/{name}", blobs.cluster_id));
+        self.delete_all(objects.collect()).await
+    }
+
+    async fn delete_all(&self, objects: Vec<String>) -> Result<(), Error> {
         let mut result = Ok(());
-        for name in blobs.objects.keys() {
-            let object = format!("{}/blobs/{name}", blobs.cluster_id);
+        for object in objects {
             match self.bucket.delete(&object).await {
                 Err(refusal @ Error::Denied(_)) => result = Err(refusal),
                 other => other?,

@@ -19,6 +19,7 @@ mod build_runtime;
 mod builds;
 mod capabilities;
 mod copies;
+mod databases;
 mod error;
 pub mod exec;
 mod executor;
@@ -191,7 +192,10 @@ async fn run(
         .add_service(log_forwarding::service(node, logs.clone()))
         .add_service(NodeLogsServer::new(logs.clone()));
     let stopped = shutdown.map(|drained| shut_down(drained, reconciler.clone(), runtime.clone()));
+    let (reports, databases) = watch::channel(Default::default());
+    let duties = databases::run(reconciler.clone(), reports);
     let session = Session {
+        databases,
         node: NodeInfo {
             cluster_id: config.cluster_id,
             node_id: config.node_id,
@@ -216,6 +220,7 @@ async fn run(
     };
     tokio::select! {
         () = session.run() => Ok(()),
+        () = duties => Ok(()),
         Some(()) = OptionFuture::from(stopped) => Ok(()),
         ended = tunnels::serve(node, routes) => ended.context("the worker's server failed"),
         () = logs.prune_periodically() => Ok(()),

@@ -148,6 +148,11 @@ impl Network {
             }
             self.runtime.update_links(id, &file).map(|()| (id, file))
         });
+        // The gateway polls only once a second, and the clients of a database wait for its new primary.
+        let fails_over = |it: &Attachment| it.frontend.destinations.iter().any(|it| it.fails_over);
+        if let Some((id, _)) = attachments.iter().find(|(_, it)| fails_over(it)) {
+            let _ = self.wait_for_gateway(*id, INTERVAL).await;
+        }
         let mut result = Ok(());
         for update in futures::future::join_all(updates).await {
             result = result.and(update.map(|written| published.link_files.extend([written])));

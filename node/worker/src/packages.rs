@@ -21,6 +21,7 @@ pub(super) fn versions(engine: Engine) -> Result<String, String> {
             "mariadb-server",
         ),
         Engine::Redis => (version("/usr/bin/redis-server"), "redis-server"),
+        Engine::Valkey => (version("/usr/bin/valkey-server"), "valkey-server"),
         Engine::Memcached => (version("/usr/bin/memcached"), "memcached"),
         Engine::Mysql => return Err("MySQL runs only from an image".to_owned()),
     };

@@ -43,7 +43,7 @@ use tokio::time::Instant;
 use self::action::Action;
 use self::shutdown::Tier;
 use self::stage::Outcome;
-pub(crate) use self::state::{StaleOrder, StatusMap, WorkerState};
+pub(crate) use self::state::{Database, StaleOrder, StatusMap, WorkerState};
 use super::executor::{Executor, RuntimeEvent};
 use super::launch::Launch;
 use super::ledger::{self, Ledger, LedgerError, WorkerLedger};
@@ -82,6 +82,7 @@ pub(crate) struct View {
     /// The Raft term and index of the latest applied order.
     pub(crate) applied: Fence,
     pub(crate) statuses: StatusMap,
+    pub(crate) databases: std::collections::BTreeMap<FrontendId, Database>,
 }
 
 impl View {
@@ -89,6 +90,7 @@ impl View {
         Self {
             applied: state.applied(),
             statuses: state.statuses(),
+            databases: state.databases(),
         }
     }
 }
@@ -183,6 +185,11 @@ impl Reconciler {
     /// [`apply`](Self::apply) has returned for all earlier orders.
     pub(crate) fn extend_lease(&self, until: BootTime) {
         self.confirmed.send_replace(until);
+    }
+
+    /// Returns the end of the lease of singletons.
+    pub(crate) fn lease(&self) -> BootTime {
+        *self.confirmed.borrow()
     }
 
     /// Returns how a frontend was started, if it is running.

@@ -59,6 +59,7 @@ pub(crate) struct Session {
     pub(crate) refused: watch::Sender<Option<String>>,
     /// This node's control process, if it has one. It is contacted first.
     pub(crate) local_control: Option<Endpoint>,
+    pub(crate) databases: watch::Receiver<crate::databases::Reports>,
 }
 
 impl Session {

@@ -37,6 +37,7 @@ pub(super) async fn run(session: &mut Session, options: CreateArgs) -> Result {
             no_source_environment: clone.no_source_environment,
             snapshot: clone.snapshot.unwrap_or_default(),
             no_snapshot: clone.no_snapshot,
+            at: clone.at,
             volume_snapshot: clone.nfs_snapshot.unwrap_or_default(),
             no_volumes: clone.no_nfs_snapshot,
             sql_scripts: clone.sql_scripts,

@@ -69,6 +69,20 @@ fn call(method: &str, environment: &str, name: &str) -> Call {
 
 #[tonic::async_trait]
 impl resources_server::Resources for Fake {
+    async fn switch_over(
+        &self,
+        _: Request<fleet_proto::v1::SwitchOverRequest>,
+    ) -> RpcResult<fleet_proto::v1::SwitchOverResponse> {
+        Err(Status::unimplemented("the scenarios test this"))
+    }
+
+    async fn upgrade(
+        &self,
+        _: Request<fleet_proto::v1::UpgradeResourceRequest>,
+    ) -> RpcResult<fleet_proto::v1::UpgradeResourceResponse> {
+        Err(Status::unimplemented("the scenarios test this"))
+    }
+
     async fn list(
         &self,
         request: Request<ListResourcesRequest>,

@@ -113,6 +113,9 @@ types! {
     resource: Resource {
         created(), changed(), reverted(), starting(node), ready(), unhealthy(reason), restarting(),
         stopped(), failed(reason), lost(node), emptied(), destroyed(), renamed(from),
+        in_sync(node), unprotected(reason), standby_replaced(reason), failed_over(from, to, reason),
+        switched_over(from, to), switchover_failed(), archive_failed(reason), archiving(),
+        archive_gap(since),
     }
     snapshot: Snapshot {
         started(), partial(reason), retrying(reason), available(), verified(), failed(reason),

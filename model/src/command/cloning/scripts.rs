@@ -23,6 +23,8 @@ pub(super) fn select(
         reference::sql_script(state, &new.app, name)?;
     }
     let (mut databases, mut has_custom_type) = (Vec::new(), false);
+    let replayed = items.iter().filter(|item| item.snapshot().is_none());
+    databases.extend(replayed.flat_map(|item| ResourceName::parse(&item.source.name)));
     for part in items.iter().filter_map(|item| state.part_of(item)) {
         match &part.source.content {
             Content::Dump(definition) if definition.engine().is_some_and(Engine::is_sql) => {

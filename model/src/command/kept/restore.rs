@@ -173,13 +173,14 @@ fn restore_resource(
     match state.resources.get(&key).map(|r| &r.definition) {
         None => resource::add(state, key.clone(), stored.0.clone())?,
         Some(current) if current.can_open_data_of(&stored.0) => {}
+        Some(current) if kept.reason == Reason::Upgraded && current.kind == stored.0.kind => {}
         Some(current) => {
             let (name, old, new) = (&key.name, stored.0.software(), current.software());
             let message = format!("resource {name} runs {new}, which cannot open data of {old}");
             return Err(Rejection::new(Code::InvalidValue, message).hint(elsewhere(kept)));
         }
     }
-    resource::adopt(state, &key, kept.volume.id, stored, Reason::Replaced);
+    resource::adopt(state, &key, kept.volume.id, stored);
     Ok(())
 }
 

@@ -3,7 +3,9 @@
 //! A resource follows the newest build that has declared it. An older build, as in a rollback,
 //! leaves it unchanged.
 
+use super::standby;
 use super::{create, put, record, restart_without_data, stop};
+use crate::process::replication::Mode;
 use crate::{
     State,
     app::environment::Loaded,
@@ -95,6 +97,9 @@ fn update(
     if resource.has_served && old.keeps_data() && !compatible {
         return Err(incompatible(&resource, &new));
     }
+    // A standby needs the settings of its primary, so only the software and its limits can differ.
+    let switches_over =
+        resource.replication.mode == Mode::InSync && new.durable && new.settings == old.settings;
     if !unchanged {
         let event = event::resource::changed(format!("changes to {}", new.software()));
         record(state, &resource, event);
@@ -104,10 +109,12 @@ fn update(
         }
     }
     let has_served = resource.has_served;
-    resource.definition = new;
+    resource.replication.standby.failures = 0;
+    standby::redefine(state, &mut resource, new);
     put(state, resource);
     match (unchanged, has_served && compatible) {
         (true, _) => {}
+        (false, true) if switches_over => {}
         (false, true) => stop(state, &key, "its definition has changed"),
         // The resource has no data to keep, and a failed start may have left files behind.
         (false, false) => restart_without_data(state, &key),
@@ -137,13 +144,23 @@ fn keeps_software(
     // be deleted.
     let pulled = state.builds.get(&new.build);
     let pulled = pulled.and_then(|build| build.pulled_image(after));
-    before == after && pulled.map(|i| &i.id) != resource.image(state).map(|i| &i.id)
+    before == after && pulled.map(|i| &i.id) != resource.definition.image(state).map(|i| &i.id)
 }
 
 fn incompatible(resource: &Resource, new: &Definition) -> Rejection {
     let name = &resource.key.name;
+    if new.cache {
+        let message = format!("resource {name} has data, which a cache would not keep");
+        return Rejection::new(Code::InvalidValue, message)
+            .hint("give the cache another name in the manifest");
+    }
+    let can_upgrade = new.is_major_upgrade_of(&resource.definition);
     let (old, new) = (resource.definition.software(), new.software());
     let message = format!("resource {name} has data of {old}, which {new} cannot take over");
+    if can_upgrade {
+        let key = &resource.key.environment;
+        return Rejection::new(Code::InvalidValue, message).hint(format!("copy the data to the new version, which pauses the database: `fleet resources upgrade {name} -e {} -a {}`; then deploy again", key.name, key.app));
+    }
     Rejection::new(Code::InvalidValue, message).hint(format!(
         "keep {name} as it is, and add a resource NEW; copy the data with `fleet resources export \
          {name}` and `fleet resources import NEW`; then give it to the services as NEW:{}",

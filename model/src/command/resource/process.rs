@@ -1,6 +1,6 @@
 //! Starts and stops the process of a resource, and applies its worker's reports.
 
-use super::{put, record};
+use super::{put, record, standby};
 use crate::{
     State,
     cluster::{event, node::Lease},
@@ -11,17 +11,30 @@ use crate::{
     process::frontend::{Observed, Phase},
     process::health::{Failure, STABLE_AFTER, START_ATTEMPTS},
 };
+use crate::{
+    data::{
+        restore::{Input, Stage},
+        volume::{Kind, Volume},
+    },
+    process::replication::{Member, Mode},
+};
 
 /// Assigns a new process to `node`. If a changed definition has failed to start too often, restores
 /// the last one that worked. Returns `None` if a process exists or the node is no longer suitable.
-pub(super) fn place(state: &mut State, mut resource: Resource, node: NodeId) -> Option<()> {
-    if resource.primary.process.is_some()
+pub(super) fn place(
+    state: &mut State,
+    mut resource: Resource,
+    member: Member,
+    node: NodeId,
+) -> Option<()> {
+    if resource.instance(member).process.is_some()
         || state.move_blocks_resource(&resource.key)
-        || !placement::resources::admits(state, &resource, node)
+        || !placement::resources::admits(state, &resource, member, node)
     {
         return None;
     }
-    if resource.primary.failures >= START_ATTEMPTS
+    if resource.instance(member).failures >= START_ATTEMPTS
+        && (member == Member::Primary || resource.primary.is_outdated())
         && let Some(fallback) = resource.fallback.take()
     {
         let event = event::resource::reverted(format!(
@@ -30,15 +43,20 @@ pub(super) fn place(state: &mut State, mut resource: Resource, node: NodeId) -> 
         ));
         record(state, &resource, event);
         resource.declared_by = fallback.build.clone();
-        resource.definition = fallback;
+        standby::redefine(state, &mut resource, fallback);
     }
-    if let Some(volume) = resource.primary.volume {
+    if member == Member::Standby && resource.replication.standby.volume.is_none() {
+        add_standby_volume(state, &mut resource)?;
+    }
+    let instance = resource.instance_mut(member);
+    if let Some(volume) = instance.volume {
         state.bind_volume(volume, node);
     }
-    if resource.primary.node.replace(node) != Some(node) {
-        resource.primary.port = None;
+    if instance.node.replace(node) != Some(node) {
+        instance.port = None;
     }
-    resource.primary.process = Some(Process {
+    instance.process = Some(Process {
+        outdated: None,
         id: FrontendId(state.next_id),
         node,
         placed_at: state.now,
@@ -48,16 +66,47 @@ pub(super) fn place(state: &mut State, mut resource: Resource, node: NodeId) -> 
     state.next_id += 1;
     let node = &state.nodes.get(&node)?.name;
     let event = event::resource::starting(node, format!("is starting on node {node}"));
-    record(state, &resource, event);
+    record_member(state, &resource, member, event);
     put(state, resource);
     Some(())
+}
+
+fn add_standby_volume(state: &mut State, resource: &mut Resource) -> Option<()> {
+    if resource.replication.mode != Mode::Alone || !resource.is_durable() {
+        return None;
+    }
+    let size = resource.data(state).and_then(Volume::size_for_copy);
+    let volume = state.create_volume(
+        &resource.key.environment,
+        resource.key.name.as_str(),
+        Kind::Standby,
+    );
+    state.request_size(volume, size);
+    let replication = &mut resource.replication;
+    (replication.standby.volume, replication.complete_until) = (Some(volume), state.now);
+    replication.enter(Mode::Alone, state.now);
+    Some(())
+}
+
+/// The standby is a subject of its own, so that its events do not end an alert about the primary.
+fn record_member(
+    state: &mut State,
+    resource: &Resource,
+    member: Member,
+    event: event::Description,
+) {
+    if member == Member::Primary {
+        return record(state, resource, event);
+    }
+    let name = format!("{} (standby)", resource.service_name());
+    state.record_system(&resource.key.environment, &name, event.after(&name));
 }
 
 /// Takes the process off a lost or draining node, so that it starts elsewhere. Returns `None` if
 /// there is no such process, or the resource's data is on that node.
 pub(super) fn evict(state: &mut State, resource: &Resource) -> Option<()> {
     let node = state.nodes.get(&resource.primary.process.as_ref()?.node)?;
-    if resource.data_node(state) == Some(node.id) {
+    if resource.primary.data_node(state) == Some(node.id) {
         return None;
     }
     if node.lease == Lease::Lost {
@@ -77,29 +126,33 @@ pub(super) fn evict(state: &mut State, resource: &Resource) -> Option<()> {
     Some(())
 }
 
-/// Stops the process, if there is one. The planner then starts a new one, with the count of
-/// failures reset.
+/// Restarts the primary.
 pub(in crate::command) fn stop(state: &mut State, key: &ResourceKey, reason: &str) {
-    let Some(mut resource) = state.resources.get(key).cloned() else {
-        return;
-    };
-    if let Some(process) = &mut resource.primary.process {
-        process.stop_reason.get_or_insert_with(|| reason.to_owned());
+    stop_member(state, key, Member::Primary, reason);
+}
+
+pub(in crate::command) fn stop_member(
+    state: &mut State,
+    key: &ResourceKey,
+    member: Member,
+    reason: &str,
+) {
+    if let Some(mut resource) = state.resources.get(key).cloned() {
+        resource.instance_mut(member).stop(reason);
+        put(state, resource);
     }
-    resource.primary.failures = 0;
-    put(state, resource);
 }
 
 /// Removes the processes of a node that was removed from the cluster. Volumes stay bound to that
 /// node, so a resource with data does not start elsewhere.
 pub(in crate::command) fn forget_node(state: &mut State, node: NodeId) {
     for mut resource in state.resources.clone().values().cloned() {
-        if resource.primary.node == Some(node) {
-            (
-                resource.primary.node,
-                resource.primary.port,
-                resource.primary.process,
-            ) = (None, None, None);
+        let found = resource
+            .instances_mut()
+            .into_iter()
+            .find(|it| it.node == Some(node));
+        if let Some(it) = found {
+            (it.node, it.port, it.process) = (None, None, None);
             put(state, resource);
         }
     }
@@ -130,12 +183,13 @@ fn observed(state: &State, before: &Observed, report: &Report) -> Observed {
 }
 
 pub(in crate::command) fn observe(state: &mut State, mut resource: Resource, report: Report) {
-    let Some(mut process) = resource.primary.process.take() else {
+    let member = resource.member_of(report.frontend);
+    let Some(mut process) = resource.instance_mut(member).process.take() else {
         return;
     };
     let before = &process.observed;
     if before.phase == Phase::Healthy && state.now.since(before.since) >= STABLE_AFTER {
-        resource.primary.failures = 0;
+        resource.instance_mut(member).failures = 0;
     }
     let stop_requested = process.stop_reason.is_some();
     let reason = &report.reason;
@@ -153,11 +207,12 @@ pub(in crate::command) fn observe(state: &mut State, mut resource: Resource, rep
         _ => None,
     };
     if let Some(event) = event {
-        record(state, &resource, event);
+        record_member(state, &resource, member, event);
     }
     if report.phase == Phase::Failed && !stop_requested {
-        resource.primary.failures = resource.primary.failures.saturating_add(1);
-        resource.primary.last_failure = Some(Failure {
+        let instance = resource.instance_mut(member);
+        instance.failures = instance.failures.saturating_add(1);
+        instance.last_failure = Some(Failure {
             at: state.now,
             reason: report.reason,
             output: report.exit.map(|exit| exit.output).unwrap_or_default(),
@@ -165,23 +220,31 @@ pub(in crate::command) fn observe(state: &mut State, mut resource: Resource, rep
     } else if !report.phase.has_ended() {
         process.observed = observed(state, before, &report);
         if report.phase == Phase::Healthy && !stop_requested {
-            became_ready(state, &mut resource, &process);
+            became_ready(state, &mut resource, member, &process);
         }
-        resource.primary.process = Some(process);
+        resource.instance_mut(member).process = Some(process);
     }
     put(state, resource);
 }
 
-fn became_ready(state: &mut State, resource: &mut Resource, process: &Process) {
+fn became_ready(state: &mut State, resource: &mut Resource, member: Member, process: &Process) {
     resource.has_served = true;
-    resource.fallback = None;
+    if member == Member::Primary && process.outdated.is_none() {
+        resource.fallback = None;
+    }
+    if resource.temporary {
+        seal_upgraded(state, &resource.key);
+    }
     let Some(address) = &process.observed.address else {
         return;
     };
     let port = address.rsplit_once(':');
-    resource.primary.port = port.and_then(|(_, port)| port.parse().ok());
-    let before = resource.primary.address.replace(address.clone());
-    if before.is_some_and(|before| before != *address) {
+    resource.instance_mut(member).port = port.and_then(|(_, port)| port.parse().ok());
+    let before = resource
+        .instance_mut(member)
+        .address
+        .replace(address.clone());
+    if member == Member::Primary && before.is_some_and(|before| before != *address) {
         // Level 2 has a new route version here, although no route changes.
         state.reroute(&resource.key.environment);
         // These frontends have the old address in their variables.
@@ -189,6 +252,24 @@ fn became_ready(state: &mut State, resource: &mut Resource, process: &Process) {
             !state.follows_resources(release, service)
         });
     }
+}
+
+/// An upgrade stops the writes only when the new version runs, in the temporary resource `target`.
+fn seal_upgraded(state: &mut State, target: &ResourceKey) -> Option<()> {
+    let item = state.last_restore(&target.environment)?.current_item()?;
+    if !matches!(item.input, Input::Upgrade(_))
+        || item.stage != Stage::LoadingDump(target.name.clone())
+    {
+        return None;
+    }
+    let mut source = state
+        .source_resource(&target.environment, &item.source)
+        .filter(|it| !it.is_sealed)?
+        .clone();
+    source.is_sealed = true;
+    source.primary.stop("it is being upgraded");
+    put(state, source);
+    Some(())
 }
 
 /// Replaces the frontends of those services that use a resource and are `selected`.

@@ -8,10 +8,13 @@ use crate::{
     cluster::event,
     command::{resource, snapshot::lifecycle, volume},
     data::kept::Reason,
-    data::restore::{Item, Purpose, Restore, Stage},
+    data::restore::{Input, Item, Purpose, Restore, Stage},
     data::snapshot::{Content, RestoreRecord, Source},
-    data::{resource::ResourceKey, volume::Kind},
-    ids::{EnvironmentKey, ResourceName},
+    data::{
+        resource::{Definition, Password, ResourceKey},
+        volume::Kind,
+    },
+    ids::{EnvironmentKey, NodeId, ResourceName},
 };
 
 fn resource_key(environment: &EnvironmentKey, name: ResourceName) -> ResourceKey {
@@ -22,6 +25,19 @@ fn resource_key(environment: &EnvironmentKey, name: ResourceName) -> ResourceKey
 /// Creates the temporary resource or volume that an item is loaded into.
 pub(super) fn prepare(state: &mut State, restore: &Restore, item: &Item) -> Result<Stage, String> {
     let key = &restore.environment;
+    if let Some(definition) = item.definition() {
+        let current = state.source_resource(key, &item.source);
+        let usable = current
+            .map(|it| &it.definition)
+            .filter(|it| it.can_open_data_of(definition));
+        let stored = (
+            usable.unwrap_or(definition).clone(),
+            current.map(|it| it.password.clone()).unwrap_or_default(),
+        );
+        let size_bytes = current.and_then(|it| it.data(state)?.size_for_copy());
+        let node = node::current(state, key, &item.source);
+        return add_instance(state, restore, stored, size_bytes, node);
+    }
     let part = state.part_of(item).ok_or("the snapshot was destroyed")?;
     let source = part.source.clone();
     let replaces = restore.purpose != Purpose::Verify;
@@ -41,7 +57,18 @@ pub(super) fn prepare(state: &mut State, restore: &Restore, item: &Item) -> Resu
         .source_resource(key, &source.name)
         .filter(|_| replaces);
     let current = current.map(|r| (r.definition.clone(), r.password.clone()));
-    let (definition, password) = current.unwrap_or((definition, Default::default()));
+    let stored = current.unwrap_or((definition, Password::default()));
+    add_instance(state, restore, stored, size_bytes, current_node)
+}
+
+fn add_instance(
+    state: &mut State,
+    restore: &Restore,
+    (definition, password): (Definition, Password),
+    size_bytes: Option<u64>,
+    node: Option<NodeId>,
+) -> Result<Stage, String> {
+    let key = &restore.environment;
     let name = ResourceName::parse(&format!("restore-{}", restore.id));
     let temporary = resource_key(key, name.map_err(|error| error.to_string())?);
     if state.resources.contains_key(&temporary) {
@@ -51,7 +78,7 @@ pub(super) fn prepare(state: &mut State, restore: &Restore, item: &Item) -> Resu
     (instance.temporary, instance.password) = (true, password);
     if let Some(volume) = instance.primary.volume {
         state.request_size(volume, size_bytes);
-        if let Some(node) = current_node {
+        if let Some(node) = node {
             state.bind_volume(volume, node);
         }
     }
@@ -123,48 +150,89 @@ pub(super) fn is_outdated(state: &State, key: &EnvironmentKey, item: &Item) -> b
     let current = state.source_resource(key, &item.source);
     definition.engine().is_some()
         && current.is_some_and(|current| {
-            current.password != *password || !current.definition.can_open_data_of(definition)
+            current.password != *password
+                || item.snapshot().is_some() && !current.definition.can_open_data_of(definition)
         })
+}
+
+/// Returns the subject of the events about an item, the stem of their verb, and their last words.
+pub(super) fn describe(state: &State, item: &Item) -> (String, &'static str, String) {
+    let name = item.source.name.clone();
+    match &item.input {
+        Input::Snapshot(id) => {
+            let name = state
+                .snapshots
+                .get(id)
+                .map(|it| it.name.to_string())
+                .unwrap_or_default();
+            (name.clone(), "restor", format!("from snapshot {name}"))
+        }
+        Input::Archive(replay) if replay.is_latest => {
+            (name, "restor", "to the end of its archive".to_owned())
+        }
+        Input::Archive(replay) => (name, "restor", format!("to {}", replay.time.utc())),
+        Input::Upgrade(upgrade) => (
+            name,
+            "upgrad",
+            format!("to {}", upgrade.definition.software()),
+        ),
+    }
 }
 
 /// Makes a loaded volume the data of its resource or volume, and keeps the old data.
 pub(super) fn adopt(state: &mut State, key: &EnvironmentKey, item: &Item, purpose: Purpose) {
-    let (Stage::Loaded { volume, resource }, Some(snapshot)) =
-        (&item.stage, state.snapshots.get(&item.snapshot).cloned())
-    else {
+    let Stage::Loaded { volume, resource } = &item.stage else {
         return;
     };
-    let Some(part) = snapshot.part(&item.source) else {
-        return;
-    };
+    let part = state.part_of(item).cloned();
     let mut sources = state.snapshot_sources(key).into_iter();
     let replaced = sources.find(|old| old.name == item.source);
-    if let Content::VolumeFiles(kind) = part.source.content {
-        volume::adopt(state, *volume, kind, Reason::Replaced);
+    if let Some(Content::VolumeFiles(kind)) = part.as_ref().map(|it| &it.source.content) {
+        volume::adopt(state, *volume, *kind, Reason::Replaced);
     } else if let (Some(stored), Ok(name)) = (resource, ResourceName::parse(&item.source.name)) {
-        let target = resource_key(key, name);
-        resource::adopt(state, &target, *volume, stored, Reason::Replaced);
+        resource::adopt(state, &resource_key(key, name), *volume, stored);
     }
-    let name = &snapshot.name;
-    let message = format!("{} is restored from snapshot {name}", item.source);
-    let event = event::restore::succeeded(&item.source, message);
-    state.record_system(key, name.as_str(), event);
-    // The record below tells the user which writes the restore has lost. A clone has had no writes.
-    if purpose == Purpose::Clone {
+    let (name, verb, origin) = describe(state, item);
+    let event = event::restore::succeeded(
+        &item.source,
+        format!("{} is {verb}ed {origin}", item.source),
+    );
+    state.record_system(key, &name, event);
+    // The records below tell the user which writes the restore has lost. A clone has had no writes.
+    let taken = match &item.input {
+        Input::Archive(replay) => Some(replay.time),
+        _ => part.and_then(|it| Some(it.data?.taken)),
+    };
+    let Some(taken) = taken.filter(|_| purpose != Purpose::Clone) else {
         return;
-    }
-    let taken = (part.data.as_ref()).map_or(snapshot.created, |data| data.taken);
+    };
     let replaced = replaced.and_then(|old| {
         state.kept_volumes.get_mut(&old.volume)?.snapshot_taken = Some(taken);
         Some(old.volume)
     });
-    let restored = RestoreRecord {
-        snapshot: name.clone(),
-        taken,
-        at: state.now,
-        volume: *volume,
-        replaced,
-    };
-    let history = lifecycle::history(state, key);
-    history.restored.insert(item.source.clone(), restored);
+    if let Some(snapshot) = item.snapshot().and_then(|id| state.snapshots.get(&id)) {
+        let restored = RestoreRecord {
+            snapshot: snapshot.name.clone(),
+            taken,
+            at: state.now,
+            volume: *volume,
+            replaced,
+        };
+        lifecycle::history(state, key)
+            .restored
+            .insert(item.source.clone(), restored);
+    }
+}
+
+/// Lets a resource admit clients again when its upgrade has ended.
+pub(super) fn unseal(state: &mut State, key: &EnvironmentKey, item: &Item) {
+    let resource = state
+        .source_resource(key, &item.source)
+        .filter(|it| it.is_sealed && matches!(item.input, Input::Upgrade(_)));
+    if let Some(key) = resource.map(|it| it.key.clone())
+        && let Some(resource) = state.resources.get_mut(&key)
+    {
+        resource.is_sealed = false;
+        resource::stop(state, &key, "its upgrade has ended");
+    }
 }

@@ -121,7 +121,7 @@ fn subject(state: &State, work: TransferId) -> String {
         TransferId::Snapshot(id) => Some(id),
         TransferId::Restore(id) => {
             let item = state.restores.get(&id).and_then(|r| r.current_item());
-            item.map(|item| item.snapshot)
+            item.and_then(|item| item.snapshot())
         }
     };
     let snapshot = id.and_then(|id| state.snapshots.get(&id));

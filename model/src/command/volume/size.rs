@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::stop_users;
+use crate::process::replication::Member;
 use crate::{
     State,
     app::environment::Loaded,
@@ -79,8 +80,8 @@ pub(super) fn observe(state: &mut State, node: NodeId, report: &Report) -> Resul
         let message = format!("volume {name} has grown to {}", Quantity(new));
         state.record_system(key, name, event::volume::grown(new, message));
         // A database that has failed on the full volume need not wait for its back-off.
-        if let Some(owner) = owner(state, after.id).filter(|key| is_waiting(state, key)) {
-            resource::stop(state, &owner, "its volume has grown");
+        if let Some((owner, member)) = owner(state, after.id).filter(|it| is_waiting(state, it)) {
+            resource::stop_member(state, &owner, member, "its volume has grown");
         }
     }
     let is_absent = |size: &Size| matches!(size.limit, Limit::Absent { .. });
@@ -93,7 +94,9 @@ pub(super) fn observe(state: &mut State, node: NodeId, report: &Report) -> Resul
     }
     if is_news && after.is_growing_offline() {
         match owner(state, after.id) {
-            Some(owner) => resource::stop(state, &owner, "its volume is growing"),
+            Some((owner, member)) => {
+                resource::stop_member(state, &owner, member, "its volume is growing")
+            }
             None if after.kind.is_of_services() => stop_users(state, key, name, "is growing"),
             None => {}
         }
@@ -101,14 +104,14 @@ pub(super) fn observe(state: &mut State, node: NodeId, report: &Report) -> Resul
     Ok(())
 }
 
-/// Returns the resource whose data is in a volume.
-fn owner(state: &State, id: VolumeId) -> Option<ResourceKey> {
-    let mut resources = state.resources.values();
-    let owner = resources.find(|resource| resource.primary.volume == Some(id));
-    owner.map(|resource| resource.key.clone())
+fn owner(state: &State, id: VolumeId) -> Option<(ResourceKey, Member)> {
+    state
+        .resources
+        .values()
+        .find_map(|it| Some((it.key.clone(), it.member_with(id)?)))
 }
 
-fn is_waiting(state: &State, key: &ResourceKey) -> bool {
+fn is_waiting(state: &State, (key, member): &(ResourceKey, Member)) -> bool {
     let resource = state.resources.get(key);
-    resource.is_some_and(|resource| resource.primary.process.is_none())
+    resource.is_some_and(|resource| resource.instance(*member).process.is_none())
 }

@@ -65,7 +65,8 @@ impl Definition {
             return Ok(None);
         }
         let exposed = image.and_then(|image| image.image.as_ref()?.port);
-        let standard = Engine::named(&spec.kind).map(Engine::port);
+        let engine = Engine::of(&spec.kind, spec.image.is_some());
+        let standard = engine.map(Engine::port);
         let port = standard.or(spec.port).or(exposed).ok_or_else(|| {
             invalid("its image exposes no port").hint("set options.port in the manifest")
         })?;
@@ -80,18 +81,41 @@ impl Definition {
             path: spec.path.clone(),
             settings: spec.settings.clone(),
             no_password: spec.no_password,
+            durable: spec.is_durable() == Some(true) && engine.is_some_and(Engine::is_postgres),
+            cache: spec.cache,
+            is_valkey: engine == Some(Engine::Valkey),
         }))
     }
 
     /// Returns `None` for a custom type, which runs its image unchanged.
     #[must_use]
     pub fn engine(&self) -> Option<Engine> {
-        Engine::named(&self.kind)
+        Engine::of(&self.kind, !self.is_valkey)
+    }
+
+    #[must_use]
+    pub fn is_postgres(&self) -> bool {
+        self.engine().is_some_and(Engine::is_postgres)
+    }
+
+    /// Whether it can have a standby and an archive. Before version 13, slots have no limit, and a
+    /// replay that ends early is not an error. The server checks a version that the tag does not show.
+    #[must_use]
+    pub fn can_replicate(&self) -> bool {
+        // The tags of other images often start with the version of an extension.
+        self.is_postgres() && !matches!(self.series(Engine::Postgres).first(), Some(9..13))
+    }
+
+    /// Whether it can load a dump of `older`, in place of its files.
+    pub(crate) fn is_major_upgrade_of(&self, older: &Self) -> bool {
+        self.is_postgres()
+            && self.kind == older.kind
+            && self.series(Engine::Postgres) >= older.series(Engine::Postgres)
     }
 
     #[must_use]
     pub fn keeps_data(&self) -> bool {
-        self.engine().is_none_or(Engine::keeps_data)
+        !self.cache && self.engine().is_none_or(Engine::keeps_data)
     }
 
     /// Returns what it runs, for messages: its image, or `postgres 15 (packages)`.
@@ -107,6 +131,8 @@ impl Definition {
     /// Whether the two would start the same process.
     pub(crate) fn runs_same_process_as(&self, other: &Self) -> bool {
         self.software() == other.software()
+            && (self.durable, self.cache, self.is_valkey)
+                == (other.durable, other.cache, other.is_valkey)
             && (&self.kind, self.limits) == (&other.kind, other.limits)
             && (self.port, &self.path) == (other.port, &other.path)
             && (&self.settings, self.no_password) == (&other.settings, other.no_password)
@@ -115,14 +141,17 @@ impl Definition {
     /// Whether it can use the data files that `older` wrote. If a version is unknown, as with
     /// the tag `latest`, returns `true` and leaves the check to the database server.
     pub(crate) fn can_open_data_of(&self, older: &Self) -> bool {
-        if self.kind != older.kind || self.image.is_some() != older.image.is_some() {
+        if self.kind != older.kind
+            || (self.cache, self.is_valkey) != (older.cache, older.is_valkey)
+            || self.image.is_some() != older.image.is_some()
+        {
             return false;
         }
         let Some(engine) = self.engine() else {
             return true;
         };
         // musl and glibc sort text differently, which corrupts the indexes of PostgreSQL.
-        if matches!(engine, Engine::Postgres | Engine::Postgis)
+        if engine.is_postgres()
             && let (Some(old), Some(new)) = (older.is_alpine(), self.is_alpine())
             && old != new
         {

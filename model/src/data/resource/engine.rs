@@ -34,6 +34,7 @@ pub enum Engine {
     Mysql,
     Mariadb,
     Redis,
+    Valkey,
     Memcached,
 }
 
@@ -81,12 +82,13 @@ pub enum Tool {
 }
 
 impl Engine {
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Postgres,
         Self::Postgis,
         Self::Mysql,
         Self::Mariadb,
         Self::Redis,
+        Self::Valkey,
         Self::Memcached,
     ];
 
@@ -94,6 +96,22 @@ impl Engine {
     #[must_use]
     pub fn named(kind: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|engine| engine.name() == kind)
+    }
+
+    /// Like [`Self::named`]. `valkey` with an `image` of its own is a custom type, as in 0.2.0.
+    #[must_use]
+    pub fn of(kind: &str, has_own_image: bool) -> Option<Self> {
+        Self::named(kind).filter(|engine| *engine != Self::Valkey || !has_own_image)
+    }
+
+    #[must_use]
+    pub fn is_postgres(self) -> bool {
+        matches!(self, Self::Postgres | Self::Postgis)
+    }
+
+    #[must_use]
+    pub fn is_redis(self) -> bool {
+        matches!(self, Self::Redis | Self::Valkey)
     }
 
     #[must_use]
@@ -104,6 +122,7 @@ impl Engine {
             Self::Mysql => "mysql",
             Self::Mariadb => "mariadb",
             Self::Redis => "redis",
+            Self::Valkey => "valkey",
             Self::Memcached => "memcached",
         }
     }
@@ -118,6 +137,7 @@ impl Engine {
             Self::Mysql => ("mysql", "8.4"),
             Self::Mariadb => ("mariadb", "11.4"),
             Self::Redis => ("redis", "7.2"),
+            Self::Valkey => ("valkey/valkey", "8.1"),
             Self::Memcached => ("memcached", "1.6"),
         };
         let version = version.unwrap_or(default);
@@ -140,7 +160,7 @@ impl Engine {
         match self {
             Self::Postgres | Self::Postgis => 5432,
             Self::Mysql | Self::Mariadb => 3306,
-            Self::Redis => 6379,
+            Self::Redis | Self::Valkey => 6379,
             Self::Memcached => 11211,
         }
     }
@@ -153,7 +173,7 @@ impl Engine {
 
     #[must_use]
     pub fn is_sql(self) -> bool {
-        !matches!(self, Self::Redis | Self::Memcached)
+        !matches!(self, Self::Redis | Self::Valkey | Self::Memcached)
     }
 
     /// Returns the URL that services get in a variable, such as `MY_DB_URL` for the resource
@@ -165,8 +185,8 @@ impl Engine {
                 format!("postgres://app:{password}@{address}/app?sslmode=disable")
             }
             Self::Mysql | Self::Mariadb => format!("mysql://root:{password}@{address}/app"),
-            Self::Redis if password.is_empty() => format!("redis://{address}"),
-            Self::Redis => format!("redis://:{password}@{address}"),
+            Self::Redis | Self::Valkey if password.is_empty() => format!("redis://{address}"),
+            Self::Redis | Self::Valkey => format!("redis://:{password}@{address}"),
             Self::Memcached => format!("memcached://{address}"),
         }
     }
@@ -184,7 +204,7 @@ impl Engine {
         let adapter = match self {
             Self::Postgres | Self::Postgis => include_str!("engine/postgres.awk"),
             Self::Mysql | Self::Mariadb => include_str!("engine/mysql.awk"),
-            Self::Redis | Self::Memcached => "",
+            Self::Redis | Self::Valkey | Self::Memcached => "",
         };
         let memory = server.memory_bytes.map(|bytes| (bytes >> 20).to_string());
         let volume_size = server.volume_bytes.map(|bytes| (bytes >> 20).to_string());
@@ -211,7 +231,7 @@ impl Engine {
         let reserved = match self {
             Self::Postgres | Self::Postgis => "listen-addresses data-directory hba-file",
             Self::Mysql | Self::Mariadb => "bind-address datadir socket skip-networking",
-            Self::Redis => {
+            Self::Redis | Self::Valkey => {
                 "bind dir requirepass appendonly appenddirname appendfilename dbfilename \
                  protected-mode enable-debug-command daemonize"
             }
@@ -270,6 +290,7 @@ impl Engine {
             Self::Mysql => "mysql packages",
             Self::Mariadb => "mariadb packages",
             Self::Redis => "redis packages",
+            Self::Valkey => "valkey packages",
             Self::Memcached => "memcached packages",
         }
     }
@@ -325,13 +346,15 @@ impl Engine {
         match self {
             Self::Postgres | Self::Postgis => concat!(
                 include_str!("engine/common.sh"),
-                include_str!("engine/postgres.sh")
+                include_str!("engine/postgres.sh"),
+                include_str!("engine/postgres-shared.sh"),
+                include_str!("engine/postgres-standby.sh")
             ),
             Self::Mysql | Self::Mariadb => concat!(
                 include_str!("engine/common.sh"),
                 include_str!("engine/mysql.sh")
             ),
-            Self::Redis => concat!(
+            Self::Redis | Self::Valkey => concat!(
                 include_str!("engine/common.sh"),
                 include_str!("engine/redis.sh")
             ),
@@ -361,6 +384,21 @@ impl Engine {
         let line = format!(r#"{guard}eval "$FLEET_SCRIPT"; do_{action} "$@""#);
         vec![shell.into(), "-c".into(), line, self.name().into()]
     }
+}
+
+/// Returns the arguments that run the function `do_ACTION` of `engine/postgres-archive.sh`.
+#[must_use]
+pub fn archive_tool(action: &str, arguments: &[&str]) -> Vec<String> {
+    let script = concat!(
+        include_str!("engine/postgres-shared.sh"),
+        include_str!("engine/postgres-archive.sh")
+    );
+    let line = format!("eval \"$FLEET_SCRIPT\"\n{script}do_{action} \"$@\"");
+    ["bash", "-c", &line, "postgres"]
+        .iter()
+        .chain(arguments)
+        .map(ToString::to_string)
+        .collect()
 }
 
 #[cfg(test)]

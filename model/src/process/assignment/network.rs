@@ -30,6 +30,10 @@ pub struct Destination {
     /// Used in turn for new connections. If there is none, connections are reset.
     #[wire(3)]
     pub targets: Vec<Target>,
+    /// It is a durable database. Connections end when their target is no longer listed, and new ones
+    /// wait for a target.
+    #[wire(4)]
+    pub fails_over: bool,
 }
 
 /// A process that serves a [`Destination`].
@@ -94,6 +98,12 @@ impl ProcessVariables {
 }
 
 impl Destination {
+    /// Whether the connections to a process must end, because it is no longer the primary.
+    #[must_use]
+    pub fn has_deposed(&self, process: FrontendId) -> bool {
+        self.fails_over && self.targets.iter().all(|it| it.frontend != process)
+    }
+
     #[must_use]
     pub fn name(&self) -> &str {
         self.hosts.first().map_or("", String::as_str)

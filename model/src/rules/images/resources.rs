@@ -75,7 +75,11 @@ impl Selector<'_> {
         let is_reusable = resource.has_served
             && resource.definition.image.as_deref() == Some(reference)
             && build.copies() >= copies::required_replicas(self.state);
-        resource.image(self.state).filter(|_| is_reusable).cloned()
+        resource
+            .definition
+            .image(self.state)
+            .filter(|_| is_reusable)
+            .cloned()
     }
 
     /// Whether the resource runs packages instead of an image. A resource that has been ready, and

@@ -29,6 +29,8 @@ const BACKUP: &str = "backup";
 const UPLOAD: &str = "upload";
 const SNAPSHOT: &str = "snapshot {scope}";
 const RESOURCE: &str = "resource {scope} {subject}";
+const STANDBY: &str = "standby {scope} {subject}";
+const ARCHIVE: &str = "archive {scope} {subject}";
 const CERTIFICATE: &str = "certificate {subject}";
 
 const fn row(event_type: &'static str, topic: Topic, effect: Effect, title: &'static str) -> Row {
@@ -73,6 +75,13 @@ const ROWS: &[Row] = &[
     row("resource.failed", Operations, Opens(RESOURCE), "{subject} of {scope} failed"),
     row("resource.lost", Operations, Opens(RESOURCE), "{subject} of {scope} is lost with its node"),
     row("resource.ready", Operations, Ends(RESOURCE), "{subject} of {scope} is ready"),
+    row("resource.failed_over", Operations, Informs, "{subject} of {scope} has failed over to its standby"),
+    row("resource.switched_over", Operations, Informs, "{subject} of {scope} has switched over to its standby"),
+    row("resource.unprotected", Operations, Opens(STANDBY), "{subject} of {scope} runs without a standby"),
+    row("resource.in_sync", Operations, Ends(STANDBY), "{subject} of {scope} has a standby again"),
+    row("resource.archive_failed", Operations, Opens(ARCHIVE), "{subject} of {scope} cannot be archived"),
+    row("resource.archiving", Operations, Ends(ARCHIVE), "{subject} of {scope} is archived again"),
+    row("resource.archive_gap", Operations, Informs, "{subject} of {scope} has a gap in its archive"),
     row("certificate.expiring", Operations, Opens(CERTIFICATE), "Certificate {subject} expires soon or has expired"),
     row("certificate.order_failed", Operations, Opens(CERTIFICATE), "Certificate {subject} was not issued"),
     row("certificate.issued", Operations, Ends(CERTIFICATE), "Certificate {subject} was issued"),

@@ -52,6 +52,15 @@ pub(super) fn restored(state: &State, key: &EnvironmentKey, id: RestoreId) -> Pr
         total += 1;
     }
     if done == total {
+        if let [item] = &restore.items[..]
+            && let restore::Input::Upgrade(upgrade) = &item.input
+        {
+            return Progress::Reached(format!(
+                "{} runs {}",
+                item.source,
+                upgrade.definition.software()
+            ));
+        }
         let unenforced = sizes::unenforced(state, key).map(|warning| format!("; {warning}"));
         let unenforced: String = unenforced.collect();
         return Progress::Reached(format!("environment {} is restored{unenforced}", key.name));

@@ -7,6 +7,10 @@ use fleet_model::{
     data::volume::Kind,
     ids::VolumeId,
 };
+use fleet_model::{
+    command::{ReplicationStep, ResourceCommand},
+    data::kept::Reason,
+};
 
 /// A volume that may have data of a user is deleted only from among the kept ones: at the end of
 /// its period, by a purge, or for a full disk.
@@ -34,6 +38,13 @@ pub(super) fn volumes_are_kept(before: &State, after: &State, command: &Command,
             Command::Kept(KeptCommand::Expire(_)) => {
                 kept.until <= after.now && before.nodes[node].lease != Lease::Lost
             }
+            Command::Resource(
+                _,
+                ResourceCommand::Replicate {
+                    step: ReplicationStep::Confirm,
+                    ..
+                },
+            ) => kept.reason == Reason::Standby,
             _ => false,
         };
         assert!(is_allowed, "kept volume {id} is deleted early {context}");
@@ -59,6 +70,12 @@ fn has_served(state: &State, id: VolumeId) -> bool {
         .get(&id)
         .is_some_and(|volume| match volume.kind {
             Kind::Temporary => false,
+            // It counts while it may be the only copy.
+            Kind::Standby => state.resources.values().any(|it| {
+                it.replication.standby.volume == Some(id)
+                    && it.replication.standby.address.is_some()
+                    && it.healthy_process().is_none()
+            }),
             Kind::Resource => {
                 let mut resources = state.visible_resources(&volume.environment);
                 resources.any(|resource| resource.primary.volume == Some(id) && resource.has_served)

@@ -181,7 +181,7 @@ fn the_data_of_a_deleted_app_returns_with_its_image_and_password() {
         (main.primary.volume, &main.password),
         (old.primary.volume, &old.password)
     );
-    assert!(main.healthy_process().is_some() && main.image(shop.state()).is_some());
+    assert!(main.healthy_process().is_some() && main.definition.image(shop.state()).is_some());
 
     shop.request(SnapshotCommand::DeleteApp(app("shop")))
         .unwrap();

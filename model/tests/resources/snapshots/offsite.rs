@@ -24,7 +24,7 @@ impl Shop {
         result.map(drop).map_err(|rejection| rejection.code)
     }
 
-    fn set_bucket(
+    pub(super) fn set_bucket(
         &mut self,
         url: &str,
         recovery_key: u8,

@@ -1,5 +1,6 @@
 //! `fleet.v1.Clones`.
 
+use fleet_model::rules::archives;
 use fleet_model::{
     Command, State,
     builtin::SELF_SIGNED,
@@ -26,7 +27,7 @@ impl Clones for Api {
         let id = request_id(&environment.request_id)?;
         let (state, app) = self.target_app(&environment.app).await?;
         let key = resolve::environment(&state, app.as_str(), &environment.name)?;
-        let origin = origin(&state, &app, &request)?;
+        let origin = origin(self, &state, &app, &request)?;
         self.check_origin(&state, &key, &origin)?;
         // A source that does not exist is not an error here, because this may be a retry of a
         // request that succeeded. If it is not a retry, the Raft state machine rejects the command.
@@ -41,6 +42,12 @@ impl Clones for Api {
         let chooses_scripts = request.no_sql_scripts || !request.sql_scripts.is_empty();
         let https = ![SELF_SIGNED, ""].contains(&environment.certificate.as_str());
         let options = self.environment_options(&app, &environment)?;
+        let replayed = source.zip(origin.at).and_then(|(source, at)| {
+            Some((
+                &source.key,
+                archives::items(&state, &source.key, &Default::default(), at).ok()?,
+            ))
+        });
         let clone = Box::new(NewClone {
             app,
             name: environment.name,
@@ -62,6 +69,10 @@ impl Clones for Api {
                     .to_owned(),
             ),
         }
+        receipt::warn(
+            &mut receipt,
+            replayed.and_then(|(key, items)| archives::partial_warning(&state, key, &items)),
+        );
         let receipt = Some(receipt);
         reply(v1::EnvironmentResponse { receipt })
     }
@@ -89,6 +100,7 @@ impl Api {
 }
 
 fn origin(
+    api: &Api,
     state: &State,
     app: &AppName,
     request: &v1::CreateCloneRequest,
@@ -110,6 +122,13 @@ fn origin(
             "see fleet/v1/clones.proto",
         ));
     }
+    if request.at.is_some() && (environment.is_none() || snapshot.is_some() || request.no_snapshot)
+    {
+        return Err(invalid(
+            "a clone at a time needs a source environment, and no snapshot",
+            "see fleet/v1/clones.proto",
+        ));
+    }
     let environment = environment.map(|name| resolve::environment(state, app.as_str(), &name));
     Ok(Origin {
         environment: environment.transpose()?.map(|key| key.name),
@@ -118,6 +137,7 @@ fn origin(
         no_snapshot: request.no_snapshot,
         volume_snapshot,
         no_volumes: request.no_volumes,
+        at: super::resources::postgres::moment(api, request.at)?,
     })
 }
 

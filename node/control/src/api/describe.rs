@@ -74,7 +74,12 @@ pub(super) fn description(
         maintenance: settings.maintenance,
         nfs: settings.nfs,
         volumes: (super::volumes::list(state, key).into_iter())
-            .filter(|volume| volume.kind() != v1::VolumeKind::Resource)
+            .filter(|volume| {
+                !matches!(
+                    volume.kind(),
+                    v1::VolumeKind::Resource | v1::VolumeKind::Standby
+                )
+            })
             .collect(),
         kept: super::kept::of_environment(state, key),
         no_redirect: !settings.redirect,

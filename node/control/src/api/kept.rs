@@ -185,6 +185,8 @@ fn reason(reason: Reason) -> KeptReason {
         Reason::EnvironmentDestroyed => KeptReason::EnvironmentDestroyed,
         Reason::Replaced => KeptReason::Replaced,
         Reason::Moved => KeptReason::Moved,
+        Reason::Standby => KeptReason::Standby,
+        Reason::Upgraded => KeptReason::Upgraded,
         Reason::Found => KeptReason::Found,
     }
 }

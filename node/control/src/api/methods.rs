@@ -237,10 +237,12 @@ pub(super) const METHODS: &[Method] = methods! {
         CreateFrom: change(Environment(Deployer)),
     }
     resources_server::ResourcesServer as Resources {
-        List: read(Environment(Viewer)),
-        Get: read(Environment(Viewer)).reveals_to(Developer),
+        List: read(Environment(Viewer)).on(LeaderIfAny),
+        Get: read(Environment(Viewer)).reveals_to(Developer).on(LeaderIfAny),
         Rename: change(Environment(Admin)),
         Restart: change(Environment(Deployer)),
+        SwitchOver: change(Environment(Admin)),
+        Upgrade: change(Environment(Admin)),
         Destroy: change(Environment(Admin)),
     }
     secrets_server::SecretsServer as Secrets {

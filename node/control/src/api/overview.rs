@@ -107,6 +107,10 @@ impl Api {
         });
         v1::EnvironmentOverview {
             url: or_empty(url),
+            databases: state
+                .visible_resources(key)
+                .filter_map(|it| super::resources::postgres::replication(self, state, it))
+                .collect(),
             behind: or_empty(overview::ahead_of(state, environment).map(|it| &it.key.name)),
             app: key.app.to_string(),
             environment: key.name.to_string(),

@@ -75,7 +75,12 @@ impl Processes for Api {
                 && ["", resource.service_name().as_str()].contains(&request.service.as_str());
             // A temporary resource exists only to load a snapshot, and is hidden from users.
             if selected && release.is_none() && !resource.temporary {
-                let key = format!("{}\u{3}{}", key.name, resource.key.name);
+                let key = format!(
+                    "{}\u{3}{}\u{1}{}",
+                    key.name,
+                    resource.key.name,
+                    page::key(process.id.0)
+                );
                 rows.push((key, resources::process(&state, resource, process)));
             }
         }

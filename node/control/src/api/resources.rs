@@ -1,5 +1,7 @@
 //! `fleet.v1.Resources`.
 
+pub(super) mod postgres;
+
 use fleet_model::{
     Command, State,
     app::environment::Loaded,
@@ -16,6 +18,12 @@ use fleet_model::{
     rules::report::Reason,
     state::resource_status::Status as Condition,
     team::Role,
+};
+use fleet_model::{
+    Detail,
+    command::SnapshotCommand,
+    process::replication::{Member, Mode},
+    rules::major_upgrade,
 };
 use fleet_proto::v1::{self, ProcessStatus, ResourceStatus, resources_server::Resources};
 use tonic::{Request, Status};
@@ -53,7 +61,7 @@ impl Resources for Api {
         }
         let resource = state.resource(&key).map_err(rejected)?;
         reply(v1::GetResourceResponse {
-            resource: Some(to_api(&state, resource)),
+            resource: Some(to_api(self, &state, resource)),
             credentials: credentials(&state, resource)
                 .filter(|_| self.reveals())
                 .map(credentials_to_api),
@@ -77,6 +85,77 @@ impl Resources for Api {
         }
         reply(v1::RestartResourceResponse {
             receipt: Some(receipt),
+        })
+    }
+
+    async fn switch_over(
+        &self,
+        call: Request<v1::SwitchOverRequest>,
+    ) -> Reply<v1::SwitchOverResponse> {
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let state = self.quorum_read().await?;
+        let key = key(&state, &request.app, &request.environment, &request.name)?;
+        let command = ResourceCommand::SwitchOver {
+            force: request.force,
+        };
+        let outcome = self
+            .commit(&id, Command::Resource(key.clone(), command))
+            .await?;
+        let mut receipt =
+            receipt::with_goal(&outcome, &key.environment, v1::WaitGoal::SwitchedOver);
+        if let Some(wait) = &mut receipt.wait {
+            wait.resource = request.name;
+        }
+        let forced = state
+            .resources
+            .get(&key)
+            .filter(|it| request.force && !it.is_ready(&state));
+        receipt::warn(
+            &mut receipt,
+            forced.map(|it| {
+                format!(
+                    "{}; the other copy is in fleet kept",
+                    it.loss_by_force(&state)
+                )
+            }),
+        );
+        reply(v1::SwitchOverResponse {
+            receipt: Some(receipt),
+        })
+    }
+
+    async fn upgrade(
+        &self,
+        call: Request<v1::UpgradeResourceRequest>,
+    ) -> Reply<v1::UpgradeResourceResponse> {
+        let request = message(call);
+        let state = self.quorum_read().await?;
+        let key = key(&state, &request.app, &request.environment, &request.name)?;
+        if request.dry_run {
+            let item = major_upgrade::item(&state, &key).map_err(rejected)?;
+            return reply(v1::UpgradeResourceResponse {
+                receipt: None,
+                from: state
+                    .resource(&key)
+                    .map_err(rejected)?
+                    .definition
+                    .software(),
+                to: or_empty(item.definition().map(|it| it.software())),
+            });
+        }
+        let id = request_id(&request.request_id)?;
+        let outcome = self
+            .commit(&id, SnapshotCommand::Upgrade(key.clone()).into())
+            .await?;
+        let mut receipt = receipt::with_goal(&outcome, &key.environment, v1::WaitGoal::Restored);
+        if let (Some(wait), Detail::Restore(restore)) = (&mut receipt.wait, &outcome.detail) {
+            wait.restore = restore.0;
+        }
+        super::kept::note_later(&mut receipt, &state);
+        reply(v1::UpgradeResourceResponse {
+            receipt: Some(receipt),
+            ..Default::default()
         })
     }
 
@@ -152,14 +231,14 @@ pub(super) fn key(
 
 /// Returns the instances and the external resources of an environment, sorted by name.
 pub(super) fn list(api: &Api, state: &State, key: &EnvironmentKey) -> Vec<v1::Resource> {
-    let instances = state.visible_resources(key).map(|r| to_api(state, r));
+    let instances = state.visible_resources(key).map(|r| to_api(api, state, r));
     let externals = externals(api, state, key).map(|external| external.to_api());
     let mut all: Vec<_> = instances.chain(externals).collect();
     all.sort_by(|a, b| a.name.cmp(&b.name));
     all
 }
 
-fn to_api(state: &State, resource: &Resource) -> v1::Resource {
+fn to_api(api: &Api, state: &State, resource: &Resource) -> v1::Resource {
     let (definition, condition) = (&resource.definition, resource.status(state));
     let data = resource.data(state).filter(|volume| volume.node.is_some());
     let node = || {
@@ -194,7 +273,10 @@ fn to_api(state: &State, resource: &Resource) -> v1::Resource {
         node: or_empty(data.map(|volume| volume.node_name.clone()).or_else(node)),
         node_lost: condition == Condition::Lost,
         // There is one copy of its data, or none if it keeps no data.
-        copies: definition.keeps_data().into(),
+        copies: u32::from(definition.keeps_data())
+            + u32::from(resource.replication.mode == Mode::InSync),
+        replication: postgres::replication(api, state, resource),
+        archive: postgres::archive(state, resource),
         process: or_empty(resource.process_name()),
         address: or_empty(resource.primary.address.as_ref()),
         services,
@@ -221,7 +303,7 @@ fn reason(state: &State, resource: &Resource) -> Option<String> {
     let name = &resource.key.name;
     if resource.status(state) == Condition::Pending
         // Try a placement, only to get the reason why each node refuses the resource.
-        && let Err(refusals) = Placer::of(state, state.now).place_resource(resource)
+        && let Err(refusals) = Placer::of(state, state.now).place_instance(resource, Member::Primary)
     {
         let resource = name.clone();
         return Some(Reason::NoNodeForResource { resource, refusals }.to_string());
@@ -325,7 +407,8 @@ impl External<'_> {
 /// Returns the row of a resource's process in `fleet ps`.
 pub(super) fn process(state: &State, resource: &Resource, process: &Process) -> v1::Process {
     let (observed, limits) = (&process.observed, resource.definition.limits);
-    let status = match resource.status(state) {
+    let member = resource.member_of(process.id);
+    let status = match resource.instance(member).status(state) {
         Condition::Starting if observed.phase >= Phase::Starting => ProcessStatus::Starting,
         Condition::Pending | Condition::Starting => ProcessStatus::Pending,
         Condition::Running => ProcessStatus::Running,
@@ -335,7 +418,7 @@ pub(super) fn process(state: &State, resource: &Resource, process: &Process) -> 
         Condition::Lost => ProcessStatus::Lost,
     };
     v1::Process {
-        id: or_empty(resource.process_name()),
+        id: resource.name_of(process),
         app: resource.key.environment.app.to_string(),
         environment: resource.key.environment.name.to_string(),
         service: resource.service_name(),
@@ -343,7 +426,16 @@ pub(super) fn process(state: &State, resource: &Resource, process: &Process) -> 
         started: observed
             .pid
             .map(|_| instant(observed.restarted_at.unwrap_or(process.placed_at))),
-        command: resource.definition.software(),
+        command: process
+            .outdated
+            .as_deref()
+            .unwrap_or(&resource.definition)
+            .software()
+            + if member == Member::Standby {
+                " (standby)"
+            } else {
+                ""
+            },
         node_id: process.node.0,
         node: resolve::node_name(state, process.node),
         address: or_empty(observed.address.as_ref()),

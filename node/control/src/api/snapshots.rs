@@ -124,7 +124,7 @@ impl Snapshots for Api {
         let (state, mut key) = self
             .target_environment(&request.app, &request.environment)
             .await?;
-        let selection = selection(&request)?;
+        let selection = selection(self, &request)?;
         if let Some(name) = selection
             .snapshot
             .as_ref()
@@ -295,7 +295,7 @@ fn skipped_scripts_warning(state: &State, key: &EnvironmentKey, snapshot: &str) 
     })
 }
 
-fn selection(request: &v1::RestoreSnapshotRequest) -> Result<Selection, Status> {
+fn selection(api: &Api, request: &v1::RestoreSnapshotRequest) -> Result<Selection, Status> {
     let names = request.only.clone();
     if names.len() > MAX_NAMES || names.iter().any(|name| name.len() > MAX_NAME_BYTES) {
         let message = format!("at most {MAX_NAMES} names of {MAX_NAME_BYTES} bytes can be given");
@@ -306,10 +306,18 @@ fn selection(request: &v1::RestoreSnapshotRequest) -> Result<Selection, Status> 
         ));
     }
     let kind = kind(request.r#type)?;
+    if request.at.is_some() && !request.name.is_empty() {
+        return Err(invalid_field(
+            "at",
+            "a restore to a time uses no snapshot",
+            "omit its name",
+        ));
+    }
     Ok(Selection {
         snapshot: optional_name(&request.name)?,
         filter: Filter { kind, names },
         // Selects only the databases and volumes whose node is lost or was removed.
         lost: request.lost,
+        at: super::resources::postgres::moment(api, request.at)?,
     })
 }

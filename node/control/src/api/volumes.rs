@@ -134,6 +134,7 @@ fn to_api(state: &State, volume: &Volume) -> Option<v1::Volume> {
         Kind::Shared => VolumeKind::Shared,
         Kind::PerNode => VolumeKind::Agent,
         Kind::Resource => VolumeKind::Resource,
+        Kind::Standby => VolumeKind::Standby,
         Kind::Temporary => return None,
     };
     let outage = state.volume_outage(volume);

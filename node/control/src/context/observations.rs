@@ -18,6 +18,7 @@ use fleet_model::{
     plan::{IngressObservation, Observations, ResponseCounts},
     scaling::Signals,
 };
+use fleet_model::{data::resource::Resource, process::replication};
 use fleet_proto::internal::VolumeStatus;
 use tokio::sync::{Notify, watch};
 
@@ -182,6 +183,26 @@ impl ObservationStore {
 
     pub(crate) fn record_volumes(&self, node: NodeId, volumes: Vec<VolumeStatus>) {
         self.lock().volumes.insert(node, volumes);
+    }
+
+    pub(crate) fn record_databases(
+        &self,
+        node: NodeId,
+        reports: Vec<replication::Report>,
+        now: Time,
+    ) {
+        if self.lock().data.record_databases(node, reports, now) {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Returns the WAL that the standby of a resource has not replayed.
+    pub(crate) fn lag_bytes(&self, resource: &Resource) -> Option<u64> {
+        self.lock()
+            .data
+            .database(resource, replication::Member::Primary)?
+            .report
+            .lag_bytes
     }
 
     /// Records how many bytes the file system of a worker's volumes lacks for its reserve.

@@ -6,6 +6,7 @@
 use std::{collections::BTreeSet, fs::File, sync::Arc, time::Duration};
 
 use fleet_blobs::receive::blocking;
+use fleet_model::rules::archives;
 use fleet_model::{
     State, Time,
     cluster::offsite::{Attempt, Offsite, Upload},
@@ -227,7 +228,15 @@ async fn prune(
     offsite::blobs(&state)
         .keys()
         .for_each(|digest| unused.keep(digest));
-    repository.delete_blobs(unused).await.and(expired)
+    let blobs = repository.delete_blobs(unused).await;
+    let is_needed = |it: &fleet_offsite::Archived| {
+        archives::is_needed(&state, &it.directory, &it.name, Time(it.written_ms))
+    };
+    repository
+        .prune_archived(&state.cluster.id, is_needed)
+        .await
+        .and(blobs)
+        .and(expired)
 }
 
 fn name_gaps(mut gaps: Vec<String>) -> Option<String> {

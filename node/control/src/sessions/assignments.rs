@@ -10,6 +10,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use fleet_images::ImageConfig;
 use fleet_model::manifest::Run;
+use fleet_model::process::{assignment::Destination, replication::Duty};
 use fleet_model::{
     State,
     build::{Build, COMMIT_VARIABLE, image::Image},
@@ -38,7 +39,7 @@ use self::links::SentLinks;
 /// when its instruction, its field `private` or its destinations change.
 #[derive(Debug, Default)]
 pub(crate) struct SentAssignments {
-    instructions: BTreeMap<FrontendId, (Instruction, bool)>,
+    instructions: BTreeMap<FrontendId, Changeable>,
     links: SentLinks,
 }
 
@@ -48,6 +49,15 @@ enum Instruction {
     Prepare,
     Run,
     Stop,
+}
+
+/// The parts of an assignment that change while its process runs, apart from the links of a release.
+#[derive(Debug, PartialEq, Eq)]
+struct Changeable {
+    instruction: Instruction,
+    private: bool,
+    /// With the destination from which a standby replicates.
+    duty: Option<Box<(Duty, Destination)>>,
 }
 
 impl Instruction {
@@ -104,12 +114,15 @@ impl SentAssignments {
         let is_changed =
             |id: &&FrontendId| before.get(id) != current.get(id) || changed_links.contains(id);
         let encode = |id: &FrontendId| {
-            let (connections, (_, private)) = (self.links.of(state, *id), *current.get(id)?);
+            let (mut connections, changeable) = (self.links.of(state, *id), current.get(id)?);
+            let (duty, upstream) = changeable.duty.as_deref().cloned().unzip();
+            connections.destinations.extend(upstream);
             let assignment = Assignment {
                 destinations: connections.destinations,
                 links: connections.links,
                 aliases: connections.aliases,
-                private,
+                private: changeable.private,
+                duty,
                 ..assignment(state, *id)?
             };
             Some(Bytes::from(assignment.encode()))
@@ -127,17 +140,32 @@ impl SentAssignments {
 }
 
 /// Returns the instruction for each process on `node`, and whether the process is private.
-fn instructions(state: &State, node: NodeId) -> BTreeMap<FrontendId, (Instruction, bool)> {
+fn instructions(state: &State, node: NodeId) -> BTreeMap<FrontendId, Changeable> {
     let private = state.is_private();
+    let plain = |instruction| Changeable {
+        instruction,
+        private,
+        duty: None,
+    };
     let frontends = state.frontends_on(node);
-    let frontends = frontends.map(|f| (f.id, (Instruction::for_frontend(f), private)));
+    let frontends = frontends.map(|f| (f.id, plain(Instruction::for_frontend(f))));
     let jobs = state.jobs.active_on(node);
-    let jobs = jobs.map(|job| (job.id, (Instruction::for_job(job), private)));
+    let jobs = jobs.map(|job| (job.id, plain(Instruction::for_job(job))));
     let resources = state.resources_on(node);
     let resources = resources.map(|(resource, process)| {
         // A resource that restarts must stay open to the processes that still have its address.
         let private = private && !state.is_closing(&resource.key.environment);
-        (process.id, (Instruction::for_resource(process), private))
+        let duty = resource
+            .duty(process)
+            .map(|it| Box::new((it, link::upstream(resource, it.member))));
+        (
+            process.id,
+            Changeable {
+                instruction: Instruction::for_resource(process),
+                private,
+                duty,
+            },
+        )
     });
     frontends.chain(jobs).chain(resources).collect()
 }

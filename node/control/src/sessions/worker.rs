@@ -194,6 +194,13 @@ async fn receive_reports(
                 observations.collector().record_usage(&state, node, &usage);
                 observations.measure(|signals| signals.record_usage(&state, node, now, &usage));
             }
+            Some(worker_report::Report::Databases(all)) => {
+                let reports = all
+                    .reports
+                    .iter()
+                    .filter_map(|it| fleet_wire::Wire::decode(it).ok());
+                observations.record_databases(node, reports.collect(), context.now());
+            }
             Some(worker_report::Report::Volumes(report)) => {
                 observations.record_volume_sizes(node, size_reports(&report.sizes));
                 observations.record_shortage(node, report.shortage_bytes);

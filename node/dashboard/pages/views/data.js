@@ -10,12 +10,14 @@ import { html } from "../vendor/lit-html.js";
 
 /** @type {Page} */
 export async function page(view) {
-  const [{ description }, { volumes }, list] = await Promise.all([
+  const [{ description }, { resources }, { volumes }, list] = await Promise.all([
     read("Environments/Describe", view.scope),
+    // Unlike the description, this comes from the leader, which knows the lag.
+    read("Resources/List", view.scope),
     read("Volumes/List", view.scope),
     read("Snapshots/List", { ...view.scope, page_size: 30, page_token: view.query("page") }),
   ]);
-  const { resources = [], snapshot_schedule: schedule, snapshot_failure = "" } = description ?? {};
+  const { snapshot_schedule: schedule, snapshot_failure = "" } = description ?? {};
   const shared = {
     /** @param {v1.Resource | v1.Volume} it */
     Status: (it) => noted(status(it.status), [it.reason, ...(it.snapshots?.notes ?? [])].filter(Boolean).join("\n")),
@@ -40,7 +42,7 @@ export async function page(view) {
     empty("The manifest declares no resources."),
   );
   const directories = table(
-    volumes.filter((it) => it.kind !== "VOLUME_KIND_RESOURCE"),
+    volumes.filter((it) => !["VOLUME_KIND_RESOURCE", "VOLUME_KIND_STANDBY"].includes(it.kind)),
     { Name: (it) => noted(html`<b>${it.name}</b>`, it.services.join(", ")), ...shared, Size: size },
     empty("No service mounts a volume."),
   );
@@ -50,12 +52,52 @@ export async function page(view) {
   return () => [
     notices("bad", [snapshot_failure]),
     card("Databases and caches", databases),
+    durability(resources),
     card("Volumes", directories),
     card(
       "Snapshots",
       [snapshots(view, list.snapshots), pager(view, list.next_page_token)],
       volumes.length ? [daily, take(view)] : "",
     ),
+  ];
+}
+
+/** @param {v1.Resource[]} resources */
+function durability(resources) {
+  const pairs = resources.flatMap((it) => it.replication ?? []);
+  const failovers = pairs.flatMap(({ resource, failovers }) => failovers.map((it) => ({ resource, ...it })).reverse());
+  const periods = resources.flatMap(({ name, archive }) => (archive?.periods ?? []).map((it) => ({ name, ...it })));
+  const standbys = table(
+    pairs,
+    {
+      Database: (it) => html`<b>${it.resource}</b>`,
+      Protection: (it) => noted(it.protected ? badge("good", "Protected") : badge("warn", "Not protected"), it.reason),
+      Primary: (it) => it.primary,
+      Standby: (it) => (it.standby ? noted(it.standby, it.in_sync ? "in sync" : "not in sync") : "–"),
+      Lag: (it) => (it.lag_bytes === undefined ? "–" : bytes(it.lag_bytes)),
+    },
+    "",
+  );
+  const history = table(
+    failovers,
+    {
+      Database: (it) => it.resource,
+      When: (it) => time(it.at),
+      From: (it) => it.from,
+      To: (it) => it.to,
+      Reason: (it) => it.reason,
+    },
+    "",
+  );
+  const times = table(
+    periods,
+    { Database: (it) => it.name, From: (it) => time(it.from), Until: (it) => (it.until ? time(it.until) : "now") },
+    "",
+  );
+  return [
+    pairs.length ? card("Standbys", standbys) : "",
+    failovers.length ? card("Fail-overs", history) : "",
+    periods.length ? card("Restorable times", times) : "",
   ];
 }
 

@@ -35,14 +35,14 @@ pub(crate) const RESOURCE: &[Key] = &[
         "type",
         Kind::Text,
         "postgres",
-        "postgres, postgis, mysql, mariadb, redis, memcached or efs; with `image`, any word",
+        "postgres, postgis, mysql, mariadb, redis, valkey, memcached or efs; with `image`, any word",
     )
     .required(),
 ];
 
 /// The sizes and the version are checked when they are read, because they can be numbers or strings
 /// with variables.
-const OPTIONS: &[Key] = &[
+const OPTIONS: &[Key] = &[ key("cache", Kind::Flag, "false", "Redis or Valkey keeps no data, evicts keys at `mem`, and starts empty on another node if its own is lost").defaults_to("false"),
     key(
         "class",
         Kind::Anything,
@@ -60,9 +60,7 @@ const OPTIONS: &[Key] = &[
         "durable",
         Kind::Anything,
         "true",
-        "a standby copy at a cloud provider",
-    )
-    .ignored(),
+        "gives PostgreSQL a [standby](postgres.md#standby) that takes over without losing a commit").defaults_to("false"),
     key(
         "encrypted",
         Kind::Anything,
@@ -80,7 +78,7 @@ const OPTIONS: &[Key] = &[
         "password",
         Kind::Anything,
         "true",
-        "`false` lets Redis accept clients without a password",
+        "`false` lets Redis or Valkey accept clients without a password",
     )
     .defaults_to("true"),
     key(

@@ -93,7 +93,7 @@ fn warn_of_missing_passwords(
         let fields = resources.nested(name);
         let mut own = bindings.iter().filter(|(_, it)| it.resource == name);
         if let Some((node, _)) = own.clone().next()
-            && fields.text("type").as_deref() == Some("redis")
+            && matches!(fields.text("type").as_deref(), Some("redis" | "valkey"))
             && fields.nested("options").flag("password") != Some(false)
             && !own.any(|(_, binding)| gives_password(*binding))
         {

@@ -17,6 +17,7 @@ const MAX_VALUE_BYTES: usize = 1000;
 
 /// Reads `options.settings`. `scalar` reads a string or a number.
 pub(super) fn settings(
+    engine: Option<Engine>,
     kind: &str,
     options: &Fields<'_>,
     scalar: impl Fn(&Node, &str) -> Result<String, ManifestError>,
@@ -24,7 +25,7 @@ pub(super) fn settings(
     let Some(node) = options.get("settings") else {
         return Ok(BTreeMap::new());
     };
-    let engine = Engine::named(kind)
+    let engine = engine
         .ok_or_else(|| node.error(format!("a resource of type {kind} cannot have settings")))?;
     let entries = match &node.value {
         Value::Mapping(entries) if entries.len() <= MAX_SETTINGS => entries,
@@ -43,10 +44,14 @@ pub(super) fn settings(
             return Err(key.error(format!("{name} cannot be changed, because fleet sets it")));
         }
         let value = match (&node.value, engine) {
-            (Value::Boolean(on), Engine::Redis) => if *on { "yes" } else { "no" }.to_owned(),
+            (Value::Boolean(on), Engine::Redis | Engine::Valkey) => {
+                if *on { "yes" } else { "no" }.to_owned()
+            }
             (Value::Boolean(true), Engine::Memcached) => String::new(),
             (Value::Boolean(on), _) => if *on { "on" } else { "off" }.to_owned(),
-            (Value::Text(text), Engine::Redis) if text.is_empty() => "\"\"".to_owned(),
+            (Value::Text(text), Engine::Redis | Engine::Valkey) if text.is_empty() => {
+                "\"\"".to_owned()
+            }
             (Value::Text(text), _) => text.clone(),
             _ => scalar(node, name)?,
         };
@@ -71,12 +76,25 @@ fn is_name(name: &str) -> bool {
 }
 
 /// Whether `options.password` is `false`.
-pub(super) fn no_password(kind: &str, options: &Fields<'_>) -> Result<bool, ManifestError> {
+pub(super) fn no_password(
+    engine: Option<Engine>,
+    options: &Fields<'_>,
+) -> Result<bool, ManifestError> {
     let is_off = options.flag("password") == Some(false);
     match options.get("password") {
-        Some(node) if is_off && Engine::named(kind) != Some(Engine::Redis) => {
-            Err(node.error("only a resource of type redis can run without a password"))
+        Some(node) if is_off && !engine.is_some_and(Engine::is_redis) => {
+            Err(node.error("only a resource of type redis or valkey can run without a password"))
         }
         _ => Ok(is_off),
+    }
+}
+
+pub(super) fn cache(engine: Option<Engine>, options: &Fields<'_>) -> Result<bool, ManifestError> {
+    let is_cache = options.flag("cache") == Some(true);
+    match options.get("cache") {
+        Some(node) if is_cache && !engine.is_some_and(Engine::is_redis) => {
+            Err(node.error("only a resource of type redis or valkey can be a cache"))
+        }
+        _ => Ok(is_cache),
     }
 }

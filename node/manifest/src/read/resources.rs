@@ -20,7 +20,7 @@ use super::{efs, engine_options};
 
 /// The options of Convox's databases at AWS. They cause a warning, because an author who sets them
 /// expects a standby copy or a dedicated machine.
-const CLOUD_OPTIONS: [&str; 3] = ["class", "durable", "encrypted"];
+const CLOUD_OPTIONS: [&str; 2] = ["class", "encrypted"];
 
 /// `source` is the text of the manifest.
 pub(super) fn read(
@@ -60,9 +60,20 @@ fn warn_of_unused_options(name: &str, fields: &Fields<'_>, report: &mut Report) 
         }
     };
     for option in CLOUD_OPTIONS {
-        warn(option, "runs as one instance on a node of the cluster");
+        warn(option, "runs on the nodes of the cluster");
     }
     // At AWS, Convox takes the password itself here.
+    let may_be_postgres = |kind: String| {
+        values::has_variables(&kind) || Engine::named(&kind).is_some_and(Engine::is_postgres)
+    };
+    if !fields.text("type").is_some_and(may_be_postgres)
+        && fields.nested("options").flag("durable") != Some(false)
+    {
+        warn(
+            "durable",
+            "is not PostgreSQL, so it gets no standby; the loss of its node loses the writes since its last snapshot",
+        );
+    }
     if fields.nested("options").flag("password").is_none() {
         warn("password", "gets a generated one");
     }
@@ -77,7 +88,7 @@ fn warn_of_unused_options(name: &str, fields: &Fields<'_>, report: &mut Report) 
 fn is_custom(fields: &Fields<'_>) -> bool {
     fields
         .text("type")
-        .is_none_or(|kind| Engine::named(&kind).is_none())
+        .is_none_or(|kind| Engine::of(&kind, fields.get("image").is_some()).is_none())
 }
 
 fn resource(
@@ -109,11 +120,18 @@ fn resource(
     let custom = |name| options.get(name).filter(|_| is_custom(fields));
     let port = custom("port").map(|node| values::port(node, "port"));
     let kind_name = values::text(kind, "type")?;
+    let engine = Engine::of(&kind_name, fields.get("image").is_some());
     let spec = ResourceSpec {
-        settings: engine_options::settings(&kind_name, &options, |node, name| {
+        settings: engine_options::settings(engine, &kind_name, &options, |node, name| {
             scalar(source, node, name)
         })?,
-        no_password: engine_options::no_password(&kind_name, &options)?,
+        no_password: engine_options::no_password(engine, &options)?,
+        cache: engine_options::cache(engine, &options)?,
+        durable: match options.flag("durable") {
+            Some(true) => "true".to_owned(),
+            Some(false) => String::new(),
+            None => size("durable").unwrap_or_else(|_| "?".to_owned()),
+        },
         kind: kind_name,
         image: fields.text("image"),
         version: option("version").transpose()?,

@@ -7,10 +7,13 @@ use std::{
         Arc,
         atomic::{AtomicUsize, Ordering},
     },
+    time::Duration,
 };
 
+use fleet_model::ids::FrontendId;
 use fleet_model::{ids::NodeId, port::TransportPort, process::assignment::Target};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use super::state::{Gateway, Tables};
 use crate::{
@@ -22,6 +25,9 @@ use crate::{
 /// gateway.
 const MAX_CONNECTIONS: usize = 16_384;
 
+/// How long a new connection waits while a database changes its primary.
+const HOLD_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Returns the future that relays a connection, by the tables at the time of this call.
 pub(super) fn relay(
     gateway: &Arc<Gateway>,
@@ -30,7 +36,13 @@ pub(super) fn relay(
 ) -> impl Future<Output = io::Result<()>> + use<> {
     let mut program = Stream::Tcp(program);
     program.reset_when_dropped(true);
-    let (gateway, Tables { frontends, nodes }) = (gateway.clone(), gateway.tables());
+    let (
+        gateway,
+        Tables {
+            mut frontends,
+            nodes,
+        },
+    ) = (gateway.clone(), gateway.tables());
     // Each process starts at another target. Otherwise all first connections would go to one.
     let first_turn = || Arc::new(AtomicUsize::new(connect.caller.0 as usize));
     let key = (connect.caller, connect.destination.clone());
@@ -43,13 +55,20 @@ pub(super) fn relay(
             return Err(io::Error::other("too many connections to one destination"));
         }
         let index = turn.fetch_add(1, Ordering::Relaxed);
-        let (node, target) = Box::pin(open(&gateway, frontends, &connect, index)).await?;
+        if is_changing(&frontends, &connect) {
+            let has_target = gateway.until(|tables| !is_changing(&tables.frontends, &connect));
+            let _ = Box::pin(timeout(HOLD_TIMEOUT, has_target)).await;
+            frontends = gateway.tables().frontends;
+        }
+        let (node, process, target) = Box::pin(open(&gateway, frontends, &connect, index)).await?;
         let was_member = { nodes }.table.nodes.contains_key(&node);
         let is_revoked = |tables: &Tables| {
             // The last output of a process that has ended is still delivered.
             let caller = tables.frontends.all.get(&connect.caller);
-            caller.is_some_and(|it| it.destination(&connect.destination).is_none())
-                || was_member && !tables.is_member(node)
+            caller.is_some_and(|it| {
+                it.destination(&connect.destination)
+                    .is_none_or(|it| it.has_deposed(process))
+            }) || was_member && !tables.is_member(node)
         };
         let mut relay = Relay::new([target, program]);
         tokio::select! {
@@ -65,7 +84,7 @@ async fn open(
     frontends: Arc<Frontends>,
     connect: &Connect,
     turn: usize,
-) -> io::Result<(NodeId, Stream)> {
+) -> io::Result<(NodeId, FrontendId, Stream)> {
     let (targets, private) = targets(&frontends, connect).ok_or(io::ErrorKind::PermissionDenied)?;
     let (dialer, port) = (&gateway.dialer, connect.port);
     let connected = connect_to_any(targets, turn, |target| async move {
@@ -81,7 +100,7 @@ async fn open(
     });
     connected
         .await
-        .map(|(target, stream)| (target.node, stream))
+        .map(|(target, stream)| (target.node, target.frontend, stream))
 }
 
 pub(super) fn udp_targets(frontends: &Frontends, connect: &Connect) -> Targets {
@@ -104,4 +123,12 @@ fn targets<'a>(frontends: &'a Frontends, connect: &Connect) -> Option<(&'a [Targ
 fn address(target: &Target, port: TransportPort, private: bool) -> Option<Address> {
     let address: Address = target.addresses.get(&port)?.parse().ok()?;
     Some(address.on(target.node.0, target.frontend.0, private))
+}
+
+fn is_changing(frontends: &Frontends, connect: &Connect) -> bool {
+    let destination = frontends
+        .all
+        .get(&connect.caller)
+        .and_then(|it| it.destination(&connect.destination));
+    destination.is_some_and(|it| it.fails_over && it.targets.is_empty())
 }

@@ -142,6 +142,7 @@ fn a_process_reaches_its_destinations_until_they_are_withdrawn() {
             addresses: [(TransportPort::tcp(80), address.to_owned())].into(),
         };
         let destinations = vec![Destination {
+            fails_over: false,
             hosts: vec!["api".into()],
             ports: [TransportPort::tcp(80)].into(),
             targets: vec![target(super::harness::CLOSED), target(&address.to_string())],

@@ -10,6 +10,7 @@ use std::{
 };
 
 use fleet_local::clock::Now;
+use fleet_model::{data::resource::Password, process::replication::Duty};
 use fleet_model::{
     ids::FrontendId, port::TransportPort, process::assignment::FrontendStatus,
     process::frontend::Phase,
@@ -68,6 +69,14 @@ pub(crate) struct StaleOrder {
     pub(crate) applied: Fence,
 }
 
+/// A running server that has a duty.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Database {
+    pub(crate) duty: Duty,
+    pub(crate) port: u16,
+    pub(crate) password: Password,
+}
+
 impl WorkerState {
     /// Restores the state from the ledger and the runtime's inventory.
     pub(crate) fn resume(
@@ -104,6 +113,22 @@ impl WorkerState {
 
     pub(crate) fn applied(&self) -> Fence {
         self.applied
+    }
+
+    pub(crate) fn databases(&self) -> BTreeMap<FrontendId, Database> {
+        let database = |frontend: &Frontend| {
+            let runs = frontend.desired_state() == DesiredState::Run
+                && frontend.stage().may_have_process();
+            Some(Database {
+                duty: frontend.assignment.duty.filter(|_| runs)?,
+                port: frontend.ports.main?,
+                password: Password::of_server(&frontend.assignment.variables)?,
+            })
+        };
+        self.frontends
+            .iter()
+            .filter_map(|(id, it)| Some((*id, database(it)?)))
+            .collect()
     }
 
     /// Applies an order, unless a later one has been applied.

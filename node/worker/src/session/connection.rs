@@ -8,6 +8,7 @@ use std::time::Duration;
 use fleet_proto::internal as wire;
 use fleet_proto::internal::worker_report::Report;
 use fleet_proto::internal::worker_sessions_client::WorkerSessionsClient;
+use fleet_wire::Wire;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -184,6 +185,10 @@ async fn send_reports(
     if *volumes.borrow() != wire::WorkerVolumes::default() {
         volumes.mark_changed();
     }
+    let mut databases = session.databases.clone();
+    if !databases.borrow().is_empty() {
+        databases.mark_changed();
+    }
     let mut heartbeat = interval(HEARTBEAT_INTERVAL);
     // After a pause of the process, send one heartbeat instead of a burst.
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -215,6 +220,11 @@ async fn send_reports(
                 Report::Capabilities(wire::WorkerCapabilities { capabilities })
             }
             Ok(()) = volumes.changed() => Report::Volumes(volumes.borrow_and_update().clone()),
+            Ok(()) = databases.changed() => {
+                let all = databases.borrow_and_update();
+                let reports = all.values().map(|it| it.encode().into()).collect();
+                Report::Databases(wire::WorkerDatabases { reports })
+            }
             _ = heartbeat.tick() => {
                 let sequence = locked(heartbeats).next(BootTime::now());
                 Report::Heartbeat(wire::WorkerHeartbeat { sequence })

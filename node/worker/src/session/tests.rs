@@ -192,6 +192,7 @@ impl Worker {
         let (readings, usage) = watch::channel(wire::WorkerUsage::default());
         readings.send_replace(reading(1));
         let session = Session {
+            databases: watch::channel(Default::default()).1,
             node: NodeInfo {
                 cluster_id: "c1".to_owned(),
                 node_id: 4,

@@ -17,16 +17,20 @@ fi
 do_serve() {
     # The scripts of the entrypoint connect through the unix socket.
     unset PGHOST PGDATABASE
-    prepare_volume initialise
-    # No other server has the volume, but after a crash another process may have the recorded pid.
-    rm -f "$data/postmaster.pid"
+    if [ -d "$volume/replayed" ]; then
+        rm -rf "$data"
+        mv "$volume/replayed" "$data"
+        flush
+    fi
+    prepare_role
     export PGDATA=$data
     configure
+    configure_role
     # The server must not become the parent of this process, whose end it could take for a crash.
     (rebuild_stale_indexes &)
     if in_image; then exec_entrypoint postgres; fi
     # SIGTERM would wait for all clients to disconnect. An image has STOPSIGNAL for this.
-    postgres -c listen_addresses='*' -c unix_socket_directories= &
+    postgres -c listen_addresses='*' -c unix_socket_directories="${FLEET_SEALED:+.}" &
     server=$!
     trap 'kill -s INT "$server"; wait "$server"; exit' TERM
     wait "$server"
@@ -52,8 +56,7 @@ configure() (
         fi
         settings | sed -E "s/['\\\\]/&&/g; s/^([^ ]+) (.*)/\\1 = '\\2'/"
     } >fleet.conf
-    local include="include_if_exists = 'fleet.conf'"
-    grep -qxF "$include" postgresql.conf || printf '\n%s\n' "$include" >>postgresql.conf
+    append_once postgresql.conf "include_if_exists = 'fleet.conf'"
 )
 
 # Whether the image or the user has set a parameter in postgresql.conf. initdb writes the two sizes.
@@ -68,7 +71,7 @@ default() { is_configured "$1" || echo "$1 = $2"; }
 rebuild_stale_indexes() {
     local name names version
     export PGHOST=127.0.0.1 PGOPTIONS='-c client_min_messages=error -c statement_timeout=0'
-    until pg_isready --quiet --dbname=postgres; do
+    until [ ! -e "$data/standby.signal" ] && admits_clients && pg_isready --quiet --dbname=postgres; do
         [ -d "/proc/$$" ] || return 0
         sleep 1
     done
@@ -105,11 +108,15 @@ initialise() {
     echo 'max_locks_per_transaction = 256' >>"$staging/postgresql.conf"
 }
 
-initialise_with_packages() (
-    # initdb needs a name for the uid, which is not in /etc/passwd.
+# Gives the uid a name, because it is not in /etc/passwd.
+name_user() {
     export LD_PRELOAD=libnss_wrapper.so NSS_WRAPPER_PASSWD=$TMPDIR/passwd NSS_WRAPPER_GROUP=$TMPDIR/group
     echo "postgres:x:$UID:$UID::/:/bin/false" >"$NSS_WRAPPER_PASSWD"
     echo "postgres:x:$UID:" >"$NSS_WRAPPER_GROUP"
+}
+
+initialise_with_packages() (
+    name_user
     initdb --username=app --pwfile=<(echo "$FLEET_PASSWORD") --auth=scram-sha-256 \
         --encoding=UTF8 --locale=C.UTF-8 --no-sync >/dev/null
     postgres --single -c exit_on_error=on postgres <<<'CREATE DATABASE app' >/dev/null
@@ -118,7 +125,10 @@ initialise_with_packages() (
     fi
 )
 
-do_ready() { reply=$(pg_isready --host=127.0.0.1 --dbname=postgres) || fail "$reply"; }
+do_ready() {
+    reply=$(pg_isready --host=127.0.0.1 --dbname=postgres) || fail "$reply"
+    admits_clients || [ -e "$data/standby.signal" ] || [ -n "${FLEET_SEALED:-}" ] || fail "it waits for its standby"
+}
 
 do_console() {
     [ -t 0 ] || { PGDATABASE=${1:-app} batch --file=-; return; }
@@ -199,6 +209,11 @@ readonly EMPTY_DATABASE="
 # role postgres of old images cannot be dropped.
 do_dump() {
     local options=(--clean --if-exists)
+    # During an upgrade, only the socket in the data directory leads to all databases.
+    if [ -n "${FLEET_SEALED:-}" ]; then
+        cd "$data" || exit
+        PGHOST=/proc/self/cwd
+    fi
     # With a random key, unchanged data would be stored and backed up again. The key keeps a server
     # from running commands where its dump is loaded, which the superuser app can do anyway.
     [[ $(pg_dumpall --help) != *--restrict-key* ]] || options+=(--restrict-key=fleet)

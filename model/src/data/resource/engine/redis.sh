@@ -1,12 +1,13 @@
 # shellcheck shell=sh disable=SC2154 # follows common.sh
+# For Redis and Valkey, whose programs and user are named after $0.
 [ -z "$FLEET_PASSWORD" ] || export REDISCLI_AUTH="$FLEET_PASSWORD"
 
-version=$(redis-server --version | sed 's/.* v=\([0-9]*\).*/\1/')
+version=$("$0-server" --version | sed 's/.* v=\([0-9]*\).*/\1/')
 
 cli() {
     # Older clients take a password only as an argument.
     [ "$version" -ge 5 ] || [ -z "$FLEET_PASSWORD" ] || set -- -a "$FLEET_PASSWORD" "$@"
-    redis-cli -h 127.0.0.1 -p "$PORT" "$@"
+    "$0-cli" -h 127.0.0.1 -p "$PORT" "$@"
 }
 
 # expect REPLY COMMAND...: redis-cli exits with 0 even if the server returns an error.
@@ -26,10 +27,10 @@ do_serve() {
     fi
     configure
     if in_image && command -v docker-entrypoint.sh >/dev/null; then
-        if [ "$(id -u)" = 0 ] && id redis >/dev/null 2>&1; then chown -R redis .; fi
-        exec docker-entrypoint.sh redis-server "$data/redis.conf"
+        if [ "$(id -u)" = 0 ] && id "$0" >/dev/null 2>&1; then chown -R "$0" .; fi
+        exec docker-entrypoint.sh "$0-server" "$data/redis.conf"
     fi
-    exec redis-server "$data/redis.conf"
+    exec "$0-server" "$data/redis.conf"
 }
 
 # redis.conf keeps what CONFIG REWRITE has stored. A setting of fleet replaces the stored one only when
@@ -38,7 +39,8 @@ configure() {
     {
         # A write is acknowledged only when it is on disk.
         printf 'appendfsync always\nsave ""\nrepl-diskless-sync-delay 0\n'
-        # At the limit, Redis refuses writes and evicts nothing. The rest is for rewriting its file.
+        [ -z "${FLEET_CACHE:-}" ] || echo 'maxmemory-policy allkeys-lru'
+        # At the limit, only a cache evicts keys; others refuse writes. The rest is for rewriting its file.
         [ -z "$memory" ] || echo "maxmemory $(cache_size 16 75)mb"
         settings
     } >fleet.conf.new
@@ -53,7 +55,8 @@ configure() {
             old[$1] == new[$1]
             END { for (name in new) if (new[name] != old[name]) print new[name] }
         ' fleet.conf fleet.conf.new redis.conf
-        printf 'port %s\nappendonly yes\n' "$PORT"
+        echo "port $PORT"
+        [ -n "${FLEET_CACHE:-}" ] || echo 'appendonly yes'
         if [ -n "$FLEET_PASSWORD" ]; then echo "requirepass $FLEET_PASSWORD"; else echo 'protected-mode no'; fi
         # An import needs DEBUG, which is off by default since version 7.
         [ "$version" -lt 7 ] || echo 'enable-debug-command local'
@@ -112,7 +115,7 @@ do_dump() {
 # An import always replaces the data.
 do_import() {
     receive
-    output=$(redis-check-rdb "$file" 2>&1) || fail "the input is not a complete RDB file; nothing was changed: $output"
+    output=$("$0-check-rdb" "$file" 2>&1) || fail "the input is not a complete RDB file; nothing was changed: $output"
     chmod 644 "$file"
     # The file replaces the data by a rename, which is atomic only within the volume.
     mkdir -p "$volume/scratch"

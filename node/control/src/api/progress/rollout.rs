@@ -10,6 +10,7 @@ use fleet_model::{
     rollout::standby,
     rules::report::NodeName,
     state::Group,
+    status::durability,
     status::notes,
     status::sizes,
 };
@@ -62,6 +63,9 @@ pub(super) fn progress(api: &Api, state: &State, rollout: &Rollout) -> Option<Ro
             .map(|manifest| balancers::ports(state, environment, manifest, &failures))
             .unwrap_or_default(),
         route_problems,
+        durability_warnings: (state.loaded.get(&key))
+            .map(|loaded| durability::warnings(state, &key.environment, loaded))
+            .unwrap_or_default(),
         size_warnings: (state.loaded.get(&key))
             .map(|loaded| sizes::warnings(state, &key.environment, loaded))
             .unwrap_or_default(),

@@ -166,6 +166,7 @@ fn goal(state: &State, target: &v1::WaitTarget) -> Result<Goal, Status> {
         (0, Some(rollout)) => rollout.id,
         (id, _) => RolloutId(id),
     };
+    let resource = || resources::key(state, app.as_str(), key.name.as_str(), &target.resource);
     Ok(match target.goal() {
         WaitGoal::Loaded => Goal::Loaded(loaded()?),
         WaitGoal::Unloaded => Goal::Unloaded(loaded()?),
@@ -175,10 +176,8 @@ fn goal(state: &State, target: &v1::WaitTarget) -> Result<Goal, Status> {
         }
         WaitGoal::EnvironmentRunning => Goal::Created(key),
         WaitGoal::EnvironmentGone => Goal::Gone(key),
-        WaitGoal::ResourceReady => {
-            let (app, name) = (app.as_str(), key.name.as_str());
-            Goal::ResourceReady(resources::key(state, app, name, &target.resource)?)
-        }
+        WaitGoal::ResourceReady => Goal::ResourceReady(resource()?),
+        WaitGoal::SwitchedOver => Goal::SwitchedOver(resource()?),
         WaitGoal::Restored => {
             let id = match (target.restore, state.last_restore(&key)) {
                 (0, Some(restore)) => restore.id,

@@ -1,5 +1,6 @@
 //! Converts snapshots of databases and volumes to API messages.
 
+use fleet_model::data::restore::Input;
 use fleet_model::{
     State,
     data::restore::Item,
@@ -70,7 +71,15 @@ fn part(snapshot: &Snapshot, part: &Part) -> v1::SnapshotPart {
 /// Returns the snapshot parts that a restore loads, except those that no longer exist.
 pub(super) fn items(state: &State, items: &[Item]) -> Vec<v1::SnapshotPart> {
     let convert = |item: &Item| {
-        let snapshot = state.snapshots.get(&item.snapshot)?;
+        if let Input::Archive(replay) = &item.input {
+            return Some(v1::SnapshotPart {
+                r#type: SnapshotType::Database.into(),
+                name: item.source.name.clone(),
+                taken: Some(instant(replay.time)),
+                ..Default::default()
+            });
+        }
+        let snapshot = state.snapshots.get(&item.snapshot()?)?;
         Some(part(snapshot, snapshot.part(&item.source)?))
     };
     items.iter().filter_map(convert).collect()
@@ -82,7 +91,7 @@ pub(in crate::api) fn summary(state: &State, volume: &Volume) -> Option<v1::Snap
     let kind = match volume.kind {
         Kind::Resource => SourceKind::Resource,
         Kind::Local | Kind::Shared => SourceKind::Volume,
-        Kind::PerNode | Kind::Temporary => return None,
+        Kind::PerNode | Kind::Temporary | Kind::Standby => return None,
     };
     let (key, name) = (&volume.environment, volume.name.clone());
     let source = SourceName { kind, name };

@@ -11,11 +11,13 @@ use fleet_model::{
     ids::Digest,
     plan::transfers::{Direction, Endpoint, Task},
 };
+use fleet_model::{data::resource::engine::archive_tool, ids::FrontendId};
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
+use crate::leader::archives;
 use crate::{
     blobs::copies::{self, CopyError},
     context::Context,
@@ -47,6 +49,8 @@ pub(super) enum Error {
     Read(#[from] io::Error),
     #[error("it sent no data for {} min", STALL_TIMEOUT.as_secs() / 60)]
     Stalled,
+    #[error(transparent)]
+    Archive(#[from] archives::Error),
 }
 
 impl Error {
@@ -56,20 +60,23 @@ impl Error {
             // Every failure of a dump counts as transient. A dump fails if its database restarts,
             // and it has no input that could make it fail permanently.
             Self::Tool(_) if *direction == Direction::Save => true,
-            Self::Tool(source) | Self::Script { source, .. } => source.is_interruption(),
+            Self::Archive(archives::Error::Bucket(error)) => !error.is_damage(),
+            Self::Archive(archives::Error::Tool(source))
+            | Self::Tool(source)
+            | Self::Script { source, .. } => source.is_interruption(),
             Self::Worker(status) => !matches!(
                 status.code(),
                 Code::InvalidArgument | Code::DataLoss | Code::ResourceExhausted
             ),
             Self::Fetch(_) | Self::Read(_) => true,
-            Self::Store(_) | Self::Stalled => false,
+            Self::Store(_) | Self::Stalled | Self::Archive(_) => false,
         }
     }
 }
 
 pub(super) async fn run(context: &Arc<Context>, task: &Task) -> Result<TransferStep, Error> {
-    match &task.direction {
-        Direction::Save => {
+    match (&task.direction, task.endpoint) {
+        (Direction::Save, _) => {
             let stored = save(context, task.endpoint).await?.finish().await?;
             Ok(TransferStep::Stored {
                 digest: stored.digest,
@@ -77,10 +84,40 @@ pub(super) async fn run(context: &Arc<Context>, task: &Task) -> Result<TransferS
                 node: context.id(),
             })
         }
-        Direction::Load { blob, scripts } => {
+        (Direction::Load { blob, scripts }, _) => {
             load(context, task.endpoint, blob, scripts).await?;
             Ok(TransferStep::Loaded)
         }
+        (Direction::Replay { replay, scripts }, Endpoint::Instance { process, .. }) => {
+            archives::Server::new(context, process)
+                .replay(replay)
+                .await?;
+            run_scripts(context, process, archive_tool("staged_sql", &[]), scripts).await?;
+            finish(context, process, "staged_finish").await
+        }
+        (Direction::Upgrade { from }, Endpoint::Instance { process, engine }) => {
+            let (argv, (stdout, chunks)) = (
+                |tool| engine.tool(tool).unwrap_or_default(),
+                mpsc::channel(1),
+            );
+            let dump = tool::run(
+                context,
+                *from,
+                argv(Tool::Dump),
+                stream::empty(),
+                Some(stdout),
+            );
+            let load = tool::run(
+                context,
+                process,
+                argv(Tool::Restore),
+                ReceiverStream::new(chunks).map(Ok),
+                None,
+            );
+            tokio::try_join!(dump, load)?;
+            finish(context, process, "analyze").await
+        }
+        (_, Endpoint::Volume { .. }) => Err(tool::Error::Unsupported.into()),
     }
 }
 
@@ -137,13 +174,39 @@ async fn load(
         Endpoint::Instance { process, engine } => {
             let argv = |tool| engine.tool(tool).unwrap_or_default();
             tool::run(context, process, argv(Tool::Restore), data, None).await?;
-            for script in scripts {
-                let sql = stream::iter([Ok(Bytes::copy_from_slice(script.sql.as_bytes()))]);
-                let result = tool::run(context, process, argv(Tool::Sql), sql, None).await;
-                let name = script.name.clone();
-                result.map_err(|source| Error::Script { name, source })?;
-            }
+            run_scripts(context, process, argv(Tool::Sql), scripts).await?;
         }
     }
     Ok(())
+}
+
+async fn run_scripts(
+    context: &Arc<Context>,
+    process: FrontendId,
+    argv: Vec<String>,
+    scripts: &[Script],
+) -> Result<(), Error> {
+    for script in scripts {
+        let sql = stream::iter([Ok(Bytes::copy_from_slice(script.sql.as_bytes()))]);
+        let result = tool::run(context, process, argv.clone(), sql, None).await;
+        let name = script.name.clone();
+        result.map_err(|source| Error::Script { name, source })?;
+    }
+    Ok(())
+}
+
+async fn finish(
+    context: &Arc<Context>,
+    process: FrontendId,
+    action: &str,
+) -> Result<TransferStep, Error> {
+    tool::run(
+        context,
+        process,
+        archive_tool(action, &[]),
+        stream::empty(),
+        None,
+    )
+    .await?;
+    Ok(TransferStep::Loaded)
 }

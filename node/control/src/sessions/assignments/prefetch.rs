@@ -17,7 +17,7 @@ pub(crate) fn request(state: &State, it: &Move) -> PrefetchRequest {
     };
     if let Some(resource) = it.resource_key().and_then(|key| state.resources.get(&key)) {
         let build = state.builds.get(&resource.definition.build);
-        match (build, resource.image(state)) {
+        match (build, resource.definition.image(state)) {
             (Some(build), Some(image)) => add_image(build, image),
             (Some(it), None) => {
                 archives.insert(artefact(state, &it.digest, it.size, &it.replicas).encode());

@@ -11,20 +11,35 @@ use fleet_model::{
     data::volume::Volume,
     process::assignment::{Assignment, CheckKind, FixedPort, HealthCheck, Mount, MountSource},
 };
+use fleet_model::{
+    data::resource::Definition,
+    port::TransportPort,
+    process::{
+        assignment::LocalVariable,
+        replication::{Duty, Member, Mode},
+    },
+    route::link,
+};
 
 use super::{Instruction, artefact, assigned_image};
 
 /// The data directory of a custom resource type, if neither the manifest nor the image names one.
 const DEFAULT_PATH: &str = "/data";
+/// A standby first copies the whole database. The planner notices if it makes no progress.
+const COPY_DEADLINE: std::time::Duration = std::time::Duration::from_secs(48 * 3_600);
 
 pub(super) fn assignment(
     state: &State,
     resource: &Resource,
     process: &Process,
 ) -> Option<Assignment> {
-    let (definition, key) = (&resource.definition, &resource.key.environment);
+    let definition = process.outdated.as_deref().unwrap_or(&resource.definition);
+    let (key, instance) = (
+        &resource.key.environment,
+        resource.instance(resource.member_of(process.id)),
+    );
     let build = state.builds.get(&definition.build)?;
-    let image = resource.image(state);
+    let image = definition.image(state);
     let artefact = artefact(state, &build.digest, build.size, &build.replicas);
     let mut assignment = Assignment {
         app: state.stored_key(key).app.to_string(),
@@ -36,12 +51,7 @@ pub(super) fn assignment(
         init: true,
         wants_port: true,
         manifest_port: image.map(|_| definition.port),
-        fixed_port: Some(
-            resource
-                .primary
-                .port
-                .map_or(FixedPort::Choose, FixedPort::Chosen),
-        ),
+        fixed_port: Some(instance.port.map_or(FixedPort::Choose, FixedPort::Chosen)),
         health: HealthCheck {
             kind: CheckKind::Tcp,
             start_deadline: fleet_model::process::health::LOAD_DEADLINE.into(),
@@ -51,19 +61,16 @@ pub(super) fn assignment(
         limits: definition.limits.into(),
         ..Assignment::new(process.id, artefact)
     };
-    let size_bytes = resource.data(state).and_then(Volume::size_to_enforce);
+    let size_bytes = instance.data(state).and_then(Volume::size_to_enforce);
     if let Some(engine) = definition.engine() {
         assignment.command = Some(engine.command());
-        assignment.variables = variables(engine, resource, image.is_some(), size_bytes);
+        assignment.variables = variables(engine, resource, definition, image.is_some(), size_bytes);
         assignment.health = engine.readiness();
     }
     let path = data_path(state, resource);
     // A stopping process gets no mount. The resource's volume may have been replaced since the
     // process started, and a mount would create the new volume on the node of the old process.
-    let volume = resource
-        .primary
-        .volume
-        .filter(|_| process.stop_reason.is_none());
+    let volume = instance.volume.filter(|_| process.stop_reason.is_none());
     assignment.mounts.extend(volume.map(|id| Mount {
         exclusive: true,
         size_bytes,
@@ -74,7 +81,7 @@ pub(super) fn assignment(
     }));
     // Parallel queries of PostgreSQL need more than a container's 64 MiB. A tmpfs takes only what it
     // holds, and that counts towards the memory limit.
-    if image.is_some() && is_postgres(definition.engine()) {
+    if image.is_some() && definition.is_postgres() {
         let source = MountSource::Empty {
             name: "shm".to_owned(),
             memory: true,
@@ -82,20 +89,78 @@ pub(super) fn assignment(
         };
         assignment.mounts.push(Mount::new(source, "/dev/shm"));
     }
+    if definition.cache {
+        // The server still needs a directory for its configuration.
+        let source = MountSource::Empty {
+            name: "cache".to_owned(),
+            memory: false,
+            size_limit: None,
+        };
+        assignment.mounts.push(Mount::new(source, DATA_PATH));
+    }
+    if let Some(duty) = resource.duty(process) {
+        add_role(&mut assignment, resource, duty);
+    }
     Some(assignment)
 }
 
-fn is_postgres(engine: Option<Engine>) -> bool {
-    matches!(engine, Some(Engine::Postgres | Engine::Postgis))
+/// Sets the variables of `postgres-standby.sh`. The worker stores each change of them, so after a
+/// reboot the server starts with its last duty.
+fn add_role(assignment: &mut Assignment, resource: &Resource, duty: Duty) {
+    let role = match duty.member {
+        _ if duty.mode == Mode::Comparing => "unknown",
+        Member::Primary => "primary",
+        Member::Standby => "standby",
+    };
+    let (settings, upstream) = (
+        duty.initial_settings(),
+        link::upstream(resource, duty.member),
+    );
+    let port = resource.definition.port;
+    let variables = [
+        ("FLEET_ROLE", role),
+        (
+            "FLEET_HAS_DATA",
+            if resource.has_served { "true" } else { "" },
+        ),
+        ("FLEET_STANDBY", &duty.standby_name()),
+        ("FLEET_AWAITED", &settings.awaited),
+        ("FLEET_ADMITS", &settings.admits.to_string()),
+        (
+            "FLEET_PRIMARY_HOST",
+            if assignment.image.is_some() {
+                upstream.name()
+            } else {
+                "127.0.0.1"
+            },
+        ),
+        ("FLEET_PRIMARY_PORT", &port.to_string()),
+    ];
+    assignment
+        .variables
+        .extend(variables.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    if assignment.image.is_none() {
+        let local = LocalVariable {
+            destination: upstream.name().to_owned(),
+            port: TransportPort::tcp(port),
+            parts: vec![String::new(); 2],
+        };
+        assignment
+            .local_variables
+            .insert("FLEET_PRIMARY_PORT".to_owned(), local);
+    }
+    if duty.member == Member::Standby {
+        assignment.health.start_deadline = COPY_DEADLINE;
+    }
 }
 
 fn variables(
     engine: Engine,
     resource: &Resource,
+    definition: &Definition,
     has_image: bool,
     volume_bytes: Option<u64>,
 ) -> BTreeMap<String, String> {
-    let definition = &resource.definition;
     let version = definition.version.as_deref();
     // Without an image, the engine runs from the Debian or Ubuntu packages of the node.
     let runtime = match has_image {
@@ -109,8 +174,15 @@ fn variables(
         settings: &definition.settings,
     };
     let mut variables = engine.variables(runtime, &server);
+    if definition.cache {
+        variables.insert("FLEET_CACHE".into(), "true".into());
+    }
+    if resource.is_sealed {
+        variables.insert("FLEET_SEALED".into(), "true".into());
+        variables.insert("FLEET_ADMITS".into(), "false".into());
+    }
     // The certificate is made here, because the Alpine images have no program for that.
-    if is_postgres(Some(engine)) {
+    if engine.is_postgres() {
         match fleet_trust::self_signed_pem(&resource.service_name()) {
             Ok(pem) => drop(variables.insert("FLEET_TLS_PEM".to_owned(), pem)),
             Err(error) => tracing::warn!(%error, "cannot make the certificate of a resource"),
@@ -137,7 +209,7 @@ fn data_path(state: &State, resource: &Resource) -> Option<String> {
         return Some(DATA_PATH.to_owned());
     }
     let declared = definition.path.clone();
-    declared.or_else(|| first_volume(resource.image(state)?))
+    declared.or_else(|| first_volume(definition.image(state)?))
 }
 
 fn first_volume(image: &Image) -> Option<String> {

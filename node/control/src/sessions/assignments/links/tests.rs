@@ -128,7 +128,13 @@ fn place_main(state: &mut State, id: u64, port: Option<u16>) {
             name: ResourceName::parse("main").unwrap(),
         },
         created: now,
+        replication: Default::default(),
+        archives: Default::default(),
+        is_sealed: false,
         definition: Definition {
+            durable: false,
+            cache: false,
+            is_valkey: false,
             kind: "redis".into(),
             version: None,
             image: None,
@@ -150,6 +156,7 @@ fn place_main(state: &mut State, id: u64, port: Option<u16>) {
             port,
             address: Some("n2:29000".into()),
             process: Some(Process {
+                outdated: None,
                 id: FrontendId(id),
                 node,
                 placed_at: now,

@@ -31,7 +31,6 @@ use imbl::OrdMap;
 
 /// The variants are listed in the order in which they are written.
 #[derive(Wire)]
-#[expect(clippy::large_enum_variant, reason = "only one exists at a time")]
 pub(in crate::store::codec) enum Record {
     #[wire(1)]
     Header(Header),

@@ -61,6 +61,7 @@ pub(super) fn command() -> BoxedStrategy<Command> {
     let selection =
         (option::of(name()), filter(), any::<bool>()).prop_map(|(snapshot, filter, lost)| {
             Selection {
+                at: None,
                 snapshot,
                 filter,
                 lost,

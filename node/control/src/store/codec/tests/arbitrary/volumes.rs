@@ -100,6 +100,7 @@ fn clone() -> BoxedStrategy<Command> {
     let snapshots = (option::of(text()), option::of(text()));
     let origin = (option::of(key()), snapshots, any::<[bool; 3]>()).prop_map(
         |(key, (snapshot, volume_snapshot), [no_settings, no_snapshot, no_volumes])| Origin {
+            at: None,
             environment: key.map(|key| key.name),
             no_settings,
             snapshot,

@@ -1,0 +1,159 @@
+//! The database rows of `./dev bench failover`. The compared systems alternate.
+
+use std::{
+    path::Path,
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result};
+
+use super::{Database, PROGRAMS, Writers, peers::Pair};
+use crate::{
+    cluster::Cluster,
+    etcd::{Etcd, Timers},
+    failover::FailoverTimes,
+    images::Registry,
+    programs::{installed, run},
+};
+
+/// A trial takes about two minutes.
+const MAX_TRIALS: usize = 5;
+/// The rows of 10 s, the interval at which Patroni renews its lease.
+const ROWS_PER_LOOP: usize = 500;
+const PGBENCH_ROUNDS: usize = 5;
+
+pub async fn measure(trials: usize, print: impl Fn(&str)) -> Result<()> {
+    if let Err(reason) = super::check_machine() {
+        print(&format!("  (no database rows: {reason})"));
+        return Ok(());
+    }
+    let mut cluster = Cluster::start(3).await?;
+    let registry = Registry::start().await?;
+    let image = registry.add_base("postgres:15")?;
+    let database = Database::deploy(
+        &cluster,
+        &format!("image: '{image}', options: {{durable: true}}"),
+    )
+    .await?;
+    let trials = trials.min(MAX_TRIALS);
+    print(&format!(
+        "PostgreSQL: the longest pause of a writer on a third node, {trials} trials"
+    ));
+    for row in pauses(&mut cluster, &database, trials).await? {
+        print(&row.to_string());
+    }
+    throughput(&cluster, &database, print).await?;
+    cluster.end()
+}
+
+async fn pauses(
+    cluster: &mut Cluster,
+    database: &Database,
+    trials: usize,
+) -> Result<[FailoverTimes; 4]> {
+    let timers = Timers {
+        heartbeat_ms: 100,
+        election_ms: 1_000,
+    };
+    let etcd = Etcd::start(
+        &installed("etcd").context("etcd is not installed")?,
+        &cluster.path().join("etcd"),
+        timers,
+    )
+    .await?;
+    let mut patroni = Pair::patroni(&etcd).await?;
+    let mut rows = [
+        ("fleet", "the primary's node is killed"),
+        ("fleet", "the primary's node falls silent"),
+        ("fleet", "switchover"),
+        ("Patroni", "the primary's node is killed"),
+    ]
+    .map(|(name, fault)| FailoverTimes::new(name, fault));
+    for trial in 0..trials {
+        let writers = Database::writers(cluster);
+        for (fault, row) in rows[..3].iter_mut().enumerate() {
+            cluster.wait_until_ready().await?;
+            let roles = database.until_protected(cluster).await?;
+            let (third, node) = (
+                3 - roles.primary - roles.standby,
+                &mut cluster.nodes[roles.primary],
+            );
+            writers.progress(third, 50).await?;
+            let (start, mut paused) = (Instant::now(), Vec::new());
+            match fault {
+                0 => super::kill(node).await?,
+                1 => paused = super::pause(node)?,
+                _ => drop(database.app.cli.line("resources switchover main").await?),
+            }
+            writers.progress(third, 10).await?;
+            row.times.push(writers.longest_pause(third, start));
+            drop(paused);
+            if fault == 0 {
+                node.start().await?;
+            }
+        }
+        database.check(&writers).await?;
+        drop(writers);
+        // The kills are spread evenly over Patroni's loop.
+        rows[3]
+            .times
+            .push(kill_patroni(&mut patroni, ROWS_PER_LOOP * (trial + 1) / trials).await?);
+    }
+    Ok(rows)
+}
+
+async fn kill_patroni(pair: &mut Pair, rows_before: usize) -> Result<Duration> {
+    let (primary, url) = (pair.until_replicating().await?, pair.primary_url());
+    let writers = Writers::start(std::iter::once(move || {
+        let mut psql = Command::new(Path::new(PROGRAMS).join("psql"));
+        psql.arg(&url);
+        Some(psql)
+    }));
+    writers.progress(0, rows_before).await?;
+    let start = Instant::now();
+    pair.kill(primary);
+    writers.progress(0, 10).await?;
+    pair.start_patroni(primary)?;
+    Ok(writers.longest_pause(0, start))
+}
+
+async fn throughput(cluster: &Cluster, database: &Database, print: impl Fn(&str)) -> Result<()> {
+    let (plain, roles) = (
+        Pair::plain().await?,
+        database.until_protected(cluster).await?,
+    );
+    let link = |index: usize| super::url(&cluster.nodes[index].dir).context("the node has no link");
+    let pgbench =
+        |arguments: &[&str]| run(Command::new(Path::new(PROGRAMS).join("pgbench")).args(arguments));
+    let mut rows = [
+        ("plain, with a synchronous standby", plain.url(0)),
+        ("fleet, from the primary's node", link(roles.primary)?),
+        (
+            "fleet, from a third node",
+            link(3 - roles.primary - roles.standby)?,
+        ),
+    ]
+    .map(|(title, url)| (title, url, Vec::new()));
+    for (_, url, _) in &rows[..2] {
+        pgbench(&["--initialize", "--scale=10", url])?;
+    }
+    for _ in 0..PGBENCH_ROUNDS {
+        for (_, url, rates) in &mut rows {
+            let output = pgbench(&["--client=8", "--time=5", url])?;
+            let rate = output
+                .lines()
+                .find_map(|line| line.strip_prefix("tps = ")?.split(' ').next());
+            rates.push(rate.context("pgbench printed no rate")?.parse::<f64>()?);
+            rates.sort_by(f64::total_cmp);
+        }
+    }
+    print(&format!(
+        "pgbench, scale 10, 8 clients: transactions per second, median of {PGBENCH_ROUNDS} (goal 0.9)"
+    ));
+    for (title, _, rates) in &rows {
+        let (rate, plain) = (rates[PGBENCH_ROUNDS / 2], rows[0].2[PGBENCH_ROUNDS / 2]);
+        print(&format!("  {title:<36} {rate:>6.0} ({:.2})", rate / plain));
+    }
+    Ok(())
+}

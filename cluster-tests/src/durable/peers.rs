@@ -1,0 +1,194 @@
+//! What the benchmark compares fleet with: two servers under Patroni, and two plain ones.
+
+use std::{
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+};
+
+use anyhow::{Result, ensure};
+use serde_json::json;
+
+use super::{PROGRAMS, TABLE};
+use crate::{
+    etcd::Etcd,
+    faults::Frozen,
+    images::DEADLINE,
+    ports::PortBlock,
+    process,
+    programs::{KillOnDrop, run},
+    wait,
+};
+
+/// Two servers on loopback, which run as the user `postgres`.
+pub(super) struct Pair {
+    root: tempfile::TempDir,
+    ports: [PortBlock; 2],
+    children: Vec<KillOnDrop>,
+}
+
+impl Pair {
+    fn new() -> Result<Self> {
+        let pair = Self {
+            root: tempfile::tempdir()?,
+            ports: [PortBlock::reserve()?, PortBlock::reserve()?],
+            children: Vec::new(),
+        };
+        std::fs::set_permissions(pair.root.path(), std::fs::Permissions::from_mode(0o700))?;
+        for index in 0..2 {
+            std::fs::create_dir(pair.dir(index))?;
+        }
+        run(Command::new("chown")
+            .args(["-R", "postgres"])
+            .arg(pair.root.path()))?;
+        Ok(pair)
+    }
+
+    /// The second server is the synchronous standby of the first.
+    pub(super) async fn plain() -> Result<Self> {
+        let mut pair = Self::new()?;
+        run(pair
+            .command(0, "initdb")
+            .args(["-D", "data", "--auth=trust"]))?;
+        for index in 0..2 {
+            if index == 1 {
+                let source = pair.url(0);
+                run(pair
+                    .command(1, "pg_basebackup")
+                    .args(["-D", "data", "-R", "-c", "fast", "-d", &source]))?;
+            }
+            let port = pair.ports[index].api().port().to_string();
+            pair.spawn(
+                index,
+                "postgres",
+                &[
+                    "-D",
+                    "data",
+                    "-p",
+                    &port,
+                    "-k",
+                    ".",
+                    "--synchronous_standby_names=*",
+                ],
+            )?;
+            wait::until("a plain server", async || sql(&pair.url(index), "SELECT")).await?;
+        }
+        pair.until_replicating().await?;
+        Ok(pair)
+    }
+
+    /// Sets only the names, addresses and accounts. All timers have their defaults.
+    pub(super) async fn patroni(etcd: &Etcd) -> Result<Self> {
+        let mut pair = Self::new()?;
+        for index in 0..2 {
+            let (address, api) = (pair.ports[index].api(), pair.ports[index].http());
+            let account = |name| json!({"username": name, "password": "unused"});
+            let configuration = json!({
+                "scope": "bench",
+                "name": format!("server{index}"),
+                "etcd3": {"hosts": etcd.addresses()},
+                "restapi": {"listen": api, "connect_address": api},
+                // Without pg_rewind, a killed primary may not return for the next trial.
+                "bootstrap": {"dcs": {"postgresql": {"use_pg_rewind": true}}, "initdb": [{"auth": "trust"}]},
+                "watchdog": {"mode": "off"},
+                "postgresql": {
+                    "listen": address,
+                    "connect_address": address,
+                    "data_dir": pair.dir(index).join("data"),
+                    "pgpass": pair.dir(index).join("pgpass"),
+                    "parameters": {"unix_socket_directories": "."},
+                    "authentication": {"superuser": account("postgres"), "replication": account("replicator")},
+                },
+            });
+            std::fs::write(
+                pair.dir(index).join("patroni.yml"),
+                configuration.to_string(),
+            )?;
+            pair.start_patroni(index)?;
+        }
+        sql(&pair.url(pair.until_replicating().await?), TABLE)?;
+        Ok(pair)
+    }
+
+    pub(super) fn start_patroni(&mut self, index: usize) -> Result<()> {
+        self.spawn(index, "patroni", &["patroni.yml"])
+    }
+
+    /// Returns the index of the primary.
+    pub(super) async fn until_replicating(&self) -> Result<usize> {
+        let query = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' AND replay_lsn IS NOT NULL";
+        wait::until_within("a standby", DEADLINE, async || {
+            let streams = |index| sql(&self.url(index), query).is_ok_and(|it| it.trim() == "1");
+            let first = streams(0);
+            ensure!(first || streams(1), "neither server has one");
+            Ok(usize::from(!first))
+        })
+        .await
+    }
+
+    pub(super) fn kill(&self, index: usize) {
+        let paused = Vec::from_iter(
+            process::of_node(&self.dir(index))
+                .into_iter()
+                .flat_map(Frozen::new),
+        );
+        for frozen in &paused {
+            drop(frozen.process.kill());
+        }
+    }
+
+    pub(super) fn url(&self, index: usize) -> String {
+        format!("postgres://postgres@{}/postgres", self.ports[index].api())
+    }
+
+    /// Leads to the server that accepts writes, without the delay of a proxy.
+    pub(super) fn primary_url(&self) -> String {
+        let [first, second] = self.ports.each_ref().map(PortBlock::api);
+        format!("postgres://postgres@{first},{second}/postgres?target_session_attrs=read-write")
+    }
+
+    fn dir(&self, index: usize) -> PathBuf {
+        self.root.path().join(index.to_string())
+    }
+
+    fn command(&self, index: usize, program: &str) -> Command {
+        let mut command = Command::new("setpriv");
+        command
+            .args([
+                "--reuid=postgres",
+                "--regid=postgres",
+                "--clear-groups",
+                program,
+            ])
+            .current_dir(self.dir(index));
+        command
+            .env_clear()
+            .env("PATH", format!("{PROGRAMS}:/usr/bin"))
+            .env("LANG", "C.UTF-8");
+        command
+    }
+
+    fn spawn(&mut self, index: usize, program: &str, arguments: &[&str]) -> Result<()> {
+        let child = self
+            .command(index, program)
+            .args(arguments)
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()?;
+        self.children.push(KillOnDrop(child));
+        Ok(())
+    }
+}
+
+impl Drop for Pair {
+    fn drop(&mut self) {
+        self.children
+            .iter_mut()
+            .for_each(|child| drop(child.0.kill()));
+        (0..2).for_each(|index| self.kill(index));
+    }
+}
+
+fn sql(url: &str, text: &str) -> Result<String> {
+    run(Command::new(Path::new(PROGRAMS).join("psql")).args([url, "-XAtc", text]))
+}

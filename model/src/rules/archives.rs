@@ -1,0 +1,214 @@
+//! Decides which databases are archived, and what a point-in-time restore reads.
+
+use crate::{
+    Rejection, State, Time,
+    data::resource::{
+        Resource,
+        archive::{Archive, Moment, Replay},
+    },
+    data::restore::{Input, Item},
+    data::snapshot::{Filter, SourceKind, SourceName},
+    ids::{EnvironmentKey, FrontendId},
+    rejection::Code,
+};
+use crate::{data::resource::archive::MAX_DAYS, time::Millis};
+
+/// Returns the process whose WAL the leader archives now.
+#[must_use]
+pub fn source(state: &State, resource: &Resource) -> Option<FrontendId> {
+    let has_bucket = state.backups.offsite.is_some() && !state.is_paused();
+    let is_wanted = has_bucket && !resource.temporary && resource.definition.can_replicate();
+    let process = resource
+        .healthy_process()
+        .filter(|_| is_wanted && resource.is_ready(state));
+    process.map(|process| process.id)
+}
+
+/// Returns what the running restores read from an archive.
+pub fn replays<'a>(state: &'a State, archive: &'a Archive) -> impl Iterator<Item = &'a Replay> {
+    let running = state.restores.values().filter(|it| it.is_running());
+    running
+        .flat_map(|it| &it.items)
+        .filter_map(|item| match &item.input {
+            Input::Archive(replay) if replay.directory == archive.directory => Some(&**replay),
+            _ => None,
+        })
+}
+
+/// Returns the periods to which a resource can be restored, oldest first. The last one has no end
+/// if the server can archive its newest commits on demand.
+#[must_use]
+pub fn periods(state: &State, resource: &Resource) -> Vec<(Time, Option<Time>)> {
+    resource
+        .archives
+        .all
+        .iter()
+        .filter_map(|it| period(state, resource, it))
+        .collect()
+}
+
+fn period(state: &State, resource: &Resource, archive: &Archive) -> Option<(Time, Option<Time>)> {
+    let archives = &resource.archives;
+    let is_live = archives.open() == Some(archive)
+        && archives.wal_failure.is_none()
+        && source(state, resource).is_some();
+    archive
+        .period()
+        .map(|(from, until)| (from, (!is_live).then_some(until)))
+}
+
+/// Returns an item for each PostgreSQL resource of an environment that `filter` selects.
+///
+/// # Errors
+/// If one of them cannot be restored to that time, or `filter` names other data.
+pub fn items(
+    state: &State,
+    key: &EnvironmentKey,
+    filter: &Filter,
+    moment: Moment,
+) -> Result<Vec<Item>, Rejection> {
+    let mut items = Vec::new();
+    for resource in state.visible_resources(key) {
+        let source = SourceName::new(SourceKind::Resource, resource.key.name.as_str());
+        if resource.definition.can_replicate() && filter.matches(&source) {
+            items.push(Item::new(
+                Input::Archive(Box::new(replay(state, resource, moment)?)),
+                source,
+            ));
+        }
+    }
+    let other = filter
+        .names
+        .iter()
+        .find(|name| items.iter().all(|it| it.source.name != **name));
+    if items.is_empty() || other.is_some() {
+        let named = other
+            .map(|name| format!(" named {name}"))
+            .unwrap_or_default();
+        let message = format!(
+            "only PostgreSQL 13 or newer can be restored to a time, and the selected data of {} has none{named}",
+            key.name
+        );
+        return Err(
+            Rejection::new(Code::NoData, message).hint("use a snapshot: fleet snapshot list")
+        );
+    }
+    Ok(items)
+}
+
+fn replay(state: &State, resource: &Resource, moment: Moment) -> Result<Replay, Rejection> {
+    let found = resource.archives.all.iter().rev().find_map(|archive| {
+        let (_, until) = period(state, resource, archive)?;
+        let time = match moment {
+            Moment::At(time) => until.is_none_or(|until| time <= until).then_some(time)?,
+            Moment::Latest => archive.until,
+        };
+        Some(Replay {
+            directory: archive.directory.clone(),
+            base: archive
+                .bases
+                .iter()
+                .rfind(|base| base.ended <= time)?
+                .name
+                .clone(),
+            definition: archive.definition.clone(),
+            time,
+            is_latest: moment == Moment::Latest,
+        })
+    });
+    found.ok_or_else(|| {
+        let name = &resource.key.name;
+        let periods = periods(state, resource).into_iter();
+        let periods = Vec::from_iter(periods.map(|(from, until)| {
+            format!(
+                "from {} until {}",
+                from.utc(),
+                until.map_or("now".to_owned(), Time::utc)
+            )
+        }));
+        let (problem, hint) = match (periods.is_empty(), &state.backups.offsite) {
+            (true, None) => (
+                "is not archived, because the cluster has no backup bucket".to_owned(),
+                "use a snapshot; for the future: fleet cluster backup bucket s3://BUCKET/PREFIX",
+            ),
+            (true, Some(_)) => (
+                "has no base backup in the bucket yet".to_owned(),
+                "use a snapshot: fleet snapshot list",
+            ),
+            (false, _) => (
+                format!("can be restored only to a time {}", periods.join(", or ")),
+                "choose such a time or `latest`, or use a snapshot",
+            ),
+        };
+        Rejection::new(Code::NoData, format!("resource {name} {problem}")).hint(hint)
+    })
+}
+
+/// Returns the resources and volumes of an environment that no item covers.
+#[must_use]
+pub fn other_sources(state: &State, key: &EnvironmentKey, items: &[Item]) -> Vec<SourceName> {
+    let all = state.snapshot_sources(key).into_iter().map(|it| it.name);
+    all.filter(|name| items.iter().all(|item| item.source != *name))
+        .collect()
+}
+
+/// Returns the warnings for a restore of `items`: data that does not go back to the time, a
+/// version that does, and lost data of which the archive has more than the snapshot.
+#[must_use]
+pub fn warnings(state: &State, key: &EnvironmentKey, items: &[Item]) -> Vec<String> {
+    let of_item = |item: &Item| {
+        let (source, resource) = (&item.source, state.source_resource(key, &item.source)?);
+        if let Input::Archive(replay) = &item.input {
+            let is_older = !resource.definition.can_open_data_of(&replay.definition);
+            return is_older.then(|| {
+                format!(
+                    "{source} returns to {}; change the manifest too, or upgrade it again",
+                    replay.definition.software()
+                )
+            });
+        }
+        let taken = state.part_of(item)?.data.as_ref()?.taken;
+        let advice = resource
+            .archive_advice(Some(taken))
+            .filter(|_| resource.outage(state).is_some())?;
+        Some(format!(
+            "for newer data of {source} than the snapshot has, {advice}"
+        ))
+    };
+    items
+        .iter()
+        .filter_map(of_item)
+        .chain(partial_warning(state, key, items))
+        .collect()
+}
+
+/// Names the data of an environment that a restore to a time does not cover.
+#[must_use]
+pub fn partial_warning(state: &State, key: &EnvironmentKey, items: &[Item]) -> Option<String> {
+    let others = Vec::from_iter(
+        other_sources(state, key, items)
+            .iter()
+            .map(ToString::to_string),
+    );
+    let is_partial =
+        !others.is_empty() && items.iter().any(|it| matches!(it.input, Input::Archive(_)));
+    is_partial.then(|| {
+        format!(
+            "this data does not go back to that time: {}",
+            others.join(", ")
+        )
+    })
+}
+
+/// Whether the bucket must keep the object `name` of an archive. Those of an archive that the state
+/// does not know stay for a while, because it may be new, or an earlier backup may refer to it.
+#[must_use]
+pub fn is_needed(state: &State, directory: &str, name: &str, written: Time) -> bool {
+    let mut all = state.resources.values().flat_map(|it| &it.archives.all);
+    let Some(archive) = all.find(|it| it.directory == directory) else {
+        return state.now.since(written) < Millis::seconds(u64::from(MAX_DAYS) * 24 * 3_600);
+    };
+    let oldest = archive.bases.first().and_then(|base| base.name.get(..16));
+    let segment = name.strip_prefix("base/").or(name.get(8..));
+    name.ends_with(".history") || segment >= oldest
+}

@@ -1,0 +1,86 @@
+//! Decides what a major upgrade of PostgreSQL changes to.
+
+use crate::{
+    Rejection, State,
+    data::resource::{Definition, ResourceKey},
+    data::restore::{Input, Item, Upgrade},
+    data::snapshot::{SourceKind, SourceName},
+    rejection::Code,
+};
+
+/// Returns the item that copies a resource to the version in the newest build of its environment.
+/// Only a build can pull an image, and the manifest has to name the new version anyway.
+///
+/// # Errors
+/// If the resource is not a running PostgreSQL, or that version needs no copy or is older.
+pub fn item(state: &State, key: &ResourceKey) -> Result<Item, Rejection> {
+    let (resource, name) = (state.resource(key)?, &key.name);
+    let (old, software) = (&resource.definition, resource.definition.software());
+    let refuse = |code, problem: String, hint: &str| {
+        Rejection::new(code, format!("resource {name} {problem}")).hint(hint)
+    };
+    if !old.is_postgres() {
+        return Err(refuse(
+            Code::Unsupported,
+            "is not PostgreSQL".to_owned(),
+            "copy the data to a new resource with fleet resources export and import",
+        ));
+    }
+    let Some(new) = declared(state, key, old).filter(|new| !new.can_open_data_of(old)) else {
+        let problem = format!("runs {software}, and the newest build has no other major version");
+        return Err(refuse(
+            Code::InvalidValue,
+            problem,
+            "set options.version in the manifest, and run fleet build",
+        ));
+    };
+    if !new.is_major_upgrade_of(old) {
+        let problem = format!("cannot be upgraded from {software} to {}", new.software());
+        return Err(refuse(
+            Code::InvalidValue,
+            problem,
+            "choose a newer version of the same type; the data from before an upgrade is in fleet kept",
+        ));
+    }
+    let volume = resource.primary.volume.filter(|_| resource.is_ready(state));
+    let volume = volume.ok_or_else(|| {
+        refuse(
+            Code::NotReady,
+            resource.reason(state).unwrap_or_default(),
+            "try again when it is running",
+        )
+    })?;
+    let input = Input::Upgrade(Box::new(Upgrade {
+        definition: new,
+        volume,
+    }));
+    Ok(Item::new(
+        input,
+        SourceName::new(SourceKind::Resource, name.as_str()),
+    ))
+}
+
+fn declared(state: &State, key: &ResourceKey, old: &Definition) -> Option<Definition> {
+    let releases = state
+        .releases
+        .values()
+        .filter(|it| it.environment == key.environment);
+    let newest = releases
+        .filter_map(|it| it.build.as_ref())
+        .max_by_key(|id| id.index())?;
+    let build = state.builds.get(newest)?;
+    let (name, spec) = build
+        .manifest
+        .resources
+        .iter()
+        .find(|(name, _)| state.is_name_of(name, key))?;
+    // These options need the variables of a release, so they change with the next deploy.
+    let mut spec = spec.clone();
+    spec.variable_options().into_iter().for_each(String::clear);
+    Some(Definition {
+        storage_bytes: old.storage_bytes,
+        limits: old.limits,
+        durable: old.durable,
+        ..Definition::resolve(build, name, &spec).ok()??
+    })
+}

@@ -1,0 +1,155 @@
+//! Explains why a durable database would not survive the loss of a node.
+
+use super::{Problem, ProblemKind};
+use crate::{
+    State,
+    app::environment::Loaded,
+    cluster::node::{Lease, Role, Vote},
+    data::resource::Resource,
+    ids::EnvironmentKey,
+    placement::Placer,
+    process::replication::{Member, Mode},
+    time::Millis,
+};
+
+/// Returns why a durable resource is not protected, or `None` if it is.
+#[must_use]
+pub fn exposure(state: &State, resource: &Resource) -> Option<String> {
+    if !resource.is_durable() {
+        return None;
+    }
+    let reasons = [of_standby(state, resource), of_quorum(state)];
+    reasons
+        .into_iter()
+        .flatten()
+        .reduce(|first, second| format!("{first}; {second}"))
+}
+
+fn of_standby(state: &State, resource: &Resource) -> Option<String> {
+    let (replication, standby) = (&resource.replication, &resource.replication.standby);
+    if let Some(obstacle) = &replication.obstacle {
+        return Some(obstacle.clone());
+    }
+    if !resource.definition.can_replicate() {
+        return Some(format!(
+            "a standby needs PostgreSQL 13 or newer; see fleet resources upgrade {}",
+            resource.key.name
+        ));
+    }
+    if standby.volume.is_none()
+        && let Err(refusals) =
+            Placer::of(state, state.now).place_instance(resource, Member::Standby)
+    {
+        let counts = Vec::from_iter(refusals.iter().map(|it| format!("{} {}", it.nodes, it.why)));
+        return Some(match state.nodes_with(Role::Worker).count() {
+            1 => "its standby needs a second worker".to_owned(),
+            _ => format!("no node can take its standby ({})", counts.join(", ")),
+        });
+    }
+    let (name, node) = (standby.node_name(state), standby.data_node(state));
+    if node.is_some_and(|id| {
+        state
+            .nodes
+            .get(&id)
+            .is_none_or(|it| it.lease != Lease::Ready)
+    }) {
+        return Some(format!("node {name} with its standby does not respond"));
+    }
+    match (standby.reason(state), replication.mode) {
+        (Some(_), _) if standby.address.is_none() && standby.failures == 0 => {
+            Some("its data is being copied to a standby".to_owned())
+        }
+        (Some(reason), _) => Some(format!("its standby {reason}")),
+        _ if !resource.is_ready(state) => Some("its primary is not running".to_owned()),
+        (None, Mode::InSync) => None,
+        (None, _) => Some(format!("its standby on node {name} is not in sync yet")),
+    }
+}
+
+/// Both a fail-over and the release of the primary are commands, which need a quorum.
+fn of_quorum(state: &State) -> Option<String> {
+    let voters = || {
+        state
+            .nodes_with(Role::Control)
+            .filter(|it| it.vote != Vote::Never)
+    };
+    let up = voters()
+        .filter(|it| it.lease != Lease::Lost && it.unreachable_since.is_none())
+        .count();
+    (up < 3).then(|| {
+        format!(
+            "a fail-over needs 3 control nodes that respond, and there {}",
+            match up {
+                1 => "is only 1".to_owned(),
+                _ => format!("are {up}"),
+            }
+        )
+    })
+}
+
+fn unprotected(state: &State, resource: &Resource) -> Option<String> {
+    Some(format!("is not protected: {}", exposure(state, resource)?))
+}
+
+fn unarchived(resource: &Resource) -> Option<String> {
+    Some(format!(
+        "cannot be archived in the bucket: {}",
+        resource.archives.failure()?
+    ))
+}
+
+/// Returns the problems of an environment for `fleet status`.
+pub(super) fn problems<'a>(
+    state: &'a State,
+    key: &'a EnvironmentKey,
+) -> impl Iterator<Item = String> {
+    state.visible_resources(key).flat_map(move |it| {
+        let all = [unprotected(state, it), unarchived(it)]
+            .into_iter()
+            .flatten();
+        all.map(|problem| format!("resource {} {problem}", it.key.name))
+    })
+}
+
+/// Returns the first such problem of the cluster.
+pub(super) fn problem(state: &State) -> Option<Problem> {
+    let mut all = state
+        .resources
+        .values()
+        .filter_map(|it| Some((&it.key, unprotected(state, it).or_else(|| unarchived(it))?)));
+    let (key, problem) = all.next()?;
+    let others = match all.count() {
+        0 => String::new(),
+        more => format!("; fleet status shows {more} more"),
+    };
+    Some(Problem {
+        node: None,
+        kind: ProblemKind::DatabaseUnprotected,
+        detail: format!(
+            "resource {} of {} {problem}{others}",
+            key.name, key.environment
+        ),
+        age: Millis(0),
+    })
+}
+
+/// Returns the warnings at the end of a deploy, for each resource that asks to be durable.
+#[must_use]
+pub fn warnings(state: &State, key: &EnvironmentKey, loaded: &Loaded) -> Vec<String> {
+    let resources = loaded.manifest.built_in_resources(&loaded.variables);
+    resources
+        .filter_map(|(name, spec)| {
+            let resource = state.declared_resource(key, name)?;
+            let problem = match spec.is_durable() {
+                None => "is not protected: options.durable is neither true nor false".to_owned(),
+                Some(true) if !resource.definition.is_postgres() => {
+                    "is not protected: only PostgreSQL gets a standby".to_owned()
+                }
+                _ => unprotected(state, resource)?,
+            };
+            Some(format!(
+                "resource {name} {problem}; see fleet resources info {name}"
+            ))
+        })
+        .collect()
+}

@@ -1,0 +1,120 @@
+//! What the safety of a standby depends on in PostgreSQL. The WAL is a list of transactions.
+
+use fleet_model::{
+    ids::{FrontendId, VolumeId},
+    process::replication::{
+        Duty, Settings, Stream,
+        driver::{Action, Driver, Server},
+    },
+};
+
+/// The files in a volume.
+#[derive(Clone, Debug)]
+pub(super) struct Files {
+    pub(super) wal: Vec<u64>,
+    pub(super) timeline: u32,
+    pub(super) is_writable: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Postgres {
+    pub(super) process: FrontendId,
+    pub(super) volume: VolumeId,
+    pub(super) duty: Duty,
+    pub(super) driver: Driver,
+    pub(super) settings: Settings,
+    /// Whether commits wait. The checkpointer derives this from the settings, with a delay.
+    pub(super) waits: bool,
+    /// The positions of the commits that wait. Other sessions do not see them.
+    pub(super) waiting: Vec<usize>,
+    /// The number of transactions that sessions see.
+    pub(super) visible: usize,
+    /// The connected standbys, each with its name and flushed position.
+    pub(super) senders: Vec<(String, usize)>,
+    pub(super) receives: bool,
+}
+
+impl Postgres {
+    pub(super) fn start(process: FrontendId, volume: VolumeId, duty: Duty, files: &Files) -> Self {
+        let settings = duty.initial_settings();
+        Self {
+            process,
+            volume,
+            duty,
+            driver: Driver::new(duty),
+            waits: !settings.awaited.is_empty(),
+            settings,
+            waiting: Vec::new(),
+            visible: files.wal.len(),
+            senders: Vec::new(),
+            receives: false,
+        }
+    }
+
+    pub(super) fn flushed_by(&self, name: &str) -> Option<usize> {
+        self.senders
+            .iter()
+            .filter(|it| it.0 == name)
+            .map(|it| it.1)
+            .max()
+    }
+
+    pub(super) fn can_acknowledge(&self, files: &Files) -> bool {
+        files.is_writable
+            && self.settings.admits
+            && (!self.waits || self.flushed_by(&self.settings.awaited).is_some())
+    }
+
+    pub(super) fn run_checkpointer(&mut self) {
+        self.waits = !self.settings.awaited.is_empty();
+    }
+
+    /// Returns the transactions that a client now knows to be committed.
+    pub(super) fn acknowledge(&mut self, files: &Files) -> Vec<u64> {
+        let limit = match self.waits {
+            true => self.flushed_by(&self.settings.awaited).unwrap_or(0),
+            false => usize::MAX,
+        };
+        let mut positions = Vec::from_iter(self.waiting.extract_if(.., |at| *at < limit));
+        if self.settings.admits {
+            // A client reads the last transaction from before the start.
+            positions.extend(std::mem::take(&mut self.visible).checked_sub(1));
+        }
+        positions.into_iter().map(|at| files.wal[at]).collect()
+    }
+
+    pub(super) fn observe(&self, files: &Files) -> Server {
+        let flushed = self.flushed_by(&self.duty.standby_name());
+        let is_synchronous = self.settings.awaited == self.duty.standby_name();
+        Server {
+            is_writable: files.is_writable,
+            timeline: files.timeline,
+            settings: self.settings.clone(),
+            has_clients: !self.waiting.is_empty(),
+            has_right_slots: true,
+            stream: if flushed.is_some() || self.receives {
+                Stream::Live
+            } else {
+                Stream::Absent
+            },
+            flushed: flushed.filter(|_| is_synchronous).map(|at| at as u64),
+            lag_bytes: flushed.map(|at| (files.wal.len() - at) as u64),
+            ..Server::default()
+        }
+    }
+
+    /// Returns the position in the WAL afterwards.
+    pub(super) fn perform(&mut self, files: &mut Files, action: &Action, transaction: u64) -> u64 {
+        match action {
+            Action::Configure(settings) => self.settings = settings.clone(),
+            Action::DropClients => self.waiting.clear(),
+            Action::Promote => (files.is_writable, files.timeline) = (true, files.timeline + 1),
+            Action::Checkpoint => self.run_checkpointer(),
+            Action::Mark => files.wal.push(transaction),
+            Action::Restart | Action::SetSlots => {
+                unreachable!("the model never asks for {action:?}")
+            }
+        }
+        files.wal.len() as u64
+    }
+}

@@ -1,0 +1,109 @@
+//! The base backups and the WAL of databases. Each object is compressed with zstd.
+
+use std::io::{self, Read};
+
+use bytes::{Buf, Bytes};
+use tokio::sync::mpsc;
+
+use super::Repository;
+use crate::{
+    Error,
+    encryption::{Parts, Plaintext},
+};
+
+const CHUNK_BYTES: u64 = 64 << 10;
+
+/// An object of an archive.
+pub struct Archived {
+    /// `CLUSTER_ID/wal/NUMBER`.
+    pub directory: String,
+    /// `base/NAME`, or the name that PostgreSQL gives a file of its WAL.
+    pub name: String,
+    /// By the clock of the bucket, in milliseconds since 1970.
+    pub written_ms: u64,
+}
+
+impl Repository {
+    /// Uploads `chunks`, which end with an empty one. If the sender is dropped before that, no
+    /// object appears. `max_bytes` determines the size of the parts.
+    pub async fn write_archived(
+        &self,
+        object: &str,
+        chunks: mpsc::Receiver<Bytes>,
+        max_bytes: u64,
+    ) -> Result<(), Error> {
+        let reader = Terminated {
+            chunks,
+            chunk: Bytes::new(),
+            has_ended: false,
+        };
+        let compressed = zstd::stream::read::Encoder::new(reader, 0).map_err(Error::local)?;
+        let parts = Parts::encrypt(&self.key, compressed, max_bytes);
+        self.bucket.put(object, parts, |_| {}).await.map(drop)
+    }
+
+    /// Sends the content of an object, or as much of it as the receiver takes.
+    pub async fn read_archived(
+        &self,
+        object: &str,
+        chunks: mpsc::Sender<Bytes>,
+    ) -> Result<(), Error> {
+        let copy = move |plain: Plaintext| {
+            let mut decoder = zstd::Decoder::new(plain).map_err(Error::local)?;
+            loop {
+                let mut chunk = Vec::with_capacity(CHUNK_BYTES as usize);
+                let read = decoder.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk);
+                let read = read.map_err(|error| decoder.get_ref().get_ref().damaged(error))?;
+                if read == 0 || chunks.blocking_send(chunk.into()).is_err() {
+                    return Ok(());
+                }
+            }
+        };
+        self.read(object, copy).await
+    }
+
+    /// Aborts the multipart uploads that a crash has left in one archive.
+    pub async fn abort_archived(&self, directory: &str) -> Result<usize, Error> {
+        self.bucket.abort_uploads(directory).await
+    }
+
+    /// Deletes the objects that are not needed, as far as the bucket allows. Returns the last refusal.
+    pub async fn prune_archived(
+        &self,
+        cluster_id: &str,
+        is_needed: impl Fn(&Archived) -> bool,
+    ) -> Result<(), Error> {
+        let root = format!("{cluster_id}/wal");
+        let mut unneeded = Vec::new();
+        for object in self.bucket.list(&root).await? {
+            if let Some((number, name)) = object.name.split_once('/') {
+                let it = Archived {
+                    directory: format!("{root}/{number}"),
+                    name: name.to_owned(),
+                    written_ms: object.written_ms,
+                };
+                unneeded.extend((!is_needed(&it)).then(|| format!("{root}/{}", object.name)));
+            }
+        }
+        self.delete_all(unneeded).await
+    }
+}
+
+struct Terminated {
+    chunks: mpsc::Receiver<Bytes>,
+    chunk: Bytes,
+    has_ended: bool,
+}
+
+impl Read for Terminated {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.chunk.is_empty() && !self.has_ended {
+            self.chunk = self
+                .chunks
+                .blocking_recv()
+                .ok_or(io::ErrorKind::UnexpectedEof)?;
+            self.has_ended = self.chunk.is_empty();
+        }
+        (&mut self.chunk).reader().read(buffer)
+    }
+}

@@ -1,0 +1,162 @@
+//! Makes the servers of durable databases follow their duties, and reports their condition.
+//!
+//! The duties come from the ledger, so this also works after a reboot without a control node.
+//! [`Driver`] makes the decisions.
+
+mod connection;
+mod queries;
+
+use std::{collections::BTreeMap, time::Duration};
+
+use fleet_local::clock::BootTime;
+use fleet_model::{
+    cluster::node::SINGLETONS_STOP_AFTER,
+    ids::FrontendId,
+    process::replication::{Condition, Duty, FAIL_OVER_AFTER, Mode, Report, driver::Driver},
+    time::Millis,
+};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+use tokio_util::task::AbortOnDropHandle;
+
+use self::connection::{Connection, Error};
+use crate::reconcile::{Database, Reconciler};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The interval while clients wait for the result.
+const SHORT_INTERVAL: Duration = Duration::from_millis(50);
+/// Signals, with which the server reloads and ends sessions, take effect a moment later.
+const AFTER_ACTION: Duration = Duration::from_millis(10);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(3);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The checkpoint of a large server can take minutes.
+const ACTION_TIMEOUT: Duration = Duration::from_secs(600);
+
+pub(crate) type Reports = BTreeMap<FrontendId, Report>;
+
+/// Runs a task for each server that has a duty.
+pub(crate) async fn run(reconciler: Reconciler, reports: watch::Sender<Reports>) {
+    let (mut views, mut tasks) = (reconciler.view(), BTreeMap::new());
+    views.mark_changed();
+    while views.changed().await.is_ok() {
+        let current = views.borrow_and_update().databases.clone();
+        tasks.retain(|id, _| current.contains_key(id));
+        reports.send_if_modified(|all| {
+            all.extract_if(.., |id, _| !current.contains_key(id))
+                .count()
+                > 0
+        });
+        for (id, database) in current {
+            let (sender, _) = tasks.entry(id).or_insert_with(|| {
+                let (sender, database) = watch::channel(database.clone());
+                let server = Server {
+                    id,
+                    database,
+                    reconciler: reconciler.clone(),
+                    reports: reports.clone(),
+                };
+                (sender, AbortOnDropHandle::new(tokio::spawn(server.run())))
+            });
+            if *sender.borrow() != database {
+                sender.send_replace(database);
+            }
+        }
+    }
+    std::future::pending().await
+}
+
+struct Server {
+    id: FrontendId,
+    database: watch::Receiver<Database>,
+    reconciler: Reconciler,
+    reports: watch::Sender<Reports>,
+}
+
+impl Server {
+    async fn run(mut self) {
+        // It is `None` while in use, so that an interrupted query drops it.
+        let mut idle = None;
+        loop {
+            let database = self.database.borrow_and_update().clone();
+            let mut changes = self.database.clone();
+            tokio::select! {
+                changed = changes.changed() => if changed.is_err() { return },
+                () = self.keep_following(&database, &mut idle) => {}
+            }
+        }
+    }
+
+    async fn keep_following(&self, database: &Database, idle: &mut Option<Connection>) {
+        let mut delay = Duration::ZERO;
+        while let Err(error) = self.follow(database, idle).await {
+            let obstacle = Some(format!("fleet cannot query a server: {error}"));
+            self.report(
+                Condition {
+                    epoch: database.duty.epoch,
+                    obstacle,
+                    ..Condition::default()
+                },
+                None,
+            );
+            delay = MAX_RETRY_DELAY.min(delay + SHORT_INTERVAL);
+            sleep(delay).await;
+        }
+    }
+
+    /// Runs until an error.
+    async fn follow(
+        &self,
+        database: &Database,
+        idle: &mut Option<Connection>,
+    ) -> Result<(), Error> {
+        let duty: &Duty = &database.duty;
+        let mut driver = Driver::new(*duty);
+        loop {
+            let mut connection = match idle.take() {
+                Some(connection) => connection,
+                None => timeout(QUERY_TIMEOUT, Connection::open(database)).await??,
+            };
+            let server = timeout(QUERY_TIMEOUT, queries::observe(&mut connection, duty)).await??;
+            let pause = if let Some(action) = driver.next(&server, self.has_lease()) {
+                tracing::debug!(process = %self.id, ?action, "changing a database server");
+                let position = timeout(
+                    ACTION_TIMEOUT,
+                    queries::perform(&mut connection, duty, &action),
+                )
+                .await??;
+                driver.done(&action, position);
+                AFTER_ACTION
+            } else {
+                self.report(driver.condition(&server), server.lag_bytes);
+                let is_awaited =
+                    duty.mode == Mode::Joining || !server.settings.admits && !duty.is_sealed;
+                if is_awaited && server.flushed.is_some() {
+                    SHORT_INTERVAL
+                } else {
+                    INTERVAL
+                }
+            };
+            *idle = Some(connection);
+            sleep(pause).await;
+        }
+    }
+
+    /// The lease of singletons lasts longer than it takes to fail over.
+    fn has_lease(&self) -> bool {
+        let excess =
+            Millis(SINGLETONS_STOP_AFTER.0 - FAIL_OVER_AFTER.0 + INTERVAL.as_millis() as u64);
+        BootTime::now().plus(excess) < self.reconciler.lease()
+    }
+
+    fn report(&self, condition: Condition, lag_bytes: Option<u64>) {
+        let report = Report {
+            process: self.id,
+            condition,
+            lag_bytes,
+        };
+        self.reports
+            .send_if_modified(|all| all.insert(self.id, report.clone()) != Some(report));
+    }
+}

@@ -19,9 +19,9 @@ use std::{
 
 use fleet_storage::Disk;
 
-use self::choice::Demand;
 use self::{
     capacity::{Fit, Requested},
+    choice::Demand,
     sizes::Space,
     volumes::VolumeNeeds,
 };

@@ -132,7 +132,8 @@ pub struct CloneOptions {
     #[arg(long, conflicts_with = "source_environment")]
     pub no_source_environment: bool,
     /// Give PostgreSQL the data of just before this time, such as 2026-01-31T13:00:00Z or 10m
-    #[arg(long, value_name = "TIME", value_parser = super::log::point_in_time, requires = "source_environment", conflicts_with_all = ["snapshot", "no_snapshot"])]
+    #[arg(long, value_name = "TIME", value_parser = super::log::point_in_time)]
+    #[arg(requires = "source_environment", conflicts_with_all = ["snapshot", "no_snapshot"])]
     pub at: Option<fleet_proto::v1::PointInTime>,
     /// Copy no data, except from --nfs-snapshot
     #[arg(long, conflicts_with = "snapshot")]

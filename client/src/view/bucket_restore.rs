@@ -65,6 +65,7 @@ impl RestoredDataView {
                 format!("{label} is not loaded: {retry}")
             }
             Status::Lost => format!("{label} is lost: the backup has no usable snapshot of it"),
+            Status::Loaded if !reason.is_empty() => format!("{label} is loaded, but {reason}"),
             _ => return None,
         })
     }
@@ -103,7 +104,9 @@ impl BucketRestoreView {
     }
 
     pub(crate) fn has_all_data(&self) -> bool {
-        self.data.iter().all(|it| it.warning().is_none())
+        self.data
+            .iter()
+            .all(|it| it.status == Status::Loaded || it.warning().is_none())
     }
 
     /// Data that waits for a node is not lacking: it is loaded when that node joins.

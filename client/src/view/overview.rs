@@ -3,8 +3,10 @@
 use fleet_proto::v1::{EnvironmentOverview, ExplainResponse, GetOverviewResponse};
 use serde::Serialize;
 
-use super::problem::{self, ProblemView};
-use super::replication::ReplicationView;
+use super::{
+    problem::{self, ProblemView},
+    replication::ReplicationView,
+};
 use crate::output::{Table, Time};
 
 /// The maximum number of problems that the text shows for one environment.

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::{State, state::dependencies::Dependencies};
 use crate::{
+    State,
     data::volume::{Kind, Volume},
     process::replication::Mode,
+    state::dependencies::Dependencies,
 };
 
 pub(super) fn are_consistent(state: &State, problems: &mut Vec<String>) {

@@ -13,17 +13,21 @@ use super::{
     status::touch,
     system_actor,
 };
-use crate::rules::archives;
 use crate::{
     State,
     app::environment::Environment,
     cluster::event,
-    data::cloning::{ClonePhase, Cloning},
-    data::restore::{Item, Purpose},
-    data::snapshot::{Filter, Snapshot, SourceKind, Status},
+    data::{
+        cloning::{ClonePhase, Cloning},
+        restore::{Item, Purpose},
+        snapshot::{Filter, Snapshot, SourceKind, Status},
+    },
     ids::{EnvironmentKey, EnvironmentName, SnapshotId},
-    rules::cloning::{Inheritance, NewClone, Transition, transition},
-    rules::restores,
+    rules::{
+        archives,
+        cloning::{Inheritance, NewClone, Transition, transition},
+        restores,
+    },
 };
 
 pub(super) fn create(

@@ -5,13 +5,15 @@ use std::sync::Arc;
 use fleet_wire::Wire;
 
 use super::{Code, Detail, Rejection, checks::refuse_if_paused, snapshot::lifecycle, system_actor};
-use crate::maps::update;
 use crate::{
     State, Time,
-    cluster::event,
-    cluster::offsite::{Attempt, Bucket, Failure, MAX_KEEP_DAYS, Offsite, Upload},
+    cluster::{
+        event,
+        offsite::{Attempt, Bucket, Failure, MAX_KEEP_DAYS, Offsite, Upload},
+    },
     data::snapshot::{Filter, Trigger},
     ids::EnvironmentKey,
+    maps::update,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use super::{Detail, Rejection, restore, system_actor};
-use crate::data::restore::Input;
 use crate::{
     State,
-    data::pending::{ATTEMPTS, PendingData},
-    data::restore::{Item, Purpose, Stage},
+    data::{
+        pending::{ATTEMPTS, PendingData},
+        restore::{Input, Item, Purpose, Stage},
+    },
     ids::{EnvironmentKey, VolumeId},
     maps::update,
     rules::pending_data::{self, Step},

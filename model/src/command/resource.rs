@@ -24,12 +24,14 @@ use super::{
 use crate::{
     State,
     cluster::event::{self, Description},
-    data::kept::Reason,
-    data::resource::{Definition, Instance, Password, Resource, ResourceKey},
-    data::volume,
-    ids::{EnvironmentKey, NodeId, VolumeId},
+    data::{
+        kept::Reason,
+        resource::{Definition, Instance, Password, Resource, ResourceKey},
+        volume,
+    },
+    ids::{EnvironmentKey, FrontendId, NodeId, VolumeId},
+    process::replication::Member,
 };
-use crate::{ids::FrontendId, process::replication::Member};
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum ResourceCommand {
@@ -201,7 +203,6 @@ pub(super) fn adopt(
     // Nothing is known about the files of a resource without an engine, so they get the image that
     // wrote them. Another resource keeps its definition, which a later deploy may have changed.
     // Only files of another major version bring theirs along.
-
     if is_other_version || definition.engine().is_none() && resource.definition != *definition {
         resource.declared_by = definition.build.clone();
         resource.definition = definition.clone();

@@ -16,16 +16,21 @@ use super::{
 use crate::{
     State,
     cluster::event,
-    data::restore::Purpose,
-    data::snapshot::{
-        Filter, FinalSnapshot, MAX_IN_PROGRESS, MAX_KEPT, MAX_MANUAL, Snapshot, SourceKind, Status,
-        TransferId, Trigger, Verification,
+    data::{
+        resource::ResourceKey,
+        restore::Purpose,
+        snapshot::{
+            Filter, FinalSnapshot, MAX_IN_PROGRESS, MAX_KEPT, MAX_MANUAL, Snapshot, SourceKind,
+            Status, TransferId, Trigger, Verification,
+        },
     },
     ids::{AppName, EnvironmentKey, SnapshotId, SnapshotName},
-    rules::restores::{self, Selection},
-    rules::{copies, reference, snapshots::due, snapshots::retention},
+    rules::{
+        copies, major_upgrade, reference,
+        restores::{self, Selection},
+        snapshots::{due, retention},
+    },
 };
-use crate::{data::resource::ResourceKey, rules::major_upgrade};
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum SnapshotCommand {

@@ -17,13 +17,14 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 use fleet_wire::{Wire, text_value, with};
 
 pub use crate::ids::ResourceName;
-use crate::process::health::back_off;
 use crate::{
     Time,
     ids::{BuildId, EnvironmentKey, FrontendId, NodeId, VolumeId},
     manifest::Compute,
-    process::frontend::{Observed, Phase},
-    process::health::Failure,
+    process::{
+        frontend::{Observed, Phase},
+        health::{Failure, back_off},
+    },
 };
 
 /// The maximum number of resources of an environment, including those that no release declares.

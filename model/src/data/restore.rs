@@ -9,11 +9,12 @@ use std::sync::Arc;
 
 use fleet_wire::Wire;
 
-use crate::data::resource::archive::Replay;
 pub use crate::ids::RestoreId;
 use crate::{
-    data::resource::{Definition, Password},
-    data::snapshot::{SourceName, Transfer},
+    data::{
+        resource::{Definition, Password, archive::Replay},
+        snapshot::{SourceName, Transfer},
+    },
     ids::{EnvironmentKey, ResourceName, SnapshotId, VolumeId},
 };
 

@@ -9,17 +9,19 @@ use std::fmt;
 use crate::{
     State,
     cluster::node::Lease,
-    data::moves::Move,
+    data::{
+        moves::Move,
+        resource::{Instance, Resource},
+    },
     ids::{EnvironmentKey, FrontendId, NodeId},
     manifest::Service,
     placement,
-    process::frontend::{Desired, Frontend, Phase},
-    rules::report::{Refusal, write_refusals},
-};
-use crate::{
-    data::resource::{Instance, Resource},
     placement::Placer,
-    process::replication::{Member, Mode},
+    process::{
+        frontend::{Desired, Frontend, Phase},
+        replication::{Member, Mode},
+    },
+    rules::report::{Refusal, write_refusals},
 };
 
 /// A frontend, job or resource that remains on the node.

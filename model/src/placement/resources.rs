@@ -8,13 +8,15 @@ use super::{
     capacity::{Fit, Requested},
     choice::Demand,
 };
-use crate::process::replication::Member;
 use crate::{
     State, Time,
     cluster::node::{Lease, Node},
     data::{resource::Resource, volume::Volume},
     ids::NodeId,
-    process::assignment::{PORTS_CAPABILITY, VOLUMES_CAPABILITY},
+    process::{
+        assignment::{PORTS_CAPABILITY, VOLUMES_CAPABILITY},
+        replication::Member,
+    },
     rules::report::Refusal,
 };
 

@@ -6,14 +6,17 @@ use std::{
 };
 
 use super::Draft;
-use crate::placement::choice;
 use crate::{
     State,
-    build::image::{BUILDER_CAPABILITY, CONTAINERS_CAPABILITY},
-    build::{Build, BuildStep, STEP_ATTEMPTS, STEP_DEADLINE, steps_per_node},
+    build::{
+        Build, BuildStep, STEP_ATTEMPTS, STEP_DEADLINE,
+        image::{BUILDER_CAPABILITY, CONTAINERS_CAPABILITY},
+        steps_per_node,
+    },
     cluster::node::{Lease, Node, Role},
     command::Command,
     ids::{AppName, NodeId},
+    placement::choice,
     rules::report::{NodeName, Reason, Refusal, Waiting},
 };
 

@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 
 use super::{Draft, transfers::MAX_CONCURRENT};
-use crate::process::replication::Member;
 use crate::{
     Command, State, Time,
     cluster::node::{Lease, Role},
     data::{pending::PendingData, resource::Resource},
     placement::Placer,
-    process::assignment::VOLUMES_CAPABILITY,
-    rules::pending_data::{self, Step},
-    rules::report::Reason,
+    process::{assignment::VOLUMES_CAPABILITY, replication::Member},
+    rules::{
+        pending_data::{self, Step},
+        report::Reason,
+    },
 };
 
 pub(super) fn plan(state: &State, draft: &mut Draft) {

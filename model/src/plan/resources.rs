@@ -1,8 +1,6 @@
 //! Keeps one process running for each resource, and reports those that are not ready.
 
 use super::{Draft, Observations, replication};
-use crate::process::replication::Member;
-use crate::process::replication::Mode;
 use crate::{
     State, Time,
     app::environment::{Loaded, LoadedStatus},
@@ -11,6 +9,7 @@ use crate::{
     data::resource::{Password, Process, Resource},
     ids::{LoadedKey, ServiceName},
     placement::Placer,
+    process::replication::{Member, Mode},
     rules::report::{Reason, Waiting},
     state::{dependencies::Dependencies, resource_status::Status},
 };

@@ -6,19 +6,18 @@ use crate::{
     Command, State,
     cluster::node::Lease,
     command::{SnapshotCommand, TransferStep},
-    data::resource::engine::Engine,
-    data::resource::{Resource, ResourceKey},
-    data::restore::{Purpose, Restore, Script, Stage},
-    data::snapshot::{Content, Snapshot, SourceName, Transfer, TransferId, Trigger},
+    data::{
+        resource::{Resource, ResourceKey, archive::Replay, engine::Engine},
+        restore::{Input, Item, Purpose, Restore, Script, Stage},
+        snapshot::{Content, Snapshot, SourceName, Transfer, TransferId, Trigger},
+    },
     ids::{Digest, FrontendId, NodeId, VolumeId},
-    rules::copies,
-    rules::report::{Reason, Waiting},
+    rules::{
+        copies,
+        report::{Reason, Waiting},
+        restores,
+    },
     time::Millis,
-};
-use crate::{
-    data::resource::archive::Replay,
-    data::restore::{Input, Item},
-    rules::restores,
 };
 
 /// The number of parts that are copied at once. Each can keep a core busy with compression.

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use imbl::OrdMap;
 
-use crate::process::replication::{Member, Mode};
 use crate::{
     State,
     build::Build,
@@ -12,10 +11,13 @@ use crate::{
     ids::{EnvironmentKey, LoadedKey, NodeId, ServiceName},
     manifest::{Endpoint, MAX_RESOURCES, Service, Variables},
     port::TransportPort,
-    process::assignment::{
-        Destination, Link, LocalVariable, MAX_DESTINATIONS, ProcessVariables, Target,
+    process::{
+        assignment::{
+            Destination, Link, LocalVariable, MAX_DESTINATIONS, ProcessVariables, Target,
+        },
+        frontend::{Frontend, Phase},
+        replication::{Member, Mode},
     },
-    process::frontend::{Frontend, Phase},
     rejection::{Code, Rejection},
     rollout::standby,
     rules::allow::{self, Export, Import},

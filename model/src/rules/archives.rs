@@ -2,16 +2,18 @@
 
 use crate::{
     Rejection, State, Time,
-    data::resource::{
-        Resource,
-        archive::{Archive, Moment, Replay},
+    data::{
+        resource::{
+            Resource,
+            archive::{Archive, MAX_DAYS, Moment, Replay},
+        },
+        restore::{Input, Item},
+        snapshot::{Filter, SourceKind, SourceName},
     },
-    data::restore::{Input, Item},
-    data::snapshot::{Filter, SourceKind, SourceName},
     ids::{EnvironmentKey, FrontendId},
     rejection::Code,
+    time::Millis,
 };
-use crate::{data::resource::archive::MAX_DAYS, time::Millis};
 
 /// Returns the process whose WAL the leader archives now.
 #[must_use]

@@ -6,15 +6,14 @@ use fleet_wire::Wire;
 
 use crate::{
     Rejection, State, Time,
-    data::restore::Item,
-    data::snapshot::{Filter, Snapshot, Source, SourceName, Status},
+    data::{
+        resource::archive::Moment,
+        restore::{Input, Item},
+        snapshot::{Filter, Snapshot, Source, SourceName, Status},
+    },
     ids::{EnvironmentKey, NodeId, SnapshotName},
     rejection::Code,
-    rules::{coverage::Saved, reference},
-};
-use crate::{
-    data::{resource::archive::Moment, restore::Input},
-    rules::archives,
+    rules::{archives, coverage::Saved, reference},
 };
 
 /// What a user wants to restore.

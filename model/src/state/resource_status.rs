@@ -4,15 +4,17 @@ use crate::{
     State, Time,
     build::image::Image,
     cluster::node::Lease,
-    data::snapshot::{SourceKind, SourceName},
-    data::{resource::Resource, volume::Volume},
+    data::{
+        resource::{Definition, Instance, Resource},
+        snapshot::{SourceKind, SourceName},
+        volume::Volume,
+    },
     ids::NodeId,
-    process::frontend::Phase,
-    process::health::{START_ATTEMPTS, Times},
-};
-use crate::{
-    data::resource::{Definition, Instance},
-    process::replication::Mode,
+    process::{
+        frontend::Phase,
+        health::{START_ATTEMPTS, Times},
+        replication::Mode,
+    },
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,7 +120,8 @@ impl Resource {
         );
         match self.replication.mode {
             Mode::Comparing => Some(format!(
-                "waits for its servers on nodes {primary} and {standby}, to find the newer copy; to continue with the one that is there: {}",
+                "waits for its servers on nodes {primary} and {standby}, to find the newer copy; \
+                 to continue with the one that is there: {}",
                 self.force_command()
             )),
             _ if self.outage(state).is_some() && !standby.is_empty() => Some(format!(
@@ -161,7 +164,15 @@ impl Resource {
     pub(crate) fn archive_advice(&self, snapshot: Option<Time>) -> Option<String> {
         let (_, until) = self.archives.all.last()?.period()?;
         let (name, key) = (&self.key.name, &self.key.environment);
-        (Some(until) > snapshot).then(|| format!("restore its archive, which reaches {}: `fleet snapshot restore --lost --at latest --only {name} -e {} -a {}`", until.utc(), key.name, key.app))
+        (Some(until) > snapshot).then(|| {
+            format!(
+                "restore its archive, which reaches {}: \
+                 `fleet snapshot restore --lost --at latest --only {name} -e {} -a {}`",
+                until.utc(),
+                key.name,
+                key.app
+            )
+        })
     }
 
     /// The [outage](Instance::outage) of the primary.

@@ -3,10 +3,12 @@
 //! A temporary resource exists only while a snapshot is restored or verified. Users do not see it.
 
 use super::State;
-use crate::data::restore::Stage;
 use crate::{
     Rejection,
-    data::resource::{Process, Resource, ResourceKey},
+    data::{
+        resource::{Process, Resource, ResourceKey},
+        restore::Stage,
+    },
     ids::{BuildId, EnvironmentKey, FrontendId, LoadedKey, NodeId, ServiceName},
     rejection::Code,
     state::dependencies::Dependencies,

@@ -8,7 +8,7 @@ use crate::{
     ids::EnvironmentKey,
     plan::pending_data::obstacle,
     rules::coverage::{DataCoverage, Saved},
-    rules::pending_data,
+    rules::{archives, pending_data},
     time::Millis,
 };
 
@@ -20,6 +20,9 @@ pub enum DataStatus {
     /// It is loaded as soon as this obstacle is gone.
     Blocked(String),
     Loaded,
+    /// It is loaded, and its archive can have later commits. Only the user knows whether they are
+    /// wanted: the backup may be older on purpose, and the volumes stay as old as it is.
+    BehindArchive(String),
     /// It needs no snapshot: its volume was found on a node, or it is new.
     Intact,
     Failed(String),
@@ -66,6 +69,15 @@ fn available(state: &State, key: &EnvironmentKey, source: &Source) -> (Option<Sa
         Some(resource) => resource
             .failure(state)
             .map_or(DataStatus::Loading, DataStatus::Failed),
+        None if state.is_paused()
+            && resource.is_some_and(|it| !archives::periods(state, it).is_empty()) =>
+        {
+            DataStatus::BehindArchive(format!(
+                "its archive can have later commits; to get them, before the apps start: \
+                 fleet snapshot restore --at latest --only {} -e {} -a {}",
+                source.name.name, key.name, key.app
+            ))
+        }
         None => DataStatus::Loaded,
     };
     (saved, status)

@@ -36,7 +36,11 @@ pub(super) async fn upgrade(session: &mut Session, name: String, no_confirm: boo
             ..request.clone()
         };
         let plan = session.read(ResourcesClient::upgrade, dry_run).await?;
-        session.console.eprintln(&format!("This copies {name} from {} to {}. It admits no clients meanwhile. The old data is kept.", plan.from, plan.to));
+        session.console.eprintln(&format!(
+            "This copies {name} from {} to {}. It admits no clients meanwhile. \
+             The old data is kept.",
+            plan.from, plan.to
+        ));
         session.confirm(&name, "Type the name of the resource to upgrade it")?;
     }
     let step = format!("Upgrading {name}... ");

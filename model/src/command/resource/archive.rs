@@ -90,7 +90,8 @@ fn begin(state: &mut State, resource: &mut Resource, next: Position) {
     if let Some((_, until)) = resource.archives.open().and_then(Archive::period) {
         let until = until.utc();
         let message = format!(
-            "has deleted WAL that was not archived; it cannot be restored to a time between {until} and its next base backup"
+            "has deleted WAL that was not archived; it cannot be restored to a time \
+             between {until} and its next base backup"
         );
         record(
             state,

@@ -3,9 +3,7 @@
 //! A resource follows the newest build that has declared it. An older build, as in a rollback,
 //! leaves it unchanged.
 
-use super::standby;
-use super::{create, put, record, restart_without_data, stop};
-use crate::process::replication::Mode;
+use super::{create, put, record, restart_without_data, standby, stop};
 use crate::{
     State,
     app::environment::Loaded,
@@ -15,6 +13,7 @@ use crate::{
     data::resource::{Definition, MAX_PER_ENVIRONMENT, Resource, ResourceKey},
     ids::EnvironmentKey,
     manifest::ResourceSpec,
+    process::replication::Mode,
 };
 
 /// Called when the release `loaded`, or a job of it, is about to start.
@@ -159,7 +158,11 @@ fn incompatible(resource: &Resource, new: &Definition) -> Rejection {
     let message = format!("resource {name} has data of {old}, which {new} cannot take over");
     if can_upgrade {
         let key = &resource.key.environment;
-        return Rejection::new(Code::InvalidValue, message).hint(format!("copy the data to the new version, which pauses the database: `fleet resources upgrade {name} -e {} -a {}`; then deploy again", key.name, key.app));
+        return Rejection::new(Code::InvalidValue, message).hint(format!(
+            "copy the data to the new version, which pauses the database: \
+             `fleet resources upgrade {name} -e {} -a {}`; then deploy again",
+            key.name, key.app
+        ));
     }
     Rejection::new(Code::InvalidValue, message).hint(format!(
         "keep {name} as it is, and add a resource NEW; copy the data with `fleet resources export \

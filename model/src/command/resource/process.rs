@@ -5,18 +5,18 @@ use crate::{
     State,
     cluster::{event, node::Lease},
     command::Report,
-    data::resource::{Process, Resource, ResourceKey},
-    ids::{FrontendId, LoadedKey, NodeId, ServiceName},
-    placement,
-    process::frontend::{Observed, Phase},
-    process::health::{Failure, STABLE_AFTER, START_ATTEMPTS},
-};
-use crate::{
     data::{
+        resource::{Process, Resource, ResourceKey},
         restore::{Input, Stage},
         volume::{Kind, Volume},
     },
-    process::replication::{Member, Mode},
+    ids::{FrontendId, LoadedKey, NodeId, ServiceName},
+    placement,
+    process::{
+        frontend::{Observed, Phase},
+        health::{Failure, STABLE_AFTER, START_ATTEMPTS},
+        replication::{Member, Mode},
+    },
 };
 
 /// Assigns a new process to `node`. If a changed definition has failed to start too often, restores

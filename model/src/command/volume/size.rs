@@ -3,18 +3,20 @@
 use std::sync::Arc;
 
 use super::stop_users;
-use crate::process::replication::Member;
 use crate::{
     State,
     app::environment::Loaded,
     cluster::event,
     command::{Code, Rejection, checks::writable_environment, resource},
-    data::resource::ResourceKey,
-    data::volume::{
-        Kind, Volume,
-        size::{self, Limit, Quantity, Report, Size},
+    data::{
+        resource::ResourceKey,
+        volume::{
+            Kind, Volume,
+            size::{self, Limit, Quantity, Report, Size},
+        },
     },
     ids::{EnvironmentKey, NodeId, VolumeId},
+    process::replication::Member,
     rules::sizes,
 };
 

@@ -3,13 +3,9 @@
 use fleet_model::{
     Command, State,
     cluster::node::Lease,
-    command::{KeptCommand, SnapshotCommand},
-    data::volume::Kind,
+    command::{KeptCommand, ReplicationStep, ResourceCommand, SnapshotCommand},
+    data::{kept::Reason, volume::Kind},
     ids::VolumeId,
-};
-use fleet_model::{
-    command::{ReplicationStep, ResourceCommand},
-    data::kept::Reason,
 };
 
 /// A volume that may have data of a user is deleted only from among the kept ones: at the end of

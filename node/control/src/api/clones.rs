@@ -1,13 +1,15 @@
 //! `fleet.v1.Clones`.
 
-use fleet_model::rules::archives;
 use fleet_model::{
     Command, State,
     builtin::SELF_SIGNED,
     ids::{AppName, EnvironmentKey},
     route,
-    rules::cloning::{Inheritance, NewClone, Origin},
-    rules::permission::Need,
+    rules::{
+        archives,
+        cloning::{Inheritance, NewClone, Origin},
+        permission::Need,
+    },
     team::Role,
 };
 use fleet_proto::v1::{self, WaitGoal, clones_server::Clones};

@@ -3,27 +3,27 @@
 pub(super) mod postgres;
 
 use fleet_model::{
-    Command, State,
+    Command, Detail, State,
     app::environment::Loaded,
-    command::{Rename, ResourceCommand},
-    data::resource::credentials::Credentials,
-    data::resource::engine::{Engine, Tool},
-    data::resource::{Process, Resource, ResourceKey},
-    data::snapshot::{SourceKind, SourceName},
+    command::{Rename, ResourceCommand, SnapshotCommand},
+    data::{
+        resource::{
+            Process, Resource, ResourceKey,
+            credentials::Credentials,
+            engine::{Engine, Tool},
+        },
+        snapshot::{SourceKind, SourceName},
+    },
     ids::{EnvironmentKey, ResourceName},
     manifest::ResourceSpec,
     placement::Placer,
-    process::frontend::Phase,
-    rules::permission::Need,
-    rules::report::Reason,
+    process::{
+        frontend::Phase,
+        replication::{Member, Mode},
+    },
+    rules::{major_upgrade, permission::Need, report::Reason},
     state::resource_status::Status as Condition,
     team::Role,
-};
-use fleet_model::{
-    Detail,
-    command::SnapshotCommand,
-    process::replication::{Member, Mode},
-    rules::major_upgrade,
 };
 use fleet_proto::v1::{self, ProcessStatus, ResourceStatus, resources_server::Resources};
 use tonic::{Request, Status};

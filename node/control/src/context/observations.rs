@@ -12,13 +12,16 @@ use bytes::Bytes;
 use fleet_model::{
     State, Time,
     cluster::node::{LOST_AFTER, SUSPECT_AFTER},
-    data::volume::{Volume, size},
+    data::{
+        resource::Resource,
+        volume::{Volume, size},
+    },
     history::Collector,
     ids::{BuildId, LoadedKey, MoveId, NodeId},
     plan::{IngressObservation, Observations, ResponseCounts},
+    process::replication,
     scaling::Signals,
 };
-use fleet_model::{data::resource::Resource, process::replication};
 use fleet_proto::internal::VolumeStatus;
 use tokio::sync::{Notify, watch};
 

@@ -6,13 +6,12 @@
 use std::{collections::BTreeSet, fs::File, sync::Arc, time::Duration};
 
 use fleet_blobs::receive::blocking;
-use fleet_model::rules::archives;
 use fleet_model::{
     State, Time,
     cluster::offsite::{Attempt, Offsite, Upload},
     command::OffsiteCommand,
     ids::Digest,
-    rules::{coverage, offsite},
+    rules::{archives, coverage, offsite},
     time::Millis,
 };
 use fleet_offsite::{Backup, Blob, Contents, Error, Listed, Repository};

@@ -63,7 +63,7 @@ pub enum SettingsError {
     #[error("frontend_uids must not include 0, which is root, or numbers above 4294967293")]
     UidRange,
     #[error(
-        "resource_packages has {0:?}; it takes postgres, postgis, mariadb, redis and memcached, or off"
+        "resource_packages has {0:?}; it takes postgres, postgis, mariadb, redis, valkey and memcached, or off"
     )]
     ResourcePackages(String),
     #[error(transparent)]

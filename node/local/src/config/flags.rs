@@ -243,7 +243,7 @@ pub struct Flags {
     pub labels: Vec<String>,
     /// Types of resources that run from this node's packages instead of images [default: off]
     ///
-    /// Comma-separated: postgres, postgis, mariadb, redis, memcached.
+    /// Comma-separated: postgres, postgis, mariadb, redis, valkey, memcached.
     #[arg(
         long,
         global = true,

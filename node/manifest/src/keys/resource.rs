@@ -42,7 +42,14 @@ pub(crate) const RESOURCE: &[Key] = &[
 
 /// The sizes and the version are checked when they are read, because they can be numbers or strings
 /// with variables.
-const OPTIONS: &[Key] = &[ key("cache", Kind::Flag, "false", "Redis or Valkey keeps no data, evicts keys at `mem`, and starts empty on another node if its own is lost").defaults_to("false"),
+const OPTIONS: &[Key] = &[
+    key(
+        "cache",
+        Kind::Flag,
+        "false",
+        "Redis or Valkey keeps no data, evicts keys at `mem`, and can start on any node",
+    )
+    .defaults_to("false"),
     key(
         "class",
         Kind::Anything,
@@ -60,7 +67,9 @@ const OPTIONS: &[Key] = &[ key("cache", Kind::Flag, "false", "Redis or Valkey ke
         "durable",
         Kind::Anything,
         "true",
-        "gives PostgreSQL a [standby](postgres.md#standby) that takes over without losing a commit").defaults_to("false"),
+        "gives PostgreSQL a [standby](postgres.md#standby) that takes over without losing a commit",
+    )
+    .defaults_to("false"),
     key(
         "encrypted",
         Kind::Anything,

@@ -28,6 +28,11 @@ fn invalid_resources_are_refused() {
         ),
         ("", "[main]", "resource main has no type"),
         (
+            "{type: postgres, options: {cache: true}}",
+            "[main]",
+            "can be a cache",
+        ),
+        (
             "{type: a b, image: x}",
             "[main]",
             "type \"a b\" may hold only",
@@ -72,7 +77,7 @@ fn invalid_resources_are_refused() {
 #[test]
 fn options_of_a_cloud_provider_cause_a_warning() {
     let text = manifest(
-        "{type: postgres, options: {durable: true}}",
+        "{type: postgres, options: {encrypted: true}}",
         "['main:DB_URL']",
     );
     let report = report("convox.yml", &text);
@@ -80,7 +85,7 @@ fn options_of_a_cloud_provider_cause_a_warning() {
     assert!(
         report.warnings[0]
             .problem
-            .starts_with("options.durable has no effect")
+            .starts_with("options.encrypted has no effect")
     );
 }
 
@@ -162,4 +167,23 @@ fn an_efs_resource_is_a_shared_volume() {
     assert_eq!(web.runtime.mounts[0].storage, shared);
     assert!(parsed.resources.is_empty() && web.resources.is_empty());
     assert!(problems(main, "[main]").starts_with("no service mounts"));
+}
+
+#[test]
+fn durable_warns_unless_the_engine_gets_a_standby() {
+    for (kind, count) in [("postgres", 0), ("postgis", 0), ("mysql", 1), ("valkey", 1)] {
+        let text = manifest(
+            &format!("{{type: {kind}, options: {{durable: true}}}}"),
+            "[main]",
+        );
+        let warnings = report("fleet.yml", &text).warnings;
+        assert_eq!(
+            warnings
+                .iter()
+                .filter(|it| it.problem.contains("no standby"))
+                .count(),
+            count,
+            "{kind}"
+        );
+    }
 }

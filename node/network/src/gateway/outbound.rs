@@ -10,10 +10,12 @@ use std::{
     time::Duration,
 };
 
-use fleet_model::ids::FrontendId;
-use fleet_model::{ids::NodeId, port::TransportPort, process::assignment::Target};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
+use fleet_model::{
+    ids::{FrontendId, NodeId},
+    port::TransportPort,
+    process::assignment::Target,
+};
+use tokio::{net::TcpStream, time::timeout};
 
 use super::state::{Gateway, Tables};
 use crate::{
@@ -36,13 +38,11 @@ pub(super) fn relay(
 ) -> impl Future<Output = io::Result<()>> + use<> {
     let mut program = Stream::Tcp(program);
     program.reset_when_dropped(true);
-    let (
-        gateway,
-        Tables {
-            mut frontends,
-            nodes,
-        },
-    ) = (gateway.clone(), gateway.tables());
+    let gateway = gateway.clone();
+    let Tables {
+        mut frontends,
+        nodes,
+    } = gateway.tables();
     // Each process starts at another target. Otherwise all first connections would go to one.
     let first_turn = || Arc::new(AtomicUsize::new(connect.caller.0 as usize));
     let key = (connect.caller, connect.destination.clone());

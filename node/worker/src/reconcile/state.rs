@@ -10,10 +10,11 @@ use std::{
 };
 
 use fleet_local::clock::Now;
-use fleet_model::{data::resource::Password, process::replication::Duty};
 use fleet_model::{
-    ids::FrontendId, port::TransportPort, process::assignment::FrontendStatus,
-    process::frontend::Phase,
+    data::resource::Password,
+    ids::FrontendId,
+    port::TransportPort,
+    process::{assignment::FrontendStatus, frontend::Phase, replication::Duty},
 };
 use fleet_supervisor::ProcessExit;
 use tokio::time::Instant;

@@ -2,13 +2,16 @@
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::{
+    cluster::Cluster,
     durable::{self, Database},
+    images::DEADLINE,
     long_run,
     s3::S3Server,
     wait,
 };
 
 use super::{DURABLE, IMAGE, isolated, start};
+use crate::bucket_restore::backup::Backup;
 
 const ROWS: &str = "SELECT string_agg(id::text, ',' ORDER BY id) FROM numbers;";
 
@@ -175,5 +178,46 @@ fn an_outage_of_the_bucket_is_reported_and_a_damaged_archive_changes_nothing() -
         cli.ok(&latest).await?;
         ensure!(database.sql(ROWS).await? == "1,2,3,4,5,6");
         cluster.end()
+    })
+}
+
+#[test]
+fn a_restored_cluster_gets_the_commits_after_its_backup() -> Result<()> {
+    if !long_run() {
+        return Ok(());
+    }
+    isolated(IMAGE, async {
+        let Some(server) = S3Server::start().await? else {
+            return Ok(());
+        };
+        let (old, _registry, mut database) = start(3, DURABLE).await?;
+        database.until_protected(&old).await?;
+        let backup = Backup::set_up(&old, server).await?;
+        until_periods(&database, 1).await?;
+        database.sql("INSERT INTO numbers VALUES (1);").await?;
+        database.app.cli.line("cluster backup now").await?;
+        let segment = database
+            .sql("INSERT INTO numbers VALUES (2); SELECT pg_walfile_name(pg_current_wal_lsn());")
+            .await?;
+        wait::until_within("the segment in the bucket", DEADLINE, async || {
+            ensure!(backup.s3.files().iter().any(|it| it.ends_with(&segment)));
+            Ok(())
+        })
+        .await?;
+        old.end()?;
+
+        let new = Cluster::start_unjoined().await?;
+        let output = backup.with_keys(&new.cli).ok(&backup.restore(&[])).await?;
+        ensure!(output.stderr.contains("--at latest"), "{output}");
+        database.app.cli = new.cli.with_env("FLEET_APP", "ledger");
+        database.app.dir = new.path().join("ledger");
+        ensure!(database.sql(ROWS).await? == "1");
+        database
+            .app
+            .cli
+            .line("snapshot restore --no-confirm --at latest")
+            .await?;
+        ensure!(database.sql(ROWS).await? == "1,2");
+        new.end()
     })
 }

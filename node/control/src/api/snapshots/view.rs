@@ -1,13 +1,14 @@
 //! Converts snapshots of databases and volumes to API messages.
 
-use fleet_model::data::restore::Input;
 use fleet_model::{
     State,
-    data::restore::Item,
-    data::snapshot::{
-        Part, Schedule, Snapshot, SourceKind, SourceName, Status, Trigger, Verification,
+    data::{
+        restore::{Input, Item},
+        snapshot::{
+            Part, Schedule, Snapshot, SourceKind, SourceName, Status, Trigger, Verification,
+        },
+        volume::{Kind, Volume},
     },
-    data::volume::{Kind, Volume},
 };
 use fleet_proto::v1::{self, SnapshotStatus, SnapshotTrigger, SnapshotType, SnapshotVerification};
 

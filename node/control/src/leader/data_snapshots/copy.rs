@@ -7,22 +7,24 @@ use bytes::Bytes;
 use fleet_blobs::{compressed, store};
 use fleet_model::{
     command::TransferStep,
-    data::{resource::engine::Tool, restore::Script, snapshot::MAX_PART_BYTES},
-    ids::Digest,
+    data::{
+        resource::engine::{Tool, archive_tool},
+        restore::Script,
+        snapshot::MAX_PART_BYTES,
+    },
+    ids::{Digest, FrontendId},
     plan::transfers::{Direction, Endpoint, Task},
 };
-use fleet_model::{data::resource::engine::archive_tool, ids::FrontendId};
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
-use crate::leader::archives;
 use crate::{
     blobs::copies::{self, CopyError},
     context::Context,
     errors::with_causes,
-    leader::tool,
+    leader::{archives, tool},
     workers::volumes,
 };
 

@@ -6,16 +6,18 @@ use fleet_images::ImageConfig;
 use fleet_model::{
     State,
     build::image::Image,
-    data::resource::engine::{DATA_PATH, Engine, Runtime, Server, TERMINATION_GRACE},
-    data::resource::{Process, Resource},
-    data::volume::Volume,
-    process::assignment::{Assignment, CheckKind, FixedPort, HealthCheck, Mount, MountSource},
-};
-use fleet_model::{
-    data::resource::Definition,
+    data::{
+        resource::{
+            Definition, Process, Resource,
+            engine::{DATA_PATH, Engine, Runtime, Server, TERMINATION_GRACE},
+        },
+        volume::Volume,
+    },
     port::TransportPort,
     process::{
-        assignment::LocalVariable,
+        assignment::{
+            Assignment, CheckKind, FixedPort, HealthCheck, LocalVariable, Mount, MountSource,
+        },
         replication::{Duty, Member, Mode},
     },
     route::link,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use fleet_model::{
     Command,
-    command::ResourceCommand,
+    command::{ReplicationStep, ResourceCommand},
     data::resource::{Password, ResourceKey, ResourceName},
     manifest::ResourceSpec,
 };
@@ -53,6 +53,11 @@ pub(super) fn command() -> BoxedStrategy<Command> {
         }),
         any::<u64>().prop_map(|expected_revision| ResourceCommand::Evict { expected_revision }),
         Just(ResourceCommand::Restart),
+        any::<bool>().prop_map(|force| ResourceCommand::SwitchOver { force }),
+        (any::<u64>(), step()).prop_map(|(expected_revision, step)| ResourceCommand::Replicate {
+            expected_revision,
+            step
+        }),
         any::<bool>().prop_map(|force| ResourceCommand::Destroy { force }),
     ];
     (key(), name(), command)
@@ -60,4 +65,13 @@ pub(super) fn command() -> BoxedStrategy<Command> {
             Command::Resource(ResourceKey { environment, name }, command)
         })
         .boxed()
+}
+
+fn step() -> impl Strategy<Value = ReplicationStep> {
+    prop_oneof![
+        node().prop_map(ReplicationStep::PlaceStandby),
+        Just(ReplicationStep::Join),
+        text().prop_map(|reason| ReplicationStep::Promote { reason }),
+        option::of(text()).prop_map(|obstacle| ReplicationStep::Obstruct { obstacle }),
+    ]
 }

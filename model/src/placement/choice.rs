@@ -37,7 +37,7 @@ pub(crate) fn choose<'a, Rank: Ord>(
             all.sort_by_key(|it| {
                 (
                     Reverse(it.nodes),
-                    FILTERS.iter().position(|(_, why)| *why == it.why),
+                    FILTERS.iter().take_while(|(_, why)| *why != it.why).count(),
                 )
             });
             all

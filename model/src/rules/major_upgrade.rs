@@ -2,6 +2,7 @@
 
 use crate::{
     Rejection, State,
+    build::{Build, BuildStatus},
     data::resource::{Definition, ResourceKey},
     data::restore::{Input, Item, Upgrade},
     data::snapshot::{SourceKind, SourceName},
@@ -26,7 +27,20 @@ pub fn item(state: &State, key: &ResourceKey) -> Result<Item, Rejection> {
             "copy the data to a new resource with fleet resources export and import",
         ));
     }
-    let Some(new) = declared(state, key, old).filter(|new| !new.can_open_data_of(old)) else {
+    let build = newest_build(state, key);
+    if let Some(build) = build.filter(|it| it.status != BuildStatus::Complete) {
+        let problem = format!(
+            "cannot be upgraded, because the newest build, {}, is not complete",
+            build.id
+        );
+        return Err(refuse(
+            Code::NotReady,
+            problem,
+            "run fleet build, and wait until it has succeeded",
+        ));
+    }
+    let new = build.and_then(|build| declared(state, build, key, old));
+    let Some(new) = new.filter(|new| !new.can_open_data_of(old)) else {
         let problem = format!("runs {software}, and the newest build has no other major version");
         return Err(refuse(
             Code::InvalidValue,
@@ -60,7 +74,7 @@ pub fn item(state: &State, key: &ResourceKey) -> Result<Item, Rejection> {
     ))
 }
 
-fn declared(state: &State, key: &ResourceKey, old: &Definition) -> Option<Definition> {
+fn newest_build<'a>(state: &'a State, key: &ResourceKey) -> Option<&'a Build> {
     let releases = state
         .releases
         .values()
@@ -68,7 +82,15 @@ fn declared(state: &State, key: &ResourceKey, old: &Definition) -> Option<Defini
     let newest = releases
         .filter_map(|it| it.build.as_ref())
         .max_by_key(|id| id.index())?;
-    let build = state.builds.get(newest)?;
+    state.builds.get(newest)
+}
+
+fn declared(
+    state: &State,
+    build: &Build,
+    key: &ResourceKey,
+    old: &Definition,
+) -> Option<Definition> {
     let (name, spec) = build
         .manifest
         .resources

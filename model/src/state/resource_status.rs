@@ -121,7 +121,7 @@ impl Resource {
         match self.replication.mode {
             Mode::Comparing => Some(format!(
                 "waits for its servers on nodes {primary} and {standby}, to find the newer copy; \
-                 to continue with the one that is there: {}",
+                 to continue with the one that runs: {}",
                 self.force_command()
             )),
             _ if self.outage(state).is_some() && !standby.is_empty() => Some(format!(

@@ -141,11 +141,14 @@ fn a_change_that_the_data_cannot_survive_is_refused() {
         let result = shop.promote("second", Some(new.clone()));
         assert_eq!(result.is_ok(), allowed, "{new:?}");
         if let Err(refusal) = result {
+            let is_upgrade = new.kind == "postgres" && new.version.as_deref() != Some("13.9");
+            let verb = if is_upgrade { "upgrade" } else { "export" };
             assert!(
                 refusal
                     .hint
                     .unwrap()
-                    .contains("fleet resources export main")
+                    .contains(&format!("fleet resources {verb} main")),
+                "{new:?}"
             );
             assert_eq!(*shop.main(), before);
         }

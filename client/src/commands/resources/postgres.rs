@@ -7,7 +7,7 @@ use fleet_proto::v1::{
 use super::{Result, Session, receipt, request_id};
 
 pub(super) async fn switch_over(session: &mut Session, name: String, force: bool) -> Result {
-    let step = format!("Switching {name} over... ");
+    let message = format!("Resource {name} is now switching over");
     let request = SwitchOverRequest {
         request_id: request_id(),
         app: session.app().await?,
@@ -16,10 +16,8 @@ pub(super) async fn switch_over(session: &mut Session, name: String, force: bool
         force,
     };
     session.globals.wait = true;
-    let response = session
-        .write_step(&step, ResourcesClient::switch_over, request)
-        .await?;
-    receipt::report_step(session, response.receipt, &step).await
+    let response = session.write(ResourcesClient::switch_over, request).await?;
+    receipt::report(session, response.receipt, &message).await
 }
 
 pub(super) async fn upgrade(session: &mut Session, name: String, no_confirm: bool) -> Result {
@@ -43,10 +41,8 @@ pub(super) async fn upgrade(session: &mut Session, name: String, no_confirm: boo
         ));
         session.confirm(&name, "Type the name of the resource to upgrade it")?;
     }
-    let step = format!("Upgrading {name}... ");
+    let message = format!("Resource {name} is now being upgraded");
     session.globals.wait = true;
-    let response = session
-        .write_step(&step, ResourcesClient::upgrade, request)
-        .await?;
-    receipt::report_step(session, response.receipt, &step).await
+    let response = session.write(ResourcesClient::upgrade, request).await?;
+    receipt::report(session, response.receipt, &message).await
 }

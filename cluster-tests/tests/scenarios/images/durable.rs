@@ -157,7 +157,7 @@ fn an_outdated_standby_takes_over_only_by_force() -> Result<()> {
             .until("the primary to be lost", |it| it["status"] == "lost")
             .await?;
         cli.expect_failure(
-            1,
+            3,
             &["may lack the commits since", "--force"],
             &["resources", "switchover", "main"],
         )
@@ -193,6 +193,9 @@ fn a_recovered_cluster_finds_the_newer_copy() -> Result<()> {
         cluster.wait_for_equal_states(3).await?;
         durable::kill(&cluster.nodes[survivor]).await?;
         database.app.cli.line("resources switchover main").await?;
+        database
+            .until("the new standby", |it| it["copies"] == 2)
+            .await?;
         database.sql("INSERT INTO numbers VALUES (7);").await?;
         for index in [roles.primary, roles.standby] {
             durable::kill(&cluster.nodes[index]).await?;

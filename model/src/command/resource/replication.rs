@@ -18,6 +18,7 @@ use crate::{
     maps::update,
     process::replication::{Member, Mode},
     rejection::Code,
+    state::resource_status::Status,
 };
 
 const KEPT_FAILOVERS: usize = 10;
@@ -222,10 +223,9 @@ pub(super) fn switch_over(
             .and_then(|id| state.nodes.get(&id));
         instance.address.is_some() && node.is_some_and(|node| node.lease == Lease::Ready)
     };
-    let (see, is_ready) = (
-        format!("see fleet resources info {name}"),
-        resource.is_ready(state),
-    );
+    let runs = |member| resource.instance(member).status(state) == Status::Running;
+    let see = format!("see fleet resources info {name}");
+    let is_ready = resource.is_ready(state);
     let member = match replication.mode {
         _ if !resource.is_durable() => {
             return refuse(
@@ -234,7 +234,11 @@ pub(super) fn switch_over(
             );
         }
         _ if resource.is_sealed => return refuse("is being upgraded", "try again afterwards"),
-        Mode::Comparing if is_there(Member::Primary) => Member::Primary,
+        Mode::Comparing
+            if is_there(Member::Primary) && (runs(Member::Primary) || !runs(Member::Standby)) =>
+        {
+            Member::Primary
+        }
         _ if !is_there(Member::Standby) => {
             return refuse("has no complete standby on a node that responds", &see);
         }
@@ -250,9 +254,7 @@ pub(super) fn switch_over(
             put(state, resource);
             return Ok(());
         }
-        Mode::Promoting
-            if resource.primary.status(state) == crate::state::resource_status::Status::Running =>
-        {
+        Mode::Promoting if runs(Member::Primary) => {
             return refuse("is changing its primary", &see);
         }
         _ if is_ready => return refuse("is running, and its standby is not in sync yet", &see),

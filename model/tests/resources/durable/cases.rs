@@ -159,3 +159,27 @@ fn an_outdated_standby_is_kept_and_never_takes_over_by_itself() {
             .all(|it| it.kind != Kind::Standby)
     );
 }
+
+#[test]
+fn a_forced_end_of_the_comparison_keeps_the_server_that_runs() {
+    let (mut world, [_, standby]) = World::protected(3);
+    // A crash during pg_rewind has left the former primary unusable.
+    let main = world
+        .shop
+        .fleet
+        .checked
+        .state
+        .resources
+        .get_mut(&main_key())
+        .unwrap();
+    (main.replication.mode, main.primary.process) = (Mode::Comparing, None);
+    world
+        .shop
+        .commit(Command::Resource(
+            main_key(),
+            ResourceCommand::SwitchOver { force: true },
+        ))
+        .unwrap();
+    assert_eq!(world.shop.main().primary.node, Some(standby));
+    assert_eq!(world.state().kept_volumes.len(), 1);
+}

@@ -2,6 +2,7 @@
 
 use fleet_model::{
     Command, Time,
+    build::BuildStatus,
     command::{ArchiveStep, Code, ResourceCommand, SnapshotCommand},
     data::{
         resource::archive::{Base, Moment, Position},
@@ -9,6 +10,7 @@ use fleet_model::{
         snapshot::Filter,
     },
     manifest::ResourceSpec,
+    rules::major_upgrade,
     rules::{archives, restores::Selection},
     time::Millis,
 };
@@ -158,4 +160,23 @@ fn data_never_becomes_a_cache_and_a_custom_valkey_stays_custom() {
         ..spec("valkey", "8")
     };
     assert_eq!(Shop::with(1, custom).main().definition.engine(), None);
+}
+
+#[test]
+fn an_upgrade_needs_a_build_that_has_pulled_its_image() {
+    let reason = "no such image".to_owned();
+    for status in [BuildStatus::Running, BuildStatus::Failed { reason }] {
+        let mut shop = Shop::with(1, postgres());
+        shop.build("second", Some(spec("postgres", "17")));
+        let mut state = shop.state().clone();
+        let newest = state
+            .builds
+            .keys()
+            .max_by_key(|id| id.index())
+            .unwrap()
+            .clone();
+        state.builds.get_mut(&newest).unwrap().status = status;
+        let refusal = major_upgrade::item(&state, &main_key()).unwrap_err();
+        assert!(refusal.message.contains("is not complete"), "{refusal:?}");
+    }
 }

@@ -41,12 +41,15 @@ impl Overview for Api {
             .environments
             .values()
             .filter(|e| selected(Some(&e.key)));
+        // The rows of the environments have these.
+        let mut problems = problems::current(self, &state);
+        problems.retain(|it| it.kind() != v1::ProblemKind::DatabaseUnprotected);
 
         reply(v1::GetOverviewResponse {
             environments: environments
                 .map(|e| self.row(&state, &signals, e))
                 .collect(),
-            problems: problems::current(self, &state),
+            problems,
             notes: match self.sees_cluster() {
                 true => fleet_model::status::offsite::notes(&state),
                 false => Vec::new(),

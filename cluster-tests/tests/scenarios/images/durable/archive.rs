@@ -54,7 +54,7 @@ fn a_delete_is_undone_across_a_fail_over() -> Result<()> {
         let (mut cluster, _registry, database) = start(3, DURABLE).await?;
         let cli = &database.app.cli;
         let restore = |time| ["snapshot", "restore", "--no-confirm", "--at", time];
-        cli.expect_failure(1, &["no backup bucket"], &restore("1s"))
+        cli.expect_failure(3, &["no backup bucket"], &restore("1s"))
             .await?;
         set_bucket(&database, &server).await?;
         let roles = database.until_protected(&cluster).await?;
@@ -74,7 +74,7 @@ fn a_delete_is_undone_across_a_fail_over() -> Result<()> {
         let before_delete = next_second(&database).await?;
         database.sql("DELETE FROM numbers;").await?;
 
-        cli.expect_failure(1, &["only to a time from", "until now"], &restore("2d"))
+        cli.expect_failure(3, &["only to a time from", "until now"], &restore("2d"))
             .await?;
         cli.ok(&restore(&before_delete)).await?;
         ensure!(database.sql(ROWS).await? == "1,2,3,4");
@@ -140,7 +140,7 @@ fn an_outage_of_the_bucket_is_reported_and_a_damaged_archive_changes_nothing() -
         server.restart().await?;
         until_periods(&database, 2).await?;
         cli.expect_failure(
-            1,
+            3,
             &["only to a time from"],
             &["snapshot", "restore", "--no-confirm", "--at", &in_gap],
         )

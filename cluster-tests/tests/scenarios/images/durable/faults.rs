@@ -128,10 +128,11 @@ async fn inject(
                 .transpose()?;
             durable::kill(&cluster.nodes[victim]).await?;
             if let Some(control) = control {
-                cluster
+                let read = cluster
                     .cli_to(&[other])
-                    .wait_until_unreachable(&["apps", "--timeout", "5s"])
+                    .run(&["apps", "--timeout", "5s"])
                     .await?;
+                ensure!(read.code != 0, "the cluster still has a quorum");
                 control.thaw();
             }
             progress().await?;

@@ -26,11 +26,11 @@ fn a_major_upgrade_keeps_every_row_and_the_old_data() -> Result<()> {
         let (app, writers) = (&database.app, Database::writers(&cluster));
         let upgrade = ["resources", "upgrade", "main", "--no-confirm"];
         app.cli
-            .expect_failure(1, &["no other major version"], &upgrade)
+            .expect_failure(2, &["no other major version"], &upgrade)
             .await?;
         app.replace("fleet.yml", "15", "18")?;
         app.cli
-            .expect_failure(1, &["fleet resources upgrade main"], &["deploy"])
+            .expect_failure(2, &["fleet resources upgrade main"], &["deploy"])
             .await?;
 
         // The row violates the constraint when it is loaded.

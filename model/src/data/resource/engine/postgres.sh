@@ -127,7 +127,8 @@ initialise_with_packages() (
 
 do_ready() {
     reply=$(pg_isready --host=127.0.0.1 --dbname=postgres) || fail "$reply"
-    admits_clients || [ -e "$data/standby.signal" ] || [ -n "${FLEET_SEALED:-}" ] || fail "it waits for its standby"
+    [ -z "${FLEET_SEALED:-}" ] && [ "${FLEET_ROLE:-}" != unknown ] || return 0
+    admits_clients || [ -e "$data/standby.signal" ] || fail "it waits for its standby"
 }
 
 do_console() {

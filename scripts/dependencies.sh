@@ -51,7 +51,7 @@ ensure_lint_tools() {
 # Only the checks and tests of the dashboard use Node.
 ensure_page_tools() {
     local pages=node/dashboard
-    ensure_program npm npm
+    command -v npm >/dev/null || install_packages npm
     cmp -s $pages/package-lock.json $pages/node_modules/.installed && return
     npm --prefix $pages ci --ignore-scripts --no-audit --no-fund --no-update-notifier --loglevel=error
     cp $pages/package-lock.json $pages/node_modules/.installed
@@ -59,7 +59,7 @@ ensure_page_tools() {
 
 ensure_browser() {
     ensure_page_tools
-    ensure_program chromium chromium
+    [ -x /usr/bin/chromium ] || install_packages chromium
 }
 
 # The sample app and one test need the system's Python: frontends cannot read home directories.

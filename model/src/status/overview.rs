@@ -127,7 +127,6 @@ pub fn problems(state: &State, waiting: &[Waiting], environment: &Environment) -
             problems.push(format!("volume {} {outage}", volume.name));
         }
     }
-    problems.extend(super::durability::problems(state, key));
     let kept = state.kept_volumes_of(key);
     problems.extend(kept.filter_map(|kept| kept.missed_writes(state).or(kept.found_problem())));
     let is_blocking = |w: &&Waiting| w.environment.as_ref() == Some(key) && is_problem(&w.reason);
@@ -137,6 +136,7 @@ pub fn problems(state: &State, waiting: &[Waiting], environment: &Environment) -
             .filter(is_blocking)
             .map(|w| w.reason.to_string()),
     );
+    problems.extend(super::durability::problems(state, key));
     let timers = timers::active(state, key);
     problems.extend(timers.filter_map(|timer| timer_failure(state, key, timer.name.as_str())));
     problems

@@ -9,7 +9,7 @@ use fleet_cluster_tests::{
     cluster::Cluster,
     durable::{self, Database},
     images::Registry,
-    long_run,
+    long_run, wait,
 };
 
 use super::isolated;
@@ -113,6 +113,17 @@ fn changed_limits_and_a_failing_version_keep_the_data() -> Result<()> {
             database.until_protected(&cluster).await?;
             writers.progress(0, 100).await?;
         }
+        // Less free space leaves less of it to the slots.
+        let limit = async || database.sql("SHOW max_slot_wal_keep_size;").await;
+        ensure!(limit().await? == "512MB");
+        database
+            .sql("COPY (SELECT WHERE false) TO PROGRAM 'fallocate -l 1100M ../filler';")
+            .await?;
+        wait::until_true("a lower limit", async || {
+            limit().await.is_ok_and(|it| it == "256MB")
+        })
+        .await?;
+
         app.replace("fleet.yml", "30", "many")?;
         app.cli
             .expect_failure(1, &["main failed"], &["deploy"])

@@ -30,6 +30,8 @@ use crate::Context;
 
 /// The longest time for which a commit is not in the bucket.
 const INTERVAL: Duration = Duration::from_secs(60);
+/// A busy database is archived about this often, so that its slot stays below its limit.
+const INTERVAL_BYTES: u64 = 64 << 20;
 const BASE_INTERVAL: Millis = Millis::seconds(24 * 3_600);
 /// Each attempt at a base backup reads the whole database.
 const MAX_BASE_DELAY: Duration = Duration::from_secs(1_800);
@@ -109,12 +111,22 @@ impl Archiver {
 
     async fn copy_wal(&self) {
         let (mut commits, mut states) = (String::new(), self.context.state.clone());
+        let archived = || {
+            self.archive(&self.context.local_state())
+                .map_or(0, |it| it.next.offset)
+        };
+        let mut pause = INTERVAL;
         loop {
+            let before = archived();
             commits = self
                 .repeat(|| self.round(&commits), ArchiveStep::WalFailed, INTERVAL)
                 .await;
             sleep(Duration::from_secs(1)).await;
-            let _ = timeout(INTERVAL, states.wait_for(|state| self.is_awaited(state))).await;
+            pause = match archived().saturating_sub(before) / INTERVAL_BYTES {
+                0 => INTERVAL.min(pause * 2 + Duration::from_secs(1)),
+                times => pause / u32::try_from(times).unwrap_or(u32::MAX),
+            };
+            let _ = timeout(pause, states.wait_for(|state| self.is_awaited(state))).await;
         }
     }
 
@@ -207,7 +219,7 @@ impl Archiver {
 
     async fn copy_base(&self, turn: &Semaphore) -> Result<(), Error> {
         let _turn = turn.acquire().await;
-        // The limit of the slot follows the free disk space.
+        // A server that an earlier version has started does not adjust the limit of the slot.
         self.server.output("wal_prepare", &[]).await?;
         let bytes: u64 = self
             .server

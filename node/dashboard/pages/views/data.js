@@ -91,7 +91,11 @@ function durability(resources) {
   );
   const times = table(
     periods,
-    { Database: (it) => it.name, From: (it) => time(it.from), Until: (it) => (it.until ? time(it.until) : "now") },
+    {
+      Database: (it) => it.name,
+      From: (it) => date(it.from?.unix_ms ?? 0),
+      Until: (it) => (it.until ? date(it.until.unix_ms) : "now"),
+    },
     "",
   );
   return [

@@ -14,24 +14,34 @@ as_server() {
 
 append_once() { grep -qxF "$2" "$1" || printf '\n%s\n' "$2" >>"$1"; }
 
-# Accepts replication connections, and limits the WAL that slots keep to half of the room for it.
-# Without a limit, a dead standby or an unreachable bucket would fill the disk.
 allow_replication() {
-    local free used limit
+    write_wal_limits
+    append_once "$data/postgresql.conf" "include_if_exists = '../wal.conf'"
+    append_once "$data/pg_hba.conf" 'host replication app all md5'
+}
+
+# Slots may keep at most half of the room for WAL, or a dead standby or an unreachable bucket would fill the disk.
+# The limit is a power of two, so that it seldom changes.
+wal_limits() {
+    local free used limit=16384
     free=$(df -Pk "$data" | awk 'NR == 2 { print $4 }')
     # du fails if the server renames a file meanwhile.
     used=$(du -sk "$data/pg_wal" 2>/dev/null | cut -f 1) || true
-    limit=$(((free + used) / 2048))
-    limit=$((limit > 16384 ? 16384 : limit < 64 ? 64 : limit))
-    {
-        unless_set max_slot_wal_keep_size "${limit}MB"
-        # For pg_rewind, and for the segments that were not archived before a fail-over.
-        [ -z "${FLEET_ROLE:-}" ] || unless_set wal_keep_size "$((limit > 2048 ? 512 : limit / 4))MB"
-    } >"$volume/wal.conf.new"
-    give_to_server "$volume/wal.conf.new"
-    mv "$volume/wal.conf.new" "$volume/wal.conf"
-    append_once "$data/postgresql.conf" "include_if_exists = '../wal.conf'"
-    append_once "$data/pg_hba.conf" 'host replication app all md5'
+    while [ "$limit" -gt 64 ] && [ "$limit" -gt $(((free + used) / 2048)) ]; do limit=$((limit / 2)); done
+    unless_set max_slot_wal_keep_size "${limit}MB"
+    # For pg_rewind, and for the segments that were not archived before a fail-over.
+    [ -z "${FLEET_ROLE:-}" ] || unless_set wal_keep_size "$((limit > 1024 ? 512 : limit / 2))MB"
+}
+
+write_wal_limits() {
+    local new=$volume/wal.conf.$$
+    { wal_limits >"$new" && give_to_server "$new" && mv "$new" "$volume/wal.conf"; } || { rm -f "$new" && false; }
+}
+
+# The room shrinks as the tables grow. After a failure, the added line causes another attempt.
+refresh_wal_limits() {
+    [ -e "$volume/wal.conf" ] && [ "$(wal_limits)" != "$(cat "$volume/wal.conf")" ] && write_wal_limits || return 0
+    batch --dbname=postgres --command='SELECT pg_reload_conf()' || echo '# not loaded' >>"$volume/wal.conf"
 }
 
 unless_set() { grep -qsi "^$1[ =]" "$data/postgresql.conf" "$data/fleet.conf" || echo "$1 = $2"; }

@@ -127,6 +127,7 @@ initialise_with_packages() (
 
 do_ready() {
     reply=$(pg_isready --host=127.0.0.1 --dbname=postgres) || fail "$reply"
+    refresh_wal_limits >/dev/null 2>&1 || true
     [ -z "${FLEET_SEALED:-}" ] && [ "${FLEET_ROLE:-}" != unknown ] || return 0
     admits_clients || [ -e "$data/standby.signal" ] || fail "it waits for its standby"
 }

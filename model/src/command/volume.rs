@@ -16,7 +16,9 @@ use crate::{
     manifest::Manifest,
     process::frontend::{Desired, Frontend},
     process::job::{Job, Status},
+    process::replication::Mode,
     rules::reference,
+    state::resource_status,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -218,10 +220,11 @@ fn jobs_using<'a>(
 /// If the node has a volume other than those of agent services, whose data is specific to the node.
 pub fn refuse_if_node_has_volumes(state: &State, node: NodeId) -> Result<(), Rejection> {
     let is_spare = |id| {
-        state
-            .resources
-            .values()
-            .any(|it| it.replication.standby.volume == Some(id) && it.is_ready(state))
+        state.resources.values().any(|it| {
+            it.replication.standby.volume == Some(id)
+                && it.replication.mode != Mode::Comparing
+                && it.primary.status(state) == resource_status::Status::Running
+        })
     };
     let mut volumes = state
         .volumes_on(node)
@@ -236,6 +239,17 @@ pub fn refuse_if_node_has_volumes(state: &State, node: NodeId) -> Result<(), Rej
     let lease = state.nodes.get(&node).map(|node| node.lease);
     let is_expected_back = state.expected_back(node).is_some_and(|at| state.now < at);
     let (node, name, key) = (&first.node_name, &first.name, &first.environment);
+    if matches!(first.kind, Kind::Resource | Kind::Standby)
+        && !state.is_movable(first)
+        && lease == Some(Lease::Ready)
+    {
+        let message = format!("resource {name} of {key} needs its copy on node {node}");
+        return Err(Rejection::new(Code::InUse, message).hint(format!(
+            "when both of its servers run and are in sync: fleet node drain {node} --wait; \
+             see fleet resources info {name} -e {} -a {}",
+            key.name, key.app
+        )));
+    }
     let message = format!("node {node} has the only copy of volume {name} of {key}{others}");
     let moving = format!("fleet node drain {node} --move-data");
     let hint = match lease {

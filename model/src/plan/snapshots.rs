@@ -34,7 +34,11 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
     // `due::trigger` in the other environments.
     let mut with_new_data = BTreeSet::new();
     let mut oldest_data = BTreeMap::new();
-    for volume in state.volumes.values().filter(|v| v.kind != Kind::PerNode) {
+    for volume in state
+        .volumes
+        .values()
+        .filter(|v| !matches!(v.kind, Kind::PerNode | Kind::Standby))
+    {
         let oldest = oldest_data
             .entry(&volume.environment)
             .or_insert(volume.created);

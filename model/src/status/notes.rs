@@ -195,7 +195,8 @@ pub fn former_names(state: &State, release: &ReleaseId) -> Option<String> {
 #[must_use]
 pub fn data_of_removed_node(before: &State, node: NodeId) -> Option<String> {
     let volumes = before.volumes_on(node);
-    let volumes = volumes.filter(|it| !matches!(it.kind, Kind::PerNode | Kind::Temporary));
+    let volumes =
+        volumes.filter(|it| !matches!(it.kind, Kind::PerNode | Kind::Temporary | Kind::Standby));
     let names = list(volumes.map(|it| format!("{} of {}", it.source_name(), it.environment)))?;
     Some(format!(
         "the users of {names} wait, because the only copy stays on the node's disk; it is used \

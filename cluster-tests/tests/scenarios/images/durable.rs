@@ -27,7 +27,7 @@ async fn start(nodes: usize, keys: &str) -> Result<(Cluster, Registry, Database)
 #[test]
 fn an_existing_database_gets_a_standby_and_switches_over() -> Result<()> {
     isolated(IMAGE, async {
-        let (mut cluster, registry, database) = start(1, "options: {version: 15}").await?;
+        let (mut cluster, registry, mut database) = start(1, "options: {version: 15}").await?;
         let app = &database.app;
         let writers = Database::writers(&cluster);
         writers.progress(0, 10).await?;
@@ -88,7 +88,14 @@ fn an_existing_database_gets_a_standby_and_switches_over() -> Result<()> {
             .sql("ALTER SYSTEM RESET ALL; SELECT pg_reload_conf();")
             .await?;
         database.until_protected(&cluster).await?;
-        writers.progress(0, 10).await?;
+
+        database.app.cli = cluster
+            .cli_to(&[third.standby])
+            .with_env("FLEET_APP", "ledger");
+        let leaving = cluster.cli_on(&cluster.nodes[third.primary]);
+        leaving.line("node leave --no-confirm").await?;
+        ensure!(database.info().await?["node"] == cluster.nodes[third.standby].name);
+        writers.progress(third.standby, 10).await?;
         database.check(&writers).await?;
         cluster.end()
     })

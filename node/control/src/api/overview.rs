@@ -43,7 +43,8 @@ impl Overview for Api {
             .filter(|e| selected(Some(&e.key)));
         // The rows of the environments have these.
         let mut problems = problems::current(self, &state);
-        problems.retain(|it| it.kind() != v1::ProblemKind::DatabaseUnprotected);
+        problems
+            .retain(|it| it.kind != fleet_model::status::ProblemKind::DatabaseUnprotected.as_str());
 
         reply(v1::GetOverviewResponse {
             environments: environments

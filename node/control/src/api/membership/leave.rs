@@ -10,6 +10,7 @@ use std::time::Duration;
 use fleet_model::{
     Command, State,
     command::{NodeChange, refuse_if_node_has_volumes},
+    data::volume::Kind,
     ids::{MoveId, NodeId, RequestId},
     placement::drain,
     rules::copies,
@@ -88,7 +89,7 @@ impl Service {
     }
 
     /// Waits a moment for the moves `begun`, or begins those that are needed. Returns `None` when
-    /// the node has no data left.
+    /// the node has no data left to move.
     async fn move_data(
         &self,
         request: &LeaveRequest,
@@ -122,7 +123,11 @@ impl Service {
                     ids = moves::ids(&outcome).to_vec();
                     state = self.context.quorum_read().await?;
                 }
-                Err(_) => tokio::time::sleep(PROGRESS_INTERVAL).await,
+                Err(_) if state.volumes_on(node).any(|it| it.kind == Kind::Temporary) => {
+                    tokio::time::sleep(PROGRESS_INTERVAL).await
+                }
+                // The drain switches durable databases over. If it cannot, the next step is refused.
+                Err(_) => return Ok(None),
             },
         }
         let current = state.running_moves().find(|it| ids.contains(&it.id));

@@ -208,6 +208,8 @@ fn choose(candidates: &[&Node], count: usize, membership: &Membership) -> BTreeS
                 node.unreachable_since.is_some(),
                 chosen.iter().filter(in_same_zone).count(),
                 !membership.voters.contains(&node.id),
+                // A draining node does not take over as the leader, so it cannot become the only voter.
+                node.draining,
                 node.id,
             )
         };

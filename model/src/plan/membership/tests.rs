@@ -120,6 +120,15 @@ fn a_departing_leader_transfers_leadership_first() {
 }
 
 #[test]
+fn a_node_leaves_while_another_is_drained() {
+    let mut cluster = Cluster::new(&[""; 3]);
+    cluster.change(2, |node| node.draining = true).settle();
+    cluster.change(1, |node| node.draining = true).settle();
+    cluster.change(1, |node| node.leaving = true).settle();
+    assert_eq!(cluster.voters(), [3]);
+}
+
+#[test]
 fn a_learner_replaces_a_voter_that_leaves() {
     let mut cluster = Cluster::new(&[""; 4]);
     let changes = cluster.change(2, |node| node.leaving = true).settle();

@@ -50,9 +50,13 @@ impl Pair {
         run(pair
             .command(0, "initdb")
             .args(["-D", "data", "--auth=trust"]))?;
+        // Like fleet's server, it has TLS for clients, and not for the standby.
+        let certificate = "req -x509 -newkey ed25519 -nodes -subj /CN=plain \
+                           -keyout data/server.key -out data/server.crt";
+        run(pair.command(0, "openssl").args(certificate.split(' ')))?;
         for index in 0..2 {
             if index == 1 {
-                let source = pair.url(0);
+                let source = pair.url(0) + "?sslmode=disable";
                 run(pair
                     .command(1, "pg_basebackup")
                     .args(["-D", "data", "-R", "-c", "fast", "-d", &source]))?;
@@ -68,6 +72,7 @@ impl Pair {
                     &port,
                     "-k",
                     ".",
+                    "--ssl=on",
                     "--synchronous_standby_names=*",
                 ],
             )?;

@@ -62,7 +62,7 @@ async fn pauses(
         timers,
     )
     .await?;
-    let mut patroni = Pair::patroni(&etcd).await?;
+
     let mut rows = [
         ("fleet", "the primary's node is killed"),
         ("fleet", "the primary's node falls silent"),
@@ -95,15 +95,17 @@ async fn pauses(
         }
         database.check(&writers).await?;
         drop(writers);
+        // A killed primary does not always return as a standby, so each trial has a new pair.
+        let patroni = Pair::patroni(&etcd, &format!("trial{trial}")).await?;
         // The kills are spread evenly over Patroni's loop.
         rows[3]
             .times
-            .push(kill_patroni(&mut patroni, ROWS_PER_LOOP * (trial + 1) / trials).await?);
+            .push(kill_patroni(&patroni, ROWS_PER_LOOP * (trial + 1) / trials).await?);
     }
     Ok(rows)
 }
 
-async fn kill_patroni(pair: &mut Pair, rows_before: usize) -> Result<Duration> {
+async fn kill_patroni(pair: &Pair, rows_before: usize) -> Result<Duration> {
     let (primary, url) = (pair.until_replicating().await?, pair.primary_url());
     let writers = Writers::start(std::iter::once(move || {
         let mut psql = Command::new(Path::new(PROGRAMS).join("psql"));
@@ -114,7 +116,7 @@ async fn kill_patroni(pair: &mut Pair, rows_before: usize) -> Result<Duration> {
     let start = Instant::now();
     pair.kill(primary);
     writers.progress(0, 10).await?;
-    pair.start_patroni(primary)?;
+
     Ok(writers.longest_pause(0, start))
 }
 

@@ -83,18 +83,17 @@ impl Pair {
     }
 
     /// Sets only the names, addresses and accounts. All timers have their defaults.
-    pub(super) async fn patroni(etcd: &Etcd) -> Result<Self> {
+    pub(super) async fn patroni(etcd: &Etcd, scope: &str) -> Result<Self> {
         let mut pair = Self::new()?;
         for index in 0..2 {
             let (address, api) = (pair.ports[index].api(), pair.ports[index].http());
             let account = |name| json!({"username": name, "password": "unused"});
             let configuration = json!({
-                "scope": "bench",
+                "scope": scope,
                 "name": format!("server{index}"),
                 "etcd3": {"hosts": etcd.addresses()},
                 "restapi": {"listen": api, "connect_address": api},
-                // Without pg_rewind, a killed primary may not return for the next trial.
-                "bootstrap": {"dcs": {"postgresql": {"use_pg_rewind": true}}, "initdb": [{"auth": "trust"}]},
+                "bootstrap": {"dcs": {"postgresql": {}}, "initdb": [{"auth": "trust"}]},
                 "watchdog": {"mode": "off"},
                 "postgresql": {
                     "listen": address,
@@ -109,14 +108,10 @@ impl Pair {
                 pair.dir(index).join("patroni.yml"),
                 configuration.to_string(),
             )?;
-            pair.start_patroni(index)?;
+            pair.spawn(index, "patroni", &["patroni.yml"])?;
         }
         sql(&pair.url(pair.until_replicating().await?), TABLE)?;
         Ok(pair)
-    }
-
-    pub(super) fn start_patroni(&mut self, index: usize) -> Result<()> {
-        self.spawn(index, "patroni", &["patroni.yml"])
     }
 
     /// Returns the index of the primary.

@@ -95,7 +95,9 @@ fn an_existing_database_gets_a_standby_and_switches_over() -> Result<()> {
         let leaving = cluster.cli_on(&cluster.nodes[third.primary]);
         leaving.line("node leave --no-confirm").await?;
         ensure!(database.info().await?["node"] == cluster.nodes[third.standby].name);
-        writers.progress(third.standby, 10).await?;
+        Database::writers(&cluster)
+            .progress(third.standby, 10)
+            .await?;
         database.check(&writers).await?;
         cluster.end()
     })
@@ -124,12 +126,15 @@ fn changed_limits_and_a_failing_version_keep_the_data() -> Result<()> {
         let limit = async || database.sql("SHOW max_slot_wal_keep_size;").await;
         ensure!(limit().await? == "512MB");
         database
-            .sql("COPY (SELECT WHERE false) TO PROGRAM 'fallocate -l 1100M ../filler';")
+            .sql("COPY (SELECT WHERE false) TO PROGRAM 'fallocate -l 1100000000 filler';")
             .await?;
         wait::until_true("a lower limit", async || {
             limit().await.is_ok_and(|it| it == "256MB")
         })
         .await?;
+        database
+            .sql("COPY (SELECT WHERE false) TO PROGRAM 'rm filler';")
+            .await?;
 
         app.replace("fleet.yml", "30", "many")?;
         app.cli

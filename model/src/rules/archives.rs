@@ -15,6 +15,55 @@ use crate::{
     time::Millis,
 };
 
+/// The longest time for which a commit is not in the bucket.
+pub const MAX_PAUSE: Millis = Millis::seconds(60);
+/// A busy database is archived about this often, so that its slot stays below its limit.
+const ROUND_BYTES: u64 = 64 << 20;
+const BASE_INTERVAL: Millis = Millis::seconds(24 * 3_600);
+
+/// Returns the pause after a round that has archived `bytes`.
+#[must_use]
+pub fn next_pause(last: Millis, bytes: u64) -> Millis {
+    match bytes / ROUND_BYTES {
+        0 => MAX_PAUSE.min(Millis(2 * last.0 + 1_000)),
+        times => Millis(last.0 / times),
+    }
+}
+
+#[must_use]
+pub fn needs_base(archive: &Archive, now: Time) -> bool {
+    archive
+        .bases
+        .last()
+        .is_none_or(|it| now.distance(it.ended) >= BASE_INTERVAL)
+}
+
+/// Whether a restore or a new base backup needs newer WAL than the archive has.
+#[must_use]
+pub fn is_awaited(state: &State, archive: &Archive) -> bool {
+    let mut times = replays(state, archive)
+        .map(|it| it.time)
+        .chain(archive.bases.last().map(|it| it.ended));
+    times.any(|time| time > archive.until)
+}
+
+/// Warns if a change of the bucket or of its key has made the cluster forget archives.
+#[must_use]
+pub fn loss_warning(before: &State, after: &State) -> Option<String> {
+    let is_forgotten = |it: &&Resource| {
+        !periods(before, it).is_empty()
+            && after
+                .resources
+                .get(&it.key)
+                .is_some_and(|it| periods(after, it).is_empty())
+    };
+    let first = &before.resources.values().find(is_forgotten)?.key;
+    Some(format!(
+        "PostgreSQL resources such as {} of {} can no longer be restored to a time before now; their snapshots remain",
+        first.name, first.environment
+    ))
+}
+
 /// Returns the process whose WAL the leader archives now.
 #[must_use]
 pub fn source(state: &State, resource: &Resource) -> Option<FrontendId> {
@@ -213,4 +262,25 @@ pub fn is_needed(state: &State, directory: &str, name: &str, written: Time) -> b
     let oldest = archive.bases.first().and_then(|base| base.name.get(..16));
     let segment = name.strip_prefix("base/").or(name.get(8..));
     name.ends_with(".history") || segment >= oldest
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pace_follows_the_rate_of_writes() {
+        let mut pause = MAX_PAUSE;
+        for bytes_per_ms in [5_000, 50_000, 2_000, 0] {
+            for round in 0..20 {
+                let bytes = (pause.0 + 1_000) * bytes_per_ms;
+                assert!(
+                    round < 2 || bytes <= 2 * ROUND_BYTES,
+                    "{bytes_per_ms}: {bytes}"
+                );
+                pause = next_pause(pause, bytes);
+            }
+        }
+        assert_eq!(pause, MAX_PAUSE);
+    }
 }

@@ -47,7 +47,13 @@ async fn turn_off(session: &mut Session) -> Result {
     let request = RemoveBucketRequest {
         request_id: request_id(),
     };
-    session.write(OffsiteClient::remove_bucket, request).await?;
+    if let Some(warning) = session
+        .write(OffsiteClient::remove_bucket, request)
+        .await?
+        .warning
+    {
+        session.console.warn(warning);
+    }
     let text = "Off-site backups are off. Those in the bucket stay, and the recovery key still reads them.";
     session.console.print_field("url", (), text)
 }
@@ -77,6 +83,9 @@ async fn set_up(session: &mut Session, url: Option<&str>, args: &BucketArgs) -> 
     let response = connection.write(OffsiteClient::set_bucket, request).await;
     session.console.end_step(&response)?;
     let response = response?;
+    if let Some(warning) = &response.warning {
+        session.console.warn(warning);
+    }
     if !response.deletion_failure.is_empty() {
         let reason = &response.deletion_failure;
         session.console.warn(format!(

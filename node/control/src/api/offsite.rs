@@ -6,6 +6,7 @@ use fleet_model::{
     State,
     cluster::offsite::{Bucket, DEFAULT_KEEP_DAYS, Offsite, Upload},
     command::OffsiteCommand,
+    rules::archives,
     rules::offsite,
     status,
 };
@@ -72,13 +73,14 @@ impl offsite_server::Offsite for Api {
         };
         let outcome = self.commit(&id, command.into()).await?;
         // From the state, because the outcome may be that of an earlier attempt with another key.
-        let state = self.quorum_read().await?;
-        let stored = settings::recovery_key(&self.cluster_key(), &state);
+        let after = self.quorum_read().await?;
+        let stored = settings::recovery_key(&self.cluster_key(), &after);
         let created = stored.filter(|(_, creator)| **creator == *id.0);
         reply(v1::SetBucketResponse {
             recovery_key: or_empty(created.map(|(key, _)| key.reveal())),
             request: outcome.index,
             deletion_failure: or_empty(refusal),
+            warning: archives::loss_warning(&state, &after),
         })
     }
 
@@ -87,11 +89,14 @@ impl offsite_server::Offsite for Api {
         call: Request<v1::RemoveBucketRequest>,
     ) -> Reply<v1::RemoveBucketResponse> {
         let id = request_id(&message(call).request_id)?;
+        let before = self.quorum_read().await?;
         // A command without effect must not raise the format level.
-        if self.quorum_read().await?.backups.offsite.is_some() {
+        if before.backups.offsite.is_some() {
             self.commit(&id, OffsiteCommand::TurnOff.into()).await?;
         }
-        reply(v1::RemoveBucketResponse {})
+        reply(v1::RemoveBucketResponse {
+            warning: archives::loss_warning(&before, &self.read_after_commit().await),
+        })
     }
 
     async fn request_backup(

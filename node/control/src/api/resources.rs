@@ -107,6 +107,10 @@ impl Resources for Api {
         if let Some(wait) = &mut receipt.wait {
             wait.resource = request.name;
         }
+        receipt.notices.push(
+            "a change of the primary empties unlogged tables and loses logical replication slots"
+                .to_owned(),
+        );
         let forced = state
             .resources
             .get(&key)

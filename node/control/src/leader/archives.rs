@@ -28,11 +28,7 @@ use tokio_util::task::AbortOnDropHandle;
 pub(super) use self::server::{Error, Server};
 use crate::Context;
 
-/// The longest time for which a commit is not in the bucket.
-const INTERVAL: Duration = Duration::from_secs(60);
-/// A busy database is archived about this often, so that its slot stays below its limit.
-const INTERVAL_BYTES: u64 = 64 << 20;
-const BASE_INTERVAL: Millis = Millis::seconds(24 * 3_600);
+const INTERVAL: Duration = Duration::from_millis(archives::MAX_PAUSE.0);
 /// Each attempt at a base backup reads the whole database.
 const MAX_BASE_DELAY: Duration = Duration::from_secs(1_800);
 /// Earlier failures are not reported, because a restart or fail-over causes some.
@@ -115,18 +111,19 @@ impl Archiver {
             self.archive(&self.context.local_state())
                 .map_or(0, |it| it.next.offset)
         };
-        let mut pause = INTERVAL;
+        let mut pause = archives::MAX_PAUSE;
         loop {
             let before = archived();
             commits = self
                 .repeat(|| self.round(&commits), ArchiveStep::WalFailed, INTERVAL)
                 .await;
             sleep(Duration::from_secs(1)).await;
-            pause = match archived().saturating_sub(before) / INTERVAL_BYTES {
-                0 => INTERVAL.min(pause * 2 + Duration::from_secs(1)),
-                times => pause / u32::try_from(times).unwrap_or(u32::MAX),
-            };
-            let _ = timeout(pause, states.wait_for(|state| self.is_awaited(state))).await;
+            pause = archives::next_pause(pause, archived().saturating_sub(before));
+            let _ = timeout(
+                Duration::from_millis(pause.0),
+                states.wait_for(|state| self.is_awaited(state)),
+            )
+            .await;
         }
     }
 
@@ -201,9 +198,9 @@ impl Archiver {
     async fn copy_bases(&self, turn: &Semaphore) {
         loop {
             let state = self.context.local_state();
-            let last = self.archive(&state).and_then(|it| it.bases.last());
-            let is_due =
-                last.is_none_or(|it| self.context.now().distance(it.ended) >= BASE_INTERVAL);
+            let is_due = self
+                .archive(&state)
+                .is_some_and(|it| archives::needs_base(it, self.context.now()));
             drop(state);
             if is_due {
                 self.repeat(
@@ -279,14 +276,9 @@ impl Archiver {
         }
     }
 
-    /// Whether a restore or a new base backup needs newer WAL than the archive has.
     fn is_awaited(&self, state: &State) -> bool {
-        self.archive(state).is_some_and(|archive| {
-            let mut times = archives::replays(state, archive)
-                .map(|it| it.time)
-                .chain(archive.bases.last().map(|it| it.ended));
-            times.any(|time| time > archive.until)
-        })
+        self.archive(state)
+            .is_some_and(|it| archives::is_awaited(state, it))
     }
 
     fn resource<'a>(&self, state: &'a State) -> Option<&'a Resource> {

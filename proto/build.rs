@@ -8,6 +8,9 @@ use prost::Message as _;
 const WITH_SECRETS: &[&str] = &[
     ".fleet.v1.GetGitResponse",
     ".fleet.v1.BucketKeys",
+    ".fleet.v1.EnablePreviewsRequest",
+    ".fleet.v1.AccessLink",
+    ".fleet.internal.SignInRoute",
     ".fleet.v1.DnsProvider",
     ".fleet.v1.BackupSource",
     ".fleet.v1.SetBucketResponse",

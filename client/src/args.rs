@@ -21,6 +21,7 @@ mod metrics;
 mod node;
 mod notification;
 mod overview;
+mod preview;
 mod registry;
 mod release;
 mod resource;
@@ -61,10 +62,11 @@ pub use metrics::{DashboardVerb, MetricsArgs, ReportMode, ReportVerb};
 pub use node::{JoinArgs, LabelsVerb, NodeVerb, Role, TokenVerb};
 pub use notification::{ChannelAdd, NotificationVerb};
 pub use overview::{TopArgs, WhyArgs};
+pub use preview::{PreviewSettings, PreviewVerb};
 pub use registry::{RegistryAdd, RegistryVerb};
 pub use release::{
-    BuildArgs, BuildVerb, CreateFrom, DeployArgs, ImageOptions, PromoteOptions, ReleaseCreate,
-    ReleaseVerb, ReleasesVerb,
+    BuildArgs, BuildVerb, CanaryVerb, CheckOptions, CreateFrom, DeployArgs, ImageOptions,
+    PromoteArgs, PromoteOptions, PromoteSource, ReleaseCreate, ReleaseVerb, ReleasesVerb,
 };
 pub use resource::{DatabaseArgs, DatabaseVerb, ResourceProxyArgs, ResourceVerb};
 pub use run::RunArgs;
@@ -175,6 +177,16 @@ pub enum Noun {
     Builds(BuildVerb),
     /// Build a directory and promote the new release
     Deploy(DeployArgs),
+    /// Roll out a release, or the build that runs in another environment
+    Promote(PromoteArgs),
+    /// Show what a promotion would change, and what the loss of a node or zone would stop
+    Plan(PromoteSource),
+    /// Show, pause, resume or complete a canary
+    #[command(subcommand)]
+    Canary(CanaryVerb),
+    /// Manage temporary environments for pull requests
+    #[command(subcommand)]
+    Preview(PreviewVerb),
     /// Manage the releases of an environment (builds with variables)
     #[command(subcommand)]
     Releases(ReleasesVerb),

@@ -5,6 +5,7 @@ mod audit;
 mod balancers;
 mod build;
 mod builds;
+mod canary;
 mod certificate;
 mod check;
 mod cluster;
@@ -26,6 +27,7 @@ mod moves;
 mod node;
 mod notifications;
 mod overview;
+mod previews;
 mod processes;
 mod promotion;
 mod receipt;
@@ -44,6 +46,7 @@ mod source;
 mod sql;
 mod team;
 mod timers;
+mod trial;
 mod upload;
 mod variables;
 mod volumes;
@@ -72,6 +75,10 @@ pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result {
         Noun::Build(options) => Box::pin(build::build(session, options)).await,
         Noun::Builds(verb) => Box::pin(builds::run(session, verb)).await,
         Noun::Deploy(options) => Box::pin(build::deploy(session, options)).await,
+        Noun::Promote(args) => Box::pin(trial::promote(session, args, false)).await,
+        Noun::Plan(source) => Box::pin(trial::plan(session, source)).await,
+        Noun::Canary(verb) => Box::pin(canary::run(session, verb)).await,
+        Noun::Preview(verb) => Box::pin(previews::run(session, verb)).await,
         Noun::Releases(verb) => Box::pin(releases::run(session, verb)).await,
         Noun::Registries(verb) => Box::pin(registries::run(session, verb)).await,
         Noun::Key(verb) => Box::pin(key::run(session, verb)).await,

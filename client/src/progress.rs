@@ -120,7 +120,8 @@ async fn follow(session: &mut Session, target: WaitTarget, style: Style) -> Resu
             .route_problems
             .iter()
             .chain(&rollout.size_warnings)
-            .chain(&rollout.durability_warnings);
+            .chain(&rollout.durability_warnings)
+            .chain(&rollout.final_warnings);
         let problems = problems.map(|problem| format!("warning: {problem}"));
         for note in problems.chain(BalancerList::new(&rollout.balancers).notes()) {
             session.console.eprintln(&note);

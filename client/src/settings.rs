@@ -8,7 +8,7 @@ use std::sync::Arc;
 use fleet_proto::v1::environments_client::EnvironmentsClient;
 use fleet_proto::v1::{
     EnvironmentDescription, EnvironmentRequest, EnvironmentResponse, SetCertificateRequest,
-    SetDrainRequest, SetGuardRequest, SetWhitelistRequest, SwitchRequest,
+    SetDrainRequest, SetGuardRequest, SetSleepAfterRequest, SetWhitelistRequest, SwitchRequest,
 };
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
@@ -109,6 +109,47 @@ pub(crate) static SETTINGS: &[Setting] = &[
             let seconds = env.drain_seconds.filter(|s| *s != DEFAULT_SECONDS)?;
             Some(("drain time", format!("{seconds} s")))
         },
+    },
+    Setting {
+        verb: "sleep-after",
+        arguments: "ENV SECONDS",
+        about: "Stop the services with the minimum 0 after SECONDS without a request",
+        examples: ["sleep-after staging 600", "staging sleep-after 3600"],
+        parser: Parser::Number(|target, seconds| {
+            let message = format!(
+                "The idle time is now {seconds} s in environment {}",
+                target.environment
+            );
+            let request = SetSleepAfterRequest {
+                request_id: target.request_id,
+                app: target.app,
+                environment: target.environment,
+                seconds,
+            };
+            Update::new(EnvironmentsClient::set_sleep_after, request, message)
+        }),
+        json: |env| env.sleep_after_seconds.map(Into::into),
+        row: |env| {
+            Some((
+                "sleep after",
+                format!(
+                    "{} s ({})",
+                    env.sleep_after_seconds?,
+                    if env.asleep { "asleep" } else { "awake" }
+                ),
+            ))
+        },
+    },
+    Setting {
+        verb: "sign-in",
+        arguments: "ENV ON|OFF",
+        about: "ON: admit only visitors who are signed in to the dashboard, or have a link",
+        examples: ["sign-in staging ON", "pr-12 sign-in OFF"],
+        parser: Parser::Switch(|target, on| {
+            switch(EnvironmentsClient::set_sign_in, "Sign-in", target, on)
+        }),
+        json: |env| env.sign_in.then_some(true.into()),
+        row: |env| env.sign_in.then(|| ("sign-in", "ON".into())),
     },
     Setting {
         verb: "recycling",

@@ -25,6 +25,12 @@ pub struct Usage {
 /// Starts a cluster, and returns the usage of each kind of process.
 pub async fn run(nodes: usize) -> Result<BTreeMap<Role, Usage>> {
     let cluster = Cluster::start(nodes).await?;
+    let usage = of(&cluster).await?;
+    cluster.end().map(|()| usage)
+}
+
+pub(crate) async fn of(cluster: &Cluster) -> Result<BTreeMap<Role, Usage>> {
+    let nodes = cluster.nodes.len();
     wait::holds_for("the warm-up", WARM_UP, async || Ok(())).await?;
     let processes = Vec::from_iter(cluster.nodes.iter().flat_map(|node| node.processes()));
     let before: Vec<_> = processes
@@ -46,7 +52,6 @@ pub async fn run(nodes: usize) -> Result<BTreeMap<Role, Usage>> {
         usage.percent_of_core += 100.0 * share / nodes as f64;
         usage.memory_mb += proportional_bytes(process)? / 1e6 / nodes as f64;
     }
-    cluster.end()?;
     Ok(usage)
 }
 

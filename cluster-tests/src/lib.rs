@@ -40,6 +40,7 @@ pub mod process;
 pub mod process_tracker;
 pub mod programs;
 pub mod python;
+pub mod releases;
 pub mod repository;
 pub mod s3;
 pub mod sampler;

@@ -3,6 +3,7 @@
 pub mod autoscaling;
 pub mod environment;
 pub mod logs;
+pub mod preview;
 pub mod release;
 pub mod rollout;
 pub mod timer;
@@ -43,6 +44,8 @@ pub struct App {
     pub first_name: Option<AppName>,
     #[wire(3602)]
     pub renamed: Option<Time>,
+    #[wire(3800)]
+    pub previews: Option<preview::Previews>,
 }
 
 impl App {

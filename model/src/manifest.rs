@@ -7,6 +7,7 @@
 mod allow;
 mod balancer;
 mod binding;
+mod canary;
 pub mod check;
 mod container;
 mod declared;
@@ -40,6 +41,7 @@ pub use self::{
     allow::{Endpoint, MAX_ALLOWED, allows},
     balancer::{Balancer, BalancerPort, MAX_BALANCER_PORTS},
     binding::{Binding, Credential, Piece},
+    canary::{check_canary_steps, parse_canary_steps},
     check::{Requirement, domain, health_path, network},
     container::{ContainerOptions, SourceMount},
     declared::{DeclaredVariables, Variable},
@@ -110,6 +112,9 @@ pub struct Manifest {
     /// The templates that stand in for variables that are not set.
     #[wire(3600)]
     pub defaults: BTreeMap<String, String>,
+    /// The share of requests in each step of a canary, in percent.
+    #[wire(3800)]
+    pub canary: Vec<u32>,
 }
 
 /// `release`: a command that must succeed once before the frontends of a release start.
@@ -120,4 +125,33 @@ pub struct ReleaseCommand {
     pub service: ServiceName,
     #[wire(2)]
     pub command: Run,
+}
+
+impl Manifest {
+    /// Returns `services` and all that they wait for with `dependsOn`.
+    pub(crate) fn with_dependencies<'a>(
+        &'a self,
+        services: impl Iterator<Item = &'a ServiceName>,
+    ) -> imbl::OrdSet<ServiceName> {
+        let (mut found, mut open) = (imbl::OrdSet::new(), Vec::from_iter(services));
+        while let Some(name) = open.pop() {
+            if let Some(service) = self.services.get(name)
+                && found.insert(name.clone()).is_none()
+            {
+                open.extend(service.runtime.lifetime.depends_on.keys());
+            }
+        }
+        found
+    }
+
+    pub(crate) fn scales_to_zero(&self) -> bool {
+        self.services
+            .values()
+            .flat_map(|it| it.scale)
+            .any(|it| it.min == 0 && it.max > 0)
+    }
+}
+
+pub(crate) fn is_main_service(name: &str) -> bool {
+    matches!(name, "web" | "www")
 }

@@ -13,6 +13,7 @@
 mod acme;
 pub mod balance;
 pub mod builds;
+mod canary;
 mod certificates;
 pub mod clock;
 mod cloning;
@@ -30,12 +31,14 @@ pub mod membership;
 mod moves;
 pub(crate) mod pending_data;
 mod prerequisites;
+mod previews;
 mod promotion;
 pub mod replication;
 pub mod resources;
 pub mod rollout;
 pub mod scaling;
 mod sizes;
+mod sleep;
 pub mod slots;
 mod snapshots;
 mod starting;
@@ -92,6 +95,9 @@ pub struct Observations {
     pub volume_shortages: BTreeMap<NodeId, u64>,
     /// The last reports of each worker about its servers of durable databases.
     pub databases: BTreeMap<NodeId, Vec<replication::Observation>>,
+    pub canaries: BTreeMap<EnvironmentKey, canary::CanaryCounts>,
+    /// When a service with the minimum 0 last had a request.
+    pub last_requests: BTreeMap<EnvironmentKey, Time>,
 }
 
 impl Observations {
@@ -113,6 +119,8 @@ pub struct IngressObservation {
     /// For each environment with requests in flight from an older route version: the oldest such
     /// version.
     pub oldest_in_flight_versions: BTreeMap<EnvironmentKey, u64>,
+    /// The environments with requests that wait for a frontend.
+    pub holding: BTreeSet<EnvironmentKey>,
 }
 
 /// The commands to commit, the reasons why work is waiting, and the time by which the planner must
@@ -150,6 +158,8 @@ pub fn plan(state: &State, observations: &Observations, now: Time) -> Plan {
     if !state.is_paused() {
         timers::plan(state, observations, &mut draft);
         rollout::plan(state, observations, &ingresses, &mut draft);
+        sleep::plan(state, observations, &ingresses, &mut draft);
+        previews::plan(state, &mut draft);
     }
     builds::plan(state, &observations.full_disks, &mut draft);
     copies::plan(state, &mut draft);

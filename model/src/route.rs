@@ -12,14 +12,18 @@ pub use self::{
 };
 use crate::{
     State,
+    app::environment::WAKE_TIMEOUT,
     app::environment::{Environment, Loaded, LoadedStatus},
     build::Build,
     builtin::SELF_SIGNED,
     data::moves::{HOLD_TIMEOUT, Move},
+    ids::RolloutId,
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, ReleaseId, ServiceName},
+    manifest::is_main_service,
     manifest::{Service, check},
     network::{Network, whitelist},
     port::TransportPort,
+    rollout::canary,
     rollout::standby,
     time::Millis,
     traffic::access::RequestLimits,
@@ -52,6 +56,7 @@ pub struct EnvironmentRoutes {
     pub balancers: BTreeMap<TransportPort, BalancerRoute>,
     /// The added domains. They take precedence over `hosts` of any environment.
     pub domains: Vec<DomainRoute>,
+    pub sign_in: Option<crate::data::resource::Password>,
 }
 
 /// A routable frontend.
@@ -79,6 +84,17 @@ pub struct TargetOptions {
     /// A client must match each of these and the environment's whitelist. If two releases share the
     /// traffic, the whitelists of both apply.
     pub whitelists: Vec<Vec<Network>>,
+    /// Raises [`EnvironmentRoutes::hold`] for a service that may have to wake up.
+    pub hold: Option<Millis>,
+    pub canary: Option<Split>,
+}
+
+/// How a canary divides the requests of a target.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Split {
+    pub rollout: RolloutId,
+    pub release: ReleaseId,
+    pub percent: u32,
 }
 
 /// A service of a release.
@@ -108,6 +124,7 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
         environment: key.clone(),
         maintenance: environment.settings.maintenance,
         hold: hold(state, key),
+        sign_in: environment.settings.sign_in.clone(),
         allowed_networks: state.allowed_networks(environment),
         request_limits: environment.settings.request_limits,
         certificate: state.certificate_of(environment).to_owned(),
@@ -122,7 +139,7 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
     for (loaded_key, loaded) in state.loaded_in(key) {
         let release = Some(&loaded_key.release);
         let sharing = promotion.is_some_and(|rollout| rollout.is_promoting(&loaded_key.release));
-        if loaded.status == LoadedStatus::Unloading {
+        if loaded.status == LoadedStatus::Unloading || environment.rehearsed().is_some() {
             continue;
         }
         let mut standby_services = Vec::new();
@@ -138,6 +155,11 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
                 streams_requests: service.runtime.streams_requests,
                 drain: service.drain.unwrap_or(environment.settings.drain),
                 whitelists: whitelist(&service.whitelist).into_iter().collect(),
+                hold: environment
+                    .sleep
+                    .includes(&loaded.release, name)
+                    .then_some(WAKE_TIMEOUT),
+                canary: None,
             };
             let target = Target {
                 release: release.cloned(),
@@ -169,7 +191,17 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
                 }
                 let takes_precedence = promotion.is_none_or(|r| r.incoming.as_ref() == release);
                 let before = routes.options.remove(&environment_target);
-                let options = options.clone().merge(before, takes_precedence);
+                let canary = promotion.and_then(|it| {
+                    Some(Split {
+                        rollout: it.id,
+                        release: it.incoming.clone()?,
+                        percent: canary::percent(state, it, name)?,
+                    })
+                });
+                let options = TargetOptions {
+                    canary,
+                    ..options.clone().merge(before, takes_precedence)
+                };
                 routes.options.insert(environment_target.clone(), options);
                 routes.backends.entry(environment_target).or_default();
             }
@@ -258,6 +290,7 @@ impl TargetOptions {
         } else {
             (other, self)
         };
+        options.hold = options.hold.max(overridden.hold);
         for networks in overridden.whitelists {
             if !options.whitelists.contains(&networks) {
                 options.whitelists.push(networks);
@@ -297,6 +330,14 @@ pub fn public_host(
     name: &ServiceName,
     service: &Service,
 ) -> String {
+    // The health checks of a rehearsal send the host that the app expects.
+    let source = environment.rehearsed().and_then(|name| {
+        state.environments.get(&EnvironmentKey {
+            name: name.clone(),
+            ..environment.key.clone()
+        })
+    });
+    let environment = source.unwrap_or(environment);
     let added = environment
         .domains
         .iter()
@@ -332,10 +373,6 @@ pub fn main_endpoint(state: &State, key: &EnvironmentKey, build: Option<&Build>)
     format!("{}.{}", service.unwrap_or("web"), suffix(state, key))
 }
 
-pub(crate) fn is_main_service(name: &str) -> bool {
-    matches!(name, "web" | "www")
-}
-
 /// The host name for SSH.
 #[must_use]
 pub fn ssh_endpoint(state: &State, key: &EnvironmentKey) -> String {
@@ -365,4 +402,15 @@ pub fn uncovered_host(state: &State, key: &EnvironmentKey, certificate: &str) ->
         true if generated.iter().any(|host| issued.covers(host)) => None,
         true => generated.into_iter().next(),
     }
+}
+
+/// Whether a host certainly leads to an environment. One that only a custom wildcard matches does
+/// not, because another environment can take it.
+#[must_use]
+pub fn has_host(state: &State, key: &EnvironmentKey, host: &str) -> bool {
+    state.users_of_host(host).contains(key)
+        || state
+            .host_suffixes(key)
+            .iter()
+            .any(|it| host.ends_with(&format!(".{it}")))
 }

@@ -25,5 +25,5 @@ pub use self::{
     signals::{
         FrontendTraffic, FrontendUsage, MAX_SAMPLE_AGE, SWEEP_INTERVAL, ServiceKey, Signals,
     },
-    window::{ServiceSignals, Totals},
+    window::{ServiceSignals, Totals, latency_bound},
 };

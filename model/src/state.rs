@@ -21,6 +21,7 @@ pub mod resource_status;
 mod resources;
 mod rollouts;
 mod sealed;
+mod sleep;
 mod snapshots;
 mod ssh;
 mod team;

@@ -4,7 +4,9 @@
 
 pub mod domains;
 pub mod durability;
+pub mod forecast;
 pub mod goal;
+pub mod losses;
 mod monitor;
 pub mod network;
 pub mod notes;

@@ -12,6 +12,10 @@ use crate::v1::{
     OpenDashboardResponse, RedeemRequest, ResourceCredentials, RotateSecretResponse,
     SetBucketResponse, SetConfigFileRequest, SetMailServerRequest,
 };
+use crate::{
+    internal::SignInRoute,
+    v1::{AccessLink, EnablePreviewsRequest},
+};
 
 /// Implements `Debug` with at most one field that is not secret.
 macro_rules! debug_only {
@@ -36,6 +40,9 @@ debug_only!(AddUserResponse.name);
 debug_only!(BackupSource.location);
 debug_only!(BucketKeys.access_key_id);
 debug_only!(ExchangeRequest);
+debug_only!(EnablePreviewsRequest.app);
+debug_only!(AccessLink.expires);
+debug_only!(SignInRoute.url);
 debug_only!(OpenDashboardResponse.url);
 debug_only!(ExportClusterKeyResponse);
 debug_only!(GetConfigFileResponse.id);

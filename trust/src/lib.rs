@@ -20,6 +20,7 @@ mod pem;
 mod pinned;
 mod seal;
 mod token;
+pub mod visitor;
 mod web;
 
 pub use accept::{AddressLimiter, Caller, HANDSHAKE_TIMEOUT, Incoming, Peer, Permit, TlsIo};

@@ -7,6 +7,7 @@
 //! hides on terminals.
 
 use clap::{Args, Subcommand};
+use fleet_proto::v1::CanarySteps;
 
 #[derive(Debug, Subcommand)]
 pub enum ReleaseVerb {
@@ -85,6 +86,8 @@ pub struct DeployArgs {
     pub build: BuildArgs,
     #[command(flatten)]
     pub promote: PromoteOptions,
+    #[command(flatten)]
+    pub checks: CheckOptions,
     /// Print the build log and every step of the rollout
     #[arg(short, long)]
     pub verbose: bool,
@@ -146,12 +149,7 @@ pub enum ReleasesVerb {
         release: String,
     },
     /// Roll out a release gradually and show the progress
-    Promote {
-        /// Id or git name; default: the pending changes
-        release: Option<String>,
-        #[command(flatten)]
-        options: PromoteOptions,
-    },
+    Promote(PromoteArgs),
     /// Roll back: promote a copy of an earlier release
     Rollback {
         /// Id or git name; default: the last one that was active and healthy
@@ -197,4 +195,65 @@ pub struct CreateFrom {
     /// Print only the id of the release; other output goes to standard error
     #[arg(long)]
     pub id: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct PromoteArgs {
+    #[command(flatten)]
+    pub source: PromoteSource,
+    #[command(flatten)]
+    pub options: PromoteOptions,
+    #[command(flatten)]
+    pub checks: CheckOptions,
+}
+
+/// What is promoted.
+#[derive(Debug, Default, Args)]
+pub struct PromoteSource {
+    /// Id or git name; default: the pending changes
+    pub release: Option<String>,
+    /// The build that runs in this environment, with the variables of the target
+    #[arg(long, value_name = "ENV", conflicts_with = "release", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub from: Option<String>,
+}
+
+/// The ways to try a release before it gets all traffic.
+#[derive(Debug, Default, Args)]
+pub struct CheckOptions {
+    /// First send these shares of the requests to the release, such as 5,25,50
+    #[arg(long, value_name = "PERCENT,...", value_parser = parse_steps)]
+    pub canary: Option<CanarySteps>,
+    /// Skip the canary of the manifest
+    #[arg(long, conflicts_with = "canary")]
+    pub no_canary: bool,
+    /// Only show what would change, and whether it fits
+    #[arg(long)]
+    pub dry_run: bool,
+    /// First run the release command and the health checks on a temporary copy of the data
+    #[arg(long)]
+    pub rehearse: bool,
+}
+
+impl CheckOptions {
+    pub(crate) fn steps(&self) -> Option<CanarySteps> {
+        self.canary
+            .clone()
+            .or(self.no_canary.then(CanarySteps::default))
+    }
+}
+
+fn parse_steps(text: &str) -> Result<CanarySteps, String> {
+    fleet_manifest::parse_canary_steps(text).map(|percent| CanarySteps { percent })
+}
+
+#[derive(Debug, Subcommand)]
+pub enum CanaryVerb {
+    /// Show the current share and the numbers of both releases
+    Status,
+    /// Keep the current share; a failure still causes a rollback
+    Pause,
+    /// Continue with the steps
+    Resume,
+    /// Skip the remaining steps, and give the new release all traffic
+    Complete,
 }

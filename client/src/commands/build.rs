@@ -10,8 +10,10 @@ use fleet_proto::v1::builds_client::BuildsClient;
 use super::promotion;
 use super::receipt::print_notices;
 use super::source::{self, BuildSource};
+use super::trial;
 use super::upload::StepOutput;
 use crate::args::{BuildArgs, DeployArgs};
+use crate::args::{CheckOptions, PromoteArgs, PromoteSource};
 use crate::failure::{Failure, Result};
 use crate::progress;
 use crate::session::Session;
@@ -24,11 +26,42 @@ pub(super) async fn build(session: &mut Session, options: BuildArgs) -> Result {
 
 pub(super) async fn deploy(session: &mut Session, options: DeployArgs) -> Result {
     let verbose = options.verbose;
-    let view = create(session, options.build, Purpose::Deploy { verbose }).await;
+    let CheckOptions {
+        dry_run, rehearse, ..
+    } = options.checks;
+    trial::require_support(session, &options.checks).await?;
+    let view = create(
+        session,
+        options.build,
+        Purpose::Deploy {
+            verbose,
+            dry_run,
+            rehearse,
+        },
+    )
+    .await;
     let mut view = promotion::with_live_release_hint(session, view).await?;
-    let release = view.release_id.clone();
-    let promoted = promotion::promote(session, release, options.promote, verbose);
-    view.promotion = Some(promoted.await?);
+    let release = if dry_run || rehearse {
+        &view.build_id
+    } else {
+        &view.release_id
+    };
+    let args = PromoteArgs {
+        source: PromoteSource {
+            release: Some(release.clone()),
+            from: None,
+        },
+        options: options.promote,
+        checks: options.checks,
+    };
+    let Some(promotion) = trial::run(session, args, verbose).await? else {
+        return Ok(());
+    };
+    if rehearse {
+        view.release_id.clone_from(&promotion.release_id);
+        session.console.id(&view.release_id)?;
+    }
+    view.promotion = Some(promotion);
     session.console.print_json(&view)
 }
 
@@ -38,6 +71,8 @@ enum Purpose {
     /// Without `verbose`, all steps share one line.
     Deploy {
         verbose: bool,
+        dry_run: bool,
+        rehearse: bool,
     },
 }
 
@@ -54,6 +89,14 @@ async fn create(
         return Err(Failure::not_found("UNKNOWN_SOURCE", message)
             .hint("for a git object or an archive: fleet release create OBJECT|FILE"));
     }
+    let (verbose, dry_run, rehearse) = match purpose {
+        Purpose::Build => (true, false, false),
+        Purpose::Deploy {
+            verbose,
+            dry_run,
+            rehearse,
+        } => (verbose, dry_run, rehearse),
+    };
     let build = BuildSource {
         revision: find_commit(session, &directory),
         source: Source::Directory(directory),
@@ -61,8 +104,9 @@ async fn create(
         options: options.image,
         environment: Some(session.environment()),
         deploy: purpose != Purpose::Build,
+        dry_run,
     };
-    let verbose = purpose != Purpose::Deploy { verbose: false };
+
     let steps = if verbose {
         StepOutput::Stdout
     } else {
@@ -70,7 +114,13 @@ async fn create(
     };
 
     let uploaded = source::upload(session, build, steps).await?;
-    let request = with_description(uploaded.request, options.description);
+    // A release would become the base of the next change of variables, even if its trial fails.
+    let no_release = dry_run || rehearse;
+    let request = CreateBuildRequest {
+        no_release,
+        dry_run,
+        ..with_description(uploaded.request, options.description)
+    };
     steps.begin(session, "Starting build... ")?;
     let response = session.write(BuildsClient::create, request).await;
     steps.end(session, &response, "")?;
@@ -87,7 +137,9 @@ async fn create(
     let view = CreatedBuildView::from(&response);
     let console = &mut session.console;
     console.line(&format!("Build: {}", view.build_id))?;
-    console.release_id(&view.release_id)?;
+    if !no_release {
+        console.release_id(&view.release_id)?;
+    }
     Ok(view)
 }
 

@@ -21,6 +21,7 @@ pub(super) async fn promote(
     session: &mut Session,
     release: String,
     options: PromoteOptions,
+    canary: Option<fleet_proto::v1::CanarySteps>,
     verbose: bool,
 ) -> Result<PromotionView> {
     let mut request = PromoteRequest {
@@ -29,6 +30,7 @@ pub(super) async fn promote(
         environment: session.environment(),
         release: release.clone(),
         force: options.force,
+        canary,
         start_empty: options.start_empty,
     };
     let mut result = session
@@ -72,7 +74,7 @@ pub(super) async fn with_live_release_hint<T>(
         Err(failure) if failure.exit == Exit::Failed && failure.hint.is_none() => failure,
         other => return other,
     };
-    let Ok(environment) = target_environment(session).await else {
+    let Ok(Some(environment)) = describe_target(session).await.map(|it| it.environment) else {
         return Err(failure);
     };
     let Environment {
@@ -90,17 +92,16 @@ pub(super) async fn with_live_release_hint<T>(
     }))
 }
 
-async fn target_environment(session: &mut Session) -> Result<Environment> {
+pub(super) async fn describe_target(
+    session: &mut Session,
+) -> Result<fleet_proto::v1::EnvironmentDescription> {
     let name = match session.environment() {
         // `describe` needs a name. The response that lists the services has the name of the default
         // environment.
         name if name.is_empty() => super::services::list(session).await?.environment,
         name => name,
     };
-    Ok(description(session, name)
-        .await?
-        .environment
-        .unwrap_or_default())
+    description(session, name).await
 }
 
 /// Prints the progress of the rollout in `receipt` (the cluster's response to a command) until it
@@ -132,7 +133,14 @@ pub(super) async fn promote_new(
     id: &str,
     verbose: bool,
 ) -> Result<PromotionView> {
-    promote(session, id.to_owned(), PromoteOptions::default(), verbose).await
+    promote(
+        session,
+        id.to_owned(),
+        PromoteOptions::default(),
+        None,
+        verbose,
+    )
+    .await
 }
 
 /// Adds the note that the release which a command has just created does not run yet.

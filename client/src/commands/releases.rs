@@ -20,11 +20,7 @@ pub(super) async fn run(session: &mut Session, verb: ReleasesVerb) -> Result {
         ReleasesVerb::List { limit } => list(session, limit).await,
         ReleasesVerb::Info { release, reveal } => info(session, release, reveal).await,
         ReleasesVerb::Manifest { release } => manifest(session, release).await,
-        ReleasesVerb::Promote { release, options } => {
-            let release = release.unwrap_or_default();
-            let view = promotion::promote(session, release, options, true).await?;
-            session.console.print_json(&view)
-        }
+        ReleasesVerb::Promote(args) => super::trial::promote(session, args, true).await,
         ReleasesVerb::Rollback {
             release,
             options,

@@ -31,6 +31,8 @@ pub(super) struct BuildSource {
     pub(super) environment: Option<String>,
     /// Whether that release is promoted next.
     pub(super) deploy: bool,
+    /// The environment must stay as it is.
+    pub(super) dry_run: bool,
 }
 
 pub(super) struct UploadedSource {
@@ -66,8 +68,16 @@ pub(super) async fn upload(
             _ => None,
         };
         session.use_manifest("fleet.yml", "", directory);
-        options.variables =
-            Some(variables::import(session, local, build.options.import_env, &mut report).await?);
+        options.variables = Some(
+            variables::import(
+                session,
+                local,
+                build.options.import_env,
+                build.dry_run,
+                &mut report,
+            )
+            .await?,
+        );
     } else if build.options.import_env == Some(true) {
         return Err(Failure::usage("--import-env needs a Compose file")
             .hint("import a file with: fleet env set < .env"));

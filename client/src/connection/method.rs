@@ -72,6 +72,8 @@ impl_service_client!(
     providers_client::ProvidersClient,
     registries_client::RegistriesClient,
     releases_client::ReleasesClient,
+    rollouts_client::RolloutsClient,
+    previews_client::PreviewsClient,
     resources_client::ResourcesClient,
     secrets_client::SecretsClient,
     services_client::ServicesClient,

@@ -9,6 +9,7 @@ use crate::args::COMMANDS;
 /// Each alias with the command that it stands for.
 const ALIASES: &[(&str, &[&str])] = &[
     ("nodes", &["node"]),
+    ("previews", &["preview"]),
     ("registry", &["registries"]),
     ("volume", &["volumes"]),
     ("domain", &["domains"]),
@@ -29,7 +30,6 @@ const UNAVAILABLE_NOUNS: &[&str] = &[
     "auth",
     "deploy-debug",
     "limits",
-    "plan",
     "rack",
     "ssl",
     "start",

@@ -50,12 +50,20 @@ impl Summary {
         if !line.source.is_empty() || console.is_json() {
             return Ok(());
         }
+        let shown = self.rollout.canary_results.len();
         if let Some(rollout) = &line.rollout {
             self.rollout.clone_from(rollout);
         }
         if self.phase == Phase::NotStarted {
             console.begin_task(&self.title());
             self.phase = Phase::Rolling;
+        }
+        if let Some(results @ [_, ..]) = self.rollout.canary_results.get(shown..) {
+            console.end_task("OK");
+            results
+                .iter()
+                .try_for_each(|it| console.line(&format!("  {it}")))?;
+            console.begin_task("Raising its share");
         }
         // The cluster calls the guard period "watching" and a rollback "going back". `outgoing` is
         // the release that is being replaced.

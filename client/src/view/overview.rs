@@ -38,6 +38,8 @@ struct EnvironmentRow {
     deployed: Time,
     deployed_by: String,
     deploying: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    asleep: bool,
     problems: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     databases: Vec<ReplicationView>,
@@ -57,6 +59,7 @@ impl From<EnvironmentOverview> for EnvironmentRow {
             deployed: Time(row.deployed),
             deployed_by: row.deployed_by,
             deploying: row.deploying,
+            asleep: row.asleep,
             problems: row.problems,
             databases: row.databases.into_iter().map(Into::into).collect(),
         }
@@ -108,7 +111,10 @@ impl OverviewView {
             .column("APP", |row| or_dash(&row.app))
             .column("ENV", |row| or_dash(&row.environment))
             .column("RELEASE", |row| or_dash(&row.release()))
-            .column("READY", |row| format!("{}/{}", row.ready, row.desired))
+            .column("READY", |row| match row.asleep && row.desired == 0 {
+                true => "asleep".to_owned(),
+                false => format!("{}/{}", row.ready, row.desired),
+            })
             .column("REQ/S", |row| rate(row.requests_per_second))
             .column("ERR/S", |row| rate(row.errors_per_second))
             .column("DEPLOYED", |row| or_dash(&row.last_deploy(now_ms)))
@@ -179,6 +185,6 @@ impl ExplanationList {
     }
 }
 
-fn or_dash(cell: &str) -> String {
+pub(super) fn or_dash(cell: &str) -> String {
     if cell.is_empty() { "-" } else { cell }.to_owned()
 }

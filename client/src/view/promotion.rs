@@ -8,7 +8,7 @@ use serde::Serialize;
 pub(crate) struct PromotionView {
     app: String,
     environment: String,
-    release_id: String,
+    pub(crate) release_id: String,
     /// In a rollback, the earlier release of which `release_id` is a copy.
     pub(crate) source_id: Option<String>,
     /// The id of the rollout, or 0 if there was nothing to change.
@@ -26,6 +26,10 @@ pub(crate) struct PromotionView {
     url: Option<String>,
     /// The URL of each public service.
     urls: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    canary: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) plan: Option<super::plan::PlanView>,
 }
 
 impl PromotionView {
@@ -42,12 +46,19 @@ impl PromotionView {
             notices: receipt.notices.clone(),
             outcome: None,
             url: None,
+            canary: Vec::new(),
+            plan: None,
             urls: BTreeMap::new(),
         }
     }
 
     /// Records the last line of the progress.
     pub(crate) fn finish(&mut self, last: ProgressLine) {
+        self.canary = last
+            .rollout
+            .iter()
+            .flat_map(|it| it.canary_results.clone())
+            .collect();
         let services = last.rollout.into_iter().flat_map(|r| r.services);
         let public = services.filter(|service| !service.url.is_empty());
         self.urls = public.map(|service| (service.name, service.url)).collect();

@@ -6,6 +6,7 @@
 //! - `autoscale [--seed N] [--plots DIR] [--variance]`: autoscalers under simulated load.
 //! - `ingress [WORD]`: all kinds of requests, compared with haproxy and nginx. `WORD` selects rows.
 //! - `dashboard`: the cost of pages and of open tabs, with 3,000 frontends.
+//! - `releases`: canaries, wake-ups and sleeping previews.
 //! - `idle`: the memory and CPU time of a node without apps.
 //! - `images [WORD]`: deploys, requests and density of containers. `WORD` selects measurements.
 //! - `commits [ROW]`: the cost of a Raft commit, compared with etcd. `ROW` selects rows.
@@ -35,7 +36,8 @@ use fleet_cluster_tests::process::{self, Process, Role};
 use fleet_cluster_tests::programs::installed;
 use fleet_cluster_tests::{
     binaries, commits_bench, dashboard_bench, data_bench, durable, failover, idle_bench, images,
-    images_bench, ingress_bench, logs_bench, netns, peers, planning, team_bench, workload,
+    images_bench, ingress_bench, logs_bench, netns, peers, planning, releases, team_bench,
+    workload,
 };
 use fleet_proto::v1;
 use fleet_sim::campaign::{self, Campaign};
@@ -64,6 +66,7 @@ async fn main() -> Result<()> {
         Some("team") => return team_bench::measure(|line| println!("{line}")).await,
         Some("autoscale") => return autoscale(),
         Some("ingress") => return Box::pin(ingress()).await,
+        Some("releases") => return releases::measure(|line| println!("{line}")).await,
         Some("idle") => return idle().await,
         Some("images") => return container_images().await,
         Some("data") => return Box::pin(data()).await,

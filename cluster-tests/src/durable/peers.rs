@@ -50,7 +50,7 @@ impl Pair {
         run(pair
             .command(0, "initdb")
             .args(["-D", "data", "--auth=trust"]))?;
-        // Like fleet's server, it has TLS for clients, and not for the standby.
+        // Clients use TLS, as fleet's do between nodes. The standby does not.
         let certificate = "req -x509 -newkey ed25519 -nodes -subj /CN=plain \
                            -keyout data/server.key -out data/server.crt";
         run(pair.command(0, "openssl").args(certificate.split(' ')))?;

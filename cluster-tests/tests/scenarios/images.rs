@@ -21,6 +21,7 @@ mod moves;
 mod network;
 mod offsite;
 mod prebuilt;
+mod rehearsals;
 mod resources;
 mod sessions;
 mod sizes;

@@ -8,6 +8,7 @@ mod matrix;
 mod notifications;
 mod people;
 mod planted;
+mod previews;
 mod revocation;
 mod servers;
 mod sign_in;

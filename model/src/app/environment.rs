@@ -2,6 +2,7 @@
 
 mod loaded;
 mod name;
+mod sleep;
 
 use std::sync::Arc;
 
@@ -11,13 +12,16 @@ use imbl::{OrdMap, OrdSet};
 pub use self::{
     loaded::{Loaded, LoadedStatus, ReleaseStep, Slot},
     name::check_name,
+    sleep::{Sleep, WAKE_TIMEOUT},
 };
 use crate::{
     Time,
     app::autoscaling::{Autoscaling, Limits},
     app::logs::LogSettings,
+    app::preview::{Origin, Preview},
     builtin::{ALLOW_ALL, DEFAULT_ENVIRONMENT, SELF_SIGNED},
     data::cloning::{ClonePhase, Cloning},
+    data::resource::Password,
     data::snapshot,
     ids::{EnvironmentKey, EnvironmentName, ReleaseId, ServiceName},
     manifest::Variables,
@@ -80,9 +84,22 @@ pub struct Environment {
     /// See [`Self::stored_key`].
     #[wire(3601)]
     pub stored_app: Option<AppName>,
+    #[wire(3800, with = with::omit_default)]
+    pub sleep: Sleep,
+    #[wire(3801)]
+    pub preview: Option<Preview>,
 }
 
 impl Environment {
+    /// Returns the environment of which this is a rehearsal.
+    #[must_use]
+    pub fn rehearsed(&self) -> Option<&EnvironmentName> {
+        match &self.preview.as_ref()?.origin {
+            Origin::Rehearsal(source) => Some(source),
+            _ => None,
+        }
+    }
+
     /// Returns the port on which the ingress listens for a port that a balancer requests.
     #[must_use]
     pub fn listen_port(&self, requested: TransportPort) -> Option<TransportPort> {
@@ -177,6 +194,12 @@ pub struct Settings {
     pub configs: OrdMap<String, Arc<str>>,
     #[wire(2300, with = with::omit_default)]
     pub snapshots: snapshot::Schedule,
+    /// `None` is the default of [`Self::idle_time`].
+    #[wire(3800)]
+    pub sleep_after: Option<Millis>,
+    /// Visitors must sign in. Their tokens are signed with a key that derives from this secret.
+    #[wire(3801)]
+    pub sign_in: Option<Password>,
 }
 
 /// The values set with `scale` for a service. `None` keeps the manifest's or the environment's.
@@ -204,6 +227,12 @@ pub const DEFAULT_GUARD: Millis = Millis::seconds(30);
 pub const MAX_FRONTENDS: u32 = 10_000;
 
 impl Settings {
+    /// The time without requests after which the services with the minimum 0 stop.
+    #[must_use]
+    pub fn idle_time(&self) -> Millis {
+        self.sleep_after.unwrap_or(Millis::seconds(1_800))
+    }
+
     /// Returns the default settings: 2 to 10 frontends in `prod`, and 2 in other environments.
     #[must_use]
     pub fn initial(name: &EnvironmentName) -> Self {
@@ -230,6 +259,8 @@ impl Settings {
             nfs: false,
             configs: OrdMap::new(),
             snapshots: snapshot::Schedule::default(),
+            sleep_after: None,
+            sign_in: None,
         }
     }
 }

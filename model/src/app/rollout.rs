@@ -113,6 +113,33 @@ pub struct RollingUpdate {
     /// promotion has no guard period.
     #[wire(7)]
     pub known_good: bool,
+    #[wire(8)]
+    pub canary: Option<Box<Canary>>,
+}
+
+/// The first part of a promotion, in which the incoming release gets a fixed share of the requests.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Canary {
+    /// The shares that have not passed yet, in percent.
+    #[wire(1)]
+    pub steps: Vec<u32>,
+    /// The share in the route table. It becomes that of the next step when enough frontends are healthy.
+    #[wire(2)]
+    pub percent: u32,
+    /// The services that run in both releases. The others stay on the outgoing one.
+    #[wire(3)]
+    pub services: imbl::OrdSet<ServiceName>,
+    #[wire(4)]
+    pub is_paused: bool,
+    /// The time of its last change.
+    #[wire(5)]
+    pub since: Time,
+    /// One sentence for each step that has ended.
+    #[wire(6, unhashed)]
+    pub results: Vec<String>,
+    /// A step has ended with too few requests for a verdict.
+    #[wire(7)]
+    pub is_unproven: bool,
 }
 
 /// The frontends that autoscaling added during a promotion. The promotion does not wait for them or
@@ -206,6 +233,15 @@ impl Phase {
 }
 
 impl Rollout {
+    /// Returns the canary while it has steps left.
+    #[must_use]
+    pub fn running_canary(&self) -> Option<&Canary> {
+        self.rolling_update()?
+            .canary
+            .as_deref()
+            .filter(|it| self.phase == Phase::Rolling && !it.steps.is_empty())
+    }
+
     #[must_use]
     pub fn incoming_key(&self) -> Option<LoadedKey> {
         self.incoming.as_ref().map(|release| self.key(release))

@@ -48,6 +48,7 @@ pub(super) fn advance(
         Advance::Fail { reason } => fail(state, key, &rollout, &reason, Outcome::Failed)?,
         // Only a rolling update has these steps.
         Advance::RollingStep
+        | Advance::Canary(_)
         | Advance::Replaced
         | Advance::GuardPeriodEnded
         | Advance::Revert { .. }

@@ -37,6 +37,7 @@ pub(super) fn create(state: &mut State, name: &str, actor: &Arc<str>) -> Result<
         former_names: Vec::new(),
         renamed: None,
         first_name: None,
+        previews: None,
         name: name.clone(),
         created: state.now,
         default_environment: default_environment.clone(),

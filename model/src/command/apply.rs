@@ -226,11 +226,18 @@ impl State {
             } => promotion::promote(
                 self,
                 &environment,
-                reference.as_deref(),
-                force,
-                Refuse,
+                super::Promotion {
+                    reference,
+                    force,
+                    ..Default::default()
+                },
                 actor,
             ),
+            Command::PromoteWith(key, options) => promotion::promote(self, &key, options, actor),
+            Command::Canary(key, step) => super::canary::apply(self, &key, step, actor),
+            Command::Sleep(key, revision) => super::sleep::sleep(self, &key, revision),
+            Command::Wake(key) => super::sleep::wake(self, &key, actor),
+            Command::Preview(app, command) => super::preview::apply(self, &app, *command, actor),
             Command::Rollback {
                 environment,
                 reference,

@@ -414,6 +414,18 @@ pub enum Command {
         environment: EnvironmentKey,
     },
 
+    #[wire(3800)]
+    PromoteWith(#[wire(1)] EnvironmentKey, #[wire(2)] super::Promotion),
+    #[wire(3801)]
+    Canary(#[wire(1)] EnvironmentKey, #[wire(2)] super::CanaryStep),
+    /// From the planner, with the revision of the environment.
+    #[wire(3802)]
+    Sleep(#[wire(1)] EnvironmentKey, #[wire(2)] u64),
+    /// Also restarts the idle time of an environment that is awake.
+    #[wire(3803)]
+    Wake(EnvironmentKey),
+    #[wire(3804)]
+    Preview(#[wire(1)] AppName, #[wire(2)] Box<super::PreviewCommand>),
     #[wire(1080)]
     Job(Box<JobCommand>),
     #[wire(2000)]

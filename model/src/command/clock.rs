@@ -90,9 +90,16 @@ fn shift_timeouts(state: &mut State, shift: Shift) {
         }
     });
     update(&mut state.loaded, |loaded| shift_loaded(loaded, shift));
+    update(&mut state.environments, |it| {
+        shift.apply([&mut it.sleep.since]);
+        shift.apply(it.preview.as_mut().map(|it| &mut it.renewed));
+    });
     update(&mut state.rollouts, |rollout| {
         shift.apply([&mut rollout.started, &mut rollout.since]);
         shift.apply([&mut rollout.deadline]);
+        if let crate::app::rollout::Strategy::RollingUpdate(update) = &mut rollout.strategy {
+            shift.apply(update.canary.as_mut().map(|it| &mut it.since));
+        }
         if let Phase::Guarding { until, .. } = &mut rollout.phase {
             shift.apply([until]);
         }

@@ -18,6 +18,13 @@ pub(super) fn refuse_if_taken(
     key: &EnvironmentKey,
     manifest: &Manifest,
 ) -> Result<(), Rejection> {
+    if state
+        .environments
+        .get(key)
+        .is_some_and(|it| it.rehearsed().is_some())
+    {
+        return Ok(());
+    }
     let requested: Vec<_> = domains(manifest).collect();
     for (index, (service, domain)) in requested.iter().enumerate() {
         let duplicate = requested[..index]
@@ -29,7 +36,7 @@ pub(super) fn refuse_if_taken(
             return Err(Rejection::new(Code::InvalidValue, message)
                 .hint("give it to one of them in the manifest"));
         }
-        if state.is_under_cluster_domain(domain) {
+        if state.is_under_cluster_domain(domain) && state.preview(key).is_none() {
             let cluster_domain = &state.cluster.domain;
             let message = format!(
                 "domain {domain} of service {service} is in {cluster_domain}, where \

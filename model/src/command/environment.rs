@@ -112,6 +112,8 @@ pub(super) fn new_environment(state: &mut State, key: EnvironmentKey) {
         newest_release: None,
         settings: Settings::initial(&key.name),
         cloning: None,
+        sleep: Default::default(),
+        preview: None,
         domains: imbl::OrdMap::new(),
         stored_app,
         former_names: imbl::OrdMap::new(),

@@ -2,6 +2,8 @@
 
 mod start;
 
+pub(super) use self::start::atomically;
+
 use std::sync::Arc;
 
 use fleet_wire::Wire;
@@ -292,6 +294,29 @@ impl Edit<'_> {
         self.record(event);
         push.commit.ancestors.truncate(MAX_ANCESTORS);
         let branch = self.repository.branches.entry(name.clone()).or_default();
+        let earlier = branch.pending.iter().flat_map(|it| &it.builds);
+        for (environment, id) in earlier {
+            let is_preview = self
+                .state
+                .preview(&EnvironmentKey {
+                    app: app.clone(),
+                    name: environment.clone(),
+                })
+                .is_some();
+            if let Some(build) = self
+                .state
+                .builds
+                .get(id)
+                .filter(|it| is_preview && it.pending_step().is_some())
+            {
+                super::build_step::fail(
+                    self.state,
+                    id,
+                    build.revision,
+                    "a newer commit has replaced it",
+                )?;
+            }
+        }
         if branch.pending.len() == MAX_PENDING {
             branch.pending.remove(0);
         }
@@ -318,6 +343,21 @@ impl Edit<'_> {
         if let Some(branch) = self.repository.branches.get_mut(name) {
             branch.fetch_request.take_if(|last| *last == request);
             branch.fetched = result.clone().ok().or(branch.fetched.take());
+        }
+        let pull = name.pull_number().and_then(|number| {
+            self.state
+                .apps
+                .get_mut(self.app)?
+                .previews
+                .as_mut()?
+                .pulls
+                .get_mut(&number)
+        });
+        if let Some(pull) = pull {
+            pull.failure = result
+                .as_ref()
+                .err()
+                .map(|error| format!("{error:.MAX_ERROR$}"));
         }
         let event = match result {
             Err(error) => event::tracking::fetch_failed(

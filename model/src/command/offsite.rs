@@ -147,7 +147,7 @@ fn turn_off(state: &mut State, message: &str, actor: &Arc<str>) {
 
 fn request(state: &mut State, with_snapshots: bool) -> Result<(), Rejection> {
     refuse_if_paused(state)?;
-    let keys = state.environments.keys();
+    let keys = state.permanent_environments();
     let with_data = keys.filter(|key| with_snapshots && !state.snapshot_sources(key).is_empty());
     let with_data: Vec<_> = with_data.cloned().collect();
     let Some(offsite) = &mut state.backups.offsite else {

@@ -14,6 +14,7 @@ use crate::{
     manifest::{Manifest, Service},
     placement,
     rules::reference::{self, Loadable},
+    rules::{previews, sleep},
 };
 
 type Slots = imbl::OrdMap<(ServiceName, u32), Slot>;
@@ -84,6 +85,7 @@ pub(super) fn prepare(
     if environment.settings.nfs {
         manifest.mount_shared_directory();
     }
+    previews::restrict(state, environment, &mut manifest, &release.variables)?;
     super::mounts::check(state, &environment.key, &manifest)?;
     for (name, service) in &manifest.services {
         check_gpus(state, build, name, service.requests.gpus)?;
@@ -169,13 +171,18 @@ fn manifest_of(
     }
     let manifest = build.manifest.interpolate(&release.variables);
     let manifest = manifest.map_err(|message| Rejection::new(Code::InvalidValue, message))?;
-    // Check again, because a variable may have set a minimum count to 0, which can make the
-    // manifest unsupported.
+
     if state.format_level() < FormatLevel::V3
         && manifest.timers.values().any(|it| it.schedule.has_zone())
     {
         let message = "a variable cannot add a time zone to a schedule; use the key timezone";
         return Err(Rejection::new(Code::InvalidValue, message));
+    }
+    if state.format_level() < FormatLevel::V3 && manifest.scales_to_zero() {
+        return Err(
+            Rejection::new(Code::Unsupported, "the minimum 0 needs format level 3")
+                .hint("fleet cluster upgrade --finish"),
+        );
     }
     match manifest.unsupported() {
         Some(message) => Err(Rejection::new(Code::Unsupported, message)),
@@ -246,10 +253,11 @@ pub(super) fn initial_counts(
         let bounds = loaded.bounds(name, &environment.settings);
         bounds.clamp(service.scale.map_or(bounds.min, |scale| scale.count))
     };
-    loaded
+    let counts = loaded
         .manifest
         .services
         .iter()
         .map(|(name, service)| (name.clone(), count(name, service)))
-        .collect()
+        .collect();
+    sleep::awake_counts(state, environment, loaded, counts)
 }

@@ -34,17 +34,46 @@ use crate::{
     rollout::rolling::{bounds, targets},
     rollout::standby,
     rules::reference,
+    rules::sleep,
     time::Millis,
 };
+
+/// A promotion with all its options.
+#[derive(Clone, Debug, Default, PartialEq, Eq, fleet_wire::Wire)]
+pub struct Promotion {
+    /// As in [`super::Command::Promote`], like `force`.
+    #[wire(1)]
+    pub reference: Option<String>,
+    #[wire(2)]
+    pub force: bool,
+    #[wire(3)]
+    pub starts_empty: bool,
+    /// Replaces the steps in the manifest.
+    #[wire(4, with = fleet_wire::with::wrapped)]
+    pub canary: Option<Vec<u32>>,
+}
 
 pub(super) fn promote(
     state: &mut State,
     key: &EnvironmentKey,
-    requested: Option<&str>,
-    force: bool,
-    empty: EmptyStart,
+    promotion: Promotion,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
+    let Promotion {
+        reference,
+        force,
+        starts_empty,
+        canary,
+    } = promotion;
+    let (requested, empty) = (
+        reference.as_deref(),
+        if starts_empty {
+            EmptyStart::Accept
+        } else {
+            EmptyStart::Refuse
+        },
+    );
+
     super::checks::refuse_if_paused(state)?;
     let environment = writable_environment(state, key)?.clone();
     let release = resolve_release(state, &environment, requested, actor)?;
@@ -55,7 +84,18 @@ pub(super) fn promote(
     if environment.active.as_ref() == Some(&release) {
         return promote_active(state, &environment, &release, force, actor);
     }
-    start(state, &environment, &release, empty, actor)
+    let detail = start(state, &environment, &release, empty, actor)?;
+    let loaded = state.loaded.get(&LoadedKey {
+        environment: key.clone(),
+        release,
+    });
+    let steps = canary
+        .or_else(|| Some(loaded?.manifest.canary.clone()))
+        .unwrap_or_default();
+    crate::manifest::check_canary_steps(&steps)
+        .map_err(|it| Rejection::new(Code::InvalidValue, it))?;
+    super::canary::begin(state, key, &steps)?;
+    Ok(detail)
 }
 
 /// Resolves the argument of `promote`: `active`, `previous`, a release id, or the name of a build
@@ -181,7 +221,12 @@ fn start(
         inherit(state, &mut loaded, outgoing);
     }
     let initial = initial_counts(state, &loaded, environment);
-    let targets = targets(&loaded, outgoing, &environment.settings, &initial);
+    let targets = sleep::awake_counts(
+        state,
+        environment,
+        &loaded,
+        targets(&loaded, outgoing, &environment.settings, &initial),
+    );
     if let Some(outgoing) = outgoing {
         refuse_if_stuck(&loaded, &targets, outgoing)?;
     }
@@ -198,6 +243,7 @@ fn start(
         known_good: is_known_good(state, release),
         targets,
         autoscaled: AutoscaledCounts::default(),
+        canary: None,
     };
     let zeros = || roll.targets.keys().map(|s| (s.clone(), 0_u32)).collect();
     // The manifest's `release` command, typically a database migration, runs before the first

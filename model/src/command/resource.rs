@@ -78,6 +78,9 @@ pub enum ResourceCommand {
         #[wire(3)]
         step: ArchiveStep,
     },
+    /// From the planner: stops the process of a sleeping preview.
+    #[wire(23)]
+    Sleep,
 }
 
 pub(super) fn apply(
@@ -129,6 +132,10 @@ pub(super) fn apply(
             directory,
             step,
         } => archive::apply(state, key, process, directory.as_ref(), step).ok_or_else(stale)?,
+        ResourceCommand::Sleep if state.resources_sleep(&key.environment) => {
+            stop(state, key, "its preview sleeps")
+        }
+        ResourceCommand::Sleep => return Err(stale()),
         ResourceCommand::Restart => restart(state, key, actor)?,
         ResourceCommand::Destroy { force } => destroy(state, key, force, actor)?,
     }
@@ -136,7 +143,13 @@ pub(super) fn apply(
 }
 
 /// Adds a resource, with an empty volume if it keeps data. The planner starts it later.
-pub(super) fn create(state: &mut State, key: ResourceKey, definition: Definition) -> &mut Resource {
+pub(super) fn create(
+    state: &mut State,
+    key: ResourceKey,
+    mut definition: Definition,
+) -> &mut Resource {
+    // The definition can come from a snapshot.
+    definition.durable &= state.preview(&key.environment).is_none();
     let resource = Resource {
         key: key.clone(),
         created: state.now,

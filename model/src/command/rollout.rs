@@ -53,6 +53,8 @@ pub enum Advance {
     /// Promotion: the outgoing release is restored.
     #[wire(12)]
     Reverted,
+    #[wire(13)]
+    Canary(super::CanaryStep),
 }
 
 pub(super) fn activate(

@@ -13,6 +13,7 @@ use crate::{
     app::autoscaling::Limits,
     app::environment::{Loaded, MAX_FRONTENDS, Scaling},
     cluster::event,
+    cluster::format::FormatLevel,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     rules::reference,
 };
@@ -59,6 +60,13 @@ pub(super) fn scale(
     let before = environment.settings.scale.get(&service).copied();
     let bounds = loaded.bounds(&service, &environment.settings);
     let scaling = new_scaling(&scale, before.unwrap_or_default(), bounds)?;
+    let may_sleep = scale.min == Some(0) && scaling.max.unwrap_or(bounds.max) > 0;
+    if may_sleep && state.format < FormatLevel::V3 {
+        return Err(Rejection::new(
+            Code::InvalidValue,
+            "the minimum 0 needs format level 3",
+        ));
+    }
     let resources_changed = before.map_or((None, None), |b| (b.cpu_millicores, b.memory_bytes))
         != (scaling.cpu_millicores, scaling.memory_bytes);
     let (now, index) = (state.now, state.index);
@@ -66,6 +74,11 @@ pub(super) fn scale(
         return Err(Rejection::stale("the environment"));
     };
     environment.settings.scale.insert(service.clone(), scaling);
+    if scale.count == Some(0) {
+        // No request may wake a service that was turned off.
+        environment.sleep.services.remove(&service);
+    }
+    let has_slept = environment.sleep.release.is_some();
     environment.updated = now;
     environment.revision = index;
     let settings = environment.settings.clone();
@@ -77,7 +90,7 @@ pub(super) fn scale(
         let bounds = loaded.bounds(&service, &settings);
         let requested = scale.count.filter(|_| loaded_key == active);
         if let Some(count) = loaded.desired.get_mut(&service) {
-            *count = bounds.clamp(requested.unwrap_or(*count));
+            *count = bounds.clamp(requested.unwrap_or(u32::from(may_sleep).max(*count)));
             loaded.revision = index;
             if requested.is_some() {
                 loaded
@@ -91,6 +104,9 @@ pub(super) fn scale(
         if resources_changed && loaded.desired.contains_key(&service) {
             loaded.restarts.insert(service.clone(), now);
         }
+    }
+    if has_slept {
+        state.reroute(key);
     }
     let event = event::scaling::service_changed(event_message(&service, &scale));
     state.record(actor, Some(key), service.as_str(), event);
@@ -155,13 +171,7 @@ fn new_scaling(scale: &Scale, before: Scaling, bounds: Limits) -> Result<Scaling
             "give both: fleet scale SERVICE --min N --max N",
         );
     }
-    if scale.min == Some(0) && limits.max > 0 {
-        return refuse(
-            format!("the minimum of {service} must be at least 1 while its maximum is not 0"),
-            "autoscaling to zero is not supported; to turn the service off: fleet scale \
-             SERVICE --count 0 --min 0 --max 0",
-        );
-    }
+
     if let Some(count) = scale.count
         && limits.clamp(count) != count
     {

@@ -15,8 +15,10 @@ use crate::{
     app::{autoscaling::Limits, rollout::Strategy},
     cluster::event::{self, Description},
     cluster::format::FormatLevel,
+    data::resource::Password,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     rules::reference,
+    rules::sleep,
     time::Millis,
 };
 
@@ -41,6 +43,10 @@ pub enum Setting {
     /// Releases that are loaded from now on mount `/nfs/shared`.
     #[wire(2101)]
     Nfs(#[wire(1)] EnvironmentKey, #[wire(2)] bool),
+    #[wire(3810)]
+    SleepAfter(#[wire(1)] EnvironmentKey, #[wire(2)] Millis),
+    #[wire(3811)]
+    SignIn(#[wire(1)] EnvironmentKey, #[wire(2)] Option<Password>),
 }
 
 impl Setting {
@@ -51,6 +57,7 @@ impl Setting {
                 FormatLevel::V1
             }
             Self::Drain(..) | Self::Nfs(..) => FormatLevel::V2,
+            Self::SleepAfter(..) | Self::SignIn(..) => FormatLevel::V3,
         }
     }
 }
@@ -78,6 +85,26 @@ pub(super) fn set(
             change(state, &key, |settings| settings.nfs = on)?;
             record_toggle(state, &key, "nfs", on, actor)
         }
+        Setting::SignIn(key, secret) => {
+            let on = secret.is_some();
+            change(state, &key, |settings| settings.sign_in = secret)?;
+            state.reroute(&key);
+            record_toggle(state, &key, "sign-in", on, actor)
+        }
+        Setting::SleepAfter(key, time) => {
+            sleep::check_idle_time(time)?;
+            change(state, &key, |settings| settings.sleep_after = Some(time))?;
+            record(
+                state,
+                &key,
+                event::environment::setting_changed(
+                    "sleep-after",
+                    format!("idle services sleep after {time}"),
+                ),
+                actor,
+            );
+            Ok(Detail::Done)
+        }
         Setting::Guard(key, period) => guard(state, &key, period, actor),
         Setting::Drain(key, time) => drain(state, &key, time, actor),
     }
@@ -91,16 +118,17 @@ pub(super) fn limits(
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let Limits { min, max } = limits;
-    if min == 0 {
-        return Err(
-            Rejection::new(Code::InvalidValue, "the minimum must be at least 1")
-                .hint("autoscaling to zero is not supported"),
-        );
+    if min == 0 && (max == 0 || state.format < FormatLevel::V3) {
+        return Err(Rejection::new(
+            Code::InvalidValue,
+            format!("limits 0 to {max} would stop all services"),
+        )
+        .hint("to turn a service off: fleet scale SERVICE --count 0 --min 0 --max 0"));
     }
     if min > max || max > MAX_FRONTENDS {
         return Err(Rejection::new(
             Code::InvalidValue,
-            format!("limits {min} to {max} are not a range within 1 to {MAX_FRONTENDS}"),
+            format!("limits {min} to {max} are not a range within 0 to {MAX_FRONTENDS}"),
         )
         .hint(format!("fleet env autoscaling limits {} MIN MAX", key.name)));
     }

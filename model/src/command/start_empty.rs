@@ -34,9 +34,17 @@ pub(super) fn apply(
 ) -> Result<Detail, Rejection> {
     match start {
         StartEmpty::Load { reference } => load::load(state, key, &reference, Accept, actor),
-        StartEmpty::Promote { reference, force } => {
-            promotion::promote(state, key, reference.as_deref(), force, Accept, actor)
-        }
+        StartEmpty::Promote { reference, force } => promotion::promote(
+            state,
+            key,
+            promotion::Promotion {
+                reference,
+                force,
+                starts_empty: true,
+                canary: None,
+            },
+            actor,
+        ),
         StartEmpty::Rollback { reference } => {
             promotion::rollback(state, key, reference.as_deref(), Accept, actor)
         }

@@ -1,6 +1,6 @@
 //! Manifest features that this version parses but does not support.
 
-use super::{Manifest, Port, Scale, Service};
+use super::{Manifest, Port, Service};
 use crate::ids::ServiceName;
 
 impl Manifest {
@@ -24,15 +24,7 @@ impl Manifest {
 fn unsupported(name: &ServiceName, service: &Service) -> Vec<String> {
     let name = name.as_str();
     let mut all = Vec::new();
-    if let Some(Scale {
-        min: 0, max: 1.., ..
-    }) = service.scale
-    {
-        all.push(format!(
-            "service {name:?} cannot be scaled to 0 by its load yet, since requests are not held \
-             until a frontend runs: its scale.min must be at least 1"
-        ));
-    }
+
     if let Some(Port { scheme, .. }) = &service.port
         && scheme.uses_tls()
         && !service.runtime.tls
@@ -89,16 +81,6 @@ mod tests {
                     });
                 }),
                 r#"service "web" has no port that its startupProbe could ask"#,
-            ),
-            (
-                manifest(|service| {
-                    service.scale = Some(Scale {
-                        count: 1,
-                        min: 0,
-                        max: 5,
-                    });
-                }),
-                r#"service "web" cannot be scaled to 0 by its load yet, since requests are not held until a frontend runs: its scale.min must be at least 1"#,
             ),
             (
                 manifest(|service| {

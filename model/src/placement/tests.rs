@@ -169,6 +169,8 @@ fn add_environment(state: &mut State) {
     let environment = crate::app::environment::Environment {
         domains: Default::default(),
         stored_app: None,
+        preview: None,
+        sleep: Default::default(),
         key: key().environment,
         created: Time::default(),
         updated: Time::default(),

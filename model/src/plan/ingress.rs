@@ -93,6 +93,14 @@ impl<'a> Ingresses<'a> {
         self.live.iter().chain(&self.silent).any(busy)
     }
 
+    /// Whether a live ingress has requests that wait for a frontend of the environment.
+    pub(super) fn is_holding(&self, key: &EnvironmentKey) -> bool {
+        self.live
+            .iter()
+            .flat_map(|it| it.observation)
+            .any(|it| it.holding.contains(key))
+    }
+
     /// Returns the time by which every live ingress process has reported to this leader. A node has
     /// two processes while its ingress is replaced, so before this time [`busy`](Self::busy) may
     /// miss requests.

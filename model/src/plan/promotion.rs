@@ -14,9 +14,11 @@ use crate::{
     app::environment::{Loaded, Slot},
     app::rollout::{Phase, Rollout},
     command::Advance,
+    command::CanaryStep,
     ids::ServiceName,
     process::frontend::{Desired, Frontend},
     process::health::START_ATTEMPTS,
+    rollout::canary,
     rollout::rolling,
     rules::report::Reason,
 };
@@ -91,16 +93,34 @@ fn plan_rolling_update(
         };
         return revert(loading::with_cause(what, slot));
     }
+    if let Some(reason) = super::canary::rollback_reason(observations, rollout) {
+        return revert(reason);
+    }
     if state.guard_period(rollout).0 > 0
         && let Some(errors) = guard::sudden_errors(observations, rollout)
     {
         return revert(errors);
+    }
+    let canary_changes = canary::step(state, rollout);
+    if let Some(canary) = rollout
+        .running_canary()
+        .filter(|it| it.is_paused || it.steps.first() == Some(&it.percent))
+    {
+        let is_scaled = canary.percent == 0 || canary_changes.is_none_or(|it| it.is_empty());
+        return super::canary::measure(state, observations, rollout, canary, draft)
+            .or((!is_scaled).then_some(Advance::RollingStep));
     }
     // No old frontend is stopped while the new ones cannot start.
     match prerequisites::readiness(state, &incoming, loaded, rollout.deadline, draft) {
         Readiness::Ready => {}
         Readiness::Waiting => return None,
         Readiness::Failed(reason) => return revert(reason),
+    }
+    if let Some(changes) = canary_changes {
+        return match changes.is_empty() {
+            true => await_canary(state, rollout, loaded, draft),
+            false => Some(Advance::RollingStep),
+        };
     }
     // A rollback to a release that ran well (`known_good`) does not wait until the frontends of the
     // bad release have ended.
@@ -125,6 +145,30 @@ fn plan_rolling_update(
     report_progress(state, rollout, draft);
     starting::report(state, &incoming, loaded, draft);
     (!rolling::step(state, rollout).is_empty()).then_some(Advance::RollingStep)
+}
+
+/// Waits for the frontends that the next share needs.
+fn await_canary(
+    state: &State,
+    rollout: &Rollout,
+    loaded: &Loaded,
+    draft: &mut Draft,
+) -> Option<Advance> {
+    let (healthy, wanted) = canary::progress(state, rollout)?;
+    if healthy == wanted {
+        return Some(Advance::Canary(CanaryStep::Shift));
+    }
+    if rollout.deadline <= draft.now {
+        return revert(loading::timeout_reason(
+            loaded,
+            healthy,
+            wanted,
+            draft.now.since(rollout.started),
+        ));
+    }
+    draft.wake(rollout.deadline);
+    starting::report(state, &rollout.incoming_key()?, loaded, draft);
+    None
 }
 
 fn revert(reason: String) -> Option<Advance> {

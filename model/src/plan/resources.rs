@@ -30,6 +30,17 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
     let now = draft.now;
     let new_placer = || observations.placer(state, now);
     for resource in state.resources.values() {
+        if state.resources_sleep(&resource.key.environment) {
+            let runs = resource
+                .primary
+                .process
+                .as_ref()
+                .is_some_and(|it| it.stop_reason.is_none());
+            draft.commands.extend(
+                runs.then(|| Command::Resource(resource.key.clone(), ResourceCommand::Sleep)),
+            );
+            continue;
+        }
         let expected_revision = resource.revision;
         let mut reason = None;
         let step = resource

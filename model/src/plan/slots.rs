@@ -46,8 +46,11 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
             .rollouts
             .get(&key.environment)
             .filter(|rollout| rollout.is_promoting(&key.release));
-        let shrinking =
-            rollout.and_then(|rollout| rollout.shrinking_release()) == Some(&key.release);
+        // A canary can last long, and the old release must replace lost frontends meanwhile.
+        let shrinking = rollout
+            .filter(|it| it.running_canary().is_none())
+            .and_then(|rollout| rollout.shrinking_release())
+            == Some(&key.release);
         let reconciler = Reconciler {
             state,
             environment,
@@ -68,7 +71,8 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
             // resources of their service, and for the end of a move's pause.
             let is_delayed = || {
                 loaded.release_step.is_some()
-                    || loaded.status == LoadedStatus::Loading
+                    || (loaded.status == LoadedStatus::Loading
+                        || environment.sleep.is_waking(draft.now))
                         && state.awaited_service(key, service).is_some()
                     || resources::delays_frontends(state, key, loaded, service)
                     || state.move_blocks_service(key, service)

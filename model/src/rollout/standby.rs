@@ -79,7 +79,7 @@ pub fn is_bypassed(state: &State, key: &LoadedKey, service: &ServiceName) -> boo
     match rollout.phase {
         // If the new release does not run the service, the old frontends get its requests until the
         // rolling update is complete.
-        Phase::Rolling => target > 0 && new >= target,
+        Phase::Rolling => target > 0 && new >= target && rollout.running_canary().is_none(),
         // The rolling update is complete, and the new release is being checked.
         Phase::Guarding { .. } => target == 0 || new > 0,
         _ => {

@@ -9,6 +9,7 @@ use crate::{
     manifest::BalancerPort,
     network::{Network, whitelist},
     port::TransportPort,
+    rollout::canary,
     rollout::standby,
     time::Millis,
 };
@@ -72,7 +73,10 @@ pub(super) fn routes(
                 .extend(lists.into_iter().filter_map(|texts| whitelist(texts)));
             // Old frontends that are kept only for a fast rollback (on standby) get no connections.
             let is_on_standby = is_sharing(key) && standby::is_bypassed(state, key, name);
-            if !is_on_standby && !state.held_services(key, loaded).contains(name) {
+            if !is_on_standby
+                && !canary::is_on_trial(state, key, name)
+                && !state.held_services(key, loaded).contains(name)
+            {
                 route.backends.extend(backends(state, key, loaded, port));
             }
         }

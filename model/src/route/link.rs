@@ -19,6 +19,7 @@ use crate::{
         replication::{Member, Mode},
     },
     rejection::{Code, Rejection},
+    rollout::canary,
     rollout::standby,
     rules::allow::{self, Export, Import},
     state::{Group, dependencies::Dependencies},
@@ -246,7 +247,10 @@ impl LinkGroup {
             Endpoint::Service(name) => {
                 // As at the ingress, both releases of a promotion share the connections.
                 let mut sharing = import.releases.clone();
-                sharing.retain(|release| !standby::is_bypassed(state, release, name));
+                sharing.retain(|release| {
+                    !standby::is_bypassed(state, release, name)
+                        && !canary::is_on_trial(state, release, name)
+                });
                 let services = import
                     .releases
                     .iter()

@@ -68,7 +68,10 @@ pub fn loss_warning(before: &State, after: &State) -> Option<String> {
 #[must_use]
 pub fn source(state: &State, resource: &Resource) -> Option<FrontendId> {
     let has_bucket = state.backups.offsite.is_some() && !state.is_paused();
-    let is_wanted = has_bucket && !resource.temporary && resource.definition.can_replicate();
+    let is_wanted = has_bucket
+        && !resource.temporary
+        && state.preview(&resource.key.environment).is_none()
+        && resource.definition.can_replicate();
     let process = resource
         .healthy_process()
         .filter(|_| is_wanted && resource.is_ready(state));

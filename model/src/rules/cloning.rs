@@ -9,6 +9,7 @@ mod inheritance;
 
 use fleet_wire::{Wire, with};
 
+pub(crate) use self::inheritance::DATA_SCHEMES;
 pub use self::inheritance::Inheritance;
 use crate::{
     Rejection, State,

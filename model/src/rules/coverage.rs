@@ -40,7 +40,7 @@ pub struct Saved {
 pub fn of(state: &State, has: impl Fn(&Digest) -> bool) -> Coverage {
     let is_complete = |snapshot: &Snapshot| snapshot.blobs().all(|blob| has(&blob.digest));
     let mut data = Vec::new();
-    for key in state.environments.keys() {
+    for key in state.permanent_environments() {
         for source in state.snapshot_sources(key) {
             let snapshot = state.last_good_snapshot_among(key, &source.name, is_complete);
             data.push(DataCoverage {

@@ -83,7 +83,7 @@ pub fn obstacles(state: &State) -> Vec<String> {
 }
 
 /// Returns the names and values that any service receives from the user.
-fn received(manifest: &Manifest, variables: &Variables) -> BTreeSet<(String, String)> {
+pub(super) fn received(manifest: &Manifest, variables: &Variables) -> BTreeSet<(String, String)> {
     let of_services = manifest
         .services
         .keys()

@@ -158,6 +158,14 @@ impl<'a> Principal<'a> {
 
     #[must_use]
     pub fn has(&self, role: Role, scope: &Scope) -> bool {
+        // A rehearsal has the data and the secrets of its source, and therefore its grants.
+        let source = scope
+            .key()
+            .and_then(|key| self.state.environments.get(&key)?.rehearsed().cloned());
+        let scope = &Scope {
+            app: scope.app.clone(),
+            environment: source.or_else(|| scope.environment.clone()),
+        };
         let is_protected = role > Role::Viewer && is_protected(self.state, scope);
         let suffices = |grant: &Grant| grant.role_in(scope, is_protected) >= Some(role);
         self.limit().is_none_or(suffices) && self.grants().any(|(_, grant)| suffices(grant))

@@ -26,5 +26,10 @@ impl Push {
 /// Whether a build is waiting to be loaded or deployed in the environment, and no rollout is in
 /// progress there. `tracker` is the environment's record of the branch that it follows.
 pub(crate) fn can_start(state: &State, key: &EnvironmentKey, tracker: &Tracker) -> bool {
-    tracker.queued.is_some() && !state.is_rolling(key)
+    tracker.queued.is_some()
+        && !state.is_rolling(key)
+        && state
+            .environments
+            .get(key)
+            .is_none_or(|it| it.preview.is_none() || it.cloning.is_none())
 }

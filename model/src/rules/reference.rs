@@ -12,6 +12,7 @@ use std::cmp::Reverse;
 use crate::{
     Rejection, State,
     app::environment::{Environment, Loaded, LoadedStatus, Previous},
+    app::release::Release,
     build::{Build, BuildStatus},
     cluster::format::FormatLevel,
     data::sql_script::SqlScript,
@@ -177,6 +178,23 @@ pub fn loadable<'a>(
     if let Some(id) = ReleaseId::parse(reference) {
         return match state.releases.get(&id) {
             Some(release) if release.environment == environment.key => Ok(Loadable::Release(id)),
+            Some(Release {
+                environment: other,
+                build: Some(build),
+                ..
+            }) if other.app == environment.key.app => {
+                let (EnvironmentKey { app, name }, from) = (&environment.key, &other.name);
+                let is_active = state
+                    .environments
+                    .get(other)
+                    .is_some_and(|it| it.active.as_ref() == Some(&id));
+                let source = if is_active {
+                    format!("--from {from}")
+                } else {
+                    build.to_string()
+                };
+                Err(Rejection::new(Code::UnknownRelease, format!("release {id} belongs to {from}, and has its variables")).hint(format!("to run its build {build} with the variables of {name}: fleet promote {source} -e {name} -a {app}")))
+            }
             _ => Err(Rejection::new(
                 Code::UnknownRelease,
                 format!(

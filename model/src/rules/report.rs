@@ -92,6 +92,12 @@ pub enum Reason {
     /// The guard period, in which a failure of the promoted release causes a rollback, has not
     /// ended.
     Guarding { remaining: Millis },
+    /// The releases are being compared.
+    Canary {
+        percent: u32,
+        status: String,
+        numbers: String,
+    },
     /// A promotion is being rolled back.
     Reverting {
         healthy: u32,
@@ -205,6 +211,11 @@ impl fmt::Display for Reason {
                 f,
                 "rolling: {healthy} of {wanted} new frontends are healthy, {left} old ones are left"
             ),
+            Self::Canary {
+                percent,
+                status,
+                numbers,
+            } => write!(f, "canary at {percent} %, {status}: {numbers}"),
             Self::Guarding { remaining } => {
                 write!(f, "checking the new release for {remaining} more")
             }

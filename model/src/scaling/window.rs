@@ -168,7 +168,7 @@ impl ServiceSignals {
         self.first_usage.zip(self.usage_complete_since)
     }
 
-    /// Adds a latency histogram: pairs of a bucket index (see `upper_bound`) and a count of
+    /// Adds a latency histogram: pairs of a bucket index (see `latency_bound`) and a count of
     /// requests.
     pub fn add_latency(&mut self, at: Time, histogram: &[(u32, u32)]) {
         self.latency.add(at, histogram);
@@ -410,11 +410,12 @@ pub(crate) fn latency_percentile(count_in: impl Fn(u32) -> u64, percent: u64) ->
         remaining = remaining.saturating_sub(count_in(*bucket));
         remaining == 0
     });
-    bucket.map(|bucket| upper_bound(bucket.into()))
+    bucket.map(|bucket| latency_bound(bucket.into()))
 }
 
 /// The longest latency a bucket holds, in microseconds. ingress.proto defines the buckets.
-fn upper_bound(bucket: u64) -> u64 {
+#[must_use]
+pub fn latency_bound(bucket: u64) -> u64 {
     if bucket < 4 {
         return bucket;
     }

@@ -61,7 +61,9 @@ impl State {
                 .any(|it| *it == key.release)
         });
         let services = releases.flat_map(|(_, loaded)| loaded.manifest.services.values());
-        services.filter(|it| it.public()).flat_map(|it| &it.domains)
+        services
+            .filter(|it| it.public() && environment.rehearsed().is_none())
+            .flat_map(|it| &it.domains)
     }
 
     /// Returns the environments that have this very host, with any path.

@@ -36,6 +36,12 @@ impl State {
         });
         let has_data = |v: &&Volume| v.node.is_some() && v.kind != Kind::Temporary && !is_empty;
         match self.volumes.get(&id).filter(has_data).cloned() {
+            Some(volume)
+                if reason == Reason::EnvironmentDestroyed
+                    && self.preview(&volume.environment).is_some() =>
+            {
+                self.discard_volume(id)
+            }
             Some(volume) if self.keeps_deleted_data() => {
                 self.volumes.remove(&id);
                 self.put_kept(self.new_kept(volume, resource, reason));

@@ -127,6 +127,9 @@ impl Resource {
             _ if self.outage(state).is_some() && !standby.is_empty() => Some(format!(
                 "has its primary on node {primary}, which does not respond, and its standby cannot take over"
             )),
+            _ if state.resources_sleep(&self.key.environment) => {
+                Some("sleeps with its preview".to_owned())
+            }
             _ if self.is_sealed => Some("is being upgraded, and admits no clients".to_owned()),
             mode => self
                 .primary

@@ -49,6 +49,12 @@ impl State {
                 .flat_map(|it| &mut it.placed)
                 .for_each(|it| visit(&mut it.sealed_key));
         });
+        update(&mut self.apps, |it| {
+            it.previews
+                .iter_mut()
+                .flat_map(|it| &mut it.settings.forge)
+                .for_each(|it| visit(&mut it.sealed_token))
+        });
         update(&mut self.environments, |it| {
             let logs = &mut it.settings.logs;
             logs.syslog

@@ -140,7 +140,8 @@ impl State {
     /// Whether the data of an environment must be kept until a final snapshot has been verified.
     #[must_use]
     pub fn awaits_final_snapshot(&self, key: &EnvironmentKey) -> bool {
-        self.final_snapshot(key) != Some(FinalSnapshot::Done)
+        self.preview(key).is_none()
+            && self.final_snapshot(key) != Some(FinalSnapshot::Done)
             && !self.snapshot_sources(key).is_empty()
     }
 

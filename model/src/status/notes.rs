@@ -335,3 +335,19 @@ pub fn restarted_services(state: &State, release: &Release) -> Option<String> {
         "stateful services that have changed stop before they start again: {names}"
     ))
 }
+
+/// Warns if the promotion in an environment lacks the canary that was `requested`, or else the one
+/// in its manifest.
+#[must_use]
+pub fn skipped_canary(
+    state: &State,
+    key: &EnvironmentKey,
+    requested: Option<&[u32]>,
+) -> Option<String> {
+    let rollout = state.rollouts.get(key)?;
+    let steps = requested.unwrap_or(&state.loaded.get(&rollout.incoming_key()?)?.manifest.canary);
+    (!steps.is_empty() && rollout.rolling_update()?.canary.is_none()).then(|| {
+        "there is no canary, because no release is running that it could be compared with"
+            .to_owned()
+    })
+}

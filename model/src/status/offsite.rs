@@ -53,7 +53,7 @@ pub fn problem(state: &State, now: Time) -> Option<Problem> {
 #[must_use]
 pub fn notes(state: &State) -> Vec<String> {
     let Some(offsite) = &state.backups.offsite else {
-        let mut keys = state.environments.keys();
+        let mut keys = state.permanent_environments();
         let has_data = keys.any(|key| !state.snapshot_sources(key).is_empty());
         let note = "databases and volumes have no off-site backup; \
                     set one up: fleet cluster backup bucket s3://BUCKET/PREFIX";

@@ -8,10 +8,10 @@ use crate::{
     app::rollout,
     data::volume::Kind,
     ids::{EnvironmentKey, ReleaseId, ServiceName},
+    manifest::is_main_service,
     manifest::{Manifest, Service},
     process::frontend::Phase,
     rollout::standby,
-    route::is_main_service,
     rules::report::{Reason, Waiting},
     rules::timers,
     scaling::Signals,
@@ -170,6 +170,7 @@ fn is_problem(reason: &Reason) -> bool {
             | Reason::Warming { .. }
             | Reason::Rolling { .. }
             | Reason::Guarding { .. }
+            | Reason::Canary { .. }
             | Reason::Unconfirmed { .. }
             | Reason::InFlight { .. }
             | Reason::AwaitingReports { .. }
@@ -196,7 +197,7 @@ pub fn ahead_of<'a>(state: &'a State, environment: &Environment) -> Option<&'a E
         .chain(all.range(key.clone()..).take_while(is_sibling))
         .map(|(_, it)| it);
     siblings
-        .filter(|it| built(it) > Some(own))
+        .filter(|it| it.preview.is_none() && environment.preview.is_none() && built(it) > Some(own))
         .max_by_key(|it| built(it))
 }
 

@@ -24,7 +24,7 @@ use fleet_model::{
 const MAX_PLAN_ROUNDS: usize = 12;
 
 /// The state, its log, and the history that the checks need.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct CheckedState {
     pub state: State,
     /// Whether [`Self::settle`] begins initial snapshots. Most tests have no leader that would

@@ -19,6 +19,7 @@ use super::{CheckedState, app, digest, environment, manifest, registration, web}
 
 /// Nodes with an active release. A node can be made silent: it then sends no heartbeats and no
 /// reports. The workers of the other nodes start and stop frontends.
+#[derive(Clone)]
 pub struct Fleet {
     pub checked: CheckedState,
     pub now: Time,
@@ -28,6 +29,8 @@ pub struct Fleet {
     pub unhealthy: BTreeSet<FrontendId>,
     /// While set, frontends that are told to stop do not end.
     pub slow_stops: bool,
+    /// The environments for which the ingresses hold requests.
+    pub holding: BTreeSet<EnvironmentKey>,
     builds: u64,
 }
 
@@ -41,6 +44,7 @@ impl Fleet {
             silent: Vec::new(),
             unhealthy: BTreeSet::new(),
             slow_stops: false,
+            holding: BTreeSet::new(),
             builds: 0,
         };
         for number in 1..=nodes {
@@ -215,6 +219,7 @@ impl Fleet {
             let ingress = IngressObservation {
                 last_seen: self.now,
                 applied_route_version: state.route_version,
+                holding: self.holding.clone(),
                 ..IngressObservation::default()
             };
             self.observations

@@ -124,6 +124,7 @@ impl Ingress {
             applied_route_version: self.table.route_version,
             busy_frontends,
             oldest_in_flight_versions,
+            holding: Default::default(),
         }
     }
 

@@ -11,3 +11,4 @@ pub(crate) mod rotation;
 pub(crate) mod self_renewal;
 pub(crate) mod ssh_host_key;
 pub(crate) mod tokens;
+pub(crate) mod visitors;

@@ -5,8 +5,10 @@
 mod build;
 mod cache;
 mod fetch;
+pub(super) mod forge;
 mod progress;
 mod protocol;
+mod pulls;
 mod push;
 mod repo;
 pub(super) mod webhook;
@@ -40,7 +42,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 pub(super) async fn run(context: Arc<Context>) {
-    tokio::join!(fetch::run(&context), cache::remove_unused(&context));
+    tokio::join!(
+        fetch::run(&context),
+        pulls::run(&context),
+        cache::remove_unused(&context)
+    );
 }
 
 async fn read(context: &Context) -> anyhow::Result<State> {

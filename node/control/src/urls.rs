@@ -44,3 +44,11 @@ pub fn dashboard(domain: &str, node: &Settings) -> String {
         (is_local, _) => base(host, !is_local, node),
     }
 }
+
+pub(crate) fn in_dashboard(
+    state: &State,
+    key: &fleet_model::ids::EnvironmentKey,
+    node: &Settings,
+) -> String {
+    format!("{}/apps/{key}", dashboard(&state.cluster.domain, node))
+}

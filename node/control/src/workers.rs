@@ -3,3 +3,4 @@
 pub(crate) mod exec;
 pub(crate) mod service;
 pub(crate) mod volumes;
+pub(crate) mod wake;

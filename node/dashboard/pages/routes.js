@@ -20,6 +20,7 @@ export const SECTIONS = [
 export const TABS = [
   { path: "", title: "Overview", method: "Environments/Describe", file: "environment" },
   { path: "releases", title: "Releases", method: "Releases/List", file: "releases", itemFile: "release" },
+  { path: "plan", title: "Plan", method: "Rollouts/Plan", file: "plan" },
   { path: "builds", title: "Builds", method: "Builds/List", file: "builds", itemFile: "build" },
   { path: "metrics", title: "Metrics", method: "Metrics/GetService", file: "metrics" },
   { path: "logs", title: "Logs", method: "Logs/ReadLogs", file: "logs" },
@@ -27,6 +28,8 @@ export const TABS = [
   { path: "data", title: "Data", method: "Resources/List", file: "data" },
   { path: "jobs", title: "Jobs", method: "Timers/List", file: "jobs" },
   { path: "domains", title: "Domains", method: "Services/List", file: "domains" },
+  { path: "previews", title: "Previews", method: "Previews/List", file: "previews" },
+  { path: "visit", title: "Sign in", file: "visit" },
   { path: "terminal", title: "Terminal", method: "Exec/Session", file: "terminal" },
 ];
 

@@ -6,6 +6,7 @@ pub(crate) mod forward;
 pub(crate) mod health;
 pub(crate) mod response_body;
 mod retry;
+mod sign_in;
 mod tunnel;
 pub(crate) mod tunnel_lifetime;
 pub(crate) mod upstream;

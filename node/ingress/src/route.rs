@@ -5,6 +5,7 @@
 //! each change of the routes, is called `generation` in those messages.
 
 mod affinity;
+mod canary;
 mod certificates;
 mod ejection;
 pub(crate) mod environment;

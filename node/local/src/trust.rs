@@ -38,17 +38,19 @@ pub const ACME_ACCOUNT_PURPOSE: &str = "acme account";
 /// The purpose under which TLS session ticket keys are sealed.
 pub const TICKET_KEY_PURPOSE: &str = "ticket key";
 pub const REGISTRY_PASSWORD_PURPOSE: &str = "fleet registry password";
+pub const FORGE_TOKEN_PURPOSE: &str = "fleet forge token";
 pub const SECRET_KEY_PURPOSE: &str = "fleet bucket secret key";
 pub const RECOVERY_KEY_PURPOSE: &str = "fleet recovery key";
 pub const COLLECTOR_HEADERS_PURPOSE: &str = "fleet log collector headers";
 pub const OPERATOR_TOKEN_PURPOSE: &str = "operator token";
 /// The purposes of all sealed values in the state. A rotation of the cluster key tries each.
-pub const PURPOSES: [&str; 9] = [
+pub const PURPOSES: [&str; 10] = [
     AUTHORITY_KEY_PURPOSE,
     TLS_KEY_PURPOSE,
     ACME_ACCOUNT_PURPOSE,
     TICKET_KEY_PURPOSE,
     REGISTRY_PASSWORD_PURPOSE,
+    FORGE_TOKEN_PURPOSE,
     SECRET_KEY_PURPOSE,
     RECOVERY_KEY_PURPOSE,
     COLLECTOR_HEADERS_PURPOSE,

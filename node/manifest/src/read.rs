@@ -28,6 +28,7 @@ use fleet_model::{
 
 pub(super) use self::lifetime::DOCKER_START_SECONDS;
 use super::{Dialect, ManifestError, Report, fields::Fields, node::Node, values};
+use crate::node::Value;
 
 /// Leaves out what is invalid, and adds the errors to the report.
 pub(super) fn manifest(text: &str, root: &Node, dialect: Dialect, report: &mut Report) -> Manifest {
@@ -54,6 +55,7 @@ pub(super) fn manifest(text: &str, root: &Node, dialect: Dialect, report: &mut R
     let balancers = balancers::read(&top, &mut services, report);
     Manifest {
         text: text.to_owned(),
+        canary: report.ok_or_record(canary(&top)).unwrap_or_default(),
         environment: shared_variables(&top, &services, report),
         defaults: report
             .ok_or_record(top.read("defaults", container::templates))
@@ -72,6 +74,25 @@ pub(super) fn manifest(text: &str, root: &Node, dialect: Dialect, report: &mut R
         v1_resources: BTreeSet::new(),
         balancers,
         v1_balancers: BTreeSet::new(),
+    }
+}
+
+/// A list of percentages, or one text with commas.
+fn canary(top: &Fields<'_>) -> Result<Vec<u32>, ManifestError> {
+    let Some(node) = top.get("canary") else {
+        return Ok(Vec::new());
+    };
+    let items = match &node.value {
+        Value::List(items) => &items[..],
+        _ => std::slice::from_ref(node),
+    };
+    let text = |item: &Node| match item.value {
+        Value::Integer(number) => Ok(number.to_string()),
+        _ => values::text(item, "canary"),
+    };
+    match items.iter().map(text).collect::<Result<Vec<_>, _>>()? {
+        texts if texts.is_empty() => Ok(Vec::new()),
+        texts => crate::parse_canary_steps(&texts.join(",")).map_err(|problem| node.error(problem)),
     }
 }
 

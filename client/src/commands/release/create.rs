@@ -31,6 +31,7 @@ pub(super) async fn run(session: &mut Session, options: ReleaseCreate) -> Result
         options: options.image,
         environment: None,
         deploy: false,
+        dry_run: false,
     };
     let uploaded = source::upload(session, build, StepOutput::Stderr).await?;
     let mut request = uploaded.request;

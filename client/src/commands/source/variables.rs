@@ -18,6 +18,7 @@ pub(super) async fn import(
     session: &mut Session,
     mut local: BTreeMap<String, (String, String)>,
     choice: Option<bool>,
+    dry_run: bool,
     report: &mut Report,
 ) -> Result<BTreeMap<String, Option<String>>> {
     let request = ListVariablesRequest {
@@ -52,6 +53,12 @@ pub(super) async fn import(
         "importing {files} into {}/{} {summary}",
         listed.app, listed.environment
     );
+    if dry_run {
+        return Err(
+            Failure::usage(format!("a dry run changes no variables, but {summary}"))
+                .hint("set them with fleet env set, or add --import-env=false"),
+        );
+    }
     if choice.is_none() && !ask(session, &summary)? {
         return Ok(all);
     }

@@ -203,6 +203,8 @@ fn initial_state(key: &LoadedKey, service: &ServiceName) -> State {
             ..Settings::initial(&key.environment.name)
         },
         cloning: None,
+        preview: None,
+        sleep: Default::default(),
         former_names: Default::default(),
         masked_variables: Default::default(),
         write_only: Default::default(),

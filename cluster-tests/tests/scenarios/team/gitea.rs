@@ -1,4 +1,4 @@
-//! Gitea as an OpenID Connect provider, and curl as a browser.
+//! Gitea as an OpenID Connect provider and a forge, and curl as a browser.
 
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use fleet_cluster_tests::programs::{self, KillOnDrop};
 use fleet_cluster_tests::wait;
 use serde_json::Value;
 
-const PASSWORD: &str = "correct-horse-battery";
+pub(super) const PASSWORD: &str = "correct-horse-battery";
 /// Gitea refuses to run as root.
 const UNPRIVILEGED_ID: u32 = 65_534;
 
@@ -37,7 +37,8 @@ impl Gitea {
         std::fs::copy(installed, dir.join("gitea"))?;
         let settings = format!(
             "[server]\nHTTP_ADDR=127.0.0.1\nHTTP_PORT={port}\nROOT_URL={url}/\nOFFLINE_MODE=true\nDISABLE_SSH=true\n\
-             [database]\nDB_TYPE=sqlite3\n[security]\nINSTALL_LOCK=true\n[cron.update_checker]\nENABLED=false\n"
+             [database]\nDB_TYPE=sqlite3\n[security]\nINSTALL_LOCK=true\n[cron.update_checker]\nENABLED=false\n\
+             [webhook]\nALLOWED_HOST_LIST=loopback\n"
         );
         std::fs::write(dir.join("app.ini"), settings)?;
         for path in [dir.clone(), dir.join("app.ini")]
@@ -71,8 +72,14 @@ impl Gitea {
 
     /// Calls the API as `ada`.
     pub(super) fn post(&self, path: &str, body: &Value) -> Result<Value> {
+        self.call("POST", path, body)
+    }
+
+    pub(super) fn call(&self, method: &str, path: &str, body: &Value) -> Result<Value> {
         let options = [
-            "--fail",
+            "--fail-with-body",
+            "--request",
+            method,
             "--user",
             &format!("ada:{PASSWORD}"),
             "--json",

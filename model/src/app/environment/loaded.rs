@@ -230,16 +230,13 @@ impl Loaded {
         };
         let manual = settings.scale.get(service).copied().unwrap_or_default();
         let min = manual.min.unwrap_or(configured.min);
-        if self.has_one_frontend(service) {
-            let count = min.min(1);
-            return Limits {
-                min: count,
-                max: count,
-            };
-        }
-        Limits {
-            min,
-            max: manual.max.unwrap_or(configured.max).max(min),
+        let max = manual.max.unwrap_or(configured.max).max(min);
+        match self.has_one_frontend(service) {
+            true => Limits {
+                min: min.min(1),
+                max: max.min(1),
+            },
+            false => Limits { min, max },
         }
     }
 
@@ -278,7 +275,7 @@ impl Loaded {
     pub fn can_autoscale(&self, service: &ServiceName, settings: &Settings) -> bool {
         let Limits { min, max } = self.bounds(service, settings);
         let spec = self.manifest.services.get(service);
-        min < max && spec.is_some_and(|service| !service.agent)
+        min.max(1) < max && spec.is_some_and(|service| !service.agent)
     }
 
     /// Whether the service uses the environment's bounds because its manifest has no `scale` key.

@@ -17,6 +17,18 @@ pub struct BranchName(Arc<str>);
 text_value!(BranchName, |name| name.0, |text| Self::parse(text).ok());
 
 impl BranchName {
+    /// The name under which a preview tracks the branch of a pull request. With the real name, its
+    /// builds would be tied to those of the other environments that track the branch.
+    #[must_use]
+    pub fn of_pull(number: u64) -> Self {
+        Self(format!("refs/pull/{number}").into())
+    }
+
+    #[must_use]
+    pub fn pull_number(&self) -> Option<u64> {
+        self.0.strip_prefix("refs/pull/")?.parse().ok()
+    }
+
     /// Applies the rules of git-check-ref-format(1).
     pub fn parse(name: &str) -> Result<Self, Rejection> {
         let part =

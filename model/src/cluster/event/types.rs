@@ -95,6 +95,9 @@ types! {
         started(release, name), status_changed(from, to), checking(), standby_reduced(),
         succeeded(release), rolled_back(release, to, reason), failed(release, reason),
     }
+    canary: Rollout { shifted(percent), passed(percent, proven), paused(percent), resumed(percent), completed(percent) }
+    sleep: Scaling { began(), ended() }
+    preview: App { configured(), requested(number, commit), removed(reason), failed(reason) }
     activation: Rollout {
         started(release), deactivating(release), switched(release), succeeded(release),
         failed(release, reason),

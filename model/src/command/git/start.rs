@@ -79,7 +79,15 @@ fn attempt(
         if active.is_some_and(|active| active.index() > build.index()) {
             return Err(Rejection::new(Code::Stale, "a newer build is active"));
         }
-        promotion::promote(state, key, Some(build.as_str()), false, Refuse, user)?
+        promotion::promote(
+            state,
+            key,
+            promotion::Promotion {
+                reference: Some(build.to_string()),
+                ..Default::default()
+            },
+            user,
+        )?
     };
     match detail {
         Detail::Loaded { release, .. } => Ok(Attempt::Loading(release)),
@@ -89,7 +97,7 @@ fn attempt(
 }
 
 /// Runs `change`, and restores the state if it fails.
-fn atomically<T>(
+pub(in crate::command) fn atomically<T>(
     state: &mut State,
     change: impl FnOnce(&mut State) -> Result<T, Rejection>,
 ) -> Result<T, Rejection> {

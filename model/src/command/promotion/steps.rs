@@ -14,6 +14,7 @@ use crate::{
     command::{Advance, Rejection, base, release, rollout::set_active_release},
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     process::health::Failure,
+    rollout::canary,
     rollout::{rolling, standby},
     state::Group,
     time::Millis,
@@ -29,6 +30,10 @@ pub(in crate::command) fn advance(
     match step {
         Advance::RollingStep => roll(state, key, rollout),
         Advance::Replaced if rolling::replaced(state, rollout) => settle(state, key, rollout),
+        Advance::Canary(step) => {
+            crate::command::canary::apply(state, key, step, &crate::builtin::system_actor())
+                .map(drop)
+        }
         Advance::GuardPeriodEnded => complete(state, key, rollout),
         Advance::Revert { reason } => revert(state, key, rollout, reason, Outcome::Failed),
         Advance::Reverted => reverted(state, key, rollout),
@@ -43,7 +48,7 @@ fn stale(key: &EnvironmentKey) -> Rejection {
 /// Computes the step again from the committed state, so that the bounds hold even if the plan is
 /// stale.
 fn roll(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<(), Rejection> {
-    let changes = rolling::step(state, rollout);
+    let changes = canary::step(state, rollout).unwrap_or_else(|| rolling::step(state, rollout));
     if changes.is_empty() {
         return Err(stale(key));
     }

@@ -100,6 +100,9 @@ impl<'a> AutoscaledService<'a> {
         if spec.agent {
             return Err(SkipReason::Agent);
         }
+        if environment.is_some_and(|it| it.sleep.has_stopped(&key.release, service)) {
+            return Err(SkipReason::Status("asleep"));
+        }
         if bounds.min >= bounds.max {
             return Err(SkipReason::FixedCount);
         }
@@ -123,7 +126,18 @@ impl<'a> AutoscaledService<'a> {
         });
         let mut groups = vec![state.group(key, service)];
         let mut signals = observations.signals.of(key, service).map(Cow::Borrowed);
-        if let Some(other) = &other {
+        let policy = policy_of(loaded, service, settings);
+        // The step policy follows the average, which the idle frontends of a canary would lower.
+        if let (Policy::Step(_), Some(canary), Some(old)) =
+            (policy, promotion.and_then(Rollout::running_canary), &other)
+        {
+            if canary.percent <= 50 || groups[0].is_none() {
+                (groups[0], signals) = (
+                    state.group(old, service),
+                    observations.signals.of(old, service).map(Cow::Borrowed),
+                );
+            }
+        } else if let Some(other) = &other {
             groups.push(state.group(other, service));
             let other_signals = observations.signals.of(other, service);
             signals = match (signals, other_signals) {
@@ -135,7 +149,6 @@ impl<'a> AutoscaledService<'a> {
         }
         let signals = signals.ok_or(SkipReason::NoSamples)?;
         let history = loaded.scaling.get(service).unwrap_or(&EMPTY_HISTORY);
-        let policy = policy_of(loaded, service, settings);
         Ok(Self {
             key: key.clone(),
             history,

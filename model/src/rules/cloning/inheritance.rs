@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The beginnings of the URL schemes of databases and queues.
-const DATA_SCHEMES: [&str; 9] = [
+pub(crate) const DATA_SCHEMES: [&str; 9] = [
     "amqp", "jdbc", "maria", "memcache", "mongo", "mysql", "pgsql", "postg", "redis",
 ];
 

@@ -69,7 +69,7 @@ impl Readiness {
     pub(super) fn interval(&self) -> Duration {
         match self.target {
             Some(_) => READY_INTERVAL,
-            None => (self.last_change.elapsed() / 20).clamp(SHORTEST_INTERVAL, LONGEST_INTERVAL),
+            None => (self.last_change.elapsed() / 100).clamp(SHORTEST_INTERVAL, LONGEST_INTERVAL),
         }
     }
 

@@ -55,7 +55,11 @@ impl Builds for Api {
                 .map_err(|refusal| self.refuse(refusal))?;
         }
         let generated = self
-            .generate(&state, environment.as_ref(), &source.generated)
+            .generate(
+                &state,
+                environment.as_ref().filter(|_| !request.dry_run),
+                &source.generated,
+            )
             .await?;
         if !generated.is_empty() {
             state = self.quorum_read().await?;
@@ -78,7 +82,10 @@ impl Builds for Api {
             size,
             manifest: Arc::new(selection.manifest),
             stored_on: self.id(),
-            environment: environment.as_ref().map(|key| key.name.clone()),
+            environment: environment
+                .as_ref()
+                .filter(|_| !request.no_release)
+                .map(|key| key.name.clone()),
             description: request.description,
             images: selection.images,
             layers,

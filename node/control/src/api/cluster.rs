@@ -121,7 +121,10 @@ impl Cluster for Api {
             format_level: state.format_level().0,
             problems: problems.iter().map(|p| p.message.clone()).collect(),
             problem_details: problems,
-            notes: fleet_model::status::offsite::notes(&state),
+            notes: fleet_model::status::offsite::notes(&state)
+                .into_iter()
+                .chain(fleet_model::status::losses::note(&state))
+                .collect(),
             network: state.privacy().as_str().to_owned(),
             indirect_paths: indirect_paths(&state, &self.monitor().gateways.reports()),
             version: fleet_local::version::get().to_owned(),

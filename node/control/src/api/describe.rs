@@ -8,6 +8,7 @@ use fleet_model::{
     ids::{EnvironmentKey, LoadedKey, ReleaseId, ServiceName},
     route,
     rules::report::{Reason, Waiting},
+    rules::sleep,
     traffic::access::Limit,
 };
 use fleet_proto::v1::{
@@ -65,6 +66,8 @@ pub(super) fn description(
         .rollouts
         .get(key)
         .filter(|rollout| !rollout.phase.has_ended());
+    let may_sleep =
+        settings.sleep_after.is_some() || !sleep::sleepers(state, environment).is_empty();
     v1::EnvironmentDescription {
         environment: Some(self::environment(state, environment)),
         whitelist: settings.whitelist.clone(),
@@ -73,6 +76,9 @@ pub(super) fn description(
         recycling: settings.recycling,
         maintenance: settings.maintenance,
         nfs: settings.nfs,
+        asleep: environment.sleep.is_asleep,
+        sign_in: settings.sign_in.is_some(),
+        sleep_after_seconds: may_sleep.then(|| autoscaling::seconds(settings.idle_time())),
         volumes: (super::volumes::list(state, key).into_iter())
             .filter(|volume| {
                 !matches!(
@@ -260,6 +266,12 @@ fn rollout(state: &State, rollout: &Rollout) -> v1::Rollout {
     };
     v1::Rollout {
         id: rollout.id.0,
+        canary: rollout.running_canary().map(|it| v1::Canary {
+            percent: it.percent,
+            steps: it.steps.clone(),
+            paused: it.is_paused,
+            results: it.results.clone(),
+        }),
         phase: phase.into(),
         incoming: name(&rollout.incoming),
         outgoing: name(&rollout.outgoing),
@@ -320,6 +332,7 @@ fn waiting_to_api(waiting: &Waiting) -> v1::Waiting {
         Reason::Warming { .. } => "WARMING",
         Reason::Rolling { .. } => "ROLLING",
         Reason::Guarding { .. } => "GUARDING",
+        Reason::Canary { .. } => "CANARY",
         Reason::Reverting { .. } => "REVERTING",
         Reason::Unconfirmed { .. } => "INGRESS_NOT_ACKNOWLEDGED",
         Reason::SilentIngress { .. } => "INGRESS_SILENT",

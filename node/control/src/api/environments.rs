@@ -9,6 +9,7 @@ use fleet_model::{
     command::{
         AccessChange, CertificateChange, EnvironmentOptions, LimitChange, Setting, SnapshotCommand,
     },
+    data::resource::Password,
     data::{snapshot::KEPT_AFTER_DESTRUCTION, volume::NFS_SERVER_CAPABILITY},
     ids::AppName,
     ids::EnvironmentKey,
@@ -36,7 +37,8 @@ use crate::errors::{failed_precondition, rejected};
 impl_environment_request! {
     ActivateRequest, EnvironmentRequest, LoadRequest, SetAutoscalingDesiredRequest,
     SetAutoscalingLimitsRequest, SetAutoscalingRequest, SetCertificateRequest, SetDrainRequest,
-    SetGuardRequest, SetRequestLimitsRequest, SetWhitelistRequest, SwitchRequest, UnloadRequest,
+    SetGuardRequest, SetRequestLimitsRequest, SetSleepAfterRequest, SetWhitelistRequest,
+    SwitchRequest, UnloadRequest,
 }
 
 impl Api {
@@ -219,6 +221,7 @@ impl Environments for Api {
         receipt
             .notices
             .extend(notes::own_limits(&state, &change.key));
+        receipt::warn_of_sleepless(&mut receipt, &state, &change.key);
         respond(receipt)
     }
 
@@ -322,6 +325,51 @@ impl Environments for Api {
             max_body_bytes: request.body_bytes,
         }));
         change.commit(command, Wait::ROUTES).await
+    }
+
+    async fn set_sleep_after(&self, call: Request<v1::SetSleepAfterRequest>) -> EnvironmentReply {
+        let (request, key, change) = self.begin(call).await?;
+        let outcome = change
+            .submit(Command::Set(Setting::SleepAfter(
+                key.clone(),
+                Millis::seconds(request.seconds.into()),
+            )))
+            .await?;
+        let (mut receipt, state) = (
+            change.receipt(&outcome, Wait::None),
+            self.read_after_commit().await,
+        );
+        if state
+            .environments
+            .get(&key)
+            .is_some_and(|it| fleet_model::rules::sleep::sleepers(&state, it).is_empty())
+        {
+            receipt.notices.push(format!("no service sleeps yet; give one the minimum 0: fleet scale SERVICE --min 0 -e {} -a {}", key.name, key.app));
+        }
+        respond(receipt)
+    }
+
+    async fn set_sign_in(&self, call: Request<v1::SwitchRequest>) -> EnvironmentReply {
+        let (request, key, change) = self.begin(call).await?;
+        let secret = request.on.then(|| Password::from_random(rand::random()));
+        let mut receipt = change.receipt(
+            &change
+                .submit(Command::Set(Setting::SignIn(key.clone(), secret)))
+                .await?,
+            Wait::ROUTES,
+        );
+        let has_ports = self
+            .local_state()
+            .environments
+            .get(&key)
+            .is_some_and(|it| !it.balancer_ports.is_empty());
+        receipt::warn(
+            &mut receipt,
+            (request.on && has_ports).then(|| {
+                "the ports of its balancers stay open; only a whitelist protects them".to_owned()
+            }),
+        );
+        respond(receipt)
     }
 
     async fn set_guard(&self, call: Request<v1::SetGuardRequest>) -> EnvironmentReply {

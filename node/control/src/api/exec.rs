@@ -67,6 +67,7 @@ impl Exec for Api {
     async fn resolve(&self, call: Request<v1::ExecRequest>) -> Reply<v1::ExecProcess> {
         let (target, mut open) = parse_first_message(call.into_inner())?;
         let request = self.exec_request(target, &open).await?;
+        self.wake(&request).await?;
         let state = self.local_state();
         let process = exec::locate(&state, exec::select(&state, &request, &mut open)?);
         process.map(Response::new).map_err(rejected)

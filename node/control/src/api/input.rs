@@ -12,6 +12,7 @@ pub(super) const FRAME_HEADER: usize = 5;
 /// The fields that an audit record has. Of a map, it has only the keys.
 #[rustfmt::skip]
 const AUDITED: &[&str] = &[
+    "action", "data", "dry_run", "external_databases", "percent", "public", "seconds", "template",
     "build", "compromised", "count", "force", "id", "ids", "mask", "max", "min", "name", "names",
     "network", "networks", "new_name", "node", "node_id", "now", "on", "release", "replace", "repository", "reveal",
     "role", "scope", "server", "service", "snapshot", "source_environment", "subject", "types",

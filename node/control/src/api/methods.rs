@@ -132,6 +132,8 @@ pub(super) const METHODS: &[Method] = methods! {
         SetNfs: change(Environment(Admin)),
         SetMaintenance: change(Environment(Deployer)),
         SetGuard: change(Environment(Deployer)),
+        SetSleepAfter: change(Environment(Deployer)),
+        SetSignIn: change(Environment(Admin)),
         SetDrain: change(Environment(Deployer)),
         SetCertificate: change(Environment(Admin)),
         SetRedirect: change(Environment(Admin)),
@@ -209,6 +211,16 @@ pub(super) const METHODS: &[Method] = methods! {
         GetOverview: read(Visible).on(LeaderIfAny),
         Explain: read(Visible).on(LeaderIfAny),
     }
+    previews_server::PreviewsServer as Previews {
+        Enable: change(WholeApp(Admin)),
+        Disable: change(WholeApp(Admin)),
+        List: read(App(Viewer)),
+        Create: change(Environment(Deployer)),
+        Destroy: change(Environment(Deployer)),
+        Reset: change(Environment(Deployer)),
+        Visit: audited(Environment(Viewer)),
+        Share: audited(Environment(Deployer)),
+    }
     processes_server::ProcessesServer as Processes {
         List: read(App(Viewer)),
         Get: read(App(Viewer)),
@@ -244,6 +256,11 @@ pub(super) const METHODS: &[Method] = methods! {
         SwitchOver: change(Environment(Admin)),
         Upgrade: change(Environment(Admin)),
         Destroy: change(Environment(Admin)),
+    }
+    rollouts_server::RolloutsServer as Rollouts {
+        Plan: read(Environment(Deployer)).on(Leader),
+        Rehearse: change(Environment(Deployer)),
+        SetCanary: change(Environment(Deployer)),
     }
     secrets_server::SecretsServer as Secrets {
         RotateOperatorToken: change(Cluster(Admin)).needs_sign_in(),

@@ -111,6 +111,7 @@ impl Api {
         });
         v1::EnvironmentOverview {
             url: or_empty(url),
+            asleep: environment.sleep.is_asleep,
             databases: state
                 .visible_resources(key)
                 .filter_map(|it| super::resources::postgres::replication(self, state, it))

@@ -132,3 +132,15 @@ pub(super) fn note_switch(receipt: &mut Receipt, before: &State, to: Option<&Rel
         receipt.notices.extend(notes::omitted_variables(before, to));
     }
 }
+
+/// Warns of the services that have the minimum 0 and cannot sleep.
+pub(super) fn warn_of_sleepless(receipt: &mut Receipt, state: &State, key: &EnvironmentKey) {
+    for warning in state
+        .environments
+        .get(key)
+        .into_iter()
+        .flat_map(|it| fleet_model::rules::sleep::warnings(state, it))
+    {
+        warn(receipt, Some(warning));
+    }
+}

@@ -1,11 +1,13 @@
 //! `fleet.v1.Releases`: lists, promotes and rolls back the releases of an environment.
 
-mod compare;
+pub(super) mod compare;
 
 use fleet_model::{
     Command, Detail, State,
     app::release::{self, Outcome, Release},
     app::{environment::Environment, rollout::Rollout},
+    cluster::format::FormatLevel,
+    command::Promotion,
     ids::{EnvironmentKey, ReleaseId, RolloutId},
     rules::{network, reference},
     status::notes,
@@ -19,7 +21,7 @@ use super::{
 };
 use crate::{context::CommandOutcome, errors::rejected};
 
-fn add_deploy_warnings(state: &State, receipt: &mut v1::Receipt) {
+pub(super) fn add_deploy_warnings(state: &State, receipt: &mut v1::Receipt) {
     let mut releases = state.releases.values();
     let release = releases.find(|release| release.id.as_str() == receipt.release_id);
     let warnings = release.and_then(|release| {
@@ -114,12 +116,32 @@ impl Releases for Api {
             return reply(existing_promotion_response(&state, &key, rollout));
         }
         let before = state.rollouts.get(&key).map(|rollout| rollout.id);
-        let command = Command::Promote {
-            environment: key.clone(),
-            reference: reference_text,
-            force: request.force,
+        let (reference, force) = (reference_text, request.force);
+        // No manifest has a canary below level 3, and declining one must not raise the level.
+        let canary = request
+            .canary
+            .map(|it| it.percent)
+            .filter(|it| !it.is_empty() || state.format_level() >= FormatLevel::V3);
+        let command = match canary.clone() {
+            None => empty_start::command(
+                &state,
+                Command::Promote {
+                    environment: key.clone(),
+                    reference,
+                    force,
+                },
+                request.start_empty,
+            )?,
+            canary => Command::PromoteWith(
+                key.clone(),
+                Promotion {
+                    reference,
+                    force,
+                    starts_empty: request.start_empty,
+                    canary,
+                },
+            ),
         };
-        let command = empty_start::command(&state, command, request.start_empty)?;
         let outcome = self.commit(&id, command).await?;
         let mut receipt = receipt::of_release(&outcome, &key, WaitGoal::Promoted);
         receipt::warn_of_outdated_build(&mut receipt, &self.local_state(), |_| true);
@@ -132,6 +154,10 @@ impl Releases for Api {
                 receipt::note_switch(&mut receipt, &state, release.as_ref());
                 let after = self.read_after_commit().await;
                 receipt.notices.extend(notes::scale_conflicts(&after, &key));
+                receipt::warn(
+                    &mut receipt,
+                    notes::skipped_canary(&after, &key, canary.as_deref()),
+                );
                 let renamed = release
                     .iter()
                     .filter_map(|it| notes::former_names(&after, it));

@@ -256,6 +256,9 @@ fn to_api(api: &Api, state: &State, resource: &Resource) -> v1::Resource {
     services.sort();
     services.dedup();
     let status = match condition {
+        Condition::Pending if state.resources_sleep(&resource.key.environment) => {
+            ResourceStatus::Asleep
+        }
         Condition::Pending => ResourceStatus::Pending,
         Condition::Starting => ResourceStatus::Starting,
         Condition::Running => ResourceStatus::Running,

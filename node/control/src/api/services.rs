@@ -107,6 +107,7 @@ impl Api {
         let mut receipt = receipt::of_environment(&outcome, key);
         receipt.release_id = or_empty(active);
         receipt.notices.extend(note(&state));
+        receipt::warn_of_sleepless(&mut receipt, &state, key);
         // Without an active release, there is nothing to wait for.
         if active.is_some() && matches!(outcome.detail, Detail::Done) {
             // The condition that the client can wait for. `Restarted` also covers a change of the

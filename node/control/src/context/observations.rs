@@ -17,10 +17,12 @@ use fleet_model::{
         volume::{Volume, size},
     },
     history::Collector,
-    ids::{BuildId, LoadedKey, MoveId, NodeId},
+    ids::{BuildId, FrontendId, MoveId, NodeId},
     plan::{IngressObservation, Observations, ResponseCounts},
     process::replication,
+    rollout::comparison::Sample,
     scaling::Signals,
+    scaling::latency_bound,
 };
 use fleet_proto::internal::VolumeStatus;
 use tokio::sync::{Notify, watch};
@@ -342,14 +344,42 @@ impl ObservationStore {
     pub(crate) fn record_responses(
         &self,
         state: &State,
-        counts: impl Iterator<Item = (LoadedKey, ResponseCounts)>,
+        loads: &[fleet_proto::internal::FrontendLoad],
         now: Time,
     ) {
         let data = &mut self.lock().data;
         data.responses
             .retain(|key, _| state.loaded.contains_key(key));
-        for (key, counts) in counts {
-            if data.count_responses(state, key, counts, now) {
+        data.last_requests
+            .retain(|key, _| state.environments.contains_key(key));
+        data.canaries.retain(|key, _| state.is_rolling(key));
+        for load in loads {
+            let Some(frontend) = state.frontends.get(&FrontendId(load.frontend_id)) else {
+                continue;
+            };
+            let (all, failed) = (
+                load.requests + load.connection_errors,
+                load.server_errors + load.connection_errors,
+            );
+            let latencies =
+                load.latency_bucket
+                    .iter()
+                    .zip(&load.latency_count)
+                    .map(|(bucket, count)| {
+                        (latency_bound((*bucket).min(127).into()), u64::from(*count))
+                    });
+            data.note_request(state, frontend, now);
+            data.count_for_canary(state, frontend, || Sample {
+                all,
+                failed,
+                latencies: latencies.collect(),
+            });
+            if data.count_responses(
+                state,
+                frontend.loaded.clone(),
+                ResponseCounts { all, failed },
+                now,
+            ) {
                 self.changed.notify_one();
             }
         }

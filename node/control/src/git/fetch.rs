@@ -136,9 +136,15 @@ impl Fetch<'_> {
         let commit = repo.commit("FETCH_HEAD").await?;
         let id = commit.id.clone();
         let branches = state.repository(&self.app).branches;
-        if branches
-            .get(&self.branch)
-            .is_some_and(|branch| branch.needs(&id))
+        // Without its preview, a pull request would be built with the secrets of the default environment.
+        let is_wanted = self.branch.pull_number().is_none()
+            || !state
+                .environments_tracking(&self.app, &self.branch)
+                .is_empty();
+        if is_wanted
+            && branches
+                .get(&self.branch)
+                .is_some_and(|branch| branch.needs(&id))
         {
             let request = format!("fetch {}", self.request);
             let target = Target::new(&state, app, self.branch.clone());
@@ -170,7 +176,10 @@ impl Fetch<'_> {
         }
         let ssh = format!("{SSH} -o StrictHostKeyChecking={checking}");
         repo.git(&["config", "core.sshCommand", &ssh]).await?;
-        let reference = format!("refs/heads/{}", self.branch);
+        let reference = format!(
+            "refs/heads/{}",
+            fleet_model::rules::previews::remote_branch(state, &self.app, &self.branch)
+        );
         let fetch = [
             "fetch",
             "--quiet",

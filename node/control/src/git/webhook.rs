@@ -9,6 +9,7 @@ use fleet_model::{
     Command,
     build::git::{BranchName, CommitId},
     command::GitChange,
+    command::PreviewCommand,
 };
 use fleet_proto::internal::{
     WebhookRequest, WebhookResponse,
@@ -60,6 +61,9 @@ impl Webhooks for Service {
 struct Event {
     r#ref: Option<String>,
     after: Option<String>,
+    /// GitHub and Gitea send this for a pull request, and GitLab `object_attributes`.
+    #[serde(alias = "object_attributes")]
+    pull_request: Option<serde::de::IgnoredAny>,
 }
 
 async fn deliver(
@@ -88,6 +92,28 @@ async fn deliver(
     };
     let branch = event.r#ref.as_deref().and_then(BranchName::from_ref);
     let commit = event.after.as_deref().and_then(CommitId::parse);
+    let previews =
+        fleet_model::rules::previews::of_app(&state, &app).filter(|it| it.settings.forge.is_some());
+    if previews.is_some_and(|it| {
+        event.pull_request.is_some()
+            || it
+                .pulls
+                .values()
+                .any(|it| Some(&it.head.branch) == branch.as_ref())
+    }) {
+        context
+            .propose(&Command::Preview(
+                app.clone(),
+                PreviewCommand::RequestSync.into(),
+            ))
+            .await?;
+        if branch
+            .as_ref()
+            .is_none_or(|it| state.environments_tracking(&app, it).is_empty())
+        {
+            return Ok((StatusCode::ACCEPTED, "reading the pull requests".to_owned()));
+        }
+    }
     let (Some(branch), Some(_)) = (branch, commit) else {
         return Ok((StatusCode::OK, "ignored: not a push to a branch".to_owned()));
     };

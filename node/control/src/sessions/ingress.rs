@@ -7,10 +7,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use fleet_model::{
-    State,
     cluster::node::Role,
-    ids::{AppName, EnvironmentKey, EnvironmentName, FrontendId, LoadedKey, NodeId},
-    plan::{IngressObservation, ResponseCounts},
+    ids::{AppName, EnvironmentKey, EnvironmentName, FrontendId, NodeId},
+    plan::IngressObservation,
     scaling::FrontendTraffic,
 };
 use fleet_proto::internal::{
@@ -118,14 +117,21 @@ async fn receive_reports(
             observations.record_ingress_support(node, support);
         }
         let state = context.local_state();
-        let observation = observe(
-            context,
-            status.applied_generation,
-            &status.busy,
-            &status.outdated,
-        );
+        let observation = IngressObservation {
+            holding: status
+                .holding
+                .iter()
+                .filter_map(|it| parse_key(&it.app, &it.environment))
+                .collect(),
+            ..observe(
+                context,
+                status.applied_generation,
+                &status.busy,
+                &status.outdated,
+            )
+        };
         let now = observation.last_seen;
-        observations.record_responses(&state, response_counts(&state, &status), now);
+        observations.record_responses(&state, &status.load, now);
         let counts = traffic(&status);
         observations
             .collector()
@@ -147,12 +153,16 @@ async fn send_orders(
     let state = states.borrow_and_update().clone();
     let mut addresses = control_addresses(context, &state);
     let decryptor = KeyDecryptor::new(context);
-    let table = routes::full(&state, &decryptor);
+    let table = routes::full(&state, &decryptor, &context.node.settings);
     let mut sent_version = table.generation;
     let is_current = routes::is_current(&table, hello.applied_generation, &hello.table_digest);
-    let adapt = |routes| match hello.supports_tls_and_balancers {
-        true => routes,
-        false => routes::without_tls_backends(routes),
+    let adapt = |routes| match (
+        hello.supports_canaries_and_sign_in,
+        hello.supports_tls_and_balancers,
+    ) {
+        (true, _) => routes,
+        (_, true) => routes::without_canaries_and_sign_in(routes),
+        _ => routes::without_tls_backends(routes::without_canaries_and_sign_in(routes)),
     };
     let first = IngressOrder {
         fence: Some(context.fence(&state)),
@@ -169,9 +179,13 @@ async fn send_orders(
         };
         let state = states.borrow_and_update().clone();
         let routes = if full {
-            Some(Routes::Full(routes::full(&state, &decryptor)))
+            Some(Routes::Full(routes::full(
+                &state,
+                &decryptor,
+                &context.node.settings,
+            )))
         } else {
-            routes::delta(&state, sent_version, &decryptor)
+            routes::delta(&state, sent_version, &decryptor, &context.node.settings)
         };
         let current_addresses = control_addresses(context, &state);
         if routes.is_none() && current_addresses == addresses {
@@ -199,25 +213,11 @@ fn observe(
 ) -> IngressObservation {
     IngressObservation {
         last_seen: context.now(),
+        holding: Default::default(),
         applied_route_version,
         busy_frontends: busy.iter().copied().map(FrontendId).collect(),
         oldest_in_flight_versions: oldest_in_flight_versions(outdated),
     }
-}
-
-/// Returns the response counts of each release since the previous status report.
-fn response_counts<'a>(
-    state: &'a State,
-    status: &'a IngressStatus,
-) -> impl Iterator<Item = (LoadedKey, ResponseCounts)> + 'a {
-    status.load.iter().filter_map(|load| {
-        let frontend = state.frontends.get(&FrontendId(load.frontend_id))?;
-        let counts = ResponseCounts {
-            all: load.requests + load.connection_errors,
-            failed: load.server_errors + load.connection_errors,
-        };
-        Some((frontend.loaded.clone(), counts))
-    })
 }
 
 /// Returns the traffic of each frontend since the last status. Idle frontends are omitted.
@@ -240,12 +240,13 @@ fn traffic(status: &IngressStatus) -> Vec<FrontendTraffic> {
 fn oldest_in_flight_versions(routes: &[OldestRoutes]) -> BTreeMap<EnvironmentKey, u64> {
     routes
         .iter()
-        .filter_map(|routes| {
-            let key = EnvironmentKey {
-                app: AppName::parse(&routes.app).ok()?,
-                name: EnvironmentName::parse(&routes.environment).ok()?,
-            };
-            Some((key, routes.oldest_generation))
-        })
+        .filter_map(|it| Some((parse_key(&it.app, &it.environment)?, it.oldest_generation)))
         .collect()
+}
+
+fn parse_key(app: &str, environment: &str) -> Option<EnvironmentKey> {
+    Some(EnvironmentKey {
+        app: AppName::parse(app).ok()?,
+        name: EnvironmentName::parse(environment).ok()?,
+    })
 }

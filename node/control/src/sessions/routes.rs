@@ -2,10 +2,13 @@
 //!
 //! The wire format calls the version of the table its `generation`.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use fleet_model::traffic::domain::Action;
 use fleet_model::{
     State,
+    app::environment::Environment,
     ids::{EnvironmentKey, FrontendId, NodeId},
     network::Network,
     port::{Protocol, TransportPort},
@@ -14,20 +17,24 @@ use fleet_model::{
 };
 use fleet_proto::internal::DomainRoute;
 use fleet_proto::internal::{
-    Admitted, Backend, BalancerRoute, EnvironmentName, EnvironmentRoutes, HostRoute, ReleasePool,
-    RouteDelta, RouteLimit, RouteSettings, RouteTable, backend, ingress_order::Routes,
+    Admitted, Backend, BalancerRoute, CanarySplit, EnvironmentName, EnvironmentRoutes, HostRoute,
+    ReleasePool, RouteDelta, RouteLimit, RouteSettings, RouteTable, SignInRoute, backend,
+    ingress_order::Routes,
 };
 use prost::Message as _;
 use ring::hmac;
 use sha2::{Digest as _, Sha256};
 
 use crate::{certificates::KeyDecryptor, context::route_failures::listen_port};
+use fleet_local::config::Settings;
 
-pub(crate) fn full(state: &State, decryptor: &KeyDecryptor) -> RouteTable {
+pub(crate) fn full(state: &State, decryptor: &KeyDecryptor, node: &Settings) -> RouteTable {
     let environments = state.environments.keys();
     RouteTable {
         generation: state.route_version,
-        environments: environments.filter_map(|key| routes(state, key)).collect(),
+        environments: environments
+            .filter_map(|key| routes(state, key, node))
+            .collect(),
         tls: Some(decryptor.full(state)),
     }
 }
@@ -38,7 +45,12 @@ pub(crate) fn is_current(table: &RouteTable, version: u64, digest: &[u8]) -> boo
 }
 
 /// Returns the changes since version `base` of the route table, if there are any.
-pub(crate) fn delta(state: &State, base: u64, decryptor: &KeyDecryptor) -> Option<Routes> {
+pub(crate) fn delta(
+    state: &State,
+    base: u64,
+    decryptor: &KeyDecryptor,
+    node: &Settings,
+) -> Option<Routes> {
     if state.route_version == base {
         return None;
     }
@@ -49,7 +61,7 @@ pub(crate) fn delta(state: &State, base: u64, decryptor: &KeyDecryptor) -> Optio
         .map(|(key, _)| key);
     let (mut upsert, mut remove) = (Vec::new(), Vec::new());
     for key in changed {
-        match routes(state, key) {
+        match routes(state, key, node) {
             Some(routes) => upsert.push(routes),
             None => remove.push(name(key)),
         }
@@ -73,10 +85,11 @@ fn release_of(target: &route::Target) -> String {
         .unwrap_or_default()
 }
 
-fn routes(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
+fn routes(state: &State, key: &EnvironmentKey, node: &Settings) -> Option<EnvironmentRoutes> {
     let environment = state.environments.get(key)?;
     let route::EnvironmentRoutes {
         environment: _,
+        sign_in: _,
         maintenance,
         hold,
         allowed_networks,
@@ -97,25 +110,7 @@ fn routes(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
     });
     let pools = backends.into_iter().map(|(target, backends)| {
         let options = options.get(&target).cloned().unwrap_or_default();
-        ReleasePool {
-            release: release_of(&target),
-            service: target.service.to_string(),
-            backends: backends
-                .into_iter()
-                .map(|it| backend(it, private))
-                .collect(),
-            response_timeout_ms: options
-                .timeout
-                .map_or(0, |timeout| u32::try_from(timeout.0).unwrap_or(u32::MAX)),
-            drain_ms: Some(u32::try_from(options.drain.0).unwrap_or(u32::MAX)),
-            streams_requests: options.streams_requests,
-            sticky_key: match options.sticky {
-                true => sticky_key(state, &environment.stored_key(), &target),
-                false => Bytes::new(),
-            },
-            // The client networks that each whitelist allows.
-            admitted: options.whitelists.iter().map(|one| networks(one)).collect(),
-        }
+        pool(state, environment, &target, backends, options)
     });
     let active = environment.active.as_ref();
     Some(EnvironmentRoutes {
@@ -124,6 +119,10 @@ fn routes(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
         active_release: active.map(ToString::to_string).unwrap_or_default(),
         maintenance,
         hosts: hosts.collect(),
+        sign_in: crate::auth::visitors::key(environment).map(|secret| SignInRoute {
+            key: secret.into(),
+            url: crate::urls::in_dashboard(state, key, node) + "/visit",
+        }),
         domains: domains.into_iter().map(domain).collect(),
         pools: pools.collect(),
         settings: Some(RouteSettings {
@@ -141,6 +140,40 @@ fn routes(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
             .map(|it| balancer(it, private))
             .collect(),
     })
+}
+
+fn pool(
+    state: &State,
+    environment: &Environment,
+    target: &route::Target,
+    backends: BTreeMap<FrontendId, route::Backend>,
+    options: route::TargetOptions,
+) -> ReleasePool {
+    ReleasePool {
+        release: release_of(target),
+        service: target.service.to_string(),
+        backends: backends
+            .into_iter()
+            .map(|it| backend(it, state.is_private()))
+            .collect(),
+        response_timeout_ms: options
+            .timeout
+            .map_or(0, |timeout| u32::try_from(timeout.0).unwrap_or(u32::MAX)),
+        drain_ms: Some(u32::try_from(options.drain.0).unwrap_or(u32::MAX)),
+        hold_ms: options.hold.map_or(0, |hold| hold.0 as u32),
+        canary: options.canary.map(|it| CanarySplit {
+            rollout: it.rollout.0,
+            release: it.release.to_string(),
+            percent: it.percent,
+        }),
+        streams_requests: options.streams_requests,
+        sticky_key: match options.sticky {
+            true => sticky_key(state, &environment.stored_key(), target),
+            false => Bytes::new(),
+        },
+        // The client networks that each whitelist allows.
+        admitted: options.whitelists.iter().map(|one| networks(one)).collect(),
+    }
 }
 
 fn balancer((port, route): (TransportPort, route::BalancerRoute), private: bool) -> BalancerRoute {
@@ -170,16 +203,41 @@ fn balancer((port, route): (TransportPort, route::BalancerRoute), private: bool)
 /// Adapts routes to an ingress of version 0.1.0, which would reject all routes if one backend had a
 /// protocol that it does not know. That version ignores balancers, so they need no change.
 pub(crate) fn without_tls_backends(mut routes: Routes) -> Routes {
-    let environments = match &mut routes {
-        Routes::Full(table) => &mut table.environments,
-        Routes::Delta(delta) => &mut delta.upsert,
-    };
-    for pool in environments.iter_mut().flat_map(|routes| &mut routes.pools) {
+    for pool in environments_of(&mut routes)
+        .iter_mut()
+        .flat_map(|routes| &mut routes.pools)
+    {
         let plain = [backend::Protocol::Http1, backend::Protocol::Http2];
         pool.backends
             .retain(|backend| plain.contains(&backend.protocol()));
     }
     routes
+}
+
+/// Adapts routes to an ingress that would ignore the share of a canary and admit every visitor.
+pub(crate) fn without_canaries_and_sign_in(mut routes: Routes) -> Routes {
+    for environment in environments_of(&mut routes) {
+        environment.maintenance |= environment.sign_in.take().is_some();
+        let all = environment.pools.clone();
+        for pool in &mut environment.pools {
+            let old = all.iter().find(|it| {
+                it.release == environment.active_release
+                    && it.service == pool.service
+                    && !it.backends.is_empty()
+            });
+            if let Some(old) = pool.canary.take().and(old) {
+                pool.backends.clone_from(&old.backends);
+            }
+        }
+    }
+    routes
+}
+
+fn environments_of(routes: &mut Routes) -> &mut [EnvironmentRoutes] {
+    match routes {
+        Routes::Full(table) => &mut table.environments,
+        Routes::Delta(delta) => &mut delta.upsert,
+    }
 }
 
 fn networks(networks: &[Network]) -> Admitted {

@@ -117,7 +117,10 @@ impl Transport for TunnelTransport {
         }
         let process = self.process.as_ref();
         let process = process.ok_or_else(|| Status::internal("the session has no process"))?;
-        connect(&self.context, process, open, requests).await
+        match self.request {
+            Some(_) => connect_user(&self.context, process, open, requests).await,
+            None => connect(&self.context, process, open, requests).await,
+        }
     }
 }
 
@@ -144,6 +147,7 @@ pub(crate) async fn admit(
     if !request.protocol.is_empty() {
         action = format!("{} {action}", request.protocol);
     }
+    super::wake::for_session(context, &request.call, &request.environment).await?;
     let state = context.local_state();
     let process = select(&state, request, open)?;
     // Check before proposing. A rejection by the Raft state machine would be cached under the
@@ -294,4 +298,16 @@ pub(crate) async fn connect(
 
 pub(crate) fn random_id() -> String {
     format!("{:032x}", rand::random::<u128>())
+}
+
+/// Like [`connect`]. The process does not sleep while the session is open.
+pub(crate) async fn connect_user(
+    context: &Arc<Context>,
+    process: &ExecProcess,
+    open: SessionOpen,
+    requests: Requests,
+) -> Result<Responses, Status> {
+    let awake = super::wake::keep_awake(context, FrontendId(process.id));
+    let responses = connect(context, process, open, requests).await?;
+    Ok(responses.inspect(move |_| _ = &awake).boxed())
 }

@@ -67,6 +67,7 @@ export async function page(view) {
           html`<div class="toolbar">
             ${external(row.url)}
             <div class="actions">
+              ${row.behind && view.can("Rollouts/Plan") ? html`<a class="button" href="${view.base}/plan?from=${row.behind}">Promote from ${row.behind}</a>` : ""}
               ${restart(view, "")} ${description?.previous_release?.release_id && rollBack(view)}
             </div>
           </div>`,
@@ -117,12 +118,36 @@ function rolloutCard(view, rollout, releases, waits) {
     command: () => ["apps", "cancel", ...view.flags],
     request: () => view.scope,
   });
+  const { canary } = rollout;
+  if (canary) bars.unshift(["Share of the canary", meter(canary.percent, 100, `${canary.percent} % of the requests`)]);
+  const details = facts({
+    Phase: status(canary?.paused ? "paused" : rollout.phase),
+    ...Object.fromEntries(bars),
+    Started: time(rollout.started),
+  });
   return card(
     "Rollout",
-    [facts({ Phase: status(rollout.phase), ...Object.fromEntries(bars), Started: time(rollout.started) }), waits],
-    cancel,
+    [details, notices("plain", canary?.results ?? []), waits],
+    [canary && canaryButtons(view, canary), cancel],
   );
 }
+
+/** @param {View} view @param {v1.Canary} canary */
+const canaryButtons = (view, { paused }) =>
+  [
+    paused
+      ? ["Resume", "It continues with its steps."]
+      : ["Pause", "The share stays as it is. A failure still causes a rollback."],
+    ["Complete", "The new release gets all traffic, without the remaining steps."],
+  ].map(([label, text]) =>
+    button(view, "Rollouts/SetCanary", {
+      label,
+      title: `${label} the canary`,
+      text,
+      command: () => ["canary", label.toLowerCase(), ...view.flags],
+      request: () => ({ ...view.scope, action: label.toLowerCase() }),
+    }),
+  );
 
 /** @param {View} view @param {v1.LoadedRelease} release @param {v1.Process[]} processes @param {boolean} isDeploying */
 function frontends(view, release, processes, isDeploying) {

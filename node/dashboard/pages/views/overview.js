@@ -65,6 +65,7 @@ export function health(it) {
   if (connection.stale) return status("unknown");
   if (it.deploying) return status("deploying");
   if (!it.release_id) return badge(it.problems.length ? "bad" : "plain", "Not deployed");
+  if (it.asleep && !it.desired) return status("asleep");
   if (it.ready < it.desired) return status(it.ready ? "degraded" : "down");
   return it.problems.length ? badge("warn", plural(it.problems.length, "problem")) : status("healthy");
 }

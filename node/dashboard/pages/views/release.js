@@ -30,15 +30,22 @@ export async function page(view) {
     card(`Release ${release.id}`, details, switchTo(view, release)),
     card(
       "Changes",
-      from === release.id ? empty("There is no earlier release to compare it with.") : changes(comparison),
+      from === release.id
+        ? empty("There is no earlier release to compare it with.")
+        : changes(
+            comparison,
+            comparison.from?.build_id === release.build_id
+              ? ""
+              : `${comparison.from?.build || "none"} → ${release.build || "none"}`,
+          ),
       picker(view, "from", "Compare with", choices, from),
     ),
     release.build_id && buildLog(view, release.build_id),
   ];
 }
 
-/** @param {v1.CompareReleasesResponse} comparison */
-function changes({ from, to, manifest_diff, ...names }) {
+/** @param {v1.CompareReleasesResponse} comparison @param {string} builds empty for the same */
+export function changes({ manifest_diff, ...names }, builds) {
   /** @param {string[]} list */
   const variables = (list) => (list.length ? code(list.join(", ")) : "");
   const lines = manifest_diff
@@ -47,8 +54,7 @@ function changes({ from, to, manifest_diff, ...names }) {
     .map((line) => html`<samp class=${{ "+": "good", "-": "bad", "@": "plain" }[line[0]] ?? ""}>${line}</samp>`);
   return [
     facts({
-      Code:
-        from?.build_id === to?.build_id ? "The same build" : code(`${from?.build || "none"} → ${to?.build || "none"}`),
+      Code: builds ? code(builds) : "The same build",
       "Added variables": variables(names.added_variables),
       "Changed variables": variables(names.changed_variables),
       "Removed variables": variables(names.removed_variables),

@@ -179,7 +179,7 @@ impl Session {
                 _ = heartbeat.tick() => if self.report_state.unsaved {
                     self.save().await;
                 },
-                () = router.drained() => {}
+                () = router.report_due() => {}
                 Ok(()) = phase.changed() => {}
             }
             let status = Report::Status(self.status());
@@ -291,6 +291,7 @@ impl Session {
             outdated: status.outdated,
             busy: status.busy,
             supports_tls_and_balancers: true,
+            supports_canaries_and_sign_in: true,
         }
     }
 

@@ -58,6 +58,10 @@ impl EnvironmentUsage {
         Arc::clone(&self.held).try_acquire_owned().ok()
     }
 
+    pub(crate) fn held(&self) -> usize {
+        super::MAX_HELD_REQUESTS - self.held.available_permits()
+    }
+
     /// Counts a request of `client`, unless it exceeds a limit in `routes`.
     pub(crate) fn acquire(
         self: &Arc<Self>,

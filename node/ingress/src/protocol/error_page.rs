@@ -23,6 +23,8 @@ pub(crate) enum Reason<'a> {
     NoTable,
     /// The client is not in the allowlist.
     Forbidden(&'a str),
+    /// The environment requires a sign-in.
+    SignIn(&'a str),
     /// The request exceeds a limit of the environment. The number is `Retry-After` in seconds.
     TooManyRequests(&'a str, u32),
     /// The request body exceeds the environment's limit.
@@ -42,7 +44,7 @@ pub(crate) enum Reason<'a> {
 }
 
 /// The values of `reason` in metrics and in the access log.
-pub(crate) const REASON_LABELS: [&str; 14] = [
+pub(crate) const REASON_LABELS: [&str; 15] = [
     "bad_request",
     "method",
     "unknown_host",
@@ -57,6 +59,7 @@ pub(crate) const REASON_LABELS: [&str; 14] = [
     "slow_body",
     "misdirected",
     "redirected",
+    "sign_in",
 ];
 
 /// A response extension that marks an error page for metrics and the access log.
@@ -77,7 +80,7 @@ impl Reason<'_> {
             Self::TooManyHeaders => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
             Self::Method => StatusCode::METHOD_NOT_ALLOWED,
             Self::UnknownHost(_) => StatusCode::NOT_FOUND,
-            Self::Forbidden(_) => StatusCode::FORBIDDEN,
+            Self::Forbidden(_) | Self::SignIn(_) => StatusCode::FORBIDDEN,
             Self::TooManyRequests(..) => StatusCode::TOO_MANY_REQUESTS,
             Self::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
             Self::NoTable | Self::Maintenance(_) | Self::NoHealthyUpstream(_) => {
@@ -105,7 +108,7 @@ impl Reason<'_> {
         let status = match self {
             Self::Timeout(_) | Self::RequestTimeout => DEADLINE_EXCEEDED,
             Self::UnknownHost(_) | Self::Method => UNIMPLEMENTED,
-            Self::Forbidden(_) => PERMISSION_DENIED,
+            Self::Forbidden(_) | Self::SignIn(_) => PERMISSION_DENIED,
             Self::TooManyRequests(..) | Self::TooLarge(_) => RESOURCE_EXHAUSTED,
             Self::BadRequest(_) | Self::TooManyHeaders => INTERNAL,
             Self::NoTable
@@ -123,6 +126,7 @@ impl Reason<'_> {
             Self::Method => ("method", None),
             Self::UnknownHost(host) => ("unknown_host", Some(host)),
             Self::Forbidden(host) => ("not_admitted", Some(host)),
+            Self::SignIn(host) => ("sign_in", Some(host)),
             Self::TooManyRequests(host, _) => ("too_many", Some(host)),
             Self::TooLarge(host) => ("too_large", Some(host)),
             Self::NoTable => ("no_table", None),
@@ -154,6 +158,9 @@ impl Reason<'_> {
             Self::TooManyHeaders => "The request has too many headers.".to_owned(),
             Self::Method => "This method is not supported.".to_owned(),
             Self::UnknownHost(host) => format!("No app is configured for {host}."),
+            Self::SignIn(host) => {
+                format!("{host} requires a sign-in, or a current link of fleet preview share.")
+            }
             Self::Forbidden(host) => format!("{host} is not available from your address."),
             Self::TooManyRequests(host, _) => format!("{host} is receiving too many requests."),
             Self::TooLarge(host) => format!("The request body is too large for {host}."),
@@ -323,6 +330,7 @@ mod tests {
             Reason::RequestTimeout,
             Reason::Misdirected(host),
             Reason::Redirected(host),
+            Reason::SignIn(host),
         ];
         let info = reasons.map(|reason| {
             let page = page(reason, &HeaderMap::new());

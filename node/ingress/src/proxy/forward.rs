@@ -108,6 +108,16 @@ impl Proxy {
         interim: Option<&InterimQueue>,
         record: &mut RequestRecord,
     ) -> Result<Response<ResponseBody>, Response<ResponseBody>> {
+        // Before a request can use up a limit or wake anything.
+        if let Some(route) = self
+            .router
+            .current
+            .load()
+            .sign_in(&target.host, target.path.path())
+            && let Some(refusal) = super::sign_in::check(route, client.proto, target, request)
+        {
+            return Err(refusal);
+        }
         let permit = self.acquire_permit(client, target).map_err(|retry_after| {
             let reason = Reason::TooManyRequests(&target.host, retry_after.seconds());
             error_response(reason, request.headers())
@@ -310,9 +320,14 @@ fn upstream_request<'a>(
     }
 }
 
-/// Adds the affinity cookie if the client needs one.
+/// Adds the cookies for affinity and for a canary, if the client needs them.
 fn set_cookie(headers: &mut HeaderMap, client: &Client, exchange: &Exchange) {
-    if let Some(cookie) = exchange.guard().cookie(client.proto == "https") {
+    let (guard, secure) = (exchange.guard(), client.proto == "https");
+    for cookie in guard
+        .cookie(secure)
+        .into_iter()
+        .chain(guard.canary_cookie(secure))
+    {
         headers.append(SET_COOKIE, cookie);
     }
 }

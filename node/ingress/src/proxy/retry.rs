@@ -212,7 +212,7 @@ impl Attempts<'_> {
                 // The retries are used up, but the last attempt reached no upstream, so the request
                 // can wait for a new table.
                 Selection::Upstream(guard) if state.failure == Some(Failure::NotConnected) => {
-                    guard.environment.hold_timeout()
+                    guard.hold_timeout()
                 }
                 Selection::Upstream(_) => Duration::ZERO,
                 Selection::Forbidden => return Err(ForwardError::Forbidden),
@@ -275,6 +275,9 @@ impl Attempts<'_> {
                 guard
                     .upstream
                     .attempt_ended(Outcome::Responded { status, latency }, now);
+                if head.status.is_server_error() {
+                    guard.report_failure();
+                }
                 let exchange = Box::new(Exchange::new(connection, guard));
                 return Attempt::Responded(UpstreamResponse { head, exchange });
             }
@@ -301,6 +304,7 @@ impl Attempts<'_> {
         };
         if upstream_at_fault {
             guard.upstream.attempt_ended(Outcome::Failed, now);
+            guard.report_failure();
         }
         Attempt::Failed(failed)
     }
@@ -427,7 +431,7 @@ impl RetryState {
         // Only the revision is needed, so any upstream id can be passed.
         let revision = || router.resolve(&host, 0).revision;
         let Some(table_wait) = &mut self.table_wait else {
-            let Some(permit) = revision().and_then(|routes| routes.usage.hold()) else {
+            let Some(permit) = revision().and_then(|routes| router.hold(&routes)) else {
                 return false;
             };
             // Selecting once more covers a table that arrived before this subscription.

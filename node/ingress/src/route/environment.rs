@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::affinity::AffinityCookies;
 use super::rule::Rule;
 use super::upstream::{Connections, Upstream, UpstreamId, UpstreamKey, upstream_key};
-use super::{EnvironmentKey, InvalidRoutes};
+use super::{EnvironmentKey, InvalidRoutes, canary::Split};
 use crate::config::Network;
 use crate::limit;
 use crate::limit::allowlist::Allowlist;
@@ -62,6 +62,7 @@ pub(super) struct Pool<C> {
     /// `None` without session affinity.
     pub(super) cookies: Option<AffinityCookies>,
     allowlist: Allowlist,
+    pub(super) split: Option<Split>,
     /// Counts the requests that the ingress answers itself, for example with an error page.
     pub(super) stats: Arc<RequestStats>,
 }
@@ -114,6 +115,7 @@ impl<C: Connections> Environment<C> {
                 false => &pool.release,
             };
             pools.push(Pool {
+                split: Split::of(&routes, pool),
                 cookies: sticky.then(|| AffinityCookies::new(&pool.sticky_key, ids)),
                 upstreams,
                 allowlist,
@@ -162,6 +164,13 @@ impl<C> Environment<C> {
     pub(crate) fn hold_timeout(&self) -> Duration {
         let settings = self.routes.settings.unwrap_or_default();
         millis(nonzero_or(settings.hold_ms, DEFAULT_HOLD_MS))
+    }
+
+    /// The same for a pool, which may have to wake up.
+    pub(super) fn hold_timeout_of(&self, pool: usize) -> Duration {
+        self.hold_timeout().max(millis(
+            self.routes.pools.get(pool).map_or(0, |it| it.hold_ms),
+        ))
     }
 
     /// Returns how long a tunnel to `pool` stays open after its host or port is routed elsewhere.
@@ -296,6 +305,9 @@ fn canonicalise<C>(routes: &mut EnvironmentRoutes, pools: &[Pool<C>]) {
     for pool in &mut routes.pools {
         // Copied, because the decoded key would keep the whole receive buffer alive.
         pool.sticky_key = pool.sticky_key.to_vec().into();
+    }
+    if let Some(sign_in) = &mut routes.sign_in {
+        sign_in.key = sign_in.key.to_vec().into();
     }
     let settings = routes.settings.get_or_insert_default();
     if settings.response_timeout_ms == DEFAULT_RESPONSE_TIMEOUT_MS {

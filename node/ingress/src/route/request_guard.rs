@@ -70,49 +70,58 @@ pub(crate) struct RequestGuard<C: Connections> {
     /// The upstream's index in the pool.
     index: usize,
     chosen_by_cookie: bool,
+    /// The number that the client has just drawn in a canary.
+    drawn: Option<u8>,
     /// A WebSocket or an event stream.
     long_lived: bool,
     /// The environment's count of requests is split into several counters. This is the index of the
     /// one that this request has incremented.
     shard: usize,
     /// Notified when the last request ends at an upstream or route version that has left the table.
-    drained: Arc<Notify>,
+    report_due: Arc<Notify>,
 }
 
 impl<C: Connections> Selection<C> {
     /// Looks up the host and selects an upstream. The caller must then check that the table is
     /// still current, and drop the guard otherwise (see `router`).
-    pub(crate) fn new(table: &Table<C>, request: &RouteRequest<'_>, drained: &Arc<Notify>) -> Self {
+    pub(crate) fn new(
+        table: &Table<C>,
+        request: &RouteRequest<'_>,
+        report_due: &Arc<Notify>,
+    ) -> Self {
         let Some(target) = table.find(request.host, request.path) else {
             return Self::UnknownHost;
         };
-        Self::in_pool(target, request.client, drained, |pool| {
-            let upstreams = &pool.upstreams;
-            let candidate =
-                |index: usize| upstreams[index].candidate(request.tried, request.now_ms);
-            // Affinity applies only while the upstream is available, because another upstream is
-            // better than an error.
-            let sticky = pool
-                .cookies
-                .as_ref()
-                .and_then(|cookies| cookies.find(request.headers.get(COOKIE)?))
-                .filter(|index| candidate(*index).availability == Availability::Available);
-            let chosen = sticky
-                .or_else(|| load_balancing::choose(upstreams.len(), candidate, request.entropy));
-            Some((chosen?, sticky.is_some()))
-        })
+        let mut drawn = None;
+        let mut selection = Self::in_pool(target, request.client, report_due, |pool| {
+            let Some(split) = &pool.split else {
+                return choose(pool, request, |_| true);
+            };
+            let number = split
+                .number_of(request.headers)
+                .unwrap_or_else(|| *drawn.insert((request.entropy % 100) as u8));
+            // The other release is better than an error.
+            choose(pool, request, |index| {
+                split.serves(index, number) && !pool.upstreams[index].is_ejected(request.now_ms)
+            })
+            .or_else(|| choose(pool, request, |_| true))
+        });
+        if let Self::Upstream(guard) = &mut selection {
+            guard.drawn = drawn;
+        }
+        selection
     }
 
     /// Like [`Selection::new`], for the port of a balancer.
     pub(crate) fn for_port(
         table: &Table<C>,
         request: &PortRequest<'_>,
-        drained: &Arc<Notify>,
+        report_due: &Arc<Notify>,
     ) -> Self {
         let Some(target) = table.ports.get(&request.port) else {
             return Self::UnknownHost;
         };
-        Self::in_pool(target, request.client, drained, |pool| {
+        Self::in_pool(target, request.client, report_due, |pool| {
             let upstreams = &pool.upstreams;
             let candidate =
                 |index: usize| upstreams[index].candidate(request.tried, request.now_ms);
@@ -125,7 +134,7 @@ impl<C: Connections> Selection<C> {
     fn in_pool(
         target: &Route<C>,
         client: IpAddr,
-        drained: &Arc<Notify>,
+        report_due: &Arc<Notify>,
         choose: impl FnOnce(&Pool<C>) -> Option<(usize, bool)>,
     ) -> Self {
         let environment = &target.environment;
@@ -138,13 +147,43 @@ impl<C: Connections> Selection<C> {
         match choose(&environment.pools[target.pool]) {
             Some((index, by_cookie)) => {
                 let position = (target.pool, index);
-                Self::Upstream(RequestGuard::new(environment, position, by_cookie, drained))
+                Self::Upstream(RequestGuard::new(
+                    environment,
+                    position,
+                    by_cookie,
+                    report_due,
+                ))
             }
             None => Self::NoUpstream {
-                hold: environment.hold_timeout(),
+                hold: environment.hold_timeout_of(target.pool),
             },
         }
     }
+}
+
+/// Returns one of the `eligible` upstreams, and whether a cookie selected it.
+fn choose<C: Connections>(
+    pool: &Pool<C>,
+    request: &RouteRequest<'_>,
+    eligible: impl Fn(usize) -> bool,
+) -> Option<(usize, bool)> {
+    let candidate = |index: usize| {
+        let mut candidate = pool.upstreams[index].candidate(request.tried, request.now_ms);
+        if !eligible(index) {
+            candidate.availability = Availability::Tried;
+        }
+        candidate
+    };
+    // Affinity applies only while the upstream is available, because another upstream is better
+    // than an error.
+    let sticky = pool
+        .cookies
+        .as_ref()
+        .and_then(|cookies| cookies.find(request.headers.get(COOKIE)?))
+        .filter(|index| candidate(*index).availability == Availability::Available);
+    let chosen =
+        sticky.or_else(|| load_balancing::choose(pool.upstreams.len(), candidate, request.entropy));
+    Some((chosen?, sticky.is_some()))
 }
 
 impl<C: Connections> RequestGuard<C> {
@@ -152,7 +191,7 @@ impl<C: Connections> RequestGuard<C> {
         environment: &Arc<Environment<C>>,
         (pool, index): (usize, usize),
         chosen_by_cookie: bool,
-        drained: &Arc<Notify>,
+        report_due: &Arc<Notify>,
     ) -> Self {
         let upstream = &environment.pools[pool].upstreams[index];
         upstream.start_request();
@@ -164,9 +203,33 @@ impl<C: Connections> RequestGuard<C> {
             index,
             chosen_by_cookie,
             long_lived: false,
+            drawn: None,
             shard,
-            drained: Arc::clone(drained),
+            report_due: Arc::clone(report_due),
         }
+    }
+
+    pub(crate) fn hold_timeout(&self) -> Duration {
+        self.environment.hold_timeout_of(self.pool)
+    }
+
+    /// Call this after the failure has been counted.
+    pub(crate) fn report_failure(&self) {
+        if self.environment.pools[self.pool]
+            .split
+            .as_ref()
+            .is_some_and(|it| it.count_failure(self.index))
+        {
+            self.report_due.notify_one();
+        }
+    }
+
+    /// Returns the `Set-Cookie` value that keeps a new client on its release during a canary.
+    pub(crate) fn canary_cookie(&self, secure: bool) -> Option<HeaderValue> {
+        self.environment.pools[self.pool]
+            .split
+            .as_ref()?
+            .cookie(self.drawn?, secure)
     }
 
     /// Returns all upstreams of the pool.
@@ -213,7 +276,7 @@ impl<C: Connections> Drop for RequestGuard<C> {
         let upstream_idle = self.upstream.end_request();
         let routes_idle = self.environment.end_request(self.shard);
         if upstream_idle || routes_idle {
-            self.drained.notify_one();
+            self.report_due.notify_one();
         }
     }
 }

@@ -56,8 +56,9 @@ pub(crate) struct Router<C> {
     /// Wakes the task that opens the TCP and UDP ports after each replacement. That task does not
     /// subscribe to `changed`, because the metrics count each subscriber as a waiting request.
     installed: Notify,
-    /// Notified when the last request ends on an upstream or revision that has left the table.
-    drained: Arc<Notify>,
+    /// Notified when the last request ends on an upstream or revision that has left the table, when
+    /// a canary fails, and when a request begins to wait.
+    report_due: Arc<Notify>,
     state: Mutex<State<C>>,
 }
 
@@ -120,7 +121,7 @@ impl<C: Connections> Router<C> {
             epoch: AtomicU64::new(0),
             changed: watch::Sender::new(0),
             installed: Notify::new(),
-            drained: Arc::new(Notify::new()),
+            report_due: Arc::new(Notify::new()),
             state: Mutex::new(state),
         }
     }
@@ -196,12 +197,12 @@ impl<C: Connections> Router<C> {
 
     /// Selects an upstream for a request, and counts the request as in flight there.
     pub(crate) fn acquire(&self, request: &RouteRequest<'_>) -> Selection<C> {
-        self.select(|table| Selection::new(table, request, &self.drained))
+        self.select(|table| Selection::new(table, request, &self.report_due))
     }
 
     /// Like [`Router::acquire`], for a connection to a public TCP or UDP port.
     pub(crate) fn acquire_port(&self, request: &PortRequest<'_>) -> Selection<C> {
-        self.select(|table| Selection::for_port(table, request, &self.drained))
+        self.select(|table| Selection::for_port(table, request, &self.report_due))
     }
 
     fn select(&self, select: impl Fn(&Table<C>) -> Selection<C>) -> Selection<C> {
@@ -259,9 +260,23 @@ impl<C: Connections> Router<C> {
         self.changed.subscribe()
     }
 
-    /// Waits until a withdrawn upstream or a superseded revision has become idle.
-    pub(crate) async fn drained(&self) {
-        self.drained.notified().await;
+    /// Counts a request as waiting for an upstream, unless too many are.
+    pub(crate) fn hold(
+        &self,
+        environment: &Environment<C>,
+    ) -> Option<tokio::sync::OwnedSemaphorePermit> {
+        let is_first = environment.usage.held() == 0;
+        let permit = environment.usage.hold();
+        // The environment may be asleep.
+        if is_first {
+            self.report_due.notify_one();
+        }
+        permit
+    }
+
+    /// Waits until the leader should get a report before the next heartbeat.
+    pub(crate) async fn report_due(&self) {
+        self.report_due.notified().await;
     }
 
     /// Returns the routing fields of a status report, and resets the traffic counters (`load`).
@@ -380,6 +395,15 @@ impl<C: Connections> State<C> {
             applied_generation: self.version,
             busy,
             outdated: outdated.collect(),
+            holding: self
+                .environments
+                .values()
+                .filter(|it| it.usage.held() > 0)
+                .map(|it| wire::EnvironmentName {
+                    app: it.key.app.clone(),
+                    environment: it.key.environment.clone(),
+                })
+                .collect(),
             ..wire::IngressStatus::default()
         }
     }

@@ -37,6 +37,7 @@ pub(crate) struct Table<C> {
     any_limits: bool,
     /// Whether any domain changes requests or responses.
     any_rules: bool,
+    any_sign_in: bool,
 }
 
 /// The destination of a host, or of a balancer's port.
@@ -102,12 +103,14 @@ impl<C> Table<C> {
     {
         let (mut exact, mut wildcard) = (HashMap::new(), HashMap::new());
         let mut ports = HashMap::new();
+        let mut any_sign_in = false;
         let (mut redirects, mut any_limits, mut any_rules) = (false, false, false);
         for environment in environments {
             let routes = &environment.routes;
             redirects |= routes.redirect || routes.domains.iter().any(|it| it.requires_https);
             any_rules |= environment.rules.iter().any(|it| it.changes_messages());
             any_limits |= has_limits(routes);
+            any_sign_in |= routes.sign_in.is_some();
             let hosts = routes
                 .hosts
                 .iter()
@@ -152,6 +155,7 @@ impl<C> Table<C> {
             redirects,
             any_limits,
             any_rules,
+            any_sign_in,
         }
     }
 
@@ -168,6 +172,19 @@ impl<C> Table<C> {
     /// The same for decisions about a whole host.
     pub(crate) fn lookup(&self, host: &str) -> Option<&Route<C>> {
         self.search(host, Site::main)
+    }
+
+    pub(crate) fn sign_in(
+        &self,
+        host: &str,
+        path: &str,
+    ) -> Option<&fleet_proto::internal::SignInRoute> {
+        self.any_sign_in
+            .then(|| self.find(host, path))??
+            .environment
+            .routes
+            .sign_in
+            .as_ref()
     }
 
     /// Returns the rule that changes a request or its response.

@@ -31,6 +31,8 @@ fn table() -> wire::RouteTable {
         service: "www".to_owned(),
     };
     let pool = wire::ReleasePool {
+        canary: None,
+        hold_ms: 0,
         release: "R1".to_owned(),
         service: "www".to_owned(),
         backends: vec![
@@ -44,6 +46,7 @@ fn table() -> wire::RouteTable {
         admitted: vec![admitted(&["10.1.0.0/16"]), admitted(&[])],
     };
     let routes = wire::EnvironmentRoutes {
+        sign_in: None,
         domains: Default::default(),
         app: "shop".to_owned(),
         environment: "prod".to_owned(),

@@ -40,6 +40,12 @@ pub(crate) const TOP: &[Key] = &[
     )
     .ignored(),
     key(
+        "canary",
+        Kind::Anything,
+        "[5, 25, 50]",
+        "the percentages of requests that a new release gets, step by step; see [canaries.md](canaries.md)",
+    ),
+    key(
         "configs",
         Kind::SectionList(CONFIG),
         "[{id: app-config, value: 'debug = false'}]",

@@ -162,10 +162,10 @@ impl Running {
     }
 
     /// Shortens the pause between the checks of a starting container, which is usually still being
-    /// created at its first check.
+    /// created at its first check. Requests may be waiting for it.
     fn shorten_pause(&self, pause: Duration, assignment: &Assignment, now: Instant) -> Duration {
         match assignment.image.is_some() && self.health.verdict() == Verdict::Starting {
-            true => pause.min(Duration::from_millis(50) + (now - self.checks_since) / 8),
+            true => pause.min(Duration::from_millis(25) + (now - self.checks_since) / 64),
             false => pause,
         }
     }

@@ -6,6 +6,7 @@ use fleet_exec::client::{Requests, Responses};
 use fleet_model::{
     State,
     ids::{BuildId, Digest, EnvironmentKey, NodeId},
+    plan::Observations,
     rules::report::Waiting,
     status::Problem,
 };
@@ -30,6 +31,34 @@ impl Api {
         read: impl FnOnce(&History) -> Result<T, history::Error> + Send + 'static,
     ) -> Result<T, Status> {
         monitor::history::with_store(&self.0.context, read).await
+    }
+
+    /// Runs a dry run. It needs the whole state, because other apps take up capacity, so `run` must
+    /// return nothing about them.
+    pub(in crate::api) async fn with_whole_cluster<T: Send + 'static>(
+        &self,
+        run: impl FnOnce(State, &Observations) -> Result<T, Status> + Send + 'static,
+    ) -> Result<T, Status> {
+        // Each can keep a core of the leader busy.
+        static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+        let (turn, mut state) = (TURN.lock().await, self.0.context.local_state());
+        state.now = state.now.max(self.now());
+        let observed = Observations {
+            full_disks: self.monitor().full_disks(&state),
+            disks: self.monitor().disks(&state),
+            ..Default::default()
+        };
+        let task = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            run(state, &observed)
+        });
+        task.await
+            .map_err(|_| Status::internal("the dry run panicked"))?
+    }
+
+    pub(in crate::api) async fn wake(&self, request: &exec::Request) -> Result<(), Status> {
+        crate::workers::wake::for_session(&self.0.context, &request.call, &request.environment)
+            .await
     }
 
     pub(in crate::api) fn id(&self) -> NodeId {
@@ -136,6 +165,6 @@ impl Api {
         open: v1::SessionOpen,
         requests: Requests,
     ) -> Result<Responses, Status> {
-        exec::connect(&self.0.context, process, open, requests).await
+        exec::connect_user(&self.0.context, process, open, requests).await
     }
 }

@@ -18,6 +18,9 @@ use fleet_proto::v1::{RolloutProgress, ServiceProgress};
 
 use crate::{api::Api, api::balancers, sessions::assignments::resource::data_path_warning};
 
+const UNPROVEN: &str =
+    "the canary had too few requests for a verdict, and the release was deployed without one";
+
 /// Returns `None` if the rollout is not a promotion.
 pub(super) fn progress(api: &Api, state: &State, rollout: &Rollout) -> Option<RolloutProgress> {
     let settings = &api.config().settings;
@@ -49,7 +52,16 @@ pub(super) fn progress(api: &Api, state: &State, rollout: &Rollout) -> Option<Ro
     let failures = api.observations().route_failures();
     let mut route_problems = unresponsive_ingresses(api, state);
     route_problems.extend(manifest.iter().flat_map(|m| failures.of_tls(state, m)));
+    let canary = rolling_update.canary.as_ref();
     Some(RolloutProgress {
+        canary_results: canary.map(|it| it.results.clone()).unwrap_or_default(),
+        final_warnings: canary
+            .filter(|it| it.is_unproven)
+            .map(|_| UNPROVEN.to_owned())
+            .into_iter()
+            .chain(fleet_model::rules::sleep::warnings(state, environment))
+            .collect(),
+        release_command_ms: release_command_ms(state, rollout),
         release: state.release_label(&key.release),
         outgoing: old
             .map(|old| state.release_label(&old.id))
@@ -84,4 +96,17 @@ fn unresponsive_ingresses(api: &Api, state: &State) -> Vec<String> {
         )
     };
     nodes.into_iter().map(describe).collect()
+}
+
+fn release_command_ms(state: &State, rollout: &Rollout) -> Option<u64> {
+    let job = state
+        .jobs
+        .ended()
+        .filter(|it| {
+            it.spec.options.is_release_command && rollout.incoming.as_ref() == Some(&it.release)
+        })
+        .last()?;
+    let ended = job.end.as_ref()?.at;
+    // A very short job is first reported when it has ended.
+    Some(ended.since(job.started.unwrap_or(ended)).0)
 }

@@ -12,7 +12,7 @@ use similar::TextDiff;
 /// After this time the diff is still correct, but longer than necessary.
 const DIFF_TIMEOUT: Duration = Duration::from_millis(50);
 
-pub(super) fn differences(
+pub(in crate::api) fn differences(
     state: &State,
     old: &Release,
     new: &Release,

@@ -144,6 +144,8 @@ fn enable_autoscaling(state: &mut State) {
     let environment = Environment {
         domains: Default::default(),
         stored_app: None,
+        preview: None,
+        sleep: Default::default(),
         key: key.environment.clone(),
         created: Time(0),
         updated: Time(0),

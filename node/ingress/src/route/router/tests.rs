@@ -140,7 +140,7 @@ async fn the_last_request_of_an_old_revision_triggers_a_report() {
     apply(&router, 1, &[1]);
     let guard = acquire(&router, 0);
     apply(&router, 2, &[2]);
-    let mut notified = std::pin::pin!(router.drained());
+    let mut notified = std::pin::pin!(router.report_due());
     assert!(futures::poll!(notified.as_mut()).is_pending());
     drop(guard);
     assert!(futures::poll!(notified.as_mut()).is_ready());

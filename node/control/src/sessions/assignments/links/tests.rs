@@ -82,6 +82,8 @@ fn activate(state: &mut State, release: &LoadedKey) {
     let environment = Environment {
         domains: Default::default(),
         stored_app: None,
+        preview: None,
+        sleep: Default::default(),
         active: Some(release.release.clone()),
         key: key.clone(),
         created: Time::default(),

@@ -13,6 +13,7 @@ mod manifest;
 mod moves;
 mod nodes;
 mod planned;
+mod previews;
 mod resources;
 mod scaling;
 mod sessions;
@@ -50,7 +51,7 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
         3 => app_command().boxed(),
         4 => environment_command().boxed(),
         2 => prop_oneof![builds::command(), jobs::command(), resources::command(), snapshots::command()].boxed(),
-        2 => volumes::command(),
+        3 => prop_oneof![2 => volumes::command(), 1 => previews::command()].boxed(),
         2 => trust::command().boxed(),
         2 => certificates::command().boxed(),
         3 => prop_oneof![access::command(), logs::command(), team::command()].boxed(),

@@ -39,6 +39,7 @@ pub(super) fn manifest() -> impl Strategy<Value = Manifest> {
                 (v1_timers, v1_resources, balancers),
                 resources,
             )| Manifest {
+                canary: Vec::new(),
                 defaults: Default::default(),
                 text,
                 environment,

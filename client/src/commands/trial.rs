@@ -1,0 +1,207 @@
+//! `promote` and `plan`, and what can come before a promotion: a dry run and a rehearsal.
+
+use fleet_proto::v1::{
+    PlanRequest, PreviewRequest, PromoteRequest, Receipt, RehearseRequest,
+    previews_client::PreviewsClient, releases_client::ReleasesClient,
+    rollouts_client::RolloutsClient,
+};
+
+use super::promotion;
+use crate::{
+    args::{CheckOptions, PromoteArgs, PromoteOptions, PromoteSource},
+    connection::request_id,
+    exit::Exit,
+    failure::{Failure, Result},
+    progress,
+    session::Session,
+    view::{PlanView, PromotionView, Rehearsal},
+};
+
+pub(super) async fn promote(session: &mut Session, args: PromoteArgs, verbose: bool) -> Result {
+    require_support(session, &args.checks).await?;
+    run(session, args, verbose)
+        .await?
+        .map_or(Ok(()), |view| session.console.print_json(&view))
+}
+
+pub(super) async fn plan(session: &mut Session, source: PromoteSource) -> Result {
+    let checks = CheckOptions {
+        dry_run: true,
+        ..Default::default()
+    };
+    run(
+        session,
+        PromoteArgs {
+            source,
+            options: PromoteOptions::default(),
+            checks,
+        },
+        false,
+    )
+    .await
+    .map(drop)
+}
+
+/// An older cluster would ignore the fields of these options, and deploy at once.
+pub(super) async fn require_support(session: &mut Session, checks: &CheckOptions) -> Result {
+    if checks.canary.is_none() && !checks.dry_run && !checks.rehearse {
+        return Ok(());
+    }
+    match session
+        .read(
+            PreviewsClient::list,
+            fleet_proto::v1::ListPreviewsRequest::default(),
+        )
+        .await
+    {
+        Err(it) if it.reason == "UNIMPLEMENTED" => Err(Failure::failed(
+            "this cluster has no canaries, dry runs or rehearsals",
+        )
+        .hint("upgrade fleetd on all nodes")),
+        Err(it) if it.exit != Exit::NotFound => Err(it),
+        _ => Ok(()),
+    }
+}
+
+/// Returns `None` after a dry run, and if there is nothing to promote. The result is printed then.
+pub(super) async fn run(
+    session: &mut Session,
+    args: PromoteArgs,
+    verbose: bool,
+) -> Result<Option<PromotionView>> {
+    let PromoteArgs {
+        source,
+        options,
+        checks,
+    } = args;
+    let release = source.release.unwrap_or_default();
+    if source.from.is_none() && !checks.dry_run && !checks.rehearse {
+        return promotion::promote(session, release, options, checks.steps(), verbose)
+            .await
+            .map(Some);
+    }
+    let request = PlanRequest {
+        app: session.app().await?,
+        environment: session.environment(),
+        release: release.clone(),
+        force: options.force,
+        start_empty: options.start_empty,
+        canary: checks.steps(),
+        source_environment: source.from.unwrap_or_default(),
+    };
+    let mut plan = PlanView::from(session.write_slowly(RolloutsClient::plan, request).await?);
+    for line in plan.lines(checks.dry_run) {
+        session.console.line(&line)?;
+    }
+    if checks.dry_run && !session.console.is_json() {
+        plan.warnings.iter().for_each(|it| session.console.warn(it));
+    }
+    if !plan.obstacles.is_empty() {
+        session.console.print_json(&plan)?;
+        let message = format!(
+            "the deploy would be rolled back: {}",
+            plan.obstacles.join("; ")
+        );
+        return Err(Failure::new(Exit::Refused, "DOES_NOT_FIT", message)
+            .hint("nothing was changed; fleet node list shows the nodes"));
+    }
+    // The build that was shown, even if another one has been deployed at the source since.
+    let release = if release.is_empty() {
+        plan.build_id.clone()
+    } else {
+        release
+    };
+    if checks.rehearse && plan.changed {
+        plan.rehearsal = Some(rehearse(session, &plan, release.clone(), options).await?);
+    }
+    if checks.dry_run || !plan.changed {
+        return session.console.print_json(&plan).map(|()| None);
+    }
+    let mut view = promotion::promote(session, release, options, checks.steps(), verbose).await?;
+    view.plan = Some(plan);
+    Ok(Some(view))
+}
+
+async fn rehearse(
+    session: &mut Session,
+    plan: &PlanView,
+    release: String,
+    options: PromoteOptions,
+) -> Result<Rehearsal> {
+    let request = RehearseRequest {
+        request_id: request_id(),
+        app: plan.app.clone(),
+        environment: plan.environment.clone(),
+        release,
+    };
+    let copy = session
+        .write(RolloutsClient::rehearse, request)
+        .await?
+        .receipt
+        .unwrap_or_default();
+    let result = tokio::select! {
+        result = deploy_in(session, &copy, options) => result,
+        Ok(()) = tokio::signal::ctrl_c() => Err(Failure::new(Exit::Failed, "INTERRUPTED", "it was interrupted")),
+    };
+    session
+        .console
+        .end_task(if result.is_ok() { "OK" } else { "failed" });
+    let request = PreviewRequest {
+        request_id: request_id(),
+        app: copy.app,
+        environment: copy.environment.clone(),
+    };
+    if let Err(failure) = session.write(PreviewsClient::destroy, request).await {
+        session
+            .console
+            .warn(format!("{} stays for an hour: {failure}", copy.environment));
+    }
+    let rehearsal = result.map_err(|it| {
+        Failure {
+            message: format!("the rehearsal failed: {}", it.message),
+            ..it
+        }
+        .hint(format!("nothing was deployed in {}", plan.environment))
+    })?;
+    session.console.line(&rehearsal.line())?;
+    Ok(rehearsal)
+}
+
+async fn deploy_in(
+    session: &mut Session,
+    copy: &Receipt,
+    options: PromoteOptions,
+) -> Result<Rehearsal> {
+    session
+        .console
+        .begin_task(&format!("Copying the data to {}", copy.environment));
+    progress::log(session, copy.wait.clone().unwrap_or_default(), false).await?;
+    session.console.end_task("OK");
+    session.console.begin_task("Rehearsing");
+    let request = PromoteRequest {
+        request_id: request_id(),
+        app: copy.app.clone(),
+        environment: copy.environment.clone(),
+        release: copy.release_id.clone(),
+        start_empty: options.start_empty,
+        ..Default::default()
+    };
+    let wait = session
+        .write(ReleasesClient::promote, request)
+        .await?
+        .receipt
+        .and_then(|it| it.wait);
+    let last = progress::log(session, wait.unwrap_or_default(), false)
+        .await?
+        .rollout
+        .unwrap_or_default();
+    Ok(Rehearsal {
+        release_command_ms: last.release_command_ms,
+        healthy: last
+            .services
+            .into_iter()
+            .filter(|it| it.healthy > 0)
+            .map(|it| it.name)
+            .collect(),
+    })
+}

@@ -1,0 +1,158 @@
+//! Which services sleep. Those of one environment sleep and wake together, because the ingress
+//! does not see their connections to each other.
+
+use imbl::{OrdMap, OrdSet};
+
+use super::timers::active_release;
+use crate::{
+    Rejection, State,
+    app::environment::{Environment, Loaded},
+    cluster::format::FormatLevel,
+    ids::ServiceName,
+    manifest::Service,
+    rejection::Code,
+    time::Millis,
+};
+
+/// Returns the services of the active release that stop when they are idle.
+#[must_use]
+pub fn sleepers(state: &State, environment: &Environment) -> OrdSet<ServiceName> {
+    let loaded =
+        active_release(state, &environment.key).filter(|_| state.format >= FormatLevel::V3);
+    loaded
+        .map(|it| classify(environment, it).0)
+        .unwrap_or_default()
+}
+
+/// Returns a warning for each service that has the minimum 0 and cannot sleep.
+#[must_use]
+pub fn warnings(state: &State, environment: &Environment) -> Vec<String> {
+    let awake = active_release(state, &environment.key)
+        .into_iter()
+        .flat_map(|it| classify(environment, it).1);
+    awake
+        .map(|(name, why)| {
+            format!("{name} keeps one frontend although its minimum is 0, because {why}")
+        })
+        .collect()
+}
+
+/// Splits the services with the minimum 0 into those that sleep, and the others with a reason.
+fn classify<'a>(
+    environment: &Environment,
+    loaded: &'a Loaded,
+) -> (OrdSet<ServiceName>, Vec<(&'a ServiceName, &'static str)>) {
+    let bounds = |name| loaded.bounds(name, &environment.settings);
+    let runs = |name| {
+        loaded.desired.get(name) > Some(&0)
+            || environment.sleep.has_stopped(&loaded.release, name) && bounds(name).max > 0
+    };
+    let running = || {
+        loaded
+            .manifest
+            .services
+            .iter()
+            .filter(|(name, _)| runs(name))
+    };
+    let mut sleepers: OrdSet<ServiceName> = running()
+        .filter(|(name, it)| !it.agent && bounds(name).min == 0)
+        .map(|(name, _)| name.clone())
+        .collect();
+    let obstacle = |sleepers: &OrdSet<ServiceName>, name: &ServiceName, service: &Service| {
+        let awake = || {
+            running()
+                .filter(|(name, _)| !sleepers.contains(*name))
+                .map(|(_, it)| it)
+        };
+        if !service.allow.is_empty()
+            || loaded
+                .manifest
+                .balancers
+                .values()
+                .any(|it| it.service == *name)
+        {
+            Some("only HTTP requests through an ingress wake a service")
+        } else if awake()
+            .any(|it| it.links.contains(name) || it.runtime.lifetime.depends_on.contains_key(name))
+        {
+            Some("a service that does not sleep needs it")
+        } else if service.public() || environment.preview.is_some() {
+            None
+        } else if !loaded.manifest.timers.is_empty() {
+            Some("it is not public, and a timer may need it")
+        } else {
+            (awake().any(Service::public) || !running().any(|(_, it)| it.public()))
+                .then_some("it is not public, and sleeps only together with all public services")
+        }
+    };
+    let mut awake = Vec::new();
+    while let Some((name, why)) = running()
+        .filter(|(name, _)| sleepers.contains(*name))
+        .find_map(|(name, it)| Some((name, obstacle(&sleepers, name, it)?)))
+    {
+        sleepers.remove(name);
+        awake.push((name, why));
+    }
+    (sleepers, awake)
+}
+
+/// Raises the counts of a new release from 0 to 1, so that its health is checked. A service that a
+/// user has scaled to 0 stays off.
+pub(crate) fn awake_counts(
+    state: &State,
+    environment: &Environment,
+    loaded: &Loaded,
+    counts: OrdMap<ServiceName, u32>,
+) -> OrdMap<ServiceName, u32> {
+    let max = |loaded: &Loaded, name: &ServiceName| loaded.bounds(name, &environment.settings).max;
+    let is_off = |name: &ServiceName| {
+        state.format < FormatLevel::V3
+            || loaded.manifest.services.get(name).is_none_or(|it| it.agent)
+            || active_release(state, &environment.key).is_some_and(|it| {
+                it.desired.get(name) == Some(&0)
+                    && max(it, name) > 0
+                    && !environment.sleep.has_stopped(&it.release, name)
+            })
+    };
+    counts
+        .into_iter()
+        .map(|(name, count)| {
+            let lowest = if is_off(&name) {
+                0
+            } else {
+                max(loaded, &name).min(1)
+            };
+            (name, count.max(lowest))
+        })
+        .collect()
+}
+
+/// Whether all that has slept is ready again.
+#[must_use]
+pub fn has_woken(state: &State, environment: &Environment) -> bool {
+    let (key, sleep) = (&environment.key, &environment.sleep);
+    let mut slept = state
+        .loaded_in(key)
+        .filter(|(key, _)| Some(&key.release) == sleep.release.as_ref());
+    !sleep.is_asleep
+        && (environment.preview.is_none()
+            || state.visible_resources(key).all(|it| it.is_ready(state)))
+        && slept.all(|(key, it)| {
+            sleep
+                .services
+                .iter()
+                .all(|name| state.ready_count(key, name) > 0 || it.desired.get(name) == Some(&0))
+        })
+}
+
+/// Ingresses report once a second, so a shorter time cannot be measured.
+pub(crate) fn check_idle_time(time: Millis) -> Result<(), Rejection> {
+    match time.0 / 1_000 {
+        5..=604_800 => Ok(()),
+        _ => Err(Rejection::new(
+            Code::InvalidValue,
+            "the idle time must be from 5 seconds to 7 days",
+        )
+        .hint("a service with a minimum above 0 never sleeps")),
+    }
+}

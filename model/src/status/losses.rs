@@ -1,0 +1,246 @@
+//! What would stop if one node or one zone were lost.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use crate::{
+    State,
+    cluster::node::{Lease, Node, Role, Vote},
+    data::{resource::Resource, volume::Kind},
+    ids::{EnvironmentKey, LoadedKey, NodeId, ServiceName},
+    manifest::Compute,
+    placement::{self, Placer, capacity},
+    process::replication::Member,
+};
+
+/// Each case scans the cluster, so only the fullest nodes of a larger one are tried.
+const MAX_NODES: usize = 50;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Loss {
+    /// `node NAME` or `zone NAME`.
+    pub of: String,
+    pub effects: Vec<Effect>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Effect {
+    /// `None` for the whole cluster.
+    pub environment: Option<EnvironmentKey>,
+    pub text: String,
+    /// fleet repairs it without the lost nodes.
+    pub is_temporary: bool,
+}
+
+/// Returns the losses of nodes, and then those of zones, that would have an effect.
+#[must_use]
+pub fn all(state: &State) -> Vec<Loss> {
+    let mut zones: BTreeMap<&str, BTreeSet<NodeId>> = BTreeMap::new();
+    for (zone, node) in state
+        .nodes
+        .values()
+        .filter_map(|it| Some((it.zone()?, it.id)))
+    {
+        zones.entry(zone).or_default().insert(node);
+    }
+    let zones = zones
+        .iter()
+        .take(MAX_NODES)
+        .filter_map(|(name, nodes)| loss(state, format!("zone {name}"), nodes));
+    of_nodes(state).chain(zones).collect()
+}
+
+/// Warns if a cluster of several nodes would not recover from the loss of one.
+#[must_use]
+pub fn note(state: &State) -> Option<String> {
+    let (of, effect) = of_nodes(state)
+        .take_while(|_| state.nodes.len() > 1)
+        .find_map(|it| Some((it.of, it.effects.into_iter().find(|it| !it.is_temporary)?)))?;
+    let details = effect
+        .environment
+        .map(|it| format!("; see fleet plan -a {} -e {}", it.app, it.name));
+    Some(format!(
+        "the cluster would not survive the loss of {of}: {}{}",
+        effect.text,
+        details.unwrap_or_default()
+    ))
+}
+
+fn of_nodes(state: &State) -> impl Iterator<Item = Loss> {
+    let mut nodes = Vec::from_iter(state.nodes.values().filter(|it| is_up(it)));
+    if nodes.len() > MAX_NODES {
+        nodes.sort_by_cached_key(|it| {
+            Reverse((
+                it.has(Role::Control),
+                state.volumes_on(it.id).count(),
+                state.frontends_on(it.id).count(),
+            ))
+        });
+    }
+    nodes
+        .into_iter()
+        .take(MAX_NODES)
+        .filter_map(|it| loss(state, format!("node {}", it.name), &[it.id].into()))
+}
+
+fn is_up(node: &Node) -> bool {
+    node.lease != Lease::Lost && node.unreachable_since.is_none()
+}
+
+fn loss(before: &State, of: String, lost: &BTreeSet<NodeId>) -> Option<Loss> {
+    let (mut state, mut missing) = (before.clone(), BTreeMap::new());
+    for id in lost {
+        state.nodes.get_mut(id)?.lease = Lease::Lost;
+        for frontend in before.frontends_on(*id).filter(|it| it.holds_slot()) {
+            state.remove_frontend(frontend.id);
+            *missing
+                .entry((&frontend.loaded, &frontend.service))
+                .or_default() += 1;
+        }
+    }
+    let lasting = |environment: Option<&EnvironmentKey>, text: String| Effect {
+        environment: environment.cloned(),
+        text,
+        is_temporary: false,
+    };
+    if !state.nodes.values().any(is_up) {
+        return Some(Loss {
+            of,
+            effects: vec![lasting(None, "everything stops".to_owned())],
+        });
+    }
+    let voters = || {
+        state
+            .nodes_with(Role::Control)
+            .filter(|it| it.vote != Vote::Never)
+    };
+    let has_quorum = 2 * voters().filter(|it| is_up(it)).count() > voters().count();
+    let has_ingress = |state: &State| state.nodes_with(Role::Ingress).any(is_up);
+    let mut effects = Vec::from_iter((!has_quorum).then(|| {
+        lasting(
+            None,
+            "the control nodes lose their quorum, so nothing is replaced or deployed".to_owned(),
+        )
+    }));
+    effects.extend(
+        (has_ingress(before) && !has_ingress(&state))
+            .then(|| lasting(None, "no ingress is left".to_owned())),
+    );
+    let mut after = Aftermath {
+        state: &state,
+        placer: None,
+        has_quorum,
+    };
+    let is_lost = |node: Option<NodeId>| node.is_some_and(|it| lost.contains(&it));
+    effects.extend(
+        before
+            .resources
+            .values()
+            .filter(|it| !it.temporary && is_lost(it.primary.node))
+            .map(|it| after.resource(it)),
+    );
+    let shared = before
+        .volumes
+        .values()
+        .filter(|it| it.kind == Kind::Shared && is_lost(it.node));
+    effects.extend(shared.map(|it| {
+        lasting(
+            Some(&it.environment),
+            format!("the shared volume {} is unavailable", it.name),
+        )
+    }));
+    effects.extend(
+        missing
+            .into_iter()
+            .filter_map(|((key, service), count)| after.service(key, service, count)),
+    );
+    effects.retain(|it| {
+        it.environment
+            .as_ref()
+            .is_none_or(|key| before.preview(key).is_none())
+    });
+    (!effects.is_empty()).then_some(Loss { of, effects })
+}
+
+/// The cluster without the lost nodes, and the replacements that it has placed so far.
+struct Aftermath<'a> {
+    state: &'a State,
+    placer: Option<Placer<'a>>,
+    has_quorum: bool,
+}
+
+impl<'a> Aftermath<'a> {
+    fn placer(&mut self) -> &mut Placer<'a> {
+        self.placer
+            .get_or_insert_with(|| Placer::of(self.state, self.state.now))
+    }
+
+    fn resource(&mut self, resource: &Resource) -> Effect {
+        let (state, standby) = (self.state, &resource.replication.standby);
+        let has_standby =
+            resource.is_durable() && standby.volume.is_some() && standby.outage(state).is_none();
+        let (is_temporary, what) = match (self.has_quorum, has_standby, resource.primary.volume) {
+            (true, true, _) => (true, "pauses until its standby has taken over"),
+            (true, _, None)
+                if self
+                    .placer()
+                    .place_instance(resource, Member::Primary)
+                    .is_ok() =>
+            {
+                (true, "starts again without its data")
+            }
+            (true, _, Some(_)) => (false, "stops, because no other node has its data"),
+            _ => (false, "stops"),
+        };
+        Effect {
+            environment: Some(resource.key.environment.clone()),
+            text: format!("resource {} {what}", resource.key.name),
+            is_temporary,
+        }
+    }
+
+    fn service(&mut self, key: &LoadedKey, service: &ServiceName, lost: usize) -> Option<Effect> {
+        let state = self.state;
+        let is_active =
+            state.environments.get(&key.environment)?.active.as_ref() == Some(&key.release);
+        placement::service_spec(state, key, service).filter(|it| is_active && !it.agent)?;
+        let replaced = match (
+            self.has_quorum,
+            capacity::request(state, key, service) == Compute::default(),
+        ) {
+            (false, _) => 0,
+            (_, true)
+                if state
+                    .nodes
+                    .keys()
+                    .any(|node| placement::admits(state, key, service, *node)) =>
+            {
+                lost
+            }
+            _ => (0..lost)
+                .take_while(|_| self.placer().place(key, service).is_ok())
+                .count(),
+        };
+        let left = state
+            .frontends_of(key)
+            .filter(|it| it.service == *service && it.holds_slot())
+            .count();
+        let text = match (left, replaced) {
+            (0, 0) => format!("{service} stops and cannot be replaced"),
+            _ if replaced < lost => format!(
+                "{service} keeps only {} of {} frontends",
+                left + replaced,
+                left + lost
+            ),
+            (0, _) => format!("{service} is down until it is replaced"),
+            _ => return None,
+        };
+        Some(Effect {
+            environment: Some(key.environment.clone()),
+            text,
+            is_temporary: replaced == lost,
+        })
+    }
+}

@@ -1,0 +1,332 @@
+//! The REST APIs of GitHub, GitLab and Gitea: pull requests, commit statuses and comments.
+
+use fleet_local::trust::FORGE_TOKEN_PURPOSE;
+use fleet_model::{
+    State, Time,
+    app::preview::{Forge, ForgeKind, Head, Status},
+    build::git::{BranchName, CommitId},
+};
+use reqwest::{Method, StatusCode};
+use serde_json::{Value, json};
+
+use crate::outbound;
+
+/// GitHub sends about 30 kB for each pull request, and up to 256 kB of its description.
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
+const MAX_TITLE: usize = 100;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("{0}")]
+    Unreachable(String),
+    #[error("the server returned {0} {1}")]
+    Refused(StatusCode, String),
+    #[error("the response is not that of this forge's API")]
+    Malformed,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct PullRequest {
+    pub(super) number: u64,
+    pub(super) updated: Time,
+    /// `None` if it is closed or comes from a fork.
+    pub(super) head: Option<Head>,
+}
+
+pub(crate) struct Client {
+    kind: ForgeKind,
+    http: reqwest::Client,
+    base: String,
+    token: String,
+}
+
+/// Returns the web page of the repository with this URL for Git.
+pub(crate) fn web_url(remote: &str) -> Result<String, String> {
+    let url = outbound::parse(&if remote.contains("://") {
+        remote.to_owned()
+    } else {
+        format!("ssh://{}", remote.replacen(':', "/", 1))
+    })?;
+    let origin = match url.scheme() {
+        "http" | "https" => url.origin().ascii_serialization(),
+        _ => format!("https://{}", url.host_str().unwrap_or_default()),
+    };
+    Ok(origin + url.path().trim_end_matches('/').trim_end_matches(".git"))
+}
+
+pub(crate) fn page(forge: &Forge, number: u64) -> String {
+    let path = match forge.kind {
+        ForgeKind::GitHub => "pull",
+        ForgeKind::GitLab => "-/merge_requests",
+        ForgeKind::Gitea => "pulls",
+    };
+    format!("{}/{path}/{number}", forge.url)
+}
+
+fn api_url(kind: ForgeKind, web: &str) -> Option<String> {
+    // GitLab has nested groups, and Gitea can be installed below a path.
+    let mut slashes = web
+        .match_indices('/')
+        .map(|it| it.0)
+        .skip(2)
+        .collect::<Vec<_>>();
+    slashes.pop();
+    let (server, path) = web.split_at(*if kind == ForgeKind::GitLab {
+        slashes.first()
+    } else {
+        slashes.last()
+    }?);
+    Some(match kind {
+        ForgeKind::GitHub if server == "https://github.com" => {
+            format!("https://api.github.com/repos{path}")
+        }
+        ForgeKind::GitHub => format!("{server}/api/v3/repos{path}"),
+        ForgeKind::GitLab => format!("{server}/api/v4/projects/{}", path[1..].replace('/', "%2F")),
+        ForgeKind::Gitea => format!("{server}/api/v1/repos{path}"),
+    })
+}
+
+fn parse(kind: ForgeKind, it: &Value) -> Option<PullRequest> {
+    let [number, branch, commit, from, to] = match kind {
+        ForgeKind::GitLab => [
+            "/iid",
+            "/source_branch",
+            "/sha",
+            "/source_project_id",
+            "/target_project_id",
+        ],
+        _ => [
+            "/number",
+            "/head/ref",
+            "/head/sha",
+            "/head/repo/id",
+            "/base/repo/id",
+        ],
+    }
+    .map(|path| it.pointer(path).unwrap_or(&Value::Null));
+    let is_open = matches!(it["state"].as_str()?, "open" | "opened" | "locked");
+    // Only the ids show a fork; its author can be a member. Gitea's AGit flow needs no fork and no
+    // right to push, and has a full reference in place of a branch.
+    let branch = branch
+        .as_str()
+        .filter(|it| is_open && from.is_u64() && from == to && !it.starts_with("refs/"));
+    let head = || {
+        Some(Head {
+            branch: BranchName::parse(branch?).ok()?,
+            commit: CommitId::parse(commit.as_str()?)?,
+            title: format!("{:.MAX_TITLE$}", it["title"].as_str()?),
+        })
+    };
+    let updated: jiff::Timestamp = it["updated_at"].as_str()?.parse().ok()?;
+    Some(PullRequest {
+        number: number.as_u64()?,
+        updated: Time(updated.as_millisecond().try_into().ok()?),
+        head: head(),
+    })
+}
+
+impl Client {
+    pub(crate) async fn new(
+        state: &State,
+        key: &fleet_trust::ClusterKey,
+        forge: &Forge,
+    ) -> Result<Self, Error> {
+        let create = async {
+            let base =
+                api_url(forge.kind, &forge.url).ok_or("the URL must end in OWNER/REPOSITORY")?;
+            let http = match forge.allows_private {
+                true => outbound::client()?.clone(),
+                false => outbound::public_client(state, &outbound::parse(&base)?).await?,
+            };
+            let token = key
+                .open(FORGE_TOKEN_PURPOSE, &forge.sealed_token)
+                .map_err(|error| error.to_string())?;
+            Ok(Self {
+                kind: forge.kind,
+                http,
+                base,
+                token: String::from_utf8_lossy(&token).into_owned(),
+            })
+        };
+        create.await.map_err(Error::Unreachable)
+    }
+
+    /// Returns the 50 that were updated last.
+    pub(crate) async fn open_pulls(&self) -> Result<Vec<PullRequest>, Error> {
+        let path = match self.kind {
+            ForgeKind::GitHub => "pulls?state=open&sort=updated&direction=desc&per_page=50",
+            ForgeKind::GitLab => "merge_requests?state=opened&order_by=updated_at&per_page=50",
+            ForgeKind::Gitea => "pulls?state=open&sort=recentupdate&limit=50",
+        };
+        let list = self.call(Method::GET, path, None).await?;
+        list.as_array()
+            .and_then(|all| all.iter().take(50).map(|it| parse(self.kind, it)).collect())
+            .ok_or(Error::Malformed)
+    }
+
+    pub(super) async fn head(&self, number: u64) -> Result<Option<Head>, Error> {
+        let noun = if self.kind == ForgeKind::GitLab {
+            "merge_requests"
+        } else {
+            "pulls"
+        };
+        match self
+            .call(Method::GET, &format!("{noun}/{number}"), None)
+            .await
+        {
+            Err(Error::Refused(StatusCode::NOT_FOUND, _)) => Ok(None),
+            result => Ok(parse(self.kind, &result?).ok_or(Error::Malformed)?.head),
+        }
+    }
+
+    pub(super) async fn set_status(
+        &self,
+        commit: &CommitId,
+        status: Status,
+        context: &str,
+        text: &str,
+        url: &str,
+    ) -> Result<(), Error> {
+        let state = match status {
+            Status::Removed => return Ok(()),
+            Status::Queued | Status::Empty | Status::Deploying => "pending",
+            Status::Ready => "success",
+            Status::Failed if self.kind == ForgeKind::GitLab => "failed",
+            Status::Failed => "failure",
+        };
+        let body =
+            json!({"state": state, "context": context, "description": text, "target_url": url});
+        match self
+            .call(Method::POST, &format!("statuses/{commit}"), Some(&body))
+            .await
+        {
+            // GitLab refuses the state that a commit already has.
+            Err(Error::Refused(StatusCode::BAD_REQUEST, message))
+                if message.contains("Cannot transition") =>
+            {
+                Ok(())
+            }
+            result => result.map(drop),
+        }
+    }
+
+    /// Edits the comment `id`, or adds one if there is none. Returns its id.
+    pub(super) async fn comment(
+        &self,
+        number: u64,
+        id: Option<u64>,
+        text: &str,
+    ) -> Result<u64, Error> {
+        let notes = format!("merge_requests/{number}/notes");
+        let (new, edit, existing) = match self.kind {
+            ForgeKind::GitLab => (notes.clone(), Method::PUT, notes),
+            _ => (
+                format!("issues/{number}/comments"),
+                Method::PATCH,
+                "issues/comments".to_owned(),
+            ),
+        };
+        let body = json!({"body": text});
+        if let Some(id) = id {
+            match self
+                .call(edit, &format!("{existing}/{id}"), Some(&body))
+                .await
+            {
+                // It was deleted, or belongs to the user of an earlier token.
+                Err(Error::Refused(StatusCode::NOT_FOUND | StatusCode::FORBIDDEN, _)) => {}
+                result => return result.map(|_| id),
+            }
+        }
+        self.call(Method::POST, &new, Some(&body)).await?["id"]
+            .as_u64()
+            .ok_or(Error::Malformed)
+    }
+
+    async fn call(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, Error> {
+        let unreachable = |error| Error::Unreachable(outbound::describe(error));
+        let mut request = self
+            .http
+            .request(method, format!("{}/{path}", self.base))
+            .bearer_auth(&self.token);
+        if let Some(body) = body {
+            request = request
+                .header("content-type", "application/json")
+                .body(body.to_string());
+        }
+        let (mut response, mut bytes) = (request.send().await.map_err(unreachable)?, Vec::new());
+        while let Some(chunk) = response
+            .chunk()
+            .await
+            .map_err(unreachable)?
+            .filter(|_| bytes.len() < MAX_RESPONSE_BYTES)
+        {
+            bytes.extend(chunk);
+        }
+        let value = serde_json::from_slice::<Value>(&bytes);
+        if response.status().is_success() {
+            return value.map_err(|_| Error::Malformed);
+        }
+        // Gitea quotes a token that it does not know.
+        let message = value.unwrap_or_default()["message"]
+            .as_str()
+            .map(|it| format!("({:.200})", it.replace(&self.token, "…")));
+        Err(Error::Refused(
+            response.status(),
+            message.unwrap_or_default(),
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_api_follows_from_the_remote() {
+        for (kind, remote, api) in [
+            (
+                ForgeKind::GitHub,
+                "git@github.com:acme/shop.git",
+                "https://api.github.com/repos/acme/shop",
+            ),
+            (
+                ForgeKind::GitHub,
+                "https://ada:secret@git.example/acme/shop/",
+                "https://git.example/api/v3/repos/acme/shop",
+            ),
+            (
+                ForgeKind::GitLab,
+                "ssh://git@git.example:2222/a/b/shop.git",
+                "https://git.example/api/v4/projects/a%2Fb%2Fshop",
+            ),
+            (
+                ForgeKind::Gitea,
+                "http://git.example:3000/git/acme/shop.git",
+                "http://git.example:3000/git/api/v1/repos/acme/shop",
+            ),
+        ] {
+            assert_eq!(api_url(kind, &web_url(remote).unwrap()).unwrap(), api);
+        }
+        assert_eq!(api_url(ForgeKind::Gitea, "https://git.example/shop"), None);
+    }
+
+    #[test]
+    fn only_an_open_request_from_the_same_repository_has_a_head() {
+        let (sha, time) = ("a".repeat(40), "2026-01-31T13:00:05.123+01:00");
+        for (state, from, branch, expected) in [
+            ("open", json!(7), "fix", true),
+            ("closed", json!(7), "fix", false),
+            ("open", json!(8), "fix", false),
+            ("open", Value::Null, "fix", false),
+            ("open", json!(7), "refs/pull/3/head", false),
+        ] {
+            let github = json!({"number": 3, "state": state, "title": "", "updated_at": time,
+                "head": {"ref": branch, "sha": sha, "repo": {"id": from}}, "base": {"repo": {"id": 7}}});
+            let gitlab = json!({"iid": 3, "state": state.replace("open", "opened"), "title": "", "updated_at": time,
+                "source_branch": branch, "sha": sha, "source_project_id": from, "target_project_id": 7});
+            let parsed = parse(ForgeKind::GitHub, &github).unwrap();
+            assert_eq!(parsed.head.is_some(), expected, "{github}");
+            assert_eq!(parse(ForgeKind::GitLab, &gitlab), Some(parsed));
+        }
+    }
+}

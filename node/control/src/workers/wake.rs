@@ -1,0 +1,77 @@
+//! Wakes an environment for a session, and keeps it awake while the session is open.
+
+use std::{sync::Arc, time::Duration};
+
+use fleet_model::{
+    Command, State,
+    app::environment::{Environment, WAKE_TIMEOUT},
+    ids::{EnvironmentKey, FrontendId},
+    rules::{permission::Need, session::Process, sleep},
+    team::Role,
+};
+use tokio_util::task::AbortOnDropHandle;
+use tonic::Status;
+
+use crate::{auth::call::Call, context::Context};
+
+pub(crate) async fn for_session(
+    context: &Context,
+    call: &Call,
+    key: &EnvironmentKey,
+) -> Result<(), Status> {
+    let state = context.local_state();
+    let Some(sleep) = state
+        .environments
+        .get(key)
+        .map(|it| &it.sleep)
+        .filter(|it| it.is_asleep || it.is_waking(context.now()))
+    else {
+        return Ok(());
+    };
+    call.require(Need::All(Role::Developer, key.into()))?;
+    if sleep.is_asleep {
+        context.propose(&Command::Wake(key.clone())).await?;
+    }
+    let has_woken = |state: &State| {
+        state
+            .environments
+            .get(key)
+            .is_none_or(|it| sleep::has_woken(state, it))
+    };
+    // After a timeout, the caller reports which process does not run.
+    let _ = tokio::time::timeout(
+        WAKE_TIMEOUT.into(),
+        context.state.clone().wait_for(has_woken),
+    )
+    .await;
+    Ok(())
+}
+
+/// Returns a task that restarts the idle time until it is dropped, if the process could sleep.
+pub(crate) fn keep_awake(
+    context: &Arc<Context>,
+    process: FrontendId,
+) -> Option<AbortOnDropHandle<()>> {
+    let context = context.clone();
+    sleeping_with(&context.local_state(), process)?;
+    Some(AbortOnDropHandle::new(tokio::spawn(async move {
+        while let Some(environment) = { sleeping_with(&context.local_state(), process).cloned() } {
+            let pause = Duration::from(environment.settings.idle_time()) / 3;
+            if Duration::from(context.now().since(environment.sleep.since)) >= pause {
+                let _ = context.propose(&Command::Wake(environment.key)).await;
+            }
+            tokio::time::sleep(pause).await;
+        }
+    })))
+}
+
+fn sleeping_with(state: &State, process: FrontendId) -> Option<&Environment> {
+    let environment = state
+        .environments
+        .get(Process::by_id(state, process).ok()?.environment())?;
+    let is_sleeper = state
+        .frontends
+        .get(&process)
+        .is_some_and(|it| sleep::sleepers(state, environment).contains(&it.service));
+    (is_sleeper || environment.preview.is_some()).then_some(environment)
+}

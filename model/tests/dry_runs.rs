@@ -7,12 +7,13 @@ use fleet_model::{
     Command,
     app::rollout::Phase,
     cluster::node::Facts,
-    command::Promotion,
-    manifest::Service,
+    command::{Promotion, Report},
+    manifest::{ReleaseCommand, Run, Service},
+    process::frontend::{self, Exit},
     status::{forecast, losses},
 };
 
-use crate::common::{Fleet, Random, agent, count, prod, singleton};
+use crate::common::{Fleet, Random, agent, count, manifest, prod, service, singleton};
 
 const SEEDS: u64 = 400;
 const NAMES: [&str; 3] = ["web", "api", "jobs"];
@@ -60,6 +61,30 @@ fn cluster(random: &mut Random, nodes: u64) -> Fleet {
 fn finish(fleet: &mut Fleet) {
     while !fleet.phase().has_ended() {
         fleet.advance(1);
+        let job = fleet
+            .checked
+            .state
+            .jobs
+            .active()
+            .find_map(|it| Some((it.node?, it.id)));
+        if let Some((node, frontend)) = job {
+            let exit = Exit {
+                code: Some(0),
+                signal: None,
+                out_of_memory: false,
+                output: Vec::new(),
+            };
+            let reports = vec![Report {
+                frontend,
+                phase: frontend::Phase::Failed,
+                address: None,
+                ports: Default::default(),
+                pid: None,
+                reason: String::new(),
+                exit: Some(exit),
+            }];
+            fleet.commit(Command::Observe { node, reports });
+        }
     }
     fleet.settle();
 }
@@ -70,7 +95,12 @@ fn a_deploy_does_what_its_dry_run_has_predicted() {
     for seed in 0..SEEDS {
         let mut random = Random::new(seed);
         let mut fleet = cluster(&mut random, 1 + seed % 4);
-        fleet.build("cccc333", &services(&mut random));
+        let mut manifest = (*manifest(&services(&mut random))).clone();
+        manifest.release = (seed % 3 == 0).then(|| ReleaseCommand {
+            service: service("web"),
+            command: Run::Shell("migrate".into()),
+        });
+        fleet.build_manifest("cccc333", manifest.into());
         let promotion = Promotion {
             reference: Some("cccc333".into()),
             canary: random.one_in(4).then(|| vec![30]),
@@ -121,7 +151,7 @@ fn a_deploy_does_what_its_dry_run_has_predicted() {
 
 #[test]
 fn the_loss_of_a_node_does_what_was_predicted() {
-    let mut warned = 0;
+    let (mut warned, mut needless) = (0, 0);
     for seed in 0..SEEDS {
         let mut fleet = cluster(&mut Random::new(seed), 3);
         let state = fleet.checked.state.clone();
@@ -145,8 +175,14 @@ fn the_loss_of_a_node_does_what_was_predicted() {
         let before = healthy(&fleet);
         fleet.silence(3);
         fleet.advance(90);
-        assert_eq!(recovers, healthy(&fleet) == before, "seed {seed}");
+        let has_recovered = healthy(&fleet) == before;
+        assert!(has_recovered || !recovers, "seed {seed}");
+        // In a full cluster, the order of the replacements decides whether the last one fits.
+        needless += u32::from(has_recovered && !recovers);
         warned += u32::from(!recovers);
     }
-    assert!(warned >= 10, "{warned}");
+    assert!(
+        warned >= 10 && needless <= warned / 10,
+        "{needless} of {warned}"
+    );
 }

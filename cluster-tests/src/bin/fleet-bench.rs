@@ -150,10 +150,9 @@ fn planning_cost() -> Result<()> {
 
 /// Prints how the cost of autoscaling grows with the number of services that must be scaled up.
 fn autoscaling_cost(program: &Path) -> Result<()> {
-    let services = planning::SERVICES;
+    let (services, mut idle) = (planning::SERVICES, None);
     println!("planning: instructions and CPU time of one plan for {services} services with ten");
     println!("frontends each, by the number of services that need to scale up");
-    let mut idle = None;
     for changed in planning::CHANGED {
         let sizes = [services, changed];
         let cpu = planning::cpu(program, &sizes)?;

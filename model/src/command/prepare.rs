@@ -178,11 +178,8 @@ fn manifest_of(
         let message = "a variable cannot add a time zone to a schedule; use the key timezone";
         return Err(Rejection::new(Code::InvalidValue, message));
     }
-    if state.format_level() < FormatLevel::V3 && manifest.scales_to_zero() {
-        return Err(
-            Rejection::new(Code::Unsupported, "the minimum 0 needs format level 3")
-                .hint("fleet cluster upgrade --finish"),
-        );
+    if manifest.scales_to_zero() {
+        crate::rules::sleep::check_format(state, Code::Unsupported)?;
     }
     match manifest.unsupported() {
         Some(message) => Err(Rejection::new(Code::Unsupported, message)),

@@ -13,7 +13,6 @@ use crate::{
     app::autoscaling::Limits,
     app::environment::{Loaded, MAX_FRONTENDS, Scaling},
     cluster::event,
-    cluster::format::FormatLevel,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     rules::reference,
 };
@@ -61,11 +60,8 @@ pub(super) fn scale(
     let bounds = loaded.bounds(&service, &environment.settings);
     let scaling = new_scaling(&scale, before.unwrap_or_default(), bounds)?;
     let may_sleep = scale.min == Some(0) && scaling.max.unwrap_or(bounds.max) > 0;
-    if may_sleep && state.format < FormatLevel::V3 {
-        return Err(Rejection::new(
-            Code::InvalidValue,
-            "the minimum 0 needs format level 3",
-        ));
+    if may_sleep {
+        crate::rules::sleep::check_format(state, Code::InvalidValue)?;
     }
     let resources_changed = before.map_or((None, None), |b| (b.cpu_millicores, b.memory_bytes))
         != (scaling.cpu_millicores, scaling.memory_bytes);

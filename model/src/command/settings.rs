@@ -118,12 +118,14 @@ pub(super) fn limits(
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let Limits { min, max } = limits;
-    if min == 0 && (max == 0 || state.format < FormatLevel::V3) {
-        return Err(Rejection::new(
-            Code::InvalidValue,
-            format!("limits 0 to {max} would stop all services"),
-        )
-        .hint("to turn a service off: fleet scale SERVICE --count 0 --min 0 --max 0"));
+    if min == 0 {
+        crate::rules::sleep::check_format(state, Code::InvalidValue)?;
+    }
+    if (min, max) == (0, 0) {
+        return Err(
+            Rejection::new(Code::InvalidValue, "the maximum 0 would stop all services")
+                .hint("to turn a service off: fleet scale SERVICE --count 0 --min 0 --max 0"),
+        );
     }
     if min > max || max > MAX_FRONTENDS {
         return Err(Rejection::new(

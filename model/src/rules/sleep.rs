@@ -156,3 +156,12 @@ pub(crate) fn check_idle_time(time: Millis) -> Result<(), Rejection> {
         .hint("a service with a minimum above 0 never sleeps")),
     }
 }
+
+/// Refuses the minimum 0 with the `code` that older nodes give for the same entry.
+pub(crate) fn check_format(state: &State, code: Code) -> Result<(), Rejection> {
+    if state.format < FormatLevel::V3 {
+        return Err(Rejection::new(code, "the minimum 0 needs format level 3")
+            .hint("fleet cluster upgrade --finish"));
+    }
+    Ok(())
+}

@@ -224,7 +224,8 @@ fn work(state: &mut State, key: &EnvironmentKey) -> bool {
         .jobs
         .active_in(key)
         .filter(|it| it.spec.options.is_release_command);
-    changes.extend(jobs.filter_map(|it| Some((it.node?, it.id, Phase::Stopped))));
+    // Workers report every exit that they did not cause as `Failed`, even with status 0.
+    changes.extend(jobs.filter_map(|it| Some((it.node?, it.id, Phase::Failed))));
     changes.retain(|(node, ..)| {
         state
             .nodes

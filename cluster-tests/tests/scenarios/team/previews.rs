@@ -40,6 +40,8 @@ impl Shop {
         work.copy_from(&app.dir)?;
         let mut shop = Self { gitea, app, work };
         shop.push("ada", "main", "VERSION=main")?;
+        // Gitea answers 404 until it has recorded the first push.
+        wait::until("the first push", async || shop.get("pulls")).await?;
         let cli = &shop.app.cli;
         // With a user, the repository has only the rights of a deployer.
         cli.line("user invite ada").await?;

@@ -188,6 +188,8 @@ impl LoadedStatus {
                 | (Activating, Active | Running)
                 // A promotion is being rolled back.
                 | (Activating, Deactivating)
+                // A preview is removed during its deploy.
+                | (Activating, Unloading)
                 | (Active, Deactivating)
                 // Activated again while its last requests were still in flight.
                 | (Deactivating, Running | Activating | Active)

@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Forecast;
-use crate::{State, ids::ServiceName, manifest::Manifest, rules::timers::active_release};
+use crate::{
+    State, ids::ServiceName, manifest::Manifest, placement::service_spec,
+    rules::timers::active_release,
+};
 
 /// The frontends of a service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,7 +38,7 @@ impl Forecast {
             .into_iter()
             .flatten()
         {
-            all.entry(name.clone()).or_default().after = *count;
+            all.entry(name.clone()).or_default().after = count - self.unplaced_agents(name);
         }
         for frontend in self
             .ended
@@ -47,6 +50,19 @@ impl Forecast {
         all
     }
 
+    /// A rollout can end while an agent still lacks room on a node.
+    fn unplaced_agents(&self, name: &ServiceName) -> u32 {
+        let is_agent = service_spec(&self.ended, &self.release, name).is_some_and(|it| it.agent);
+        let loaded = self
+            .ended
+            .loaded
+            .get(&self.release)
+            .filter(|_| is_agent && self.obstacles.is_empty());
+        loaded.and_then(|it| it.desired.get(name)).map_or(0, |it| {
+            it.saturating_sub(self.ended.ready_count(&self.release, name))
+        })
+    }
+
     /// Describes all other changes.
     #[must_use]
     pub fn steps(&self, before: &State) -> Vec<String> {
@@ -55,6 +71,12 @@ impl Forecast {
             return steps;
         };
         let old = active_release(before, key);
+        let unplaced = new
+            .manifest
+            .services
+            .keys()
+            .filter(|it| self.unplaced_agents(it) > 0);
+        steps.extend(unplaced.map(|it| format!("the agent {it} cannot start on every node")));
         for resource in self.started.visible_resources(key) {
             let (name, software) = (&resource.key.name, resource.definition.software());
             steps.extend(match before.resources.get(&resource.key) {

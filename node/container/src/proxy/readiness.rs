@@ -64,8 +64,8 @@ impl Readiness {
         self.target
     }
 
-    /// Returns the time until the next check. While the program does not listen, this is about 5 %
-    /// of the time waited so far, so polling adds about 5 % to the start time.
+    /// Returns the time until the next check. While the program does not listen, this is about 1 %
+    /// of the time waited so far, so polling adds about 1 % to the start time.
     pub(super) fn interval(&self) -> Duration {
         match self.target {
             Some(_) => READY_INTERVAL,

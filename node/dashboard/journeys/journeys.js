@@ -137,7 +137,7 @@ journey(
     await press(page, "Show values");
     await sees(page, "two words");
     await inspect(page, "pending");
-    await page.getByRole("link", { name: "Review" }).click();
+    await page.getByRole("link", { name: "Review", exact: true }).click();
     await sees(page, "CURRENCY, SMTP_PASSWORD");
     await act("Deploy");
     assert.ok(page.url().endsWith(await activeRelease()));
@@ -161,6 +161,46 @@ journey("roll back with the keyboard, scale, restart and activate", async () => 
   await act("Activate");
   assert.equal(await activeRelease(), withVariables);
 });
+
+journey("plan a deploy, and steer its canary", async () => {
+  await fleet("env set COLOUR=green");
+  await visit(page, `${PROD}/plan`);
+  await sees(page, "COLOUR");
+  await sees(page, "resource database stops");
+  await inspect(page, "plan");
+  await submit("Deploy", { steps: "5" });
+  await dialog().waitFor({ state: "detached" });
+  await visit(page, PROD);
+  await sees(page, "5 % of the requests");
+  await act("Pause");
+  await sees(page, /^Paused$/);
+  await inspect(page, "canary");
+  await act("Complete");
+  assert.match(await fleet("events"), /Canary at 5 % completed by/);
+});
+
+journey(
+  "sign in to a preview, and destroy it",
+  async () => {
+    for (const line of ["preview enable", "preview create cart", "promote --from prod -e cart"]) await fleet(line);
+    const [previews, url] = [
+      new URL(`${PROD}/previews`, page.url()).href,
+      `${(await json("preview"))[0].url}/version?a=1`,
+    ];
+    const stranger = await open(url);
+    await sees(stranger, "fleet dashboard");
+    await stranger.close();
+    await page.goto(url, { waitUntil: "commit" });
+    await page.waitForURL(url);
+    await sees(page, "2");
+    await page.goto(previews);
+    await sees(page, "cart");
+    await inspect(page, "previews");
+    await submit("Destroy");
+    await sees(page, "There are no previews");
+  },
+  /status of 401|favicon/,
+);
 
 journey("run a timer, and search and follow logs", async () => {
   await visit(page, `${PROD}/jobs`);

@@ -24,7 +24,7 @@ export async function report(title, receipt, warnings) {
   /** @param {unknown} state */
   const show = (state, detail = "") =>
     render(
-      html`<header>${state}<b>${title}</b><button aria-label="Dismiss" @click=${dismiss}>×</button></header>
+      html`<header role="none">${state}<b>${title}</b><button aria-label="Dismiss" @click=${dismiss}>×</button></header>
         ${[detail, ...notes].map((text) => text && html`<small aria-live="off">${text}</small>`)}`,
       box,
     );

@@ -40,7 +40,7 @@ fn a_migration_is_rehearsed_and_a_preview_gets_scrubbed_data() -> Result<()> {
         app.write(file, migration)?;
         app.append(
             "convox.yml",
-            "release: {service: web, command: python manage.py migrate}\n",
+            "release: {service: web, command: python3 manage.py migrate}\n",
         )?;
         cli.expect_failure(
             1,

@@ -131,9 +131,11 @@ async fn fetch(
 
 /// Returns the name of the server's process. An unhealthy server is accepted, because it may still
 /// respond and its console helps to find the cause.
-fn server_process(resource: &Resource) -> Result<&str> {
+fn server_process(resource: &Resource) -> Result<String> {
     match resource.status() {
-        ResourceStatus::Running | ResourceStatus::Unhealthy => Ok(&resource.process),
+        ResourceStatus::Running | ResourceStatus::Unhealthy => Ok(resource.process.clone()),
+        // The session wakes it.
+        ResourceStatus::Asleep => Ok(service_name(resource)),
         ResourceStatus::External => Err(Failure::failed(format!(
             "resource {} is external: a variable sets its URL",
             resource.name
@@ -144,6 +146,11 @@ fn server_process(resource: &Resource) -> Result<&str> {
         ))),
         _ => Err(not_running(resource)),
     }
+}
+
+/// Unlike the name of a process, it stays valid after a restart.
+fn service_name(resource: &Resource) -> String {
+    format!("resource-{}", resource.name).replace('_', "-")
 }
 
 fn not_running(resource: &Resource) -> Failure {
@@ -163,12 +170,17 @@ async fn proxy(session: &mut Session, options: ResourceProxyArgs) -> Result {
     let (resource, credentials) = fetch(session, options.resource, true).await?;
     let (service, host, standard_port) = match (resource.status(), credentials) {
         (ResourceStatus::External, Some(credentials)) => (None, credentials.host, credentials.port),
+        // Without a container, its port is unknown until it runs.
+        (ResourceStatus::Asleep, _) if resource.image.is_empty() => {
+            return Err(not_running(&resource).hint("open the preview first, which wakes it"));
+        }
         _ => {
             server_process(&resource)?;
-            // Address the server by its service name, which, unlike the name of its process, stays
-            // valid after a restart.
-            let service = format!("resource-{}", resource.name).replace('_', "-");
-            (Some(service), "localhost".to_owned(), resource.port)
+            (
+                Some(service_name(&resource)),
+                "localhost".to_owned(),
+                resource.port,
+            )
         }
     };
     let Ok(standard_port @ 1..) = u16::try_from(standard_port) else {

@@ -20,7 +20,7 @@ pub(super) async fn console(
     resource: &Resource,
     database: Option<String>,
 ) -> Result {
-    let target = server_process(resource)?.to_owned();
+    let target = server_process(resource)?;
     let mut command = command(resource, "console", |commands| &commands.console)?;
     command.extend(database);
     let options = ExecArgs {
@@ -60,7 +60,7 @@ pub(super) async fn export(
     if file.is_some() || !session.console.stdout_is_terminal {
         session.console.begin_task("Exporting resource data");
     }
-    let bytes = transfer::run(session, target, argv, io::empty(), output).await?;
+    let bytes = transfer::run(session, &target, argv, io::empty(), output).await?;
     file.map(PartialFile::publish).transpose()?;
     finish(session, resource, bytes)
 }
@@ -90,7 +90,7 @@ pub(super) async fn import(
         None => Box::new(session.console.take_stdin()),
     };
     session.console.begin_task("Importing resource data");
-    let result = transfer::run(session, target, argv, input, io::sink()).await;
+    let result = transfer::run(session, &target, argv, input, io::sink()).await;
     let bytes =
         result.map_err(
             |failure| match failure.message.contains("already exists") && !replace {

@@ -37,12 +37,12 @@ async fn check_describes_a_valid_directory_without_a_cluster() {
 #[tokio::test]
 async fn check_lists_all_problems_also_as_json() {
     let manifest = "services:\n  a: {command: x, helth: /}\n  b: {build: gone}\n  \
-                    c: {image: 'A B'}\n  d: {command: x, port: 'secure-grpc:1'}\n";
+                    c: {image: 'A B'}\n  d: {command: x, liveness: {path: /}}\n";
     let expected = [
         "did you mean health",
         "gone is not in",
         "service c",
-        "secure-grpc",
+        "has no port",
     ];
     let files = [("fleet.yml", manifest)];
     check("", &files).await.expect(Exit::Usage, &expected);

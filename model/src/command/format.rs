@@ -37,8 +37,6 @@ impl Command {
             Self::PromoteWith(..) | Self::Canary(..) | Self::Sleep(..) | Self::Wake(_) | Self::Preview(..)
             | Self::AdvanceRollout { step: super::Advance::Canary(_), .. }
             | Self::Resource(_, R::Sleep) => FormatLevel::V3,
-            Self::SetLimits { limits, .. } if limits.min == 0 => FormatLevel::V3,
-            Self::Scale(scale) if scale.min == Some(0) && scale.max != Some(0) => FormatLevel::V3,
             Self::Volume(V::Resize { .. } | V::ObserveSize { .. }) => FormatLevel::V3,
             Self::Team(_) | Self::Token(_) | Self::Channel(_) | Self::Rotate(_) | Self::Audit(_)
             | Self::PackAudit(_) | Self::CreateOwnApp(..) => FormatLevel::V3,
@@ -201,7 +199,6 @@ impl Manifest {
             || self.allow_lists().next().is_some()
             || !self.defaults.is_empty()
             || !self.canary.is_empty()
-            || self.scales_to_zero()
             || self.timers.values().any(|it| it.schedule.has_zone())
             || self
                 .services

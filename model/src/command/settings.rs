@@ -119,7 +119,7 @@ pub(super) fn limits(
 ) -> Result<Detail, Rejection> {
     let Limits { min, max } = limits;
     if min == 0 {
-        crate::rules::sleep::check_format(state, Code::InvalidValue)?;
+        sleep::check_format(state, Code::InvalidValue)?;
     }
     if (min, max) == (0, 0) {
         return Err(

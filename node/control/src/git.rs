@@ -5,7 +5,6 @@
 mod build;
 mod cache;
 mod fetch;
-pub(super) mod forge;
 mod progress;
 mod protocol;
 mod pulls;

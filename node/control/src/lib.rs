@@ -10,7 +10,7 @@
 //!
 //! | Layer | Modules |
 //! |---|---|
-//! | Shared | [`store`], `errors`, `limits`, `outbound`, [`urls`], `context` |
+//! | Shared | [`store`], `errors`, `limits`, `outbound`, `forge`, [`urls`], `context` |
 //! | Parts of a node | `cluster`, `auth`, `identity`, `notify`, `blobs`, `certificates`, `offsite`, `workers`, `monitor` |
 //! | The leader | `sessions`, `leader` |
 //! | Ways in | `api`, `git`, `ssh`, `web` |
@@ -23,6 +23,7 @@ mod certificates;
 mod cluster;
 mod context;
 mod errors;
+mod forge;
 mod git;
 mod identity;
 mod leader;

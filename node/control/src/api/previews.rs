@@ -16,7 +16,7 @@ use fleet_proto::v1::{self, WaitGoal, previews_server::Previews};
 use tonic::{Request, Status};
 
 use super::{Api, Reply, instant, message, or_empty, receipt, reply, request_id, resolve};
-use crate::{errors::invalid, git::forge};
+use crate::{errors::invalid, forge};
 
 type Changed = Reply<v1::PreviewResponse>;
 

@@ -14,11 +14,12 @@ use fleet_model::{
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{
-    POLL_INTERVAL,
+use super::POLL_INTERVAL;
+use crate::{
+    context::Context,
     forge::{self, Client},
+    urls,
 };
-use crate::{context::Context, urls};
 
 const SYNC_INTERVAL: Duration = Duration::from_secs(600);
 const MAX_PAUSE: Duration = Duration::from_secs(300);

@@ -14,8 +14,7 @@ use tonic::Status;
 use crate::{
     api::{Api, non_empty, receipt, resolve},
     errors::{failed_precondition, invalid, invalid_field},
-    git::forge,
-    urls,
+    forge, urls,
 };
 
 const KINDS: [(&str, ForgeKind); 3] = [

@@ -27,10 +27,10 @@ pub(crate) enum Error {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct PullRequest {
-    pub(super) number: u64,
-    pub(super) updated: Time,
+    pub(crate) number: u64,
+    pub(crate) updated: Time,
     /// `None` if it is closed or comes from a fork.
-    pub(super) head: Option<Head>,
+    pub(crate) head: Option<Head>,
 }
 
 pub(crate) struct Client {
@@ -164,7 +164,7 @@ impl Client {
             .ok_or(Error::Malformed)
     }
 
-    pub(super) async fn head(&self, number: u64) -> Result<Option<Head>, Error> {
+    pub(crate) async fn head(&self, number: u64) -> Result<Option<Head>, Error> {
         let noun = if self.kind == ForgeKind::GitLab {
             "merge_requests"
         } else {
@@ -179,7 +179,7 @@ impl Client {
         }
     }
 
-    pub(super) async fn set_status(
+    pub(crate) async fn set_status(
         &self,
         commit: &CommitId,
         status: Status,
@@ -211,7 +211,7 @@ impl Client {
     }
 
     /// Edits the comment `id`, or adds one if there is none. Returns its id.
-    pub(super) async fn comment(
+    pub(crate) async fn comment(
         &self,
         number: u64,
         id: Option<u64>,

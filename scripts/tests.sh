@@ -184,7 +184,7 @@ quick_lints() {
         node/builder/src/build/buildah/runtime.sh node/dashboard/tools/*.sh || true
     step "pages: types, lints, format" npm --prefix node/dashboard run --silent --no-update-notifier check || true
     local apps=(cluster-tests/src/data_bench/app.py cluster-tests/tests/scenarios/moves/ledger.py
-        cluster-tests/fixtures/{cloudflare_api,mail_server,peer,routes/server}.py)
+        cluster-tests/fixtures/{cloudflare_api,mail_server,peer,routes/server,versions/server}.py)
     step "pyflakes" /usr/bin/python3 -m pyflakes cluster-tests/compat cluster-tests/fixtures/compose "${apps[@]}" || true
     step "mypy" /usr/bin/python3 -m mypy --cache-dir=/dev/null cluster-tests/compat/*.py "${apps[@]}" || true
 }

@@ -39,11 +39,12 @@ pub(crate) async fn for_session(
             .is_none_or(|it| sleep::has_woken(state, it))
     };
     // After a timeout, the caller reports which process does not run.
-    let _ = tokio::time::timeout(
-        WAKE_TIMEOUT.into(),
-        context.state.clone().wait_for(has_woken),
-    )
-    .await;
+    let mut states = context.state.clone();
+    tokio::select! {
+        _ = tokio::time::timeout(WAKE_TIMEOUT.into(), states.wait_for(has_woken)) => {}
+        // The start can take longer than the idle time.
+        () = renew(context, |state| state.environments.get(key)) => {}
+    }
     Ok(())
 }
 
@@ -55,14 +56,18 @@ pub(crate) fn keep_awake(
     let context = context.clone();
     sleeping_with(&context.local_state(), process)?;
     Some(AbortOnDropHandle::new(tokio::spawn(async move {
-        while let Some(environment) = { sleeping_with(&context.local_state(), process).cloned() } {
-            let pause = Duration::from(environment.settings.idle_time()) / 3;
-            if Duration::from(context.now().since(environment.sleep.since)) >= pause {
-                let _ = context.propose(&Command::Wake(environment.key)).await;
-            }
-            tokio::time::sleep(pause).await;
-        }
+        renew(&context, |state| sleeping_with(state, process)).await;
     })))
+}
+
+async fn renew(context: &Context, find: impl Fn(&State) -> Option<&Environment>) {
+    while let Some(environment) = { find(&context.local_state()).cloned() } {
+        let pause = Duration::from(environment.settings.idle_time()) / 3;
+        if Duration::from(context.now().since(environment.sleep.since)) >= pause {
+            let _ = context.propose(&Command::Wake(environment.key)).await;
+        }
+        tokio::time::sleep(pause).await;
+    }
 }
 
 fn sleeping_with(state: &State, process: FrontendId) -> Option<&Environment> {

@@ -6,7 +6,8 @@
 
 # Scenarios that load the machine, or depend on rates and latencies. No other test runs beside them.
 readonly ALONE=(a_thousand_frontends agent_frozen:: autoscaling dashboard::journeys guard:: hogs:: hostile_clients::
-    idle:: ingress_killed:: leader_killed:: load_balancers:: without_quorum:: worker_partitioned::)
+    idle:: ingress_killed:: leader_killed:: load_balancers:: without_quorum:: worker_partitioned::
+    canaries::the_shares sleep::held_requests)
 readonly UPGRADES=upgrade:: # these need the last release
 readonly SCENARIOS_AT_ONCE=3 # their daemons and image builds already keep two cores busy
 readonly NORMAL=0 LOW=19 # nice values
@@ -184,7 +185,7 @@ quick_lints() {
         node/builder/src/build/buildah/runtime.sh node/dashboard/tools/*.sh || true
     step "pages: types, lints, format" npm --prefix node/dashboard run --silent --no-update-notifier check || true
     local apps=(cluster-tests/src/data_bench/app.py cluster-tests/tests/scenarios/moves/ledger.py
-        cluster-tests/fixtures/{cloudflare_api,mail_server,peer,routes/server,versions/server}.py)
+        cluster-tests/fixtures/{cloudflare_api,mail_server,peer,routes/server,versions/versions}.py)
     step "pyflakes" /usr/bin/python3 -m pyflakes cluster-tests/compat cluster-tests/fixtures/compose "${apps[@]}" || true
     step "mypy" /usr/bin/python3 -m mypy --cache-dir=/dev/null cluster-tests/compat/*.py "${apps[@]}" || true
 }

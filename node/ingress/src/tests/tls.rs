@@ -327,6 +327,8 @@ async fn a_certificate_is_replaced_a_hundred_times_under_load() {
         });
         control.wait_until_applied(version).await;
         applied.store(n, Ordering::SeqCst);
+        let response = client::request(&mut long_lived_sender, HOST, "/").await;
+        assert_eq!(response, (200, "1".to_owned()));
     }
     let (mut handshakes, mut max) = (0, 0);
     for task in load {
@@ -336,10 +338,6 @@ async fn a_certificate_is_replaced_a_hundred_times_under_load() {
     assert!(
         handshakes > 20 && max > 5,
         "{handshakes} handshakes saw {max} certificates"
-    );
-    assert_eq!(
-        client::request(&mut long_lived_sender, HOST, "/").await,
-        (200, "1".to_owned())
     );
     connection_task.abort();
 }

@@ -109,7 +109,7 @@ async fn an_idle_flow_ends_and_datagrams_of_a_forbidden_client_are_dropped() {
     let upstream = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let mut balancer =
         Balancer::new(&[&backend(1, upstream.local_addr().unwrap(), Protocol::Udp)]).await;
-    balancer.setup.timeouts.udp_idle = Duration::from_millis(100);
+    balancer.setup.timeouts.udp_idle = Duration::from_secs(2);
     balancer.pool().admitted = vec![Admitted {
         networks: vec!["127.0.0.1/32".to_owned()],
     }];

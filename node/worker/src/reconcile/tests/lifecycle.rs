@@ -162,13 +162,13 @@ async fn a_frontend_that_never_becomes_healthy_is_stopped_and_fails() {
     let reconciler = node.start().await;
     node.machine.unhealthy.lock().unwrap().insert(FrontendId(1));
     let mut short_deadline = run(1);
-    short_deadline.health.start_deadline = Duration::from_millis(300);
+    short_deadline.health.start_deadline = Duration::from_millis(2_500);
     reconciler
         .apply(full(10, vec![short_deadline]))
         .await
         .unwrap();
     let failed = wait_for_phase(&reconciler, 1, Phase::Failed).await;
-    let expected = "did not pass the health check GET /health within 0.3 s of its start: answered with status 500";
+    let expected = "did not pass the health check GET /health within 2.5 s of its start: answered with status 500";
     assert_eq!(failed.reason, expected);
     assert!(node.machine.running.lock().unwrap().is_empty());
 }

@@ -6,10 +6,13 @@ use std::collections::BTreeMap;
 use fleet_model::{
     Command,
     app::rollout::Phase,
-    cluster::node::Facts,
+    cluster::node::{Capability, Facts},
     command::{Promotion, Report},
     manifest::{ReleaseCommand, Run, Service},
-    process::frontend::{self, Exit},
+    process::{
+        frontend::{self, Exit},
+        job::JOBS_CAPABILITY,
+    },
     status::{forecast, losses},
 };
 
@@ -49,6 +52,11 @@ fn cluster(random: &mut Random, nodes: u64) -> Fleet {
             node,
             facts: Facts {
                 memory_bytes: random.between(2, 9) << 30,
+                capabilities: vec![Capability {
+                    name: JOBS_CAPABILITY.into(),
+                    enforced: true,
+                    detail: String::new(),
+                }],
                 ..Default::default()
             },
         });

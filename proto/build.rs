@@ -11,6 +11,7 @@ const WITH_SECRETS: &[&str] = &[
     ".fleet.v1.EnablePreviewsRequest",
     ".fleet.v1.AccessLink",
     ".fleet.internal.SignInRoute",
+    ".fleet.internal.IngressOrder",
     ".fleet.v1.DnsProvider",
     ".fleet.v1.BackupSource",
     ".fleet.v1.SetBucketResponse",

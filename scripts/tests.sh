@@ -7,7 +7,7 @@
 # Scenarios that load the machine, or depend on rates and latencies. No other test runs beside them.
 readonly ALONE=(a_thousand_frontends agent_frozen:: autoscaling dashboard::journeys guard:: hogs:: hostile_clients::
     idle:: ingress_killed:: leader_killed:: load_balancers:: without_quorum:: worker_partitioned::
-    canaries::the_shares sleep::held_requests)
+    canaries::the_shares many_nodes::nodes sleep::held_requests)
 readonly UPGRADES=upgrade:: # these need the last release
 readonly SCENARIOS_AT_ONCE=3 # their daemons and image builds already keep two cores busy
 readonly NORMAL=0 LOW=19 # nice values

@@ -66,7 +66,12 @@ impl Api {
 
     pub async fn nodes(&self) -> Result<Vec<v1::Node>> {
         let mut client = v1::nodes_client::NodesClient::new(self.channel.clone());
-        let response = client.list(v1::ListNodesRequest::default()).await?;
+        let response = client
+            .list(v1::ListNodesRequest {
+                page_size: u32::MAX,
+                ..Default::default()
+            })
+            .await?;
         Ok(response.into_inner().nodes)
     }
 

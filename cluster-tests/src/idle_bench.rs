@@ -55,7 +55,7 @@ pub(crate) async fn of(cluster: &Cluster) -> Result<BTreeMap<Role, Usage>> {
     Ok(usage)
 }
 
-fn proportional_bytes(process: &Process) -> Result<f64> {
+pub(crate) fn proportional_bytes(process: &Process) -> Result<f64> {
     let text = std::fs::read_to_string(format!("/proc/{}/smaps_rollup", process.pid))?;
     let line = text.lines().find_map(|line| line.strip_prefix("Pss:"));
     let kib = line.and_then(|line| line.trim().strip_suffix("kB"));

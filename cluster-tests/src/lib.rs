@@ -4,7 +4,7 @@
 //! processes at the end. [`workload`] sends requests at a constant rate and records the responses,
 //! [`faults`] kills and freezes processes, and [`wait`] polls for conditions. The crate uses fleet
 //! as a user does, through the two binaries, the gRPC API `fleet.v1` and HTTP. It depends neither
-//! on the crates under `node/` nor on `fleet_model`.
+//! on the crates under `node/` nor on `fleet_model`, except through the two simulators.
 
 pub mod api;
 pub mod app;
@@ -44,7 +44,10 @@ pub mod releases;
 pub mod repository;
 pub mod s3;
 pub mod sampler;
+pub mod scale;
+pub mod scale_bench;
 pub mod scaling;
+pub mod scheduler_bench;
 pub mod ssh;
 pub mod switches;
 pub mod team_bench;

@@ -150,6 +150,19 @@ impl Node {
         }
     }
 
+    /// Returns the value of a series, with its labels, from the metrics of the control process.
+    pub async fn control_metric(&self, series: &str) -> Result<usize> {
+        let address = SocketAddr::new(self.metrics().ip(), self.metrics().port() + 1);
+        let page = crate::workload::get(address, "localhost", "/metrics").await;
+        let value = page
+            .body()
+            .and_then(|it| it.lines().find_map(|line| line.strip_prefix(series)));
+        Ok(value
+            .with_context(|| format!("{} has no {series}", self.name))?
+            .trim()
+            .parse()?)
+    }
+
     /// Returns the agent's socket, which `fleet node …` uses.
     pub fn socket(&self) -> PathBuf {
         self.dir.join("run/agent.sock")
@@ -362,7 +375,7 @@ fn cgroup_name(dir: &Path) -> Result<String> {
 }
 
 /// Returns the cgroups with this name at the top of each hierarchy.
-fn top_groups(name: &str) -> Vec<PathBuf> {
+pub(crate) fn top_groups(name: &str) -> Vec<PathBuf> {
     let root = Path::new("/sys/fs/cgroup");
     let hierarchies = std::fs::read_dir(root).into_iter().flatten().flatten();
     hierarchies
@@ -385,7 +398,7 @@ fn node_cgroup(dir: &Path) -> Option<PathBuf> {
 }
 
 /// Removes a tree of empty cgroups. Returns whether the tree is gone.
-fn remove_tree(group: &Path) -> bool {
+pub(crate) fn remove_tree(group: &Path) -> bool {
     for entry in std::fs::read_dir(group).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             remove_tree(&entry.path());

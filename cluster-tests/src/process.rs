@@ -102,10 +102,19 @@ impl Process {
 
     /// Returns the CPU time in user and kernel mode, with a resolution of 10 ms.
     pub fn cpu_time(&self) -> Result<Duration> {
+        self.sum_of_times(2)
+    }
+
+    /// Also includes the children that have ended.
+    pub fn cpu_time_with_children(&self) -> Result<Duration> {
+        self.sum_of_times(4)
+    }
+
+    fn sum_of_times(&self, fields: usize) -> Result<Duration> {
         let text = fs::read_to_string(format!("/proc/{}/stat", self.pid))
             .with_context(|| format!("reading the times of process {}", self.pid))?;
         let (_, rest) = text.rsplit_once(')').context("invalid stat line")?;
-        let fields = rest.split_whitespace().skip(11).take(2);
+        let fields = rest.split_whitespace().skip(11).take(fields);
         let ticks: Vec<u64> = fields.map(str::parse).collect::<Result<_, _>>()?;
         Ok(Duration::from_millis(10 * ticks.iter().sum::<u64>()))
     }

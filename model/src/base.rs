@@ -2,7 +2,7 @@
 
 pub mod builtin;
 pub mod ids;
-pub(crate) mod maps;
+pub mod maps;
 pub mod network;
 pub(crate) mod outcome;
 pub mod port;

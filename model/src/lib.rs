@@ -40,8 +40,8 @@ pub mod status;
 pub mod team;
 pub mod traffic;
 
-pub use base::{builtin, ids, network, port, time};
-use base::{maps, outcome, rejection};
+pub use base::{builtin, ids, maps, network, port, time};
+use base::{outcome, rejection};
 pub use command::{Command, Entry};
 pub use outcome::{Detail, Outcome};
 pub use rejection::Rejection;

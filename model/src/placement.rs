@@ -4,6 +4,7 @@
 pub mod capacity;
 pub(crate) mod choice;
 pub mod drain;
+mod frontends;
 pub(crate) mod jobs;
 pub(crate) mod moves;
 pub(crate) mod resources;
@@ -11,7 +12,6 @@ mod sizes;
 pub(crate) mod volumes;
 
 use std::{
-    borrow::Cow,
     cell::OnceCell,
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +21,6 @@ use fleet_storage::Disk;
 
 use self::{
     capacity::{Fit, Requested},
-    choice::Demand,
     sizes::Space,
     volumes::VolumeNeeds,
 };
@@ -36,7 +35,7 @@ use crate::{
         CONTAINER_OPTIONS_CAPABILITY, PORTS_CAPABILITY, PRIVILEGED_CAPABILITY,
         TLS_CHECKS_CAPABILITY,
     },
-    process::frontend::{Desired, Frontend},
+    process::frontend::Frontend,
     rules::report::Refusal,
 };
 
@@ -45,31 +44,15 @@ use crate::{
 pub struct Placer<'a> {
     state: &'a State,
     now: Time,
-    /// Computed when the first service with resource requests is placed.
-    requested: OnceCell<BTreeMap<NodeId, Requested>>,
-    /// For each release placed so far: the nodes that have its artefact.
-    with_artefact: BTreeMap<LoadedKey, BTreeSet<NodeId>>,
+    /// Computed for a node when it is first considered for a process with requests.
+    requested: BTreeMap<NodeId, OnceCell<Requested>>,
     nodes: Vec<&'a Node>,
     full_disks: BTreeSet<NodeId>,
     space: Space,
     /// The number of frontends, jobs and resources on each node.
     total: BTreeMap<NodeId, u32>,
-    of_service: BTreeMap<(LoadedKey, ServiceName), BTreeMap<NodeId, u32>>,
-}
-
-/// Lower is better. The fields are in order of priority.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Score {
-    /// The sum of the weights of the matching affinity labels.
-    affinity: Reverse<u32>,
-    /// The frontends of the same service and release in the node's zone.
-    in_zone: u32,
-    /// The frontends of the same service and release on the node.
-    on_node: u32,
-    /// Frontends, jobs and resources on the node.
-    total: u32,
-    /// The node would have to download the artefact.
-    must_download: bool,
+    /// The placements that this `Placer` has made.
+    placed: BTreeMap<(LoadedKey, ServiceName), Vec<NodeId>>,
 }
 
 /// A possible node for a new frontend.
@@ -330,22 +313,18 @@ impl<'a> Placer<'a> {
         let mut placer = Self {
             state,
             now,
-            requested: OnceCell::new(),
-            with_artefact: BTreeMap::new(),
+            requested: state
+                .nodes
+                .keys()
+                .map(|id| (*id, OnceCell::new()))
+                .collect(),
+
             nodes: state.nodes.values().collect(),
             full_disks: BTreeSet::new(),
             space: Space::default(),
-            total: BTreeMap::new(),
-            of_service: BTreeMap::new(),
+            total: state.frontends_per_node(),
+            placed: BTreeMap::new(),
         };
-        for frontend in state
-            .frontends
-            .values()
-            .filter(|f| f.desired != Desired::Stop)
-        {
-            *placer.total.entry(frontend.node).or_default() += 1;
-            placer.count_in_service(&frontend.loaded, &frontend.service, frontend.node);
-        }
         for node in state.jobs.active().filter_map(|job| job.node) {
             *placer.total.entry(node).or_default() += 1;
         }
@@ -367,125 +346,16 @@ impl<'a> Placer<'a> {
         self
     }
 
-    /// Chooses a node for another frontend and counts it there.
-    ///
-    /// # Errors
-    /// How many nodes each filter rejected, if none is left.
-    pub fn place(
-        &mut self,
-        loaded: &LoadedKey,
-        service: &ServiceName,
-    ) -> Result<NodeId, Vec<Refusal>> {
-        let state = self.state;
-        let spec = service_spec(state, loaded, service);
-        let with_artefact = self.with_artefact.entry(loaded.clone());
-        with_artefact.or_insert_with(|| nodes_with_artefact(state, loaded));
-        let nodes_with_agent = self.nodes_with_agent(spec, loaded, service);
-        let request = capacity::request(self.state, loaded, service);
-        let images = images(state, loaded, service);
-        let needs = volume_needs(state, loaded, service);
-        let now = self.now;
-        let refusal = |node: &Node, fits| {
-            let candidate = Candidate {
-                node,
-                now,
-                private: state.is_private(),
-                service: spec,
-                images: &images,
-                fits,
-                has_same_agent: nodes_with_agent.contains(&node.id),
-            };
-            // Check the volumes first, so that the other reasons count only nodes that can mount
-            // the volumes.
-            needs
-                .refusal(node)
-                .or_else(|| candidate.refusal().map(Cow::Borrowed))
-        };
-        let demand = Demand {
-            compute: request,
-            new_bytes: needs.new_bytes,
-        };
-        let node = self.assign(demand, refusal, |placer, node| {
-            placer.score(loaded, service, spec, node)
-        })?;
-        self.count_in_service(loaded, service, node);
-        Ok(node)
-    }
-
     fn fits(&self, node: &Node, request: Compute) -> Fit {
         if request == Compute::default() {
             return Fit::ALL;
         }
-        let everywhere = || Requested::everywhere(self.state);
-        let requested = self.requested.get_or_init(everywhere).get(&node.id);
-        let requested = requested.copied().unwrap_or_default();
-        requested.has_capacity(node, request)
+        let sum = || Requested::on(self.state, node.id);
+        self.requested
+            .get(&node.id)
+            .map_or_else(sum, |it| *it.get_or_init(sum))
+            .has_capacity(node, request)
     }
-
-    /// Returns the nodes with a frontend of an agent service; empty for other services. Stopping
-    /// frontends count, because two agents on one node would compete for its ports.
-    fn nodes_with_agent(
-        &self,
-        spec: Option<&Service>,
-        loaded: &LoadedKey,
-        service: &ServiceName,
-    ) -> BTreeSet<NodeId> {
-        if !spec.is_some_and(|spec| spec.agent) {
-            return BTreeSet::new();
-        }
-        let placed = self.of_service.get(&(loaded.clone(), service.clone()));
-        let placed = placed.into_iter().flat_map(|nodes| nodes.keys().copied());
-        let alive = self
-            .state
-            .frontends_of(loaded)
-            .filter(|f| f.service == *service && !f.observed.phase.has_ended());
-        alive.map(|f| f.node).chain(placed).collect()
-    }
-
-    fn score(
-        &self,
-        loaded: &LoadedKey,
-        service: &ServiceName,
-        spec: Option<&Service>,
-        node: &Node,
-    ) -> Score {
-        let spread = self.of_service.get(&(loaded.clone(), service.clone()));
-        let on = |id: &NodeId| spread.and_then(|nodes| nodes.get(id)).copied().unwrap_or(0);
-        let in_zone = match node.zone() {
-            None => on(&node.id),
-            zone => {
-                let same_zone = self.nodes.iter().filter(|other| other.zone() == zone);
-                same_zone.map(|other| on(&other.id)).sum()
-            }
-        };
-        Score {
-            affinity: affinity(spec, node),
-            in_zone,
-            on_node: on(&node.id),
-            total: self.processes_on(node),
-            must_download: !self
-                .with_artefact
-                .get(loaded)
-                .is_some_and(|with_artefact| with_artefact.contains(&node.id)),
-        }
-    }
-
-    fn count_in_service(&mut self, loaded: &LoadedKey, service: &ServiceName, node: NodeId) {
-        let nodes = self
-            .of_service
-            .entry((loaded.clone(), service.clone()))
-            .or_default();
-        *nodes.entry(node).or_default() += 1;
-    }
-}
-
-/// Returns the nodes that store a copy of a release's artefact or run one of its frontends.
-fn nodes_with_artefact(state: &State, key: &LoadedKey) -> BTreeSet<NodeId> {
-    let loaded = state.loaded.get(key);
-    let build = loaded.and_then(|loaded| state.builds.get(&loaded.build));
-    let copies = build.into_iter().flat_map(|build| &build.replicas).copied();
-    let running = state.frontends_of(key).map(|frontend| frontend.node);
-    copies.chain(running).collect()
 }
 
 /// Returns the sum of the weights of the matching affinity labels. Higher sums sort first.

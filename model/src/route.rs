@@ -1,6 +1,7 @@
 //! The route table, derived from the state.
 
 mod balancer;
+pub mod changes;
 mod domain;
 pub mod link;
 

@@ -30,6 +30,7 @@ pub mod session;
 pub mod sizes;
 pub mod sleep;
 pub(crate) mod snapshots;
+pub mod sources;
 pub mod timers;
 pub mod visibility;
 pub mod write_only;

@@ -29,7 +29,7 @@ mod trust;
 mod volume_sizes;
 mod volumes;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use fleet_wire::Wire;
 use imbl::{OrdMap, OrdSet};
@@ -330,9 +330,14 @@ impl State {
         &'a self,
         app: &'a AppName,
     ) -> impl Iterator<Item = &'a Environment> {
+        let first = EnvironmentKey {
+            app: app.clone(),
+            name: crate::ids::EnvironmentName::lowest(),
+        };
         self.environments
-            .values()
-            .filter(move |environment| environment.key.app == *app)
+            .range(first..)
+            .map(|(_, it)| it)
+            .take_while(move |it| it.key.app == *app)
     }
 
     /// Returns the frontends of a loaded release, in any state, oldest first.
@@ -361,6 +366,19 @@ impl State {
             .into_iter()
             .flatten()
             .filter_map(|id| self.frontends.get(id))
+    }
+
+    /// Returns the number of frontends on each node, without those that are told to stop.
+    pub(crate) fn frontends_per_node(&self) -> BTreeMap<NodeId, u32> {
+        let mut counts = BTreeMap::from_iter(
+            self.by_node
+                .iter()
+                .map(|(node, ids)| (*node, ids.len() as u32)),
+        );
+        for frontend in self.leaving().filter(|it| it.desired == Desired::Stop) {
+            counts.entry(frontend.node).and_modify(|count| *count -= 1);
+        }
+        counts
     }
 
     /// Nodes with a role, in id order.
@@ -420,7 +438,8 @@ impl State {
     pub fn put_frontend(&mut self, frontend: Frontend) {
         let group = (frontend.loaded.clone(), frontend.service.clone());
         let group = self.groups.entry(group).or_default();
-        if let Some(before) = self.frontends.get(&frontend.id) {
+        let before = self.frontends.get(&frontend.id);
+        if let Some(before) = before {
             group.remove(before);
         }
         group.add(&frontend);
@@ -429,14 +448,17 @@ impl State {
         } else {
             self.leaving.insert(frontend.id);
         }
-        self.by_loaded
-            .entry(frontend.loaded.clone())
-            .or_default()
-            .insert(frontend.id);
-        self.by_node
-            .entry(frontend.node)
-            .or_default()
-            .insert(frontend.id);
+        // Even an insert that changes nothing would copy the shared parts of an index.
+        if before.is_none_or(|it| it.node != frontend.node || it.loaded != frontend.loaded) {
+            self.by_loaded
+                .entry(frontend.loaded.clone())
+                .or_default()
+                .insert(frontend.id);
+            self.by_node
+                .entry(frontend.node)
+                .or_default()
+                .insert(frontend.id);
+        }
         self.frontends.insert(frontend.id, frontend);
     }
 

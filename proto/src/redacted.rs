@@ -13,7 +13,7 @@ use crate::v1::{
     SetBucketResponse, SetConfigFileRequest, SetMailServerRequest,
 };
 use crate::{
-    internal::SignInRoute,
+    internal::{IngressOrder, SignInRoute},
     v1::{AccessLink, EnablePreviewsRequest},
 };
 
@@ -47,6 +47,7 @@ debug_only!(OpenDashboardResponse.url);
 debug_only!(ExportClusterKeyResponse);
 debug_only!(GetConfigFileResponse.id);
 debug_only!(GetGitResponse.remote);
+debug_only!(IngressOrder.fence);
 debug_only!(IssuedToken.token);
 debug_only!(LogCollector.ca_pem);
 debug_only!(LogForwarder.protocol);

@@ -1,18 +1,5 @@
 //! `./dev bench` measures the CPU time per request of the ingress and of the installed proxies, the
-//! latency of commands, and the cost of planning. Subcommands:
-//!
-//! - `planning`: only the cost of planning.
-//! - `failover [TRIALS]`: the time to recover from the loss of the leader, or of a database.
-//! - `autoscale [--seed N] [--plots DIR] [--variance]`: autoscalers under simulated load.
-//! - `ingress [WORD]`: all kinds of requests, compared with haproxy and nginx. `WORD` selects rows.
-//! - `dashboard`: the cost of pages and of open tabs, with 3,000 frontends.
-//! - `releases`: canaries, wake-ups and sleeping previews.
-//! - `idle`: the memory and CPU time of a node without apps.
-//! - `images [WORD]`: deploys, requests and density of containers. `WORD` selects measurements.
-//! - `commits [ROW]`: the cost of a Raft commit, compared with etcd. `ROW` selects rows.
-//! - `team`: the cost of users, audit and encryption, compared with an older `fleetd`.
-//! - `data [--scale N] [--rate MBIT/S] [--no-backup]`: moves, compared with rsync, and backups.
-//! - `logs [LINES]`: the cost of storing app output, compared with journald and a JSON file.
+//! latency of commands, and the cost of planning. `./dev help` lists the subcommands.
 //!
 //! Wall time is unreliable on a shared machine, so proxies are compared by CPU time per request.
 //! They serve the same frontends in alternating runs (A B B A).
@@ -36,8 +23,8 @@ use fleet_cluster_tests::process::{self, Process, Role};
 use fleet_cluster_tests::programs::installed;
 use fleet_cluster_tests::{
     binaries, commits_bench, dashboard_bench, data_bench, durable, failover, idle_bench, images,
-    images_bench, ingress_bench, logs_bench, netns, peers, planning, releases, team_bench,
-    workload,
+    images_bench, ingress_bench, logs_bench, netns, peers, planning, releases, scale_bench,
+    scheduler_bench, team_bench, workload,
 };
 use fleet_proto::v1;
 use fleet_sim::campaign::{self, Campaign};
@@ -68,6 +55,17 @@ async fn main() -> Result<()> {
         Some("ingress") => return Box::pin(ingress()).await,
         Some("releases") => return releases::measure(|line| println!("{line}")).await,
         Some("idle") => return idle().await,
+        Some("scale") => {
+            let workers = std::env::args()
+                .nth(2)
+                .map_or(Ok(1_000), |it| it.parse())
+                .context("the number of workers")?;
+            return Box::pin(scale_bench::measure(workers, |it| println!("{it}"))).await;
+        }
+        Some("scheduler") => {
+            let filter = std::env::args().nth(2).unwrap_or_default();
+            return Box::pin(scheduler_bench::measure(&filter, |it| println!("{it}"))).await;
+        }
         Some("images") => return container_images().await,
         Some("data") => return Box::pin(data()).await,
         Some("logs") => return logs().await,

@@ -15,6 +15,7 @@ use super::connector::Certificate;
 use super::load;
 use crate::binaries;
 use crate::cluster::Cluster;
+use crate::wait;
 use crate::workload;
 
 /// The start of the table file: "FLIT" and the format version. A checksum of the encoded table
@@ -32,10 +33,17 @@ pub(super) async fn start(
 ) -> Result<(Child, SocketAddr)> {
     let node = &mut cluster.nodes[0];
     let address = node.http();
+    let table = node.dir.join("ingress/table.pb");
+    // A node is ready before its ingress has stored a table with the session ticket keys.
+    wait::until_true("a stored table", async || {
+        let tls = read(&table).ok().and_then(|it| it.table?.tls);
+        tls.is_some_and(|it| it.tickets.is_some())
+    })
+    .await?;
     if !node.processes().is_empty() {
         node.stop().await?;
     }
-    let table = node.dir.join("ingress/table.pb");
+
     rewrite(&table, environment(routes, backend), certificate)?;
     let settings = node.dir.join("run/settings.toml");
     let log = cluster.path().join("ingress.log");
@@ -62,11 +70,7 @@ fn rewrite(
     environment: wire::EnvironmentRoutes,
     certificate: &Certificate,
 ) -> Result<()> {
-    let bytes = std::fs::read(path).with_context(|| format!("reading {}", path.display()))?;
-    let body = bytes
-        .get(MAGIC.len() + 4..)
-        .context("the stored table is too short")?;
-    let mut table = wire::DurableTable::decode(body)?;
+    let mut table = read(path)?;
     // Keeps the cluster's session ticket keys.
     let tls = table.table.take().and_then(|stored| stored.tls);
     let tls = wire::ServedTls {
@@ -132,4 +136,12 @@ fn environment(routes: usize, backend: SocketAddr) -> wire::EnvironmentRoutes {
         certificate: CERTIFICATE.to_owned(),
         ..wire::EnvironmentRoutes::default()
     }
+}
+
+fn read(path: &PathBuf) -> Result<wire::DurableTable> {
+    let bytes = std::fs::read(path).with_context(|| format!("reading {}", path.display()))?;
+    let body = bytes
+        .get(MAGIC.len() + 4..)
+        .context("the stored table is too short")?;
+    Ok(wire::DurableTable::decode(body)?)
 }

@@ -53,6 +53,7 @@ mod limits;
 mod load_balancers;
 mod logs;
 mod manual_changes;
+mod many_nodes;
 mod moves;
 mod node_stop;
 mod nodes_replaced;

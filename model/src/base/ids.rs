@@ -270,6 +270,13 @@ pub struct LoadedKey {
     pub release: ReleaseId,
 }
 
+impl EnvironmentName {
+    /// Returns a value that sorts before every name, for range queries.
+    pub(crate) fn lowest() -> Self {
+        Self(Arc::default())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

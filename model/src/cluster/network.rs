@@ -63,6 +63,32 @@ pub struct NodeTable {
     pub callers: BTreeMap<String, Callers>,
 }
 
+/// Turns the last table of a session into the next one. A session begins with an empty table.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
+pub struct TableChange {
+    /// The privacy, and the entries that are new or different.
+    #[wire(1, with = fleet_wire::with::or_default)]
+    pub set: NodeTable,
+    #[wire(2)]
+    pub removed_nodes: Vec<NodeId>,
+    #[wire(3)]
+    pub removed_callers: Vec<String>,
+}
+
+impl NodeTable {
+    pub fn apply(&mut self, change: TableChange) {
+        self.privacy = change.set.privacy;
+        self.nodes.extend(change.set.nodes);
+        self.callers.extend(change.set.callers);
+        for node in &change.removed_nodes {
+            self.nodes.remove(node);
+        }
+        for environment in &change.removed_callers {
+            self.callers.remove(environment);
+        }
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Member {
     /// Its advertised host, without brackets.
@@ -124,4 +150,20 @@ pub struct GatewayReport {
     /// By other worker. A worker is missing until its gateway is known and has been tried.
     #[wire(2)]
     pub probes: BTreeMap<NodeId, Probe>,
+}
+
+impl GatewayReport {
+    /// Returns what the control nodes need. Direct paths matter only until the cluster is private,
+    /// and their number is the square of the number of nodes.
+    #[must_use]
+    pub fn for_control(&self, privacy: Privacy) -> Self {
+        let probes = self
+            .probes
+            .iter()
+            .filter(|(_, it)| privacy == Privacy::Open || it.path != Some(Path::Direct));
+        Self {
+            address: self.address.clone(),
+            probes: probes.map(|(id, it)| (*id, it.clone())).collect(),
+        }
+    }
 }

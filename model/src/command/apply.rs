@@ -44,8 +44,13 @@ impl State {
         // Takes the existing events out, so that the command adds its own to an empty map instead
         // of one that is shared with the clone below. Commands only add events.
         let earlier_events = std::mem::take(&mut self.events);
-        // Keeps a copy to restore if the command is rejected. Cloning costs O(1).
-        let before = self.clone();
+        // The copy undoes a rejected command. While it exists, every change of the state copies the tree
+        // nodes that the two share. The most frequent commands are rejected only if they have changed nothing.
+        let is_batch = matches!(
+            entry.command,
+            Command::Place(_) | Command::Step(_) | Command::Observe { .. }
+        );
+        let before = (!is_batch).then(|| self.clone());
         let response = audit
             .iter()
             .try_for_each(|record| self.check_not_revoked(&record.credential))
@@ -54,12 +59,8 @@ impl State {
                 index: self.index,
                 detail,
             });
-        if response.is_err() {
+        if let Some(before) = before.filter(|_| response.is_err()) {
             *self = before;
-        } else {
-            // Drops the copy early: while it exists, every insert into the state has to copy the
-            // tree nodes that the two share.
-            drop(before);
         }
         if let Some(mut record) = audit {
             let code = response.as_ref().err().map(|rejection| rejection.code);

@@ -321,7 +321,15 @@ fn end(state: &mut State, mut job: Job, mut exit: Option<Exit>, reason: String) 
     {
         let failure = Failure {
             at,
-            reason: format!("see fleet logs {}", job.name()),
+            // The logs of a rehearsal are deleted with it.
+            reason: match state
+                .environments
+                .get(&job.spec.environment)
+                .and_then(|it| it.rehearsed())
+            {
+                Some(_) => "it ran on a copy of the data".to_owned(),
+                None => format!("see fleet logs {}", job.name()),
+            },
             output: output.unwrap_or_default(),
         };
         let failure = failure.explain(&format!("the release command {end}"));

@@ -3,8 +3,6 @@
 //! A request is a reservation, not a limit. A service without requests fits on any node, and a node
 //! that has not reported its capacity accepts any request for CPU and memory.
 
-use std::collections::BTreeMap;
-
 use crate::{
     State,
     cluster::node::Node,
@@ -57,29 +55,6 @@ impl Requested {
             sum.add(resource.definition.limits);
         }
         sum
-    }
-
-    /// Returns the sum for every node.
-    pub(super) fn everywhere(state: &State) -> BTreeMap<NodeId, Self> {
-        let mut sums: BTreeMap<NodeId, Self> = BTreeMap::new();
-        for frontend in state.frontends.values().filter(|f| f.is_live()) {
-            sums.entry(frontend.node)
-                .or_default()
-                .add(request_of(state, frontend));
-        }
-        for job in state.jobs.active() {
-            if let Some(node) = job.node {
-                sums.entry(node).or_default().add(job.spec.options.requests);
-            }
-        }
-        for resource in state.resources.values() {
-            for node in resource.instances().filter_map(|it| it.node) {
-                sums.entry(node)
-                    .or_default()
-                    .add(resource.definition.limits);
-            }
-        }
-        sums
     }
 
     pub(super) fn add(&mut self, request: Compute) {

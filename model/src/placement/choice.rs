@@ -18,30 +18,35 @@ pub(crate) fn choose<'a, Rank: Ord>(
     refusal: impl Fn(&Node) -> Option<Why>,
     rank: impl Fn(&Node) -> Rank,
 ) -> Result<&'a Node, Vec<Refusal>> {
+    let mut nodes = Vec::from_iter(nodes);
+    nodes.sort_by_cached_key(|node| (rank(node), node.id));
+    let mut reasons = Vec::new();
+    for node in nodes {
+        match refusal(node) {
+            Some(why) => reasons.push(why),
+            None => return Ok(node),
+        }
+    }
+    Err(count(reasons))
+}
+
+pub(super) fn count(reasons: Vec<Why>) -> Vec<Refusal> {
     let mut counts = BTreeMap::new();
-    let admitted = nodes.into_iter().filter(|node| {
-        let Some(why) = refusal(node) else {
-            return true;
-        };
+    for why in reasons {
         *counts.entry(why).or_insert(0) += 1;
-        false
+    }
+    let mut all = Vec::from_iter(
+        counts
+            .into_iter()
+            .map(|(why, nodes)| Refusal { nodes, why }),
+    );
+    all.sort_by_key(|it| {
+        (
+            Reverse(it.nodes),
+            FILTERS.iter().take_while(|(_, why)| *why != it.why).count(),
+        )
     });
-    admitted
-        .min_by_key(|node| (rank(node), node.id))
-        .ok_or_else(|| {
-            let mut all = Vec::from_iter(
-                counts
-                    .into_iter()
-                    .map(|(why, nodes)| Refusal { nodes, why }),
-            );
-            all.sort_by_key(|it| {
-                (
-                    Reverse(it.nodes),
-                    FILTERS.iter().take_while(|(_, why)| *why != it.why).count(),
-                )
-            });
-            all
-        })
+    all
 }
 
 /// What a new process takes from its node.
@@ -64,21 +69,26 @@ impl Placer<'_> {
         rank: impl Fn(&Self, &Node) -> Rank,
     ) -> Result<NodeId, Vec<Refusal>> {
         let refusal = |node: &Node| refusal(node, self.fits(node, demand.compute));
-        let rank = |node: &Node| {
-            let lacks_space = self.space.lacks(node, demand.new_bytes);
-            (
-                lacks_space,
-                self.full_disks.contains(&node.id),
-                rank(self, node),
-            )
-        };
+        let rank = |node: &Node| (self.disk_rank(node, demand), rank(self, node));
         let node = choose(self.nodes.iter().copied(), refusal, rank)?.id;
+        self.reserve(node, demand);
+        Ok(node)
+    }
+
+    pub(super) fn disk_rank(&self, node: &Node, demand: Demand) -> (bool, bool) {
+        (
+            self.space.lacks(node, demand.new_bytes),
+            self.full_disks.contains(&node.id),
+        )
+    }
+
+    pub(super) fn reserve(&mut self, node: NodeId, demand: Demand) {
         *self.total.entry(node).or_default() += 1;
-        if let Some(requested) = self.requested.get_mut() {
-            requested.entry(node).or_default().add(demand.compute);
+        // If there is a request, `fits` has computed the sum.
+        if let Some(requested) = self.requested.get_mut(&node).and_then(|it| it.get_mut()) {
+            requested.add(demand.compute);
         }
         self.space.take(node, demand.new_bytes);
-        Ok(node)
     }
 
     /// Returns the number of frontends, jobs and resources on a node.

@@ -10,7 +10,7 @@ use crate::{
     app::environment::{Loaded, LoadedStatus},
     ids::{AppName, BuildId, EnvironmentKey, EnvironmentName, FrontendId, ReleaseId},
     manifest::{Affinity, Manifest, Run, Variables},
-    process::frontend::{Observed, Phase},
+    process::frontend::{Desired, Observed, Phase},
 };
 
 fn key() -> LoadedKey {
@@ -77,7 +77,15 @@ fn placements(state: &State, count: usize) -> Vec<String> {
             each.collect::<Vec<_>>().join(", ")
         }
     };
-    (0..count).map(place).collect()
+    let singly: Vec<_> = (0..count).map(place).collect();
+    let (together, _) = Placer::of(state, Time::default()).place_many(&key(), &web(), count);
+    assert!(
+        together
+            .iter()
+            .map(ToString::to_string)
+            .eq(singly.iter().filter(|it| !it.contains(' ')).cloned())
+    );
+    singly
 }
 
 #[test]

@@ -14,20 +14,24 @@ use crate::{
     ids::{LoadedKey, NodeId, ServiceName},
     manifest::Service,
     placement,
-    process::frontend::{Desired, Frontend},
+    process::frontend::Frontend,
     time::Millis,
 };
 
 /// How long an unfinished move may delay the next one beyond the rate limit.
 const MOVE_TIMEOUT: Millis = Millis::seconds(300);
 
+/// Checking a release reads all nodes. A plan reads about this many, so in a large cluster the releases
+/// take turns.
+const NODES_PER_PLAN: usize = 5_000;
+const TURN: Millis = Millis::seconds(2);
+
 pub(super) fn plan(state: &State, draft: &mut Draft) {
     let balance = &state.balance;
     if balance.interval().is_none() || state.nodes.len() < 2 {
         return;
     }
-    // Do not rebalance during a rollout: the search scans all frontends, which would slow down the
-    // planning of the rollout.
+    // A rollout distorts the numbers of frontends on the nodes.
     if state
         .rollouts
         .values()
@@ -51,7 +55,14 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
             return;
         }
     }
-    if let Some(frontend) = next(state) {
+    let turns = (state.loaded.len() * state.nodes.len())
+        .div_ceil(NODES_PER_PLAN)
+        .max(1);
+    if turns > 1 {
+        draft.wake(draft.now.plus(TURN));
+    }
+    let turn = (draft.now.0 / TURN.0) as usize % turns;
+    if let Some(frontend) = next_of(state, state.loaded.iter().skip(turn).step_by(turns)) {
         draft.commands.push(Command::Move {
             frontend: frontend.id,
             expected_revision: frontend.revision,
@@ -62,8 +73,18 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
 /// Returns the frontend to move next, regardless of the rate limit.
 #[must_use]
 pub fn next(state: &State) -> Option<&Frontend> {
-    let counts = FrontendCounts::of(state);
-    state.loaded.iter().find_map(|(key, loaded)| {
+    next_of(state, state.loaded.iter())
+}
+
+fn next_of<'a>(
+    state: &'a State,
+    mut releases: impl Iterator<Item = (&'a LoadedKey, &'a Loaded)>,
+) -> Option<&'a Frontend> {
+    let counts = FrontendCounts {
+        state,
+        total: state.frontends_per_node(),
+    };
+    releases.find_map(|(key, loaded)| {
         if !loaded.status.wants_frontends() || state.is_rolling(&key.environment) {
             return None;
         }
@@ -102,15 +123,6 @@ struct FrontendCounts<'a> {
 type Score = (std::cmp::Reverse<u32>, u32, u32, u32);
 
 impl<'a> FrontendCounts<'a> {
-    fn of(state: &'a State) -> Self {
-        let mut total: BTreeMap<NodeId, u32> = BTreeMap::new();
-        let frontends = state.frontends.values();
-        for frontend in frontends.filter(|f| f.desired != Desired::Stop) {
-            *total.entry(frontend.node).or_default() += 1;
-        }
-        Self { state, total }
-    }
-
     /// Returns a frontend of the service for which another node is strictly better.
     fn find_movable(
         &self,
@@ -133,13 +145,13 @@ impl<'a> FrontendCounts<'a> {
             *zones.entry(node.zone().unwrap_or_default()).or_default() += 1;
         }
         // Scores `node` without counting the frontend itself, which is on `from`.
-        let score = |node: &Node, from: &Node| -> Score {
-            let own_count = u32::from(node.id == from.id);
+        let score = |node: &Node, from: Option<&Node>| -> Score {
+            let own_count = u32::from(from.is_some_and(|it| it.id == node.id));
             let on_node = per_node.get(&node.id).copied().unwrap_or(0) - own_count;
             let in_zone = match node.zone() {
                 None => on_node,
                 Some(zone) => {
-                    let own_count_in_zone = u32::from(from.zone() == Some(zone));
+                    let own_count_in_zone = u32::from(from.and_then(Node::zone) == Some(zone));
                     zones.get(zone).copied().unwrap_or(0) - own_count_in_zone
                 }
             };
@@ -151,15 +163,28 @@ impl<'a> FrontendCounts<'a> {
                 total,
             )
         };
-        let accepts = |node: &&Node| placement::admits(state, key, name, node.id);
-        let targets: Vec<&Node> = state.nodes.values().filter(accepts).collect();
+        // Only the best node of each zone can be a target.
+        let mut targets = BTreeMap::new();
+        for node in state.nodes.values() {
+            let score = score(node, None);
+            if targets
+                .get(&node.zone())
+                .is_none_or(|(best, _)| score < *best)
+                && placement::admits(state, key, name, node.id)
+            {
+                targets.insert(node.zone(), (score, node));
+            }
+        }
         let source = per_node.keys().find(|source| {
             let from = state.nodes.get(*source);
             from.is_some_and(|from| {
-                let current_score = score(from, from);
-                let others = targets.iter().filter(|node| node.id != from.id);
+                let current_score = score(from, Some(from));
+                let others = targets
+                    .values()
+                    .map(|(_, node)| node)
+                    .filter(|node| node.id != from.id);
                 others
-                    .map(|node| score(node, from))
+                    .map(|node| score(node, Some(from)))
                     .any(|score| score < current_score)
             })
         })?;

@@ -26,7 +26,7 @@ impl Throttle {
     pub(super) fn of(state: &State, now: Time) -> Option<Self> {
         MassFailure::of(state, now).map(|failure| Self {
             failure,
-            budget: MassFailure::placement_budget(state, now),
+            budget: failure.placement_budget(state, now),
             budget_increases_at: recent(state, now)
                 .min()
                 .map(|placed| placed.plus(PLACEMENT_INTERVAL)),

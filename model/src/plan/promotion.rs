@@ -61,11 +61,9 @@ fn is_replacement_done(state: &State, rollout: &Rollout, ingresses: &Ingresses<'
     let shrinking = rollout.shrinking_release();
     rolling::replaced(state, rollout)
         && state
-            .leaving()
-            .filter(|frontend| {
-                frontend.loaded.environment == rollout.environment
-                    && Some(&frontend.loaded.release) == shrinking
-            })
+            .loaded_in(&rollout.environment)
+            .filter(|(key, _)| Some(&key.release) == shrinking)
+            .flat_map(|(key, _)| state.frontends_of(key))
             .all(|frontend| !frontend.is_live() || may_keep_running(frontend))
 }
 

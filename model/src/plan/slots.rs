@@ -12,7 +12,7 @@ use crate::{
     State, Time,
     app::environment::{Environment, Loaded, LoadedStatus},
     command::{Action, Command, Placement},
-    ids::{LoadedKey, NodeId, ServiceName},
+    ids::{LoadedKey, ServiceName},
     placement::{self, Placer},
     process::frontend::{Desired, Frontend, Phase},
     process::health::{START_ATTEMPTS, back_off},
@@ -21,15 +21,17 @@ use crate::{
     state::Group,
 };
 
+/// Raft sends no heartbeats while it applies the commands of a plan. The next plan places the rest.
+const MAX_PLACEMENTS: usize = 8_192;
+
 /// Adds the necessary starts and stops to `draft`, the plan that is being built.
 pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft) {
-    // The placer scans all frontends, so it is built only when something must be placed.
+    // The placer reads all nodes, so it is built only when something must be placed.
     let mut placer = None;
     // Limits the new frontends while many workers are lost at once.
     let mut throttle = Throttle::of(state, draft.now);
     draining::enforce_deadlines(state, draft);
-    let draining_nodes = state.nodes.values().filter(|node| node.draining);
-    let draining_nodes: Vec<NodeId> = draining_nodes.map(|node| node.id).collect();
+    let on_draining_nodes = draining::frontends(state);
     for (key, loaded) in &state.loaded {
         let Some(environment) = state.environments.get(&key.environment) else {
             continue;
@@ -56,7 +58,7 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
             environment,
             key,
             loaded,
-            draining_nodes: &draining_nodes,
+            on_draining_nodes: on_draining_nodes.get(key).map_or(&[], Vec::as_slice),
         };
         if rollout.is_none() {
             update_agent_counts(state, key, loaded, draft);
@@ -77,13 +79,17 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
                     || resources::delays_frontends(state, key, loaded, service)
                     || state.move_blocks_service(key, service)
             };
-            if !missing.is_empty() && is_delayed() {
+            missing.truncate(MAX_PLACEMENTS.saturating_sub(draft.placements.len()));
+            if missing.is_empty() || is_delayed() {
                 continue;
             }
             if let Some(rollout) = rollout {
-                let planned = draft.placements.iter().filter(|placement| {
-                    placement.loaded.environment == key.environment && placement.service == *service
-                });
+                let planned = draft
+                    .placements
+                    .iter()
+                    .rev()
+                    .take_while(|it| it.loaded.environment == key.environment)
+                    .filter(|it| it.service == *service);
                 let capacity = rolling::capacity(state, rollout, service) as usize;
                 missing.truncate(capacity.saturating_sub(planned.count()));
             }
@@ -124,8 +130,7 @@ struct Reconciler<'a> {
     environment: &'a Environment,
     key: &'a LoadedKey,
     loaded: &'a Loaded,
-    /// Collected once per plan, so that a service does not scan all nodes.
-    draining_nodes: &'a [NodeId],
+    on_draining_nodes: &'a [&'a Frontend],
 }
 
 impl Reconciler<'_> {
@@ -152,10 +157,9 @@ impl Reconciler<'_> {
         &'b self,
         service: &'b ServiceName,
     ) -> impl Iterator<Item = u32> + 'b {
-        self.draining_nodes
+        self.on_draining_nodes
             .iter()
-            .flat_map(|node| self.state.frontends_on(*node))
-            .filter(move |f| f.loaded == *self.key && f.service == *service)
+            .filter(move |f| f.service == *service)
             .filter(|f| f.desired == Desired::Run)
             .map(|f| f.slot)
     }
@@ -406,26 +410,24 @@ fn place(
     placer: &mut Placer,
     draft: &mut Draft,
 ) {
-    for (index, slot) in slots.iter().enumerate() {
-        match placer.place(key, service) {
-            Ok(node) => draft.placements.push(Placement {
-                loaded: key.clone(),
-                service: service.clone(),
-                slot: *slot,
-                node,
-                expected_revision: loaded.revision,
-            }),
-            Err(refusals) => {
-                let reason = Reason::NoNode {
-                    service: service.clone(),
-                    wanted: loaded.desired.get(service).copied().unwrap_or(0),
-                    missing: (slots.len() - index) as u32,
-                    refusals,
-                };
-                draft.wait(key, loaded.since, reason);
-                return;
-            }
-        }
+    let (nodes, refusals) = placer.place_many(key, service, slots.len());
+    draft
+        .placements
+        .extend(slots.iter().zip(&nodes).map(|(slot, node)| Placement {
+            loaded: key.clone(),
+            service: service.clone(),
+            slot: *slot,
+            node: *node,
+            expected_revision: loaded.revision,
+        }));
+    if nodes.len() < slots.len() {
+        let reason = Reason::NoNode {
+            service: service.clone(),
+            wanted: loaded.desired.get(service).copied().unwrap_or(0),
+            missing: (slots.len() - nodes.len()) as u32,
+            refusals,
+        };
+        draft.wait(key, loaded.since, reason);
     }
 }
 

@@ -179,6 +179,9 @@ pub struct Assignment {
     /// `None` unless it is a server of a durable database.
     #[wire(3700)]
     pub duty: Option<super::replication::Duty>,
+    /// The autoscaler does not read its usage, so the worker can measure that less often.
+    #[wire(3900)]
+    pub has_fixed_count: bool,
 }
 
 impl Assignment {
@@ -237,6 +240,7 @@ impl Assignment {
             extra_hosts: BTreeMap::new(),
             stateful: false,
             duty: None,
+            has_fixed_count: false,
         }
     }
 

@@ -268,6 +268,11 @@ impl Jobs {
         self.ended().chain(self.active())
     }
 
+    /// Returns the old and new versions of the active jobs that differ in `new`.
+    pub(crate) fn changed_in<'a>(&'a self, new: &'a Self) -> impl Iterator<Item = &'a Job> {
+        crate::maps::changed_values(&self.active, &new.active).map(|it| &**it)
+    }
+
     pub fn active_on(&self, node: NodeId) -> impl Iterator<Item = &Job> {
         self.active().filter(move |job| job.node == Some(node))
     }

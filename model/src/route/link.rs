@@ -2,12 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use imbl::OrdMap;
-
 use crate::{
     State,
     build::Build,
-    data::resource::{Resource, ResourceKey},
+    data::resource::Resource,
     ids::{EnvironmentKey, LoadedKey, NodeId, ServiceName},
     manifest::{Endpoint, MAX_RESOURCES, Service, Variables},
     port::TransportPort,
@@ -22,7 +20,7 @@ use crate::{
     rollout::canary,
     rollout::standby,
     rules::allow::{self, Export, Import},
-    state::{Group, dependencies::Dependencies},
+    state::dependencies::Dependencies,
 };
 
 /// The maximum number of links of one container. Each is a listening socket of its keeper.
@@ -41,63 +39,6 @@ const TIERS: [fn(&Frontend) -> bool; 3] = [
     // Services may have to reach each other to become healthy.
     |f| matches!(f.observed.phase, Phase::Starting | Phase::Unhealthy),
 ];
-
-/// The parts of the state that can change the destinations of an environment's processes. The cost
-/// of collecting and comparing them does not depend on the number of frontends.
-#[derive(Debug)]
-pub struct Inputs {
-    private: bool,
-    serving: Vec<LoadedKey>,
-    imports: Vec<Import>,
-    /// Of the environments of `imports`.
-    route_versions: Vec<Option<u64>>,
-    resources: OrdMap<ResourceKey, Resource>,
-    groups: Vec<Group>,
-}
-
-impl Inputs {
-    #[must_use]
-    pub fn of(state: &State, exports: &[Export<'_>], environment: &EnvironmentKey) -> Self {
-        let imports = allow::imports(state, exports, environment);
-        let mut groups = Vec::new();
-        for (key, loaded) in state.loaded_in(environment) {
-            let services = loaded.manifest.services.keys();
-            groups.extend(services.filter_map(|name| state.group(key, name)));
-        }
-        for import in &imports {
-            if let Endpoint::Service(name) = &import.endpoint {
-                groups.extend(
-                    import
-                        .releases
-                        .iter()
-                        .filter_map(|key| state.group(key, name)),
-                );
-            }
-        }
-        let version = |import: &Import| state.route_changes.get(&import.environment).copied();
-        Self {
-            private: state.is_private(),
-            serving: allow::serving(state, environment),
-            route_versions: imports.iter().map(version).collect(),
-            imports,
-            resources: state.resources.clone(),
-            groups: groups.into_iter().cloned().collect(),
-        }
-    }
-
-    /// If this holds, the destinations are the same. They may also be the same if it does not.
-    #[must_use]
-    pub fn is_unchanged_since(&self, earlier: &Self) -> bool {
-        let mut groups = self.groups.iter().zip(&earlier.groups);
-        self.private == earlier.private
-            && self.serving == earlier.serving
-            && self.imports == earlier.imports
-            && self.route_versions == earlier.route_versions
-            && self.resources.ptr_eq(&earlier.resources)
-            && self.groups.len() == earlier.groups.len()
-            && groups.all(|(group, earlier)| group.is_unchanged_since(earlier))
-    }
-}
 
 /// The fields of an assignment that describe what its process connects to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -123,11 +64,11 @@ impl LinkGroup {
     pub fn connections(
         &self,
         state: &State,
-        inputs: &Inputs,
+        exports: &[Export],
         build: &Build,
         release: Dependencies<'_>,
     ) -> Connections {
-        let own = |endpoint: &Endpoint| self.own(state, inputs, release, endpoint);
+        let own = |endpoint: &Endpoint| self.own(state, release, endpoint);
         let mut endpoints = self.endpoints(release);
         let mut result = Connections::default();
         if !build.has_own_network(&self.service) {
@@ -139,7 +80,7 @@ impl LinkGroup {
             result.destinations.extend(endpoints.iter().filter_map(own));
             return result;
         }
-        let mut imports: Vec<_> = inputs.imports.iter().collect();
+        let mut imports = allow::imports(state, exports, release.environment);
         let itself = Endpoint::Service(self.service.clone());
         if !endpoints.contains(&itself) {
             imports.retain(|it| (&it.environment, &it.endpoint) != (release.environment, &itself));
@@ -149,9 +90,7 @@ impl LinkGroup {
                 .aliases
                 .extend(allow::stable_host(state, release.environment, &itself));
         }
-        let imported = imports
-            .into_iter()
-            .filter_map(|it| self.imported(state, it));
+        let imported = imports.iter().filter_map(|it| self.imported(state, it));
         let all = endpoints.iter().filter_map(own).chain(imported);
         let named = all.filter(|it| !it.hosts.is_empty());
         result.destinations.extend(named.take(MAX_DESTINATIONS));
@@ -163,7 +102,7 @@ impl LinkGroup {
         {
             add_former_hosts(state, hosts);
         }
-        if !inputs.private {
+        if !state.is_private() {
             let links = result.destinations.iter().flat_map(Destination::links);
             result.links.extend(links.take(MAX_LINKS));
         }
@@ -211,7 +150,7 @@ impl LinkGroup {
     fn own(
         &self,
         state: &State,
-        inputs: &Inputs,
+
         release: Dependencies<'_>,
         endpoint: &Endpoint,
     ) -> Option<Destination> {
@@ -223,7 +162,8 @@ impl LinkGroup {
             Endpoint::Service(name) => {
                 // Its own release may have no targets, because a promotion replaces each service at
                 // its own pace, and the release of a job need not be loaded.
-                let releases = std::iter::once(&self.release).chain(&inputs.serving);
+                let serving = allow::serving(state, release.environment);
+                let releases = std::iter::once(&self.release).chain(&serving);
                 let pools: Vec<_> = releases.map(std::slice::from_ref).collect();
                 Destination {
                     hosts: hosts.into_iter().chain(aliases(release, name)).collect(),

@@ -11,10 +11,10 @@ use crate::{
 
 /// A service or resource with `allow`, in a release that gets its environment's traffic.
 #[derive(Debug)]
-pub struct Export<'a> {
-    pub(crate) release: &'a LoadedKey,
+pub struct Export {
+    pub(crate) release: LoadedKey,
     endpoint: Endpoint,
-    pub(crate) allow: &'a [String],
+    pub(crate) allow: Vec<String>,
 }
 
 /// An exported service or resource as one environment sees it.
@@ -27,9 +27,29 @@ pub(crate) struct Import {
     pub(crate) hosts: Vec<String>,
 }
 
+impl Export {
+    /// Returns the environments that its `allow` names.
+    pub(crate) fn callers<'a>(
+        &'a self,
+        state: &'a State,
+    ) -> impl Iterator<Item = &'a EnvironmentKey> {
+        self.allow.iter().flat_map(|entry| {
+            let name = entry
+                .split('/')
+                .next()
+                .and_then(|it| AppName::parse(it).ok());
+            let app = name.and_then(|it| state.apps.get(&it));
+            app.into_iter()
+                .flat_map(|it| state.environments_of(&it.name))
+                .map(|it| &it.key)
+                .filter(|key| allows(entry, key))
+        })
+    }
+}
+
 /// Returns the exports of all environments.
 #[must_use]
-pub fn exports(state: &State) -> Vec<Export<'_>> {
+pub fn exports(state: &State) -> Vec<Export> {
     let all = state.loaded.iter().flat_map(|(release, loaded)| {
         let lists = loaded.manifest.allow_lists();
         let built_in = lists.filter(|(endpoint, _)| match endpoint {
@@ -37,12 +57,12 @@ pub fn exports(state: &State) -> Vec<Export<'_>> {
             Endpoint::Resource(name) => name.external_url(&loaded.variables).is_none(),
         });
         built_in.map(move |(endpoint, allow)| Export {
-            release,
+            release: release.clone(),
             endpoint,
-            allow,
+            allow: allow.to_vec(),
         })
     });
-    all.filter(|it| serving(state, &it.release.environment).contains(it.release))
+    all.filter(|it| serving(state, &it.release.environment).contains(&it.release))
         .collect()
 }
 
@@ -67,11 +87,7 @@ pub(crate) fn serving(state: &State, environment: &EnvironmentKey) -> Vec<Loaded
 
 /// Returns the exports that `caller` may reach. They include its own, so that a stable name also
 /// works in its own environment.
-pub(crate) fn imports(
-    state: &State,
-    exports: &[Export<'_>],
-    caller: &EnvironmentKey,
-) -> Vec<Import> {
+pub(crate) fn imports(state: &State, exports: &[Export], caller: &EnvironmentKey) -> Vec<Import> {
     let mut allowed: BTreeMap<_, BTreeMap<_, Vec<_>>> = BTreeMap::new();
     for export in exports {
         let key = &export.release.environment;

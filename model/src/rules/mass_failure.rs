@@ -15,9 +15,6 @@ pub const DETECTION_WINDOW: Millis = Millis::seconds(60);
 /// How long placements are throttled after the last loss.
 pub const THROTTLE_DURATION: Millis = Millis::seconds(600);
 
-/// The number of frontends placed per [`PLACEMENT_INTERVAL`] while throttled.
-pub const PLACEMENTS_PER_INTERVAL: u32 = 10;
-
 pub const PLACEMENT_INTERVAL: Millis = Millis::seconds(10);
 
 /// More than a third of the workers, and at least two, were lost together and have not returned.
@@ -38,10 +35,10 @@ impl MassFailure {
         let lost = workers().filter(|node| node.lease == Lease::Lost);
         let mut times: Vec<Time> = lost.map(|node| node.lease_since).collect();
         times.sort_unstable();
-        let failure_starting_at = |first: &Time| {
-            let within = |at: &&Time| **at >= *first && at.since(*first) <= DETECTION_WINDOW;
-            let last = times.iter().filter(within).max().copied()?;
-            let count = times.iter().filter(within).count();
+        let failure_starting_at = |first: usize| {
+            let count =
+                times[first..].partition_point(|at| at.since(times[first]) <= DETECTION_WINDOW);
+            let last = times[first + count - 1];
             let failure = Self {
                 lost: count as u32,
                 workers: ever_connected as u32,
@@ -50,8 +47,8 @@ impl MassFailure {
             // A single lost worker is not a mass failure, even in a cluster of two.
             (count > 1 && 3 * count > ever_connected && now < failure.until).then_some(failure)
         };
-        times
-            .iter()
+        (0..times.len())
+            .filter(|it| *it == 0 || times[*it - 1] < times[*it])
             .filter_map(failure_starting_at)
             .max_by_key(|s| s.until)
     }
@@ -61,26 +58,35 @@ impl MassFailure {
         self.until.minus(THROTTLE_DURATION)
     }
 
-    /// Returns how many frontends may be placed now, if placements are throttled.
-    #[must_use]
-    pub fn placement_budget(state: &State, now: Time) -> u32 {
-        PLACEMENTS_PER_INTERVAL.saturating_sub(recent(state, now).count() as u32)
+    /// Returns the number of frontends placed per [`PLACEMENT_INTERVAL`] while throttled.
+    fn rate(&self) -> u32 {
+        (2 * (self.workers - self.lost)).max(10)
+    }
+
+    /// Returns how many frontends may be placed now.
+    pub(crate) fn placement_budget(&self, state: &State, now: Time) -> u32 {
+        self.rate()
+            .saturating_sub(recent(state, now).count() as u32)
     }
 }
 
 /// Returns the placement times within the last [`PLACEMENT_INTERVAL`].
 pub(crate) fn recent(state: &State, now: Time) -> impl Iterator<Item = Time> {
-    let placed = state.frontends.values().map(|frontend| frontend.placed_at);
-    placed.filter(move |placed| now.since(*placed) < PLACEMENT_INTERVAL)
+    let placed = state
+        .frontends
+        .values()
+        .rev()
+        .map(|frontend| frontend.placed_at);
+    placed.take_while(move |placed| now.since(*placed) < PLACEMENT_INTERVAL)
 }
 
 impl fmt::Display for MassFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { lost, workers, .. } = self;
+        let (Self { lost, workers, .. }, rate) = (self, self.rate());
         write!(
             f,
             "{lost} of {workers} workers were lost within {DETECTION_WINDOW}: until they are back, for \
-             {THROTTLE_DURATION} at most, {PLACEMENTS_PER_INTERVAL} frontends are placed every {PLACEMENT_INTERVAL}"
+             {THROTTLE_DURATION} at most, {rate} frontends are placed every {PLACEMENT_INTERVAL}"
         )
     }
 }

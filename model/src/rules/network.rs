@@ -1,71 +1,18 @@
 //! Which nodes may connect to an environment, and which connections the private network refuses.
 
+mod callers;
 mod warnings;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
-};
+use std::{collections::BTreeSet, net::SocketAddr};
 
-pub use self::warnings::warnings;
+pub use self::{callers::CallerTables, warnings::warnings};
 use super::allow;
 use crate::{
     State,
-    cluster::network::Callers,
     data::resource::Resource,
-    ids::{EnvironmentKey, NodeId},
+    ids::EnvironmentKey,
     manifest::{Endpoint, Manifest, Variables},
 };
-
-/// Returns [`NodeTable::callers`](crate::cluster::network::NodeTable::callers) for each node that
-/// has a process. Lost and stopping processes count, because they may still have connections.
-#[must_use]
-pub fn callers(state: &State) -> BTreeMap<NodeId, BTreeMap<String, Callers>> {
-    let frontends = state
-        .frontends
-        .values()
-        .map(|f| (&f.loaded.environment, f.node));
-    let jobs = state
-        .jobs
-        .active()
-        .filter_map(|job| Some((&job.spec.environment, job.node?)));
-    let resources = state
-        .resource_processes()
-        .map(|(it, process)| (&it.key.environment, process.node));
-    let mut hosts: BTreeMap<&EnvironmentKey, BTreeSet<NodeId>> = BTreeMap::new();
-    for (key, node) in frontends.chain(jobs).chain(resources) {
-        hosts.entry(key).or_default().insert(node);
-    }
-    let mut by_entry: BTreeMap<String, BTreeSet<NodeId>> = BTreeMap::new();
-    for (key, nodes) in &hosts {
-        for entry in [key.app.to_string(), key.to_string()] {
-            by_entry.entry(entry).or_default().extend(nodes);
-        }
-    }
-    let mut allowed = hosts.clone();
-    for export in allow::exports(state) {
-        if let Some(nodes) = allowed.get_mut(&export.release.environment) {
-            nodes.extend(
-                export
-                    .allow
-                    .iter()
-                    .filter_map(|it| by_entry.get(it))
-                    .flatten(),
-            );
-        }
-    }
-    let mut tables: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
-    for ((key, hosts), nodes) in hosts.into_iter().zip(allowed.into_values()) {
-        let callers = Callers { nodes };
-        for host in hosts {
-            tables
-                .entry(host)
-                .or_default()
-                .insert(state.stored_key(key).to_string(), callers.clone());
-        }
-    }
-    tables
-}
 
 /// Describes what would stop working if the cluster became private, each with its remedy.
 #[must_use]

@@ -8,7 +8,7 @@ use crate::{
     Rejection, State,
     app::environment::{Environment, Loaded},
     cluster::format::FormatLevel,
-    ids::ServiceName,
+    ids::{FrontendId, ServiceName},
     manifest::Service,
     rejection::Code,
     time::Millis,
@@ -164,4 +164,23 @@ pub(crate) fn check_format(state: &State, code: Code) -> Result<(), Rejection> {
             .hint("fleet cluster upgrade --finish"));
     }
     Ok(())
+}
+
+/// Returns the environment that a session with this process keeps awake, if the process could sleep.
+#[must_use]
+pub fn kept_awake_by(state: &State, process: FrontendId) -> Option<&Environment> {
+    let environment = state.environments.get(
+        super::session::Process::by_id(state, process)
+            .ok()?
+            .environment(),
+    )?;
+    let frontend = state.frontends.get(&process);
+    let is_sleeper = frontend.is_some_and(|it| sleepers(state, environment).contains(&it.service));
+    (is_sleeper || environment.preview.is_some()).then_some(environment)
+}
+
+/// Returns how often an open session restarts the idle time.
+#[must_use]
+pub fn renewal_interval(environment: &Environment) -> Millis {
+    Millis(environment.settings.idle_time().0 / 3)
 }

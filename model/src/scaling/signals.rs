@@ -280,7 +280,7 @@ impl Signals {
     ) -> Option<u32> {
         let frontend = state.frontends.get(&frontend)?;
         let wrong_node = node.is_some_and(|node| node != frontend.node);
-        if wrong_node || !is_autoscaled(state, &frontend.loaded, &frontend.service) {
+        if wrong_node || !state.is_autoscaled(&frontend.loaded, &frontend.service) {
             return None;
         }
         let key = (frontend.loaded.clone(), frontend.service.clone());
@@ -301,7 +301,7 @@ impl Signals {
     /// Removes frontends that no longer exist, the ingress processes of removed nodes, and services
     /// that are no longer autoscaled.
     pub fn forget(&mut self, state: &State) {
-        let is_gone = |(loaded, service): &ServiceKey| !is_autoscaled(state, loaded, service);
+        let is_gone = |(loaded, service): &ServiceKey| !state.is_autoscaled(loaded, service);
         let services: Vec<ServiceKey> = self
             .numbers
             .keys()
@@ -443,16 +443,6 @@ impl Signals {
         let fixed: usize = self.fixed.values().map(|signals| signals.size()).sum();
         services + fixed + 2 * (self.frontends.len() * entry + self.services.len() * key_size)
     }
-}
-
-/// Whether a service exists and can be autoscaled. Usage samples of other services are ignored, so
-/// they never wake the planner.
-fn is_autoscaled(state: &State, key: &LoadedKey, service: &ServiceName) -> bool {
-    let loaded = state.loaded.get(key);
-    let settings = state.environments.get(&key.environment);
-    loaded.zip(settings).is_some_and(|(loaded, environment)| {
-        loaded.desired.contains_key(service) && loaded.can_autoscale(service, &environment.settings)
-    })
 }
 
 fn is_ready(state: &State, frontend: FrontendId) -> bool {

@@ -145,12 +145,6 @@ impl Group {
             .collect()
     }
 
-    /// Whether no wanted frontend has changed since `earlier` was cloned from it. This costs O(1):
-    /// every such change writes to `slots`, which then no longer shares its root with the clone.
-    pub(crate) fn is_unchanged_since(&self, earlier: &Self) -> bool {
-        self.slots.ptr_eq(&earlier.slots) || self.slots.is_empty() && earlier.slots.is_empty()
-    }
-
     pub(super) fn is_empty(&self) -> bool {
         self.members == 0
     }

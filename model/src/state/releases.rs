@@ -4,6 +4,7 @@ use crate::{
     State,
     app::environment::Environment,
     app::release::{Release, Status},
+    ids::ServiceName,
     ids::{LoadedKey, ReleaseId},
 };
 
@@ -58,5 +59,18 @@ impl State {
             Some(name) => format!("{id} ({name})"),
             None => id.to_string(),
         }
+    }
+
+    /// Whether a service exists and can be autoscaled. The autoscaler ignores the usage of other services.
+    #[must_use]
+    pub fn is_autoscaled(&self, key: &LoadedKey, service: &ServiceName) -> bool {
+        let found = self
+            .loaded
+            .get(key)
+            .zip(self.environments.get(&key.environment));
+        found.is_some_and(|(loaded, environment)| {
+            loaded.desired.contains_key(service)
+                && loaded.can_autoscale(service, &environment.settings)
+        })
     }
 }

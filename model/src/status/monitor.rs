@@ -89,6 +89,17 @@ impl Monitor {
         Some(report)
     }
 
+    /// Returns the disks in the current reports of agents.
+    pub fn disks(&self, now: Millis) -> impl Iterator<Item = (NodeId, super::Disk)> {
+        self.reports
+            .iter()
+            .filter_map(move |((node, source), (report, received))| {
+                let is_current =
+                    *source == Source::Agent && elapsed_between(*received, now) < REPORT_LIFETIME;
+                Some((*node, report.disk.filter(|_| is_current)?))
+            })
+    }
+
     /// Returns when the latest report of a process arrived.
     #[must_use]
     pub fn received(&self, node: NodeId, source: Source) -> Option<Millis> {
@@ -145,6 +156,7 @@ impl Monitor {
         let isolated =
             |p: &Problem| (p.node, p.kind) == (Some(view.local_node), ProblemKind::NoQuorum);
         let leaderless = view.leader.is_none() || found.iter().any(isolated);
+        let gateways = (&view.gateways, &network::with_probes(&view.gateways));
         for node in state.nodes.values().filter(|node| !node.leaving) {
             let is_peer = node.has(Role::Control) && node.id != view.local_node;
             if is_peer && is_leader {
@@ -163,7 +175,7 @@ impl Monitor {
             found.extend(self.agent(node, now));
             found.extend(self.disk(node.id, now));
             let has_agent = self.report(node.id, Source::Agent, now).is_some();
-            found.extend(network::problems(state, &view.gateways, node, has_agent));
+            found.extend(network::problems(state, gateways, node, has_agent));
         }
         let offsets = self.clock_offsets(state, view, now).into_iter();
         found.extend(offsets.filter_map(|(node, offset)| wrong_clock(node, offset)));

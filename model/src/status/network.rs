@@ -22,10 +22,19 @@ const MAX_NAMES: usize = 5;
 /// The last report of each gateway that is connected to this control node.
 pub type Gateways = BTreeMap<NodeId, Arc<GatewayReport>>;
 
+/// In a private cluster, these are only the gateways that lack a direct path to some node.
+pub(super) fn with_probes(gateways: &Gateways) -> Gateways {
+    gateways
+        .iter()
+        .filter(|(_, it)| !it.probes.is_empty())
+        .map(|(id, it)| (*id, it.clone()))
+        .collect()
+}
+
 /// Returns the problems of one node. `has_agent` is whether its agent reports to this control node.
 pub(super) fn problems(
     state: &State,
-    gateways: &Gateways,
+    (gateways, with_probes): (&Gateways, &Gateways),
     node: &Node,
     has_agent: bool,
 ) -> Vec<Problem> {
@@ -39,7 +48,7 @@ pub(super) fn problems(
         problem(ProblemKind::GatewayLost, silent),
         problem(
             ProblemKind::NodeUnreachable,
-            unreachable(state, gateways, node).filter(|_| is_up),
+            unreachable(state, with_probes, node).filter(|_| is_up),
         ),
         problem(ProblemKind::PortsOpen, open_ports(state, node)),
     ];
@@ -49,7 +58,7 @@ pub(super) fn problems(
 /// Describes the pairs of nodes that connect, but not directly.
 #[must_use]
 pub fn indirect_paths(state: &State, gateways: &Gateways) -> Vec<String> {
-    let mut lines = Vec::new();
+    let (mut lines, gateways) = (Vec::new(), &with_probes(gateways));
     for node in state.nodes.values() {
         let call_back = callers(state, gateways, node, |path| path == Some(Path::CallBack));
         let relay = callers(state, gateways, node, |path| {

@@ -1,5 +1,6 @@
 //! A state that checks all invariants after every command.
 
+mod changes;
 mod data;
 mod rolling;
 
@@ -101,6 +102,7 @@ impl CheckedState {
             rejection_has_no_effect(&before, after, &context);
         }
         route_changes_are_versioned(&before, after, &context);
+        changes::are_found(&before, after, &context);
         data::volumes_are_kept(&before, after, &entry.command, &context);
         // `SetClock` shifts the end time that the rollout phase `Guarding` contains, which is not a
         // phase transition. A rename changes the keys.

@@ -163,6 +163,9 @@ impl Download {
             if skipped < read {
                 buffer.truncate(read);
                 let data = Bytes::from(buffer).slice(skipped..);
+                self.store
+                    .sent_bytes()
+                    .fetch_add(data.len() as u64, std::sync::atomic::Ordering::Relaxed);
                 return Ok(NextMessage::Chunk(Chunk { data, total: 0 }));
             }
         }

@@ -55,6 +55,7 @@ struct Inner {
     /// The size limit in bytes for objects other than image layers.
     largest: u64,
     next_upload: AtomicU64,
+    sent_bytes: AtomicU64,
     /// The current writer of each resumable upload.
     claims: claims::Claims,
     /// Locked while an object is added, touched or removed, so that [`Store::collect_garbage`]
@@ -87,6 +88,7 @@ impl Store {
             quarantine: dir.join("quarantine"),
             largest,
             next_upload: AtomicU64::new(0),
+            sent_bytes: AtomicU64::new(0),
             claims: claims::Claims::default(),
             objects_mutex: Mutex::new(()),
             pauses: Arc::default(),
@@ -188,6 +190,17 @@ impl Store {
         }
         file.rewind().map_err(failed)?;
         Ok(Some(file))
+    }
+
+    /// Gives an object a second name on the same file system.
+    pub fn link(&self, digest: &Digest, path: &Path) -> Result<(), Error> {
+        fs::hard_link(self.path(digest), path).map_err(Error::io("create", path))
+    }
+
+    /// Returns the bytes that [`crate::Service`] has sent from this store.
+    #[must_use]
+    pub fn sent_bytes(&self) -> &AtomicU64 {
+        &self.inner.sent_bytes
     }
 
     /// Moves a damaged object to the quarantine directory.

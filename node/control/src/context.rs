@@ -2,6 +2,7 @@
 
 pub(crate) mod access_notes;
 pub(crate) mod build_output;
+pub(crate) mod dispatch;
 pub(crate) mod fingerprint;
 pub(crate) mod format;
 pub(crate) mod forward;
@@ -11,6 +12,7 @@ pub(crate) mod observations;
 pub(crate) mod periodic;
 mod propose;
 pub(crate) mod route_failures;
+pub(crate) mod shared_waits;
 pub(crate) mod status_reports;
 pub(crate) mod tunnels;
 
@@ -61,6 +63,8 @@ pub(crate) struct Context {
     pub(crate) monitor: Monitor,
     /// The tunnels through which this node calls workers.
     pub(crate) workers: Workers,
+    pub(crate) dispatcher: dispatch::Dispatcher,
+    waits: shared_waits::SharedWaits,
     /// Problems of this process. Each makes `/readyz` fail.
     pub(crate) alarms: Alarms,
     /// What rollouts, builds and frontends are waiting for, according to the planner's last run.
@@ -116,6 +120,8 @@ impl Context {
             duplicates: Mutex::default(),
             monitor: Monitor::default(),
             workers: Workers::default(),
+            dispatcher: Default::default(),
+            waits: Default::default(),
             alarms: Alarms::default(),
             waiting,
             upload_progress: watch::Sender::default(),
@@ -169,6 +175,16 @@ impl Context {
     /// Returns the state as applied on this node.
     pub(crate) fn local_state(&self) -> State {
         self.state.borrow().clone()
+    }
+
+    /// Passes the latest state to the sessions of workers. Returns how many nodes it affects.
+    pub(crate) fn dispatch(&self) -> usize {
+        self.dispatcher.advance(|last| {
+            let state = self.local_state();
+            let addresses = control_addresses(self, &state);
+            (state.index != last.state.index || addresses != last.control_addresses)
+                .then(|| dispatch::Version::new(state, addresses))
+        })
     }
 
     /// Returns a state that includes every command committed before the call (Raft's ReadIndex).

@@ -60,6 +60,7 @@ pub(super) async fn run(
     .add_service(BlobsServer::new(fleet_blobs::server::Service::new(
         context.blobs.clone(),
     )))
+    .add_service(crate::blobs::sources::service(context.clone()))
     .add_service(super::ssh::relay_service(context.clone()))
     .add_service(super::git::webhook::service(context.clone()))
     .add_service(crate::auth::rotation::service(context.clone()))
@@ -67,7 +68,8 @@ pub(super) async fn run(
     let incoming = context.node.trust.incoming(listener);
     Server::builder()
         .tcp_nodelay(true)
-        .http2_keepalive_interval(Some(Duration::from_secs(2)))
+        // Longer than the intervals at which nodes report, so that those connections need no pings.
+        .http2_keepalive_interval(Some(Duration::from_secs(6)))
         .http2_keepalive_timeout(Some(Duration::from_secs(4)))
         .max_concurrent_streams(1024)
         .layer(ErrorDetailsLayer)

@@ -10,11 +10,12 @@ mod found;
 mod frontend_reports;
 pub(crate) mod gateway;
 mod ingress;
+mod route_feed;
 pub(crate) mod routes;
 mod volumes;
 mod worker;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use fleet_local::leader::LEADER_METADATA;
 use fleet_model::{cluster::node::Role, ids::NodeId};
@@ -43,13 +44,34 @@ pub(super) fn workers(context: Arc<Context>) -> WorkerSessionsServer<worker::Ses
 }
 
 pub(super) fn ingresses(context: Arc<Context>) -> IngressSessionsServer<ingress::Sessions> {
-    IngressSessionsServer::new(ingress::Sessions(context))
+    IngressSessionsServer::new(ingress::Sessions::new(context))
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 pub(super) fn gateways(context: Arc<Context>) -> GatewaySessionsServer<gateway::Sessions> {
     GatewaySessionsServer::new(gateway::Sessions(context))
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
+}
+
+/// Wakes the sessions of workers when their orders change.
+pub(crate) async fn dispatch(context: Arc<Context>) {
+    context
+        .while_leader(|| async {
+            let mut states = context.state.clone();
+            while states.changed().await.is_ok() {
+                pause_after(context.dispatch()).await;
+            }
+        })
+        .await;
+}
+
+/// Lets changes accumulate in proportion to the messages that the last ones have caused. That bounds
+/// the rate of messages, and hardly delays a small change.
+pub(crate) async fn pause_after(messages: usize) {
+    let pause = Duration::from_micros(400 * messages as u64).min(Duration::from_secs(1));
+    if !pause.is_zero() {
+        tokio::time::sleep(pause).await;
+    }
 }
 
 /// An accepted session, whose first message of type `H` has been read from `reports`.
@@ -140,12 +162,6 @@ async fn wait_until_deposed(context: &Context, term: u64) -> Status {
 
 /// Waits until a node is removed from the cluster, and returns the status that ends its session.
 async fn wait_until_removed(context: &Context, node: NodeId) -> Status {
-    let mut states = context.state.clone();
-    match states
-        .wait_for(|state| !state.is_authorized_peer(node))
-        .await
-    {
-        Ok(state) => not_a_member(&state, node),
-        Err(_) => Status::unavailable("this node is stopping"),
-    }
+    context.removal_of(node).await;
+    not_a_member(&context.local_state(), node)
 }

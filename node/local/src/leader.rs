@@ -19,7 +19,8 @@ pub const LEADER_METADATA: &str = "fleet-leader";
 const MAX_REDIRECTS: u32 = 3;
 
 /// Pings detect a leader that was stopped or partitioned without closing the connection.
-const PING_INTERVAL: Duration = Duration::from_secs(1);
+/// A worker whose heartbeats are confirmed sends none.
+const PING_INTERVAL: Duration = Duration::from_millis(1500);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
 
 const FIRST_DELAY: Duration = Duration::from_millis(100);

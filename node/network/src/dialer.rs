@@ -122,6 +122,11 @@ impl Dialer {
         Ok(Datagrams::Tunnel(channel.new_flow()))
     }
 
+    /// Returns the content of an artefact that another worker offers. The caller must verify it.
+    pub async fn artefact(&self, node: NodeId, number: u64) -> io::Result<Stream> {
+        self.tunnel(node, Request::Artefact(number)).await
+    }
+
     /// Connects to a port of a container that has no port of the node.
     pub(crate) async fn connect_any_port(
         &self,

@@ -25,6 +25,9 @@ pub(crate) enum Request {
     /// [`Signal`]s, until the connection closes. It also shows that the direct path works.
     #[wire(5)]
     Signals,
+    /// A stream with the file of this number in the directory of offered artefacts.
+    #[wire(6)]
+    Artefact(u64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]

@@ -4,6 +4,7 @@
 //! and renamed away before removal. A [`Source`] provides the content.
 
 mod layers;
+mod peers;
 mod replicas;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -256,7 +256,7 @@ fn open_directories(
     std::fs::create_dir_all(&root)
         .with_context(|| format!("failed creating {}", root.display()))?;
     let code = root.join(artefacts::CODE_CACHE_DIR);
-    let replicas = Replicas::open(&node.trust, &root.join("archives"), &code)
+    let replicas = Replicas::open(node, &root.join("archives"), &code)
         .context("failed opening the artefacts of the worker")?;
     let builds = Builds::start(root.join("builds"), runtime.clone(), replicas.clone())
         .context("failed opening the directory of builds")?;

@@ -26,12 +26,16 @@ const MIN_POLL: Duration = Duration::from_millis(100);
 const MAX_POLL: Duration = Duration::from_millis(500);
 const PRUNE_INTERVAL: Duration = Duration::from_secs(300);
 
+type Limits = BTreeMap<LogName, Retention>;
+
 #[derive(Clone)]
 pub(crate) struct Logs {
     store: Store,
     /// These semaphores limit the concurrent reads and changes of the store.
     reads: Arc<Semaphore>,
     writes: Arc<Semaphore>,
+    /// What a leader has sent last, and its term.
+    retention: Arc<tokio::sync::Mutex<Option<(u64, Limits)>>>,
 }
 
 impl Logs {
@@ -40,6 +44,7 @@ impl Logs {
             store: Store::new(logs_dir),
             reads: Arc::new(Semaphore::new(CONCURRENT_READS)),
             writes: Arc::new(Semaphore::new(1)),
+            retention: Arc::default(),
         }
     }
 
@@ -133,14 +138,28 @@ impl NodeLogs for Logs {
         &self,
         request: Request<wire::LogRetention>,
     ) -> Result<Response<wire::LogRetentionSet>, Status> {
-        let environments = request.into_inner().environments;
-        let all: BTreeMap<_, _> = environments
-            .iter()
-            .map(settings)
-            .collect::<Result<_, _>>()?;
+        let (request, mut known) = (request.into_inner(), self.retention.lock().await);
+        let mut all = match known.take() {
+            _ if !request.is_change => Limits::new(),
+            Some((term, all)) if term == request.term => all,
+            _ => {
+                return Err(Status::failed_precondition(
+                    "the earlier limits are unknown",
+                ));
+            }
+        };
+        for environment in &request.removed {
+            all.remove(&settings(environment)?.0);
+        }
+        for environment in &request.environments {
+            all.extend([settings(environment)?]);
+        }
+        *known = Some((request.term, all.clone()));
         let store = self.store.clone();
         blocking(&self.writes, move || Ok(store.set_retention(&all, now())?)).await?;
-        Ok(Response::new(wire::LogRetentionSet {}))
+        Ok(Response::new(wire::LogRetentionSet {
+            accepts_changes: true,
+        }))
     }
 }
 

@@ -82,6 +82,7 @@ pub(crate) struct View {
     /// The Raft term and index of the latest applied order.
     pub(crate) applied: Fence,
     pub(crate) statuses: StatusMap,
+    pub(crate) autoscaled: Arc<[FrontendId]>,
     pub(crate) databases: std::collections::BTreeMap<FrontendId, Database>,
 }
 
@@ -90,6 +91,7 @@ impl View {
         Self {
             applied: state.applied(),
             statuses: state.statuses(),
+            autoscaled: state.autoscaled().collect(),
             databases: state.databases(),
         }
     }

@@ -18,6 +18,8 @@ use fleet_model::ids::FrontendId;
 /// The sampling interval. It is short, because the autoscaler must react to a tenfold load within
 /// six seconds (the "panic window" of Knative's autoscaler).
 const INTERVAL: Duration = Duration::from_secs(1);
+/// Every fifth sample includes the frontends that are not autoscaled. The history needs one in 10 s.
+const COMPLETE_EVERY: u32 = 5;
 
 /// The number of frontends per request to the supervisor, their parent process, which measures
 /// them. It has one thread and needs 32 µs per frontend, so a request delays the starting and
@@ -34,9 +36,16 @@ pub(crate) fn sample(
     tokio::spawn(async move {
         let mut ticks = interval(INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while !publish.is_closed() {
+        for number in (0..COMPLETE_EVERY)
+            .cycle()
+            .take_while(|_| !publish.is_closed())
+        {
             ticks.tick().await;
-            let running = running(&views.borrow().statuses);
+            let mut running = running(&views.borrow().statuses);
+            if number > 0 {
+                let autoscaled = views.borrow().autoscaled.clone();
+                running.retain(|id| autoscaled.binary_search(id).is_ok());
+            }
             if running.is_empty() {
                 continue;
             }

@@ -60,7 +60,7 @@ fn a_migration_is_rehearsed_and_a_preview_gets_scrubbed_data() -> Result<()> {
                 && !sql(&app, "prod", "\\di").await?.contains("by_text")
         );
 
-        app.write("scrub.sql", "UPDATE notes SET text = 'nobody';")?;
+        app.write("scrub.sql", "UPDATE notes SET text = 'scrubbed';")?;
         for line in [
             "config sql add scrub scrub.sql",
             "snapshot create prod --wait",
@@ -89,11 +89,11 @@ fn a_migration_is_rehearsed_and_a_preview_gets_scrubbed_data() -> Result<()> {
         let host = app.host("demo").replace(".prod.", "--");
         let notes = workload::get(cluster.nodes[0].http(), &host, "/notes").await;
         ensure!(
-            notes.body().map(str::trim) == Some("nobody\nnobody"),
+            notes.body().map(str::trim) == Some("scrubbed\nscrubbed"),
             "{notes:?}"
         );
         asleep().await?;
-        ensure!(sql(&app, "demo", "TABLE notes").await?.contains("nobody"));
+        ensure!(sql(&app, "demo", "TABLE notes").await?.contains("scrubbed"));
 
         cli.line("preview destroy demo --wait").await?;
         for (list, rows) in [("preview", 0), ("kept", 0), ("snapshot", 1)] {

@@ -3,15 +3,31 @@
 //! Other frontends leave the route table once their replacement on another node is healthy
 //! (`reconcile_slot`).
 
+use std::collections::BTreeMap;
+
 use super::{Draft, Reconciler, shut_down};
 use crate::{
     State,
-    ids::ServiceName,
+    ids::{LoadedKey, ServiceName},
     placement,
     placement::drain::{self, WaitReason},
     process::frontend::{Desired, Frontend},
     rules::report::{Reason, Waiting},
 };
+
+/// Returns the frontends on draining nodes, by release.
+pub(super) fn frontends(state: &State) -> BTreeMap<&LoadedKey, Vec<&Frontend>> {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    for frontend in state
+        .nodes
+        .values()
+        .filter(|node| node.draining)
+        .flat_map(|node| state.frontends_on(node.id))
+    {
+        all.entry(&frontend.loaded).or_default().push(frontend);
+    }
+    all
+}
 
 /// Stops the frontends that remain after the deadline of a drain, even without a replacement.
 pub(super) fn enforce_deadlines(state: &State, draft: &mut Draft) {

@@ -174,8 +174,8 @@ impl Shop {
             node,
             are_jobs: false,
         };
-        let inputs = link::Inputs::of(state, &[], &prod());
-        let links = group.connections(state, &inputs, &build, needs).links;
+
+        let links = group.connections(state, &[], &build, needs).links;
         format!("{variables:?} {links:?}")
     }
 

@@ -101,11 +101,18 @@ impl Cluster for Api {
             matched_index: matched.get(&node.id.0).copied().unwrap_or_default(),
         };
         let members = state.nodes_with(Role::Control).map(member).collect();
-        let hash = codec::hash(&state);
-        let leader = leadership.leader;
-        let problems = problems::current(self, &state);
         // The state becomes visible before Raft announces its index.
         let applied = state.index.max(*context.consensus.applied().borrow());
+        // Both read all frontends.
+        let copy = state.clone();
+        let slow = tokio::task::spawn_blocking(move || {
+            (codec::hash(&copy), fleet_model::status::losses::note(&copy))
+        });
+        let (hash, losses) = slow
+            .await
+            .map_err(|error| tonic::Status::internal(error.to_string()))?;
+        let leader = leadership.leader;
+        let problems = problems::current(self, &state);
         reply(v1::ClusterStatusResponse {
             cluster_id: state.cluster.id.clone(),
             node_id: self.id().0,
@@ -123,7 +130,7 @@ impl Cluster for Api {
             problem_details: problems,
             notes: fleet_model::status::offsite::notes(&state)
                 .into_iter()
-                .chain(fleet_model::status::losses::note(&state))
+                .chain(losses)
                 .collect(),
             network: state.privacy().as_str().to_owned(),
             indirect_paths: indirect_paths(&state, &self.monitor().gateways.reports()),

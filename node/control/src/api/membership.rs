@@ -111,8 +111,11 @@ impl Membership for Service {
         let peer = calling_node(&call)?;
         let request = message(call);
         // Use a quorum read, because a lagging follower would return outdated CAs and addresses.
-        let state = self.context.quorum_read().await?;
-        let node = NodeId(peer.name.node);
+        self.context
+            .shared_read()
+            .await
+            .ok_or_else(|| Status::unavailable("no quorum responds"))?;
+        let (state, node) = (self.context.local_state(), NodeId(peer.name.node));
         // The number of the CA that signed the node's certificate; 0 if the state lacks that CA.
         let issuer = fingerprints(&state).find(|(_, fingerprint)| *fingerprint == peer.authority);
         let issuer = issuer.map_or(0, |(number, _)| number);

@@ -180,7 +180,12 @@ fn access_for(path: &str) -> Access {
             | "fleet.internal.GatewaySessions",
             _,
         ) => Access::Nodes(&Role::ALL),
-        ("fleet.internal.WorkerSessions" | "fleet.internal.Tunnels", _) => Access::Nodes(&[Worker]),
+        (
+            "fleet.internal.WorkerSessions"
+            | "fleet.internal.Tunnels"
+            | "fleet.internal.BlobSources",
+            _,
+        ) => Access::Nodes(&[Worker]),
         ("fleet.internal.IngressSessions", _) => Access::Nodes(&[Ingress]),
         ("fleet.internal.SshRelay" | "fleet.internal.Webhooks" | "fleet.internal.Web", _) => {
             Access::Nodes(&[Ingress])

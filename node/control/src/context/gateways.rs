@@ -4,24 +4,25 @@ use std::{
     collections::BTreeMap,
     net::IpAddr,
     sync::{
-        Arc,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
 };
 
 use fleet_model::{
-    cluster::network::{Callers, GatewayReport, NodeTable},
+    cluster::network::{Callers, GatewayReport, Member, Privacy},
     ids::NodeId,
     status::network,
 };
 use fleet_trust::Caller;
+use imbl::OrdMap;
 use tokio::sync::watch;
 use tonic::Request;
 
 #[derive(Default)]
 pub(crate) struct Gateways {
     pub(crate) peers: watch::Sender<Peers>,
-    pub(crate) tables: watch::Sender<Arc<Tables>>,
+    tables: Mutex<BTreeMap<NodeId, watch::Sender<Table>>>,
     next_session: AtomicU64,
 }
 
@@ -33,12 +34,13 @@ pub(crate) struct Peers {
     pub(crate) sources: BTreeMap<NodeId, IpAddr>,
 }
 
-#[derive(Default)]
-pub(crate) struct Tables {
+/// A `NodeTable` that shares its parts with earlier versions and with the tables of other nodes.
+#[derive(Clone, Default)]
+pub(crate) struct Table {
     pub(crate) index: u64,
-    /// Has no callers. The pointer changes only with the content.
-    pub(crate) common: Arc<NodeTable>,
-    pub(crate) callers: BTreeMap<NodeId, BTreeMap<String, Callers>>,
+    pub(crate) privacy: Privacy,
+    pub(crate) nodes: OrdMap<NodeId, Member>,
+    pub(crate) callers: OrdMap<Arc<str>, Arc<Callers>>,
 }
 
 /// Dropping it removes its report.
@@ -48,6 +50,10 @@ pub(crate) struct Session<'a> {
 }
 
 impl Gateways {
+    pub(crate) fn tables(&self) -> MutexGuard<'_, BTreeMap<NodeId, watch::Sender<Table>>> {
+        self.tables.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn open(&self, node: NodeId) -> Session<'_> {
         let key = (node, self.next_session.fetch_add(1, Ordering::Relaxed));
         Session {

@@ -36,16 +36,18 @@ impl Monitor {
 
     /// The disks that the agents report.
     pub(crate) fn disks(&self, state: &State) -> BTreeMap<NodeId, model::Disk> {
-        let disk = |node| Some((node, self.report(node, Source::Agent)?.disk?));
-        state.nodes.keys().copied().filter_map(disk).collect()
+        self.lock()
+            .disks(now())
+            .filter(|(node, _)| state.nodes.contains_key(node))
+            .collect()
     }
 
     /// The nodes whose agents report a full disk.
     pub(crate) fn full_disks(&self, state: &State) -> BTreeSet<NodeId> {
-        let disk = |node| self.report(node, Source::Agent)?.disk;
-        let nodes = state.nodes.keys().copied();
-        nodes
-            .filter(|node| disk(*node).is_some_and(model::Disk::is_full))
+        self.lock()
+            .disks(now())
+            .filter(|(node, disk)| disk.is_full() && state.nodes.contains_key(node))
+            .map(|(node, _)| node)
             .collect()
     }
 

@@ -3,19 +3,20 @@
 //! The settings are the retention limits and the collectors. They are sent through the tunnel that
 //! each worker keeps open to this node.
 
-use std::{error::Error as _, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, error::Error as _, sync::Arc, time::Duration};
 
 use fleet_local::trust::COLLECTOR_HEADERS_PURPOSE;
 use fleet_model::{
     State,
     app::{environment::Environment, logs::Collector},
+    ids::{EnvironmentKey, NodeId},
 };
 use fleet_proto::internal::{
     LogEnvironment, LogForwarder, LogForwarders, LogRetention,
     log_forwarding_client::LogForwardingClient, node_logs_client::NodeLogsClient,
 };
 use fleet_trust::ClusterKey;
-use futures::future::join_all;
+use futures::{StreamExt as _, future::OptionFuture, stream};
 use tokio::time::{sleep, timeout};
 use tonic::{Response, Status, transport::Channel};
 
@@ -24,7 +25,18 @@ use crate::context::{Context, periodic::RETRY_DELAY, tunnels::Connected};
 /// The shortest time between two checks for changed settings. Each check reads all environments.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
-type Settings = (LogRetention, LogForwarders);
+/// Bounds the memory for complete lists, which a new leader sends to every worker.
+const CONCURRENT_CALLS: usize = 32;
+
+#[derive(Default, PartialEq)]
+struct Settings {
+    term: u64,
+    environments: BTreeMap<EnvironmentKey, LogEnvironment>,
+    forwarders: LogForwarders,
+}
+
+/// The workers that have the last settings: the tunnel of each, and whether it accepts changes.
+type UpToDate = BTreeMap<NodeId, (Arc<Channel>, bool)>;
 
 pub(crate) async fn run(context: Arc<Context>) {
     context.while_leader(|| distribute(&context)).await;
@@ -32,7 +44,7 @@ pub(crate) async fn run(context: Arc<Context>) {
 
 async fn distribute(context: &Context) {
     let (mut states, mut tunnels) = (context.state.clone(), context.workers.connected());
-    let (mut current, mut up_to_date) = (Settings::default(), Connected::new());
+    let (mut current, mut up_to_date) = (Settings::default(), UpToDate::new());
     loop {
         // Workers delete the logs of unlisted environments, so a quorum must confirm the state.
         let confirmed = context.quorum_read().await.ok();
@@ -40,13 +52,13 @@ async fn distribute(context: &Context) {
             sleep(RETRY_DELAY).await;
             continue;
         };
-        let new = settings(context, &state);
-        if new != current {
-            (current, up_to_date) = (new, Connected::new());
-        }
+        let old = std::mem::replace(&mut current, settings(context, &state));
         let connected = tunnels.borrow_and_update().clone();
-        up_to_date = update(&connected, &up_to_date, &current).await;
+        up_to_date = update(&connected, &up_to_date, &old, &current).await;
         sleep(MIN_INTERVAL).await;
+        if old != current {
+            crate::sessions::pause_after(4 * connected.len()).await;
+        }
         let changed = |new: &State| {
             !new.environments.ptr_eq(&state.environments) || new.is_paused() != state.is_paused()
         };
@@ -58,34 +70,79 @@ async fn distribute(context: &Context) {
     }
 }
 
-/// Sends the settings to the connected workers that are not in `up_to_date` or have reconnected
-/// since. Returns all workers that have the settings now.
-async fn update(connected: &Connected, up_to_date: &Connected, settings: &Settings) -> Connected {
-    let calls = connected
-        .clone()
-        .into_iter()
-        .map(|(node, tunnel)| async move {
-            if !up_to_date
-                .get(&node)
-                .is_some_and(|t| Arc::ptr_eq(t, &tunnel))
-                && let Err(error) = send(&tunnel, settings.clone()).await
-            {
-                tracing::warn!(%node, error, "cannot send the log settings");
-                return None;
-            }
-            Some((node, tunnel))
-        });
-    join_all(calls).await.into_iter().flatten().collect()
+/// Sends each connected worker what it lacks of `new`. Those in `up_to_date` have `old`, unless they have
+/// reconnected since. Returns the workers that have `new` now.
+async fn update(
+    connected: &Connected,
+    up_to_date: &UpToDate,
+    old: &Settings,
+    new: &Settings,
+) -> UpToDate {
+    let only_in = |one: &Settings, other: &Settings| {
+        let all = one
+            .environments
+            .iter()
+            .filter(|(key, it)| other.environments.get(key) != Some(it));
+        all.map(|(_, it)| it.clone()).collect()
+    };
+    let change = &LogRetention {
+        environments: only_in(new, old),
+        is_change: true,
+        term: new.term,
+        removed: only_in(old, new),
+    };
+    let (is_unchanged, has_new_forwarders) = (old == new, old.forwarders != new.forwarders);
+    let calls = Vec::from_iter(
+        connected
+            .clone()
+            .into_iter()
+            .map(|(node, tunnel)| async move {
+                let known = up_to_date
+                    .get(&node)
+                    .filter(|(it, _)| Arc::ptr_eq(it, &tunnel));
+                let retention = match known {
+                    Some(known) if is_unchanged => return Some((node, known.clone())),
+                    Some((_, true)) => change.clone(),
+                    _ => LogRetention {
+                        environments: new.environments.values().cloned().collect(),
+                        term: new.term,
+                        ..LogRetention::default()
+                    },
+                };
+                let forwarders =
+                    (known.is_none() || has_new_forwarders).then(|| new.forwarders.clone());
+                let sent = Box::pin(send(&tunnel, retention, forwarders)).await;
+                let accepts_changes = sent
+                    .inspect_err(
+                        |error| tracing::warn!(%node, error, "cannot send the log settings"),
+                    )
+                    .ok()?;
+                Some((node, (tunnel, accepts_changes)))
+            }),
+    );
+    let results: Vec<_> = stream::iter(calls)
+        .buffer_unordered(CONCURRENT_CALLS)
+        .collect()
+        .await;
+    results.into_iter().flatten().collect()
 }
 
-async fn send(channel: &Channel, (retention, forwarders): Settings) -> Result<(), String> {
+/// Returns whether the worker accepts changes.
+async fn send(
+    channel: &Channel,
+    retention: LogRetention,
+    forwarders: Option<LogForwarders>,
+) -> Result<bool, String> {
     let mut store = NodeLogsClient::new(channel.clone());
     let mut forwarding = LogForwardingClient::new(channel.clone());
-    let (stored, configured) = tokio::join!(
-        call(RETRY_DELAY, store.set_retention(retention)),
-        call(RETRY_DELAY, forwarding.configure(forwarders)),
-    );
-    stored.and(configured).map(drop)
+    let configure =
+        OptionFuture::from(forwarders.map(|it| call(RETRY_DELAY, forwarding.configure(it))));
+    let (stored, configured) =
+        tokio::join!(call(RETRY_DELAY, store.set_retention(retention)), configure);
+    configured
+        .transpose()
+        .and(stored)
+        .map(|it| it.accepts_changes)
 }
 
 /// Awaits a call to a worker. The error is a reason that can be shown to the user.
@@ -120,8 +177,16 @@ fn settings(context: &Context, state: &State) -> Settings {
             });
         }
     }
-    let environments = state.environments.values().map(to_wire).collect();
-    (LogRetention { environments }, LogForwarders { forwarders })
+    let environments = state
+        .environments
+        .iter()
+        .map(|(key, it)| (key.clone(), to_wire(it)))
+        .collect();
+    Settings {
+        term: context.term(),
+        environments,
+        forwarders: LogForwarders { forwarders },
+    }
 }
 
 pub(crate) fn to_wire(environment: &Environment) -> LogEnvironment {

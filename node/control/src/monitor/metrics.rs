@@ -38,6 +38,12 @@ const FSYNCS: Family = Family::new(
     &[],
     "number of times that the log was synced to disk",
 );
+const SENT: Family = Family::new(
+    Kind::Counter,
+    "fleet_control_artefact_sent_bytes_total",
+    &[],
+    "bytes of artefacts and image layers that this node has sent to other nodes",
+);
 const ROUTE_VERSION: Family = Family::new(
     Kind::Gauge,
     "fleet_control_route_generation",
@@ -87,13 +93,14 @@ const PHASES: [Phase; 9] = [
     Phase::Lost,
 ];
 
-/// The Raft values on the metrics page.
+/// The values that are not in the state.
 #[derive(Clone, Debug, Default)]
-struct RaftMetrics {
+struct LocalMetrics {
     leadership: Leadership,
     applied: u64,
     snapshot: Option<u64>,
     fsyncs: u64,
+    sent_bytes: u64,
 }
 
 /// Returns the metrics address of the control process: the port after the metrics port of the
@@ -114,24 +121,29 @@ pub(crate) async fn run(context: Arc<Context>) {
     let alarms = context.alarms.clone();
     let page = move || {
         let consensus = &context.consensus;
-        let values = RaftMetrics {
+        let values = LocalMetrics {
             leadership: consensus.leadership().borrow().clone(),
             applied: *consensus.applied().borrow(),
             snapshot: consensus.snapshot_index(),
             fsyncs: consensus.counters().fsyncs,
+            sent_bytes: context
+                .blobs
+                .sent_bytes()
+                .load(std::sync::atomic::Ordering::Relaxed),
         };
         page(&values, &context.local_state(), &process)
     };
     fleet_metrics::serve(address(ingress), page, move || alarms.details()).await;
 }
 
-fn page(consensus: &RaftMetrics, state: &State, process: &Process) -> String {
+fn page(local: &LocalMetrics, state: &State, process: &Process) -> String {
     let mut page = Page::new();
-    page.write_unlabelled(&TERM, consensus.leadership.term);
-    page.write_unlabelled(&LEADER, u64::from(consensus.leadership.is_self));
-    page.write_unlabelled(&APPLIED, consensus.applied);
-    page.write_unlabelled(&SNAPSHOT, consensus.snapshot.unwrap_or_default());
-    page.write_unlabelled(&FSYNCS, consensus.fsyncs);
+    page.write_unlabelled(&TERM, local.leadership.term);
+    page.write_unlabelled(&LEADER, u64::from(local.leadership.is_self));
+    page.write_unlabelled(&APPLIED, local.applied);
+    page.write_unlabelled(&SNAPSHOT, local.snapshot.unwrap_or_default());
+    page.write_unlabelled(&FSYNCS, local.fsyncs);
+    page.write_unlabelled(&SENT, local.sent_bytes);
     page.write_unlabelled(&ROUTE_VERSION, state.route_version);
     let mut counts = BTreeMap::from(PHASES.map(|phase| (phase, 0_u64)));
     for frontend in state.frontends.values() {
@@ -183,7 +195,7 @@ mod tests {
     #[test]
     fn every_family_is_shown_and_documented() {
         let text = page(
-            &RaftMetrics::default(),
+            &LocalMetrics::default(),
             &State::default(),
             &Process::start(),
         );

@@ -43,9 +43,8 @@ impl NodeReports for Service {
         };
         while let Some(message) = reports.message().await? {
             // The node may have been removed, and access control checks only the start of a stream.
-            let state = self.0.local_state();
-            if !state.is_authorized_peer(node) {
-                return Err(not_a_member(&state, node));
+            if !self.0.state.borrow().is_authorized_peer(node) {
+                return Err(not_a_member(&self.0.local_state(), node));
             }
             let ((source, report), now) = (wire::decode(message), now());
             monitor.lock().receive(node, source, report, now);

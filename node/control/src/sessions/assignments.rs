@@ -1,16 +1,14 @@
 //! Derives the assignments of a worker from the state.
 
 mod job;
-mod links;
 pub(crate) mod prefetch;
 pub(crate) mod resource;
+mod sent;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use bytes::Bytes;
 use fleet_images::ImageConfig;
 use fleet_model::manifest::Run;
-use fleet_model::process::{assignment::Destination, replication::Duty};
 use fleet_model::{
     State,
     build::{Build, COMMIT_VARIABLE, image::Image},
@@ -29,19 +27,9 @@ use fleet_model::{
     state::dependencies::Dependencies,
 };
 use fleet_model::{manifest::Program, process::assignment::Limits};
-use fleet_proto::internal::{AssignmentDelta, FullAssignments, worker_order::Order};
-use fleet_wire::Wire as _;
 use imbl::OrdSet;
 
-use self::links::SentLinks;
-
-/// What was last sent to a worker for each of its assignments. An assignment is sent again only
-/// when its instruction, its field `private` or its destinations change.
-#[derive(Debug, Default)]
-pub(crate) struct SentAssignments {
-    instructions: BTreeMap<FrontendId, Changeable>,
-    links: SentLinks,
-}
+pub(crate) use self::sent::SentAssignments;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Instruction {
@@ -49,15 +37,6 @@ enum Instruction {
     Prepare,
     Run,
     Stop,
-}
-
-/// The parts of an assignment that change while its process runs, apart from the links of a release.
-#[derive(Debug, PartialEq, Eq)]
-struct Changeable {
-    instruction: Instruction,
-    private: bool,
-    /// With the destination from which a standby replicates.
-    duty: Option<Box<(Duty, Destination)>>,
 }
 
 impl Instruction {
@@ -91,83 +70,6 @@ impl Instruction {
             Self::Stop => Desired::Stop,
         }
     }
-}
-
-impl SentAssignments {
-    /// Returns all assignments of `node`, for the first message after its worker has connected.
-    pub(crate) fn full(state: &State, node: NodeId) -> (Self, Order) {
-        let mut sent = Self::default();
-        let assignments = sent.update(state, node).upserts;
-        (sent, Order::Full(FullAssignments { assignments }))
-    }
-
-    /// Returns the changes since the last message to the worker, if there are any.
-    pub(crate) fn delta(&mut self, state: &State, node: NodeId) -> Option<Order> {
-        let delta = self.update(state, node);
-        let has_changes = !delta.upserts.is_empty() || !delta.removals.is_empty();
-        has_changes.then_some(Order::Delta(delta))
-    }
-
-    fn update(&mut self, state: &State, node: NodeId) -> AssignmentDelta {
-        let before = std::mem::replace(&mut self.instructions, instructions(state, node));
-        let (current, changed_links) = (&self.instructions, self.links.update(state, node));
-        let is_changed =
-            |id: &&FrontendId| before.get(id) != current.get(id) || changed_links.contains(id);
-        let encode = |id: &FrontendId| {
-            let (mut connections, changeable) = (self.links.of(state, *id), current.get(id)?);
-            let (duty, upstream) = changeable.duty.as_deref().cloned().unzip();
-            connections.destinations.extend(upstream);
-            let assignment = Assignment {
-                destinations: connections.destinations,
-                links: connections.links,
-                aliases: connections.aliases,
-                private: changeable.private,
-                duty,
-                ..assignment(state, *id)?
-            };
-            Some(Bytes::from(assignment.encode()))
-        };
-        let removed = before.keys().filter(|id| !current.contains_key(*id));
-        AssignmentDelta {
-            upserts: current
-                .keys()
-                .filter(is_changed)
-                .filter_map(encode)
-                .collect(),
-            removals: removed.map(|id| id.0).collect(),
-        }
-    }
-}
-
-/// Returns the instruction for each process on `node`, and whether the process is private.
-fn instructions(state: &State, node: NodeId) -> BTreeMap<FrontendId, Changeable> {
-    let private = state.is_private();
-    let plain = |instruction| Changeable {
-        instruction,
-        private,
-        duty: None,
-    };
-    let frontends = state.frontends_on(node);
-    let frontends = frontends.map(|f| (f.id, plain(Instruction::for_frontend(f))));
-    let jobs = state.jobs.active_on(node);
-    let jobs = jobs.map(|job| (job.id, plain(Instruction::for_job(job))));
-    let resources = state.resources_on(node);
-    let resources = resources.map(|(resource, process)| {
-        // A resource that restarts must stay open to the processes that still have its address.
-        let private = private && !state.is_closing(&resource.key.environment);
-        let duty = resource
-            .duty(process)
-            .map(|it| Box::new((it, link::upstream(resource, it.member))));
-        (
-            process.id,
-            Changeable {
-                instruction: Instruction::for_resource(process),
-                private,
-                duty,
-            },
-        )
-    });
-    frontends.chain(jobs).chain(resources).collect()
 }
 
 fn assignment(state: &State, id: FrontendId) -> Option<Assignment> {

@@ -5,9 +5,10 @@ use std::{sync::Arc, time::Duration};
 
 use fleet_model::{
     State,
-    cluster::network::{GATEWAY_CAPABILITY, GatewayReport, Member, NodeTable},
+    cluster::network::{Callers, GATEWAY_CAPABILITY, GatewayReport, Member, TableChange},
     ids::NodeId,
-    rules::network::callers,
+    maps::changes,
+    rules::network::CallerTables,
 };
 use fleet_proto::internal::{
     GatewayOrder, GatewayStatus, gateway_sessions_server::GatewaySessions,
@@ -20,16 +21,16 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::wait_until_removed;
+use super::{pause_after, wait_until_removed};
 use crate::{
     auth::access_control::calling_node,
     context::{
         Context,
-        gateways::{Peers, Tables},
+        gateways::{Gateways, Peers, Table},
     },
 };
 
-/// The tables are computed at most this often, because that reads all frontends.
+/// The shortest time between two changes of a table, each of which the gateway writes to its disk.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 /// Every agent reports within this time after the start of this process.
 const FIRST_REPORTS: Duration = Duration::from_secs(5);
@@ -85,32 +86,52 @@ async fn receive_reports(
 }
 
 async fn send_tables(context: &Context, node: NodeId, orders: &Orders) {
-    let (mut all, mut sent) = (
-        context.monitor.gateways.tables.subscribe(),
-        Arc::<Tables>::default(),
-    );
-    all.mark_changed();
-    while all.changed().await.is_ok() {
-        let tables = all.borrow_and_update().clone();
-        let callers = tables.callers.get(&node);
-        let is_new =
-            !Arc::ptr_eq(&tables.common, &sent.common) || callers != sent.callers.get(&node);
+    let mut tables = context
+        .monitor
+        .gateways
+        .tables()
+        .entry(node)
+        .or_default()
+        .subscribe();
+    let mut sent = Table::default();
+    tables.mark_changed();
+    while tables.changed().await.is_ok() {
+        let table = tables.borrow_and_update().clone();
         // A follower may not have applied the node's registration yet.
-        if is_new && tables.common.nodes.contains_key(&node) {
-            let table = NodeTable {
-                callers: callers.cloned().unwrap_or_default(),
-                ..NodeTable::clone(&tables.common)
-            };
+        if table.nodes.contains_key(&node) {
             let order = GatewayOrder {
-                index: tables.index,
-                table: table.encode().into(),
+                index: table.index,
+                change: change(&sent, &table).encode().into(),
             };
+            sent = table;
             if orders.send(Ok(order)).await.is_err() {
                 return;
             }
         }
-        sent = tables;
     }
+}
+
+fn change(old: &Table, new: &Table) -> TableChange {
+    let mut change = TableChange::default();
+    change.set.privacy = new.privacy;
+    for (node, [_, member]) in changes(&old.nodes, &new.nodes) {
+        match member {
+            Some(member) => drop(change.set.nodes.insert(*node, member.clone())),
+            None => change.removed_nodes.push(*node),
+        }
+    }
+    for (environment, [_, callers]) in changes(&old.callers, &new.callers) {
+        match callers {
+            Some(callers) => drop(
+                change
+                    .set
+                    .callers
+                    .insert(environment.to_string(), Callers::clone(callers)),
+            ),
+            None => change.removed_callers.push(environment.to_string()),
+        }
+    }
+    change
 }
 
 /// Keeps the tables of all gateways current.
@@ -118,6 +139,7 @@ pub(crate) async fn compute_tables(context: Arc<Context>) {
     let gateways = &context.monitor.gateways;
     let (mut states, mut peers) = (context.state.clone(), gateways.peers.subscribe());
     let started = tokio::time::Instant::now();
+    let mut tables = Tables::default();
     loop {
         let (state, known) = (
             states.borrow_and_update().clone(),
@@ -131,19 +153,7 @@ pub(crate) async fn compute_tables(context: Arc<Context>) {
             .checked_sub(started.elapsed())
             .filter(|_| !is_complete);
         if wait.is_none() && !context.consensus.has_diverged() {
-            let (last, common) = (
-                gateways.tables.borrow().common.clone(),
-                common(&state, &known),
-            );
-            gateways.tables.send_replace(Arc::new(Tables {
-                index: state.index,
-                common: if *last == common {
-                    last
-                } else {
-                    Arc::new(common)
-                },
-                callers: callers(&state),
-            }));
+            pause_after(tables.publish(gateways, &state, &known)).await;
         }
         sleep(MIN_INTERVAL).await;
         tokio::select! {
@@ -153,21 +163,60 @@ pub(crate) async fn compute_tables(context: Arc<Context>) {
     }
 }
 
-fn common(state: &State, peers: &Peers) -> NodeTable {
-    let reports = peers.reports();
-    let members = state.nodes.values().map(|node| {
-        let member = Member {
-            host: node.host().to_owned(),
-            roles: node.roles.clone(),
-            gateway: reports.get(&node.id).map(|it| it.address.clone()),
-            serves_frontends: node.supports(GATEWAY_CAPABILITY),
-            sources: Vec::from_iter(peers.sources.get(&node.id).map(ToString::to_string)),
-        };
-        (node.id, member)
-    });
-    NodeTable {
-        privacy: state.privacy(),
-        nodes: members.collect(),
-        callers: Default::default(),
+#[derive(Default)]
+struct Tables {
+    /// What all tables have in common.
+    common: Table,
+    callers: CallerTables,
+}
+
+impl Tables {
+    /// Updates the tables that have changed, and returns their number.
+    fn publish(&mut self, gateways: &Gateways, state: &State, peers: &Peers) -> usize {
+        let before = self.common.clone();
+        (self.common.index, self.common.privacy) = (state.index, state.privacy());
+        self.update_members(state, peers);
+        let mut affected = self.callers.update(state);
+        let mut tables = gateways.tables();
+        let is_for_all = before.privacy != self.common.privacy || before.nodes != self.common.nodes;
+        if is_for_all {
+            affected.extend(state.nodes.keys());
+            tables.retain(|node, _| state.is_authorized_peer(*node));
+        }
+        affected
+            .into_iter()
+            .filter(|node| {
+                let new = Table {
+                    callers: self.callers.of(*node),
+                    ..self.common.clone()
+                };
+                tables.entry(*node).or_default().send_if_modified(|table| {
+                    std::mem::replace(table, new).callers != table.callers || is_for_all
+                })
+            })
+            .count()
+    }
+
+    fn update_members(&mut self, state: &State, peers: &Peers) {
+        let (members, reports) = (&mut self.common.nodes, peers.reports());
+        for id in members
+            .clone()
+            .keys()
+            .filter(|id| !state.nodes.contains_key(*id))
+        {
+            members.remove(id);
+        }
+        for node in state.nodes.values() {
+            let member = Member {
+                host: node.host().to_owned(),
+                roles: node.roles.clone(),
+                gateway: reports.get(&node.id).map(|it| it.address.clone()),
+                serves_frontends: node.supports(GATEWAY_CAPABILITY),
+                sources: Vec::from_iter(peers.sources.get(&node.id).map(ToString::to_string)),
+            };
+            if members.get(&node.id) != Some(&member) {
+                members.insert(node.id, member);
+            }
+        }
     }
 }

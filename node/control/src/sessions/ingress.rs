@@ -14,20 +14,31 @@ use fleet_model::{
 };
 use fleet_proto::internal::{
     FrontendLoad, IngressHello, IngressOrder, IngressReport, IngressStatus, OldestRoutes,
-    ingress_order::Routes, ingress_report, ingress_sessions_server::IngressSessions,
+    ingress_report, ingress_sessions_server::IngressSessions,
 };
 use tokio::sync::{Notify, mpsc};
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{AcceptedSession, QUEUE_CAPACITY, open, wait_until_deposed, wait_until_removed};
-use crate::{
-    certificates::KeyDecryptor,
-    context::{Context, control_addresses, route_failures::IngressSupport},
-    sessions::routes,
+use super::{
+    AcceptedSession, QUEUE_CAPACITY, open,
+    route_feed::{Feed, Support},
+    wait_until_deposed, wait_until_removed,
 };
+use crate::context::{Context, route_failures::IngressSupport};
 
-pub(crate) struct Sessions(pub(super) Arc<Context>);
+pub(crate) struct Sessions {
+    context: Arc<Context>,
+    feed: Feed,
+}
+
+impl Sessions {
+    pub(super) fn new(context: Arc<Context>) -> Self {
+        let feed = Feed::default();
+        tokio::spawn(feed.clone().run(context.clone()));
+        Self { context, feed }
+    }
+}
 
 #[tonic::async_trait]
 impl IngressSessions for Sessions {
@@ -37,7 +48,7 @@ impl IngressSessions for Sessions {
         &self,
         request: Request<Streaming<IngressReport>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let context = self.0.clone();
+        let (context, feed) = (self.context.clone(), self.feed.clone());
         let parse_hello = |first: IngressReport| match first.report? {
             ingress_report::Report::Hello(hello) => {
                 Some((hello.cluster_id.clone(), hello.node_id, hello))
@@ -68,7 +79,7 @@ impl IngressSessions for Sessions {
                 status = wait_until_deposed(&context, term) => Some(status),
                 status = wait_until_removed(&context, node) => Some(status),
                 status = receive_reports(&context, node, &hello, reports, &full_table_requested, &mut clean_exit) => status,
-                () = send_orders(&context, &hello, &full_table_requested, orders.clone()) => None,
+                () = send_orders(&context, &feed, &hello, &full_table_requested, orders.clone()) => None,
             };
             observations.ingress_closed(node, process, clean_exit);
             tracing::info!(%node, process, clean_exit, "ingress session ended");
@@ -145,62 +156,33 @@ async fn receive_reports(
 /// Sends the full route table, unless the ingress already has it, and then the changes.
 async fn send_orders(
     context: &Context,
+    feed: &Feed,
     hello: &IngressHello,
     full_table_requested: &Notify,
     orders: mpsc::Sender<Result<IngressOrder, Status>>,
 ) {
-    let mut states = context.state.clone();
-    let state = states.borrow_and_update().clone();
-    let mut addresses = control_addresses(context, &state);
-    let decryptor = KeyDecryptor::new(context);
-    let table = routes::full(&state, &decryptor, &context.node.settings);
-    let mut sent_version = table.generation;
-    let is_current = routes::is_current(&table, hello.applied_generation, &hello.table_digest);
-    let adapt = |routes| match (
-        hello.supports_canaries_and_sign_in,
-        hello.supports_tls_and_balancers,
-    ) {
-        (true, _) => routes,
-        (_, true) => routes::without_canaries_and_sign_in(routes),
-        _ => routes::without_tls_backends(routes::without_canaries_and_sign_in(routes)),
-    };
-    let first = IngressOrder {
-        fence: Some(context.fence(&state)),
-        control_addresses: addresses.clone(),
-        routes: (!is_current).then_some(Routes::Full(table)).map(adapt),
-    };
-    if orders.send(Ok(first)).await.is_err() {
-        return;
-    }
+    let mut tables = feed.subscribe(context);
+    let mut table = tables.borrow_and_update().clone();
+    let mut base = table
+        .is_known_to(context, hello)
+        .await
+        .then(|| table.version());
     loop {
-        let full = tokio::select! {
-            changed = states.changed() => if changed.is_err() { return } else { false },
-            () = full_table_requested.notified() => true,
+        let order = IngressOrder {
+            fence: Some(table.fence),
+            control_addresses: table.control_addresses.clone(),
+            routes: table.since(context, base, Support::of(hello)).await,
         };
-        let state = states.borrow_and_update().clone();
-        let routes = if full {
-            Some(Routes::Full(routes::full(
-                &state,
-                &decryptor,
-                &context.node.settings,
-            )))
-        } else {
-            routes::delta(&state, sent_version, &decryptor, &context.node.settings)
-        };
-        let current_addresses = control_addresses(context, &state);
-        if routes.is_none() && current_addresses == addresses {
-            continue;
-        }
-        sent_version = state.route_version;
-        addresses = current_addresses;
-        let next = IngressOrder {
-            fence: Some(context.fence(&state)),
-            control_addresses: addresses.clone(),
-            routes: routes.map(adapt),
-        };
-        if orders.send(Ok(next)).await.is_err() {
+        base = Some(table.version());
+        drop(table);
+        if orders.send(Ok(order)).await.is_err() {
             return;
         }
+        tokio::select! {
+            Ok(()) = tables.changed() => {}
+            () = full_table_requested.notified() => base = None,
+        }
+        table = tables.borrow_and_update().clone();
     }
 }
 

@@ -19,14 +19,18 @@ use fleet_proto::internal::DomainRoute;
 use fleet_proto::internal::{
     Admitted, Backend, BalancerRoute, CanarySplit, EnvironmentName, EnvironmentRoutes, HostRoute,
     ReleasePool, RouteDelta, RouteLimit, RouteSettings, RouteTable, SignInRoute, backend,
-    ingress_order::Routes,
 };
-use prost::Message as _;
 use ring::hmac;
-use sha2::{Digest as _, Sha256};
+use sha2::Digest as _;
 
 use crate::{certificates::KeyDecryptor, context::route_failures::listen_port};
 use fleet_local::config::Settings;
+
+#[derive(Debug, PartialEq)]
+pub(crate) enum Routes {
+    Full(RouteTable),
+    Delta(RouteDelta),
+}
 
 pub(crate) fn full(state: &State, decryptor: &KeyDecryptor, node: &Settings) -> RouteTable {
     let environments = state.environments.keys();
@@ -37,11 +41,6 @@ pub(crate) fn full(state: &State, decryptor: &KeyDecryptor, node: &Settings) -> 
             .collect(),
         tls: Some(decryptor.full(state)),
     }
-}
-
-/// Returns whether the route version and digest that an ingress reports are those of `table`.
-pub(crate) fn is_current(table: &RouteTable, version: u64, digest: &[u8]) -> bool {
-    version == table.generation && Sha256::digest(table.encode_to_vec()).as_slice() == digest
 }
 
 /// Returns the changes since version `base` of the route table, if there are any.

@@ -31,8 +31,9 @@ use super::{
 };
 use crate::{
     Context,
+    context::build_output::Output,
     context::observations::{DuplicateNode, Incarnation},
-    context::{build_output::Output, control_addresses},
+    context::shared_waits::Confirmed,
     sessions::builds::{awaits_attempt, ended, is_running},
     sessions::{assignments::SentAssignments, builds::orders::SentBuilds},
 };
@@ -57,7 +58,7 @@ impl WorkerSessions for Sessions {
         let AcceptedSession {
             term,
             node,
-            hello,
+            mut hello,
             reports,
         } = open(&context, request, Role::Worker, parse_hello).await?;
         let state = context.local_state();
@@ -73,13 +74,14 @@ impl WorkerSessions for Sessions {
         }
         tracing::info!(%node, known = hello.known.len(), "worker session opened");
         let mut found = Undecided::new(&state, node, &hello.directories);
+        let known = std::mem::take(&mut hello.known);
         let (orders, outgoing) = mpsc::channel(QUEUE_CAPACITY);
         tokio::spawn(async move {
             // This precedes the node's facts, without which no volume is created or restored on it.
             found.commit(&context).await;
             let (observations, incoming) = mpsc::unbounded_channel();
             // `known` has the status of every frontend that the worker already has.
-            let _ = observations.send(hello.known.clone());
+            let _ = observations.send(known);
             let (build_results, ended) = mpsc::unbounded_channel();
             let (heartbeat, heartbeats) = watch::channel(0);
             let (confirmations, confirmed) = watch::channel(0);
@@ -282,9 +284,8 @@ async fn confirm_heartbeats(
 ) {
     while heartbeats.changed().await.is_ok() {
         let sequence = *heartbeats.borrow_and_update();
-        match context.consensus.confirm_leadership(term).await {
-            Ok(()) => drop(confirmed.send_replace(sequence)),
-            Err(error) => tracing::debug!(%error, "cannot confirm a heartbeat"),
+        if context.shared_read().await == Some(Confirmed::Leader { term }) {
+            confirmed.send_replace(sequence);
         }
     }
     // The worker ended its stream. `receive_reports` ends the session.
@@ -300,57 +301,49 @@ async fn send_orders(
     mut confirmed: watch::Receiver<u64>,
     orders: mpsc::Sender<Result<WorkerOrder, Status>>,
 ) {
-    let mut states = context.state.clone();
-    let state = states.borrow_and_update().clone();
-    let (mut sent, full) = SentAssignments::full(&state, node);
-    let mut sent_builds = SentBuilds::default();
-    let mut sent_volumes = SentVolumes::default();
-    let mut addresses = control_addresses(context, &state);
-    let first = WorkerOrder {
-        fence: Some(context.fence(&state)),
-        control_addresses: addresses.clone(),
-        order: Some(full),
-        builds: sent_builds.update(context, &state, node),
-        confirmed: None,
-        volumes: sent_volumes.update(&state, node),
-    };
-    if orders.send(Ok(first)).await.is_err() {
-        return;
-    }
+    context.dispatch();
+    let inbox = context.dispatcher.subscribe(node);
+    let (mut sent, mut builds, mut volumes) = (
+        SentAssignments::default(),
+        SentBuilds::default(),
+        SentVolumes::default(),
+    );
+    let (mut addresses, mut confirmation) = (Vec::new(), None);
     loop {
-        let confirmation = tokio::select! {
-            changed = states.changed() => match changed {
-                Ok(()) => None,
-                Err(_) => return,
-            },
+        // The block ends before the wait, because an old state occupies memory.
+        let next = {
+            let (version, outdated) = inbox.take();
+            let state = &version.state;
+            let Some(registered) = state.nodes.get(&node) else {
+                // `wait_until_removed` ends the session.
+                return std::future::pending().await;
+            };
+            WorkerOrder {
+                fence: Some(context.fence(state)),
+                control_addresses: version.control_addresses.clone(),
+                order: sent.update(&version, node, outdated.processes),
+                builds: outdated
+                    .builds
+                    .then(|| builds.update(context, state, node))
+                    .flatten(),
+                confirmed: confirmation.filter(|_| registered.lease == Lease::Ready),
+                volumes: outdated
+                    .volumes
+                    .then(|| volumes.update(state, node))
+                    .flatten(),
+            }
+        };
+        let has_changes = next.order.is_some() || next.builds.is_some() || next.volumes.is_some();
+        if has_changes || next.confirmed.is_some() || next.control_addresses != addresses {
+            addresses.clone_from(&next.control_addresses);
+            if orders.send(Ok(next)).await.is_err() {
+                return;
+            }
+        }
+        confirmation = tokio::select! {
+            () = inbox.changed.notified() => None,
             Ok(()) = confirmed.changed() => Some(*confirmed.borrow_and_update()),
         };
-        let state = states.borrow_and_update().clone();
-        let Some(registered) = state.nodes.get(&node) else {
-            // The node was removed. `wait_until_removed` reports that and ends the session.
-            return;
-        };
-        let confirmation = confirmation.filter(|_| registered.lease == Lease::Ready);
-        let order = sent.delta(&state, node);
-        let builds = sent_builds.update(context, &state, node);
-        let volumes = sent_volumes.update(&state, node);
-        let current_addresses = control_addresses(context, &state);
-        let is_unchanged = order.is_none() && builds.is_none() && volumes.is_none();
-        if is_unchanged && confirmation.is_none() && current_addresses == addresses {
-            continue;
-        }
-        addresses = current_addresses;
-        let next = WorkerOrder {
-            fence: Some(context.fence(&state)),
-            control_addresses: addresses.clone(),
-            order,
-            builds,
-            confirmed: confirmation,
-            volumes,
-        };
-        if orders.send(Ok(next)).await.is_err() {
-            return;
-        }
     }
 }
 

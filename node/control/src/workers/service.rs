@@ -36,12 +36,11 @@ impl Tunnels for Service {
         let (connection, outgoing, mut receiver) = tunnel::new();
         let channel = Arc::new(client(connection).await?);
         tokio::spawn(async move {
-            let mut state = context.state.clone();
             tokio::select! {
                 _ = receiver.receive(request.into_inner()) => {}
                 () = context.workers.register(node, &channel) => {}
                 // Close the tunnel of a removed node. Access control checks only a stream's start.
-                _ = state.wait_for(|state| !state.is_authorized_peer(node)) => {}
+                () = context.removal_of(node) => {}
             }
             context.workers.remove(node, &channel);
         });

@@ -1,12 +1,12 @@
 //! Wakes an environment for a session, and keeps it awake while the session is open.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use fleet_model::{
     Command, State,
     app::environment::{Environment, WAKE_TIMEOUT},
     ids::{EnvironmentKey, FrontendId},
-    rules::{permission::Need, session::Process, sleep},
+    rules::{permission::Need, sleep},
     team::Role,
 };
 use tokio_util::task::AbortOnDropHandle;
@@ -54,29 +54,18 @@ pub(crate) fn keep_awake(
     process: FrontendId,
 ) -> Option<AbortOnDropHandle<()>> {
     let context = context.clone();
-    sleeping_with(&context.local_state(), process)?;
+    sleep::kept_awake_by(&context.local_state(), process)?;
     Some(AbortOnDropHandle::new(tokio::spawn(async move {
-        renew(&context, |state| sleeping_with(state, process)).await;
+        renew(&context, |state| sleep::kept_awake_by(state, process)).await;
     })))
 }
 
 async fn renew(context: &Context, find: impl Fn(&State) -> Option<&Environment>) {
     while let Some(environment) = { find(&context.local_state()).cloned() } {
-        let pause = Duration::from(environment.settings.idle_time()) / 3;
-        if Duration::from(context.now().since(environment.sleep.since)) >= pause {
+        let pause = sleep::renewal_interval(&environment);
+        if context.now().since(environment.sleep.since) >= pause {
             let _ = context.propose(&Command::Wake(environment.key)).await;
         }
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(pause.into()).await;
     }
-}
-
-fn sleeping_with(state: &State, process: FrontendId) -> Option<&Environment> {
-    let environment = state
-        .environments
-        .get(Process::by_id(state, process).ok()?.environment())?;
-    let is_sleeper = state
-        .frontends
-        .get(&process)
-        .is_some_and(|it| sleep::sleepers(state, environment).contains(&it.service));
-    (is_sleeper || environment.preview.is_some()).then_some(environment)
 }

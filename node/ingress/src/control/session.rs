@@ -109,6 +109,8 @@ enum SessionEnd {
     TimedOut(#[from] tokio::time::error::Elapsed),
     #[error("received an update from a former leader")]
     Superseded,
+    #[error("received routes that cannot be decoded")]
+    Undecodable(#[from] prost::DecodeError),
     #[error("this process has sent its final report")]
     Stopped,
 }
@@ -209,10 +211,15 @@ impl Session {
         let addresses_changed = self.addresses.search.replace(order.control_addresses);
         let new_term = order_fence.term != self.fence.term;
         self.fence = order_fence;
-        let applied = order.routes.map(|update| match update {
-            RouteUpdate::Full(table) => self.router.apply(table),
-            RouteUpdate::Delta(delta) => self.router.apply_delta(delta),
-        });
+        let applied = match order.routes {
+            Some(RouteUpdate::Full(table)) => {
+                Some(self.router.apply(wire::RouteTable::decode(table)?))
+            }
+            Some(RouteUpdate::Delta(delta)) => {
+                Some(self.router.apply_delta(wire::RouteDelta::decode(delta)?))
+            }
+            None => None,
+        };
         let changed = match applied {
             None => false,
             Some(Ok(())) => {

@@ -13,6 +13,7 @@ use fleet_proto::internal as wire;
 use fleet_proto::internal::ingress_order::Routes;
 use fleet_proto::internal::ingress_report::Report;
 use fleet_proto::internal::ingress_sessions_server::{IngressSessions, IngressSessionsServer};
+use prost::Message as _;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -100,7 +101,7 @@ impl MockControl {
 
     pub(super) fn send_table(&self, table: wire::RouteTable) {
         self.inner.state.lock().unwrap().table = Some(table.clone());
-        self.send(Some(Routes::Full(table)));
+        self.send(Some(Routes::Full(table.encode_to_vec().into())));
     }
 
     /// Sets the table for new sessions, without sending it to open ones.
@@ -109,7 +110,7 @@ impl MockControl {
     }
 
     pub(super) fn send_delta(&self, delta: wire::RouteDelta) {
-        self.send(Some(Routes::Delta(delta)));
+        self.send(Some(Routes::Delta(delta.encode_to_vec().into())));
     }
 
     pub(super) fn send_addresses(&self, addresses: &[String]) {
@@ -228,7 +229,9 @@ impl IngressSessions for Service {
                 return Err(refusal.clone());
             }
             if let Some(table) = &state.table {
-                let _ = sender.send(Ok(state.order(Some(Routes::Full(table.clone())))));
+                let _ = sender.send(Ok(
+                    state.order(Some(Routes::Full(table.encode_to_vec().into())))
+                ));
             }
             state.sessions.push(sender.clone());
         }

@@ -159,6 +159,11 @@ impl Paths {
         self.root.join("ingress").join("table.pb")
     }
 
+    /// The artefacts that the gateway sends to other workers.
+    pub fn offered_artefacts(&self) -> PathBuf {
+        self.worker().join("offered")
+    }
+
     /// What the gateway knows about the other nodes.
     pub fn node_table(&self) -> PathBuf {
         self.root.join("nodes.pb")

@@ -2,15 +2,16 @@
 //! certificate, the certificate authorities that it trusts and the addresses of the control nodes
 //! current.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use fleet_model::cluster::node::Role;
 use fleet_proto::internal as wire;
 use fleet_proto::internal::membership_client::MembershipClient;
-use fleet_trust::{ExpectedPeer, Fingerprint};
+use fleet_trust::{Credentials, ExpectedPeer, Fingerprint};
 use tokio::sync::watch;
 use tonic::Code;
-use tonic::transport::Endpoint;
+use tonic::transport::{Channel, Endpoint, Uri};
 
 use super::renewal::{RenewError, renew, renew_expired, update_authorities};
 use crate::config::{Node, Peers};
@@ -24,6 +25,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Only a new connection shows that a control node still accepts the certificate.
+const CONNECTION_LIFETIME: Duration = Duration::from_secs(40);
 
 /// The minimum time between scheduled renewals. If clocks differ by weeks, a new certificate would
 /// otherwise be renewed again at once.
@@ -41,6 +44,15 @@ struct ClusterSync<'a> {
     last_renewal: Option<Instant>,
     /// The cluster has not stored this node's address yet.
     address_pending: bool,
+    /// The connection of the last call, if that has succeeded. A handshake costs more than a call.
+    connection: Option<Connection>,
+}
+
+struct Connection {
+    channel: Channel,
+    uri: Uri,
+    credentials: Arc<Credentials>,
+    opened: SystemTime,
 }
 
 /// Runs until dropped. `refusal_reason` holds why the cluster rejects this node, if it does. This
@@ -52,6 +64,7 @@ pub async fn sync_with_cluster(node: &Node, refusal_reason: &watch::Sender<Optio
         renewal_point: rand::random_range(RENEWAL_WINDOW),
         last_renewal: None,
         address_pending: true,
+        connection: None,
     };
     let mut last_logged_error = String::new();
     let mut retry = Duration::ZERO;
@@ -140,9 +153,26 @@ impl ClusterSync<'_> {
         if (self.address_pending || reports_repeatedly) && self.refusal_reason.borrow().is_none() {
             request.address = node.settings.advertise.to_string();
         }
-        let mut client =
-            MembershipClient::new(node.trust.connect(control, ExpectedPeer::Control).await?);
+        let is_usable = |it: &Connection| {
+            it.uri == *control.uri()
+                && Arc::ptr_eq(&it.credentials, &credentials)
+                && it
+                    .opened
+                    .elapsed()
+                    .is_ok_and(|age| age < CONNECTION_LIFETIME)
+        };
+        let connection = match self.connection.take_if(|it| is_usable(it)) {
+            Some(connection) => connection,
+            None => Connection {
+                channel: node.trust.connect(control, ExpectedPeer::Control).await?,
+                uri: control.uri().clone(),
+                credentials,
+                opened: SystemTime::now(),
+            },
+        };
+        let mut client = MembershipClient::new(connection.channel.clone());
         let response = client.trust(request).await?.into_inner();
+        self.connection = Some(connection);
         self.address_pending = response.address_pending;
         Peers::update(&node.paths(), &response.control_addresses);
         update_authorities(node, &response.authorities)?;

@@ -9,7 +9,9 @@ use fleet_model::{
 };
 use fleet_trust::{AddressLimiter, HANDSHAKE_TIMEOUT};
 use tokio::{
+    fs::File,
     io::AsyncReadExt as _,
+    io::{AsyncWriteExt as _, BufReader},
     net::{TcpListener, TcpStream},
     sync::Semaphore,
     time::{sleep, timeout},
@@ -149,6 +151,16 @@ async fn serve_request(
                 .await
                 .map(|()| None);
         }
+        // A worker can also get every artefact from the control nodes.
+        Request::Artefact(_) if !gateway.tables().has_role(node, Role::Worker) => {
+            Err(Verdict::Forbidden)
+        }
+        Request::Artefact(number) => {
+            match File::open(dialer.paths.offered_artefacts().join(number.to_string())).await {
+                Ok(file) => return send_file(connection, file).await.map(|()| None),
+                Err(_) => Err(Verdict::Refused),
+            }
+        }
         Request::Flows(id, number) => {
             let port = TransportPort::udp(number);
             match authorize(gateway, node, id, Some(port)).await {
@@ -184,6 +196,15 @@ async fn serve_request(
         [Stream::Tunnel(tunnel), _] => tunnel.finish(),
         _ => None,
     })
+}
+
+async fn send_file(mut connection: Connection, file: File) -> io::Result<()> {
+    answer(&mut connection, Verdict::Connected).await?;
+    let mut stream = Stream::Tunnel(Tunnel::new(connection, None));
+    tokio::io::copy_buf(&mut BufReader::with_capacity(256 << 10, file), &mut stream).await?;
+    stream.shutdown().await?;
+    // Closing before the client would discard what is still in the socket.
+    stream.read(&mut [0]).await.map(drop)
 }
 
 async fn serve_flows(

@@ -34,6 +34,8 @@ const MAX_PAUSE: Duration = Duration::from_secs(5);
 const HEAD_START: Duration = Duration::from_millis(500);
 /// A new firewall rule usually spares the open connection, so a new one is tried this often.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(20);
+/// In a large cluster, a gateway takes this long for each other node.
+const RECHECK_PER_NODE: Duration = Duration::from_secs(2);
 
 /// Keeps one task for each known gateway.
 pub(super) async fn run(gateway: &Arc<Gateway>) {
@@ -196,7 +198,8 @@ impl Prober {
         };
         let recheck = async {
             loop {
-                sleep(RECHECK_INTERVAL).await;
+                let nodes = gateway.dialer.nodes.get().table.nodes.len() as u32;
+                sleep(RECHECK_INTERVAL.max(RECHECK_PER_NODE * nodes)).await;
                 within(TIMEOUT, TcpStream::connect(address)).await?;
             }
         };

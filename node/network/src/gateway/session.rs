@@ -2,13 +2,16 @@
 
 use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use fleet_local::{
     config::Node,
     streams::{Connection, ControlStreams},
 };
-use fleet_model::cluster::network::NodeTable;
+use fleet_model::cluster::network::{GatewayReport, NodeTable, Privacy, TableChange};
 use fleet_proto::internal::{GatewayStatus, gateway_sessions_client::GatewaySessionsClient};
 use fleet_wire::Wire as _;
+use futures::Stream;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_stream::{StreamExt as _, wrappers::WatchStream};
 use tonic::{Status, transport::Channel};
@@ -47,17 +50,34 @@ async fn keep_connected(gateway: Arc<Gateway>, mut control: Connection) {
 async fn session(gateway: &Gateway, channel: Channel) -> Result<(), Status> {
     // tonic polls the reports in a task of its own, which must not outlive this call.
     let (_open, closed) = tokio::sync::oneshot::channel::<()>();
-    let reports = WatchStream::new(gateway.report.subscribe()).map(|report| GatewayStatus {
-        report: report.encode().into(),
-    });
+    let (privacy, privacies) = watch::channel(gateway.dialer.nodes.get().table.privacy);
+    let reports = reports(gateway.report.subscribe(), privacies);
     let reports = futures::StreamExt::take_until(reports, closed);
     // The table grows with the cluster, and its sender is authenticated.
     let mut client = GatewaySessionsClient::new(channel).max_decoding_message_size(usize::MAX);
     let mut orders = client.session(reports).await?.into_inner();
+    let mut table = NodeTable::default();
     while let Some(order) = orders.message().await? {
-        let table =
-            NodeTable::decode(&order.table).map_err(|error| Status::internal(error.to_string()))?;
+        table.apply(
+            TableChange::decode(&order.change)
+                .map_err(|error| Status::internal(error.to_string()))?,
+        );
+        privacy.send_if_modified(|it| std::mem::replace(it, table.privacy) != table.privacy);
         gateway.change_nodes(|nodes| nodes.merge(order.index, &table));
     }
     Ok(())
+}
+
+fn reports(
+    all: watch::Receiver<GatewayReport>,
+    privacy: watch::Receiver<Privacy>,
+) -> impl Stream<Item = GatewayStatus> {
+    let changes = WatchStream::new(all.clone())
+        .map(drop)
+        .merge(WatchStream::new(privacy.clone()).map(drop));
+    let mut sent = None;
+    changes.filter_map(move |()| {
+        let report = Bytes::from(all.borrow().for_control(*privacy.borrow()).encode());
+        (sent.replace(report.clone()) != sent).then_some(GatewayStatus { report })
+    })
 }

@@ -5,22 +5,23 @@ use std::io;
 use std::path::Path;
 
 use fleet_blobs::archive;
-use fleet_local::{config::Endpoint, trust::Trust};
+use fleet_local::config::{Endpoint, Node};
 use fleet_model::process::assignment::Artefact;
 
-use super::{FetchError, Key, Source};
+use super::{FetchError, Key, Source, peers::Peers};
 use crate::error::{blocking, error_chain};
 
 #[derive(Clone)]
 pub(crate) struct Replicas {
     client: fleet_blobs::Client,
     archives: fleet_blobs::Store,
+    peers: Peers,
 }
 
 impl Replicas {
     /// Downloads are stored in `directory`. `artefacts` is the directory below which they are later
     /// unpacked; leftovers of interrupted unpacking are removed from it.
-    pub(crate) fn open(trust: &Trust, directory: &Path, artefacts: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn open(node: &Node, directory: &Path, artefacts: &Path) -> anyhow::Result<Self> {
         let archives = fleet_blobs::Store::open(directory, fleet_blobs::MAX_ARTEFACT_BYTES)?;
         // Remove the archives that a killed agent downloaded but did not unpack.
         for object in archives.list()? {
@@ -29,7 +30,8 @@ impl Replicas {
         std::fs::create_dir_all(artefacts)?;
         archive::remove_leftovers(artefacts)?;
         Ok(Self {
-            client: fleet_blobs::Client::new(trust.clone()),
+            client: fleet_blobs::Client::new(node.trust.clone()),
+            peers: Peers::open(node)?,
             archives,
         })
     }
@@ -47,11 +49,15 @@ impl Replicas {
             .iter()
             .filter_map(|text| text.parse::<Endpoint>().ok());
         let replicas: Vec<_> = endpoints.map(|endpoint| endpoint.to_string()).collect();
+        let reservation = Box::pin(self.peers.fetch(&object, &replicas, &self.archives)).await;
         let fetched = self.client.fetch(&object, &replicas, &self.archives).await;
         fetched.map_err(|error| match error {
             fleet_blobs::client::Error::Store(error) if error.is_disk_full() => disk_full(&error),
             error => transient("could not fetch the artefact", &error),
         })?;
+        if let Some(reservation) = reservation {
+            self.peers.offer(reservation, &object, &self.archives);
+        }
         let file = self
             .archives
             .open_unverified(digest)

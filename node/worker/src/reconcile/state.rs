@@ -116,6 +116,13 @@ impl WorkerState {
         self.applied
     }
 
+    pub(crate) fn autoscaled(&self) -> impl Iterator<Item = FrontendId> {
+        self.frontends
+            .iter()
+            .filter(|(_, it)| !it.assignment.has_fixed_count)
+            .map(|(id, _)| *id)
+    }
+
     pub(crate) fn databases(&self) -> BTreeMap<FrontendId, Database> {
         let database = |frontend: &Frontend| {
             let runs = frontend.desired_state() == DesiredState::Run

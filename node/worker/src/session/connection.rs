@@ -28,6 +28,8 @@ use fleet_local::leader::{self, Backoff};
 
 /// The interval of heartbeats. The leader declares a node lost after 15 seconds without a report.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a heartbeat waits for a usage sample that is due.
+const SAMPLE_JITTER: Duration = Duration::from_millis(50);
 
 /// The timeouts for the connection and for the response to the worker's first message.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -114,6 +116,7 @@ async fn receive_orders(
     heartbeats: &Mutex<Heartbeats>,
     applied_any: &mut bool,
 ) -> String {
+    let mut control = Vec::new();
     loop {
         let mut order = match orders.message().await {
             Ok(Some(order)) => order,
@@ -127,7 +130,10 @@ async fn receive_orders(
             Ok(order) => order,
             Err(error) => return format!("cannot decode an order: {error}"),
         };
-        Peers::update(&session.paths, &order.control);
+        if order.control != control {
+            Peers::update(&session.paths, &order.control);
+            control.clone_from(&order.control);
+        }
         if let Some(orders) = &volumes
             && let Err(error) = session.volumes.found.apply(orders).await
         {
@@ -164,6 +170,11 @@ async fn receive_orders(
             session.builds.apply(orders.collect());
         }
     }
+}
+
+fn next_heartbeat(heartbeats: &Mutex<Heartbeats>) -> Report {
+    let sequence = locked(heartbeats).next(BootTime::now());
+    Report::Heartbeat(wire::WorkerHeartbeat { sequence })
 }
 
 fn locked(heartbeats: &Mutex<Heartbeats>) -> MutexGuard<'_, Heartbeats> {
@@ -213,7 +224,9 @@ async fn send_reports(
                 if let Ok(permit) = reports.try_reserve() {
                     permit.send(report::message(Report::Usage(latest)));
                 }
-                continue;
+                // The heartbeat shares the packet of the sample, and so one wake-up of the leader.
+                heartbeat.reset_after(HEARTBEAT_INTERVAL + SAMPLE_JITTER);
+                next_heartbeat(heartbeats)
             }
             Ok(()) = capabilities.changed() => {
                 let capabilities = capabilities.borrow_and_update().clone();
@@ -225,10 +238,7 @@ async fn send_reports(
                 let reports = all.values().map(|it| it.encode().into()).collect();
                 Report::Databases(wire::WorkerDatabases { reports })
             }
-            _ = heartbeat.tick() => {
-                let sequence = locked(heartbeats).next(BootTime::now());
-                Report::Heartbeat(wire::WorkerHeartbeat { sequence })
-            }
+            _ = heartbeat.tick() => next_heartbeat(heartbeats),
         };
         if let Err(reason) = report::send(&reports, next).await {
             return reason;

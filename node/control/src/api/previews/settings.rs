@@ -192,6 +192,10 @@ pub(super) fn add_notices(
         (settings.sign_in.is_some() && dashboard::networks(state).is_empty()).then(|| "visitors sign in at the dashboard, which is closed; see fleet dashboard allow".to_owned()),
         state.environments_of(app).any(|it| it.preview.is_some()).then(|| "existing previews keep their address, data, variables and sign-in; see fleet preview reset".to_owned()),
     ] { receipt::warn(receipt, warning); }
+    receipt.notices.push(
+        "a preview is deleted with its data when it expires or its pull request is closed"
+            .to_owned(),
+    );
     receipt.notices.push(match settings.forge {
         Some(_) => "let the webhook of fleet config webhook send pushes and pull requests; without it, changes take up to 10 minutes",
         None => "pull requests get previews only with --forge; until then: fleet preview create NAME",

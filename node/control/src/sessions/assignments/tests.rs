@@ -105,11 +105,7 @@ pub(crate) fn state(service: &str) -> State {
 }
 
 fn assignment_of(service: &str) -> Assignment {
-    let (_, order) = SentAssignments::full(&state(service), NodeId(1));
-    let Order::Full(full) = order else {
-        panic!("{order:?}");
-    };
-    Assignment::decode(&full.assignments[0]).unwrap()
+    assignment(&state(service), FrontendId(1)).unwrap()
 }
 
 fn shell(line: &str) -> Option<Run> {

@@ -8,15 +8,18 @@ use fleet_model::{
     app::environment::{Environment, Previous, Settings},
     build::image::{BuildImage, Image, ImageSource},
     data::resource::{Definition, Password, Process, Resource, ResourceKey},
-    ids::{AppName, EnvironmentName, LoadedKey, ReleaseId, ResourceName, ServiceName},
+    ids::{
+        AppName, EnvironmentKey, EnvironmentName, LoadedKey, ReleaseId, ResourceName, ServiceName,
+    },
     manifest::Compute,
     process::assignment::Assignment,
     process::frontend::{Frontend, Observed, Phase},
-    rules::network,
+    route::changes::{self, Outdated},
+    rules::network::CallerTables,
 };
 use fleet_wire::Wire as _;
 
-use super::{super::SentAssignments, *};
+use super::*;
 
 const NODE: NodeId = NodeId(1);
 const MANIFEST: &str = "
@@ -175,7 +178,7 @@ fn place_main(state: &mut State, id: u64, port: Option<u16>) {
 }
 
 /// Returns the hosts and the ids of the targets of each destination of frontend 1.
-fn destinations(sent: &mut SentAssignments, state: &State) -> Vec<String> {
+fn destinations(sent: &mut Worker, state: &State) -> Vec<String> {
     let all = sent_again(sent, state).unwrap().destinations.into_iter();
     all.map(|it| {
         let ids: Vec<_> = it.targets.iter().map(|target| target.frontend.0).collect();
@@ -184,20 +187,51 @@ fn destinations(sent: &mut SentAssignments, state: &State) -> Vec<String> {
     .collect()
 }
 
+#[derive(Default)]
+struct Worker {
+    sent: SentAssignments,
+    last: Version,
+}
+
+impl Worker {
+    /// Returns the assignments that a session sends for the change to `state`.
+    fn update(&mut self, state: &State) -> Vec<bytes::Bytes> {
+        let (old, new) = (
+            std::mem::replace(&mut self.last, Version::new(state.clone(), Vec::new())),
+            &self.last,
+        );
+        let outdated = changes::between(&old.state, state, old.exports.iter().chain(&new.exports))
+            .remove(&NODE);
+        let order = self
+            .sent
+            .update(new, NODE, outdated.unwrap_or_default().processes);
+        assert_eq!(
+            self.sent
+                .update(new, NODE, Outdated::all(state, NODE).processes),
+            None
+        );
+        match order {
+            Some(Order::Full(full)) => full.assignments,
+            Some(Order::Delta(delta)) => delta.upserts,
+            None => Vec::new(),
+        }
+    }
+}
+
 /// Returns the assignment of frontend 1, if it is sent.
-fn sent_again(sent: &mut SentAssignments, state: &State) -> Option<Assignment> {
-    let upserts = sent.update(state, NODE).upserts;
+fn sent_again(sent: &mut Worker, state: &State) -> Option<Assignment> {
+    let upserts = sent.update(state);
     let mut all = upserts.iter().map(|a| Assignment::decode(a).unwrap());
     all.find(|assignment| assignment.id == FrontendId(1))
 }
 
-fn targets(sent: &mut SentAssignments, state: &State, link: usize) -> Vec<String> {
+fn targets(sent: &mut Worker, state: &State, link: usize) -> Vec<String> {
     sent_again(sent, state).unwrap().links.remove(link).targets
 }
 
 #[test]
 fn a_container_is_linked_to_the_declared_ports_of_other_services() {
-    let assignment = sent_again(&mut SentAssignments::default(), &state()).unwrap();
+    let assignment = sent_again(&mut Worker::default(), &state()).unwrap();
     let links = assignment.links.iter();
     let links: Vec<_> = links
         .map(|link| format!("{} {}", link.hosts.join(" "), link.port))
@@ -212,7 +246,7 @@ fn a_container_is_linked_to_the_declared_ports_of_other_services() {
 
 #[test]
 fn an_assignment_is_sent_again_only_if_its_targets_change() {
-    let (mut state, sent) = (state(), &mut SentAssignments::default());
+    let (mut state, sent) = (state(), &mut Worker::default());
     sent.update(&state, NODE);
     put(&mut state, (2, 2), "api", Phase::Fetching);
     put(&mut state, (3, 2), "web", Phase::Healthy);
@@ -237,7 +271,7 @@ fn an_assignment_is_sent_again_only_if_its_targets_change() {
 
 #[test]
 fn most_changes_of_a_large_service_are_not_sent_to_a_node() {
-    let (mut state, sent) = (state(), &mut SentAssignments::default());
+    let (mut state, sent) = (state(), &mut Worker::default());
     for id in 2..1000 {
         put(&mut state, (id, 2), "api", Phase::Healthy);
     }
@@ -252,7 +286,7 @@ fn most_changes_of_a_large_service_are_not_sent_to_a_node() {
 
 #[test]
 fn a_release_without_targets_uses_the_targets_of_the_active_release() {
-    let (mut state, sent) = (state(), &mut SentAssignments::default());
+    let (mut state, sent) = (state(), &mut Worker::default());
     let mut other = put(&mut state.clone(), (2, 2), "api", Phase::Healthy);
     let loaded = state.loaded[&other.loaded].clone();
     other.loaded.release = ReleaseId::from_index(2);
@@ -270,7 +304,7 @@ fn a_release_without_targets_uses_the_targets_of_the_active_release() {
 #[test]
 fn a_service_without_ports_is_a_destination_as_soon_as_it_runs() {
     let mut state = state_with("services: {web: {}, db: {}}");
-    let sent = &mut SentAssignments::default();
+    let sent = &mut Worker::default();
     assert_eq!(
         sent_again(sent, &state).unwrap().aliases,
         ["web", "web.shop.main.local", "web.prod.shop.main.local"]
@@ -284,7 +318,7 @@ fn a_service_without_ports_is_a_destination_as_soon_as_it_runs() {
 #[test]
 fn the_target_of_a_resource_follows_a_restart_but_not_an_unfinished_move() {
     let mut state = state_with("{services: {web: {}}, resources: {main: {type: redis}}}");
-    let sent = &mut SentAssignments::default();
+    let sent = &mut Worker::default();
     for (id, port, targets) in [
         (7, Some(29000), "[7]"),
         (8, Some(29000), "[8]"),
@@ -301,7 +335,7 @@ fn the_target_of_a_resource_follows_a_restart_but_not_an_unfinished_move() {
 #[test]
 fn an_assignment_is_sent_again_without_links_when_the_cluster_becomes_private() {
     for mut state in [state(), state_with("services: {web: {}}")] {
-        let sent = &mut SentAssignments::default();
+        let sent = &mut Worker::default();
         let before = sent_again(sent, &state).unwrap();
         state.cluster.private_from = Some(FrontendId(2));
         let after = sent_again(sent, &state).unwrap();
@@ -320,7 +354,7 @@ services:
   other: {port: 80}
 ");
     place_main(&mut state, 7, Some(29000));
-    let sent = &mut SentAssignments::default();
+    let sent = &mut Worker::default();
     let open = sent_again(sent, &state).unwrap();
     assert!(open.destinations.is_empty() && open.variables["CACHE"] == "n2:29000/x");
 
@@ -344,11 +378,11 @@ services:
 #[test]
 fn another_environment_is_reachable_while_its_active_release_allows_it() {
     let mut state = state_with("services: {web: {}}");
-    let sent = &mut SentAssignments::default();
-    let may_call = |state: &State| {
-        network::callers(state)[&NodeId(3)]["pay/prod"]
-            .nodes
-            .contains(&NODE)
+    let sent = &mut Worker::default();
+    let mut tables = CallerTables::default();
+    let mut may_call = |state: &State| {
+        tables.update(state);
+        tables.of(NodeId(3))["pay/prod"].nodes.contains(&NODE)
     };
     deploy_pay(&mut state, "test", 2, "shop");
     assert_eq!(

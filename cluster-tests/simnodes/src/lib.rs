@@ -1,0 +1,95 @@
+//! Simulated nodes, of which one process can run a thousand.
+//!
+//! Each joins with a token, gets its own certificate, and opens every connection to the control nodes that
+//! a real node opens. Status reports, certificate checks, pings and the search for the leader are the code
+//! of `fleetd`. They start no processes, store no orders and do not connect to each other.
+
+mod counts;
+mod ingress;
+mod join;
+mod streams;
+mod worker;
+
+use std::sync::Arc;
+
+use fleet_local::{
+    config::Node,
+    leader::{self, Backoff, LeaderSearch},
+    status, trust,
+};
+use fleet_model::{cluster::node::Role, status::Source};
+use tokio::{
+    sync::watch,
+    task::JoinSet,
+    time::{Duration, sleep},
+};
+use tonic::Status;
+
+pub use self::{
+    counts::{Counters, Counts, Traffic},
+    join::Options,
+};
+
+/// Dropping it closes all its connections.
+#[derive(Debug)]
+pub struct SimulatedNode {
+    _tasks: JoinSet<()>,
+}
+
+impl SimulatedNode {
+    /// Joins the cluster and connects to it.
+    pub async fn join(options: &Options, counters: &Counters) -> anyhow::Result<Self> {
+        Ok(Self::start(&join::join(options).await?, counters))
+    }
+
+    // Not inlined, so that the tasks are compiled with the optimisation level of this crate.
+    #[inline(never)]
+    fn start(node: &Node, counters: &Counters) -> Self {
+        let mut tasks = JoinSet::new();
+        tasks.spawn(report(node.clone()));
+        tasks.spawn(streams::run(node.clone(), counters.clone()));
+        tasks.spawn(keep_session(node.clone(), counters.clone()));
+        Self { _tasks: tasks }
+    }
+}
+
+async fn report(node: Node) {
+    let (alarms, control, refusal) = (
+        status::Alarms::default(),
+        node.control_addresses(),
+        watch::Sender::default(),
+    );
+    let next = || (status::report(&node, &alarms), control.clone());
+    tokio::join!(
+        status::publish(&node.trust, Source::Agent, next, Arc::default()),
+        trust::sync_with_cluster(&node, &refusal)
+    );
+}
+
+async fn keep_session(node: Node, counters: Counters) {
+    let mut search = LeaderSearch::new(
+        node.control_addresses()
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
+    );
+    let (mut backoff, mut worker) = (Backoff::default(), worker::Worker::new(&node, &counters));
+    while let Some(address) = search.next_address() {
+        let end = match leader::connect(&node.trust, &address, Duration::from_secs(2)).await {
+            Ok(channel) if node.settings.roles.has(Role::Worker) => {
+                worker.session(channel, &mut backoff).await
+            }
+            Ok(channel) => ingress::session(&node, channel, &counters, &mut backoff).await,
+            Err(error) => Err(Status::unavailable(error.to_string())),
+        };
+        if !end
+            .as_ref()
+            .err()
+            .and_then(leader::redirect)
+            .is_some_and(|it| search.follow(it.to_owned()))
+        {
+            search.continue_after(&address);
+            sleep(backoff.delay()).await;
+        }
+    }
+}

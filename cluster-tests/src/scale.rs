@@ -1,0 +1,306 @@
+//! Three real control nodes with many simulated workers and ingresses, for `./dev bench scale` and its scenario.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use fleet_proto::v1::{
+    self, apps_client::AppsClient, builds_client::BuildsClient, releases_client::ReleasesClient,
+};
+use fleet_simnodes::{Counters, Counts, Options, SimulatedNode, Traffic};
+use futures::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
+use rustix::process::Signal;
+
+use crate::{
+    api::Api,
+    cluster::Cluster,
+    commits_bench::random_id,
+    images::Project,
+    process::{self, Role},
+    wait,
+};
+
+pub const FRONTENDS_PER_APP: usize = 50;
+const SMALL: &str = "small";
+const DEADLINE: Duration = Duration::from_secs(180);
+const CALLS_IN_FLIGHT: usize = 32;
+/// Longer than the pauses in which the control nodes collect changes.
+const QUIET: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+pub struct LargeCluster {
+    /// With the zone of each worker.
+    nodes: Vec<(Option<usize>, SimulatedNode)>,
+    pub cluster: Cluster,
+    pub counters: Counters,
+    pub leader: usize,
+    small: Project,
+}
+
+/// The cost of deploying an app with two frontends.
+#[derive(Clone, Copy, Debug)]
+pub struct Deploy {
+    pub time: Duration,
+    pub orders: Traffic,
+    pub routes: Traffic,
+    pub gateway_tables: Traffic,
+    pub log_settings: Traffic,
+}
+
+impl LargeCluster {
+    /// Starts `workers` in three zones, a tenth as many ingresses, and one small app.
+    pub async fn start(workers: usize) -> Result<Self> {
+        process::raise_file_limit()?;
+        let (cluster, counters) = (
+            Cluster::start_configured(3, "roles = ['control']").await?,
+            Counters::default(),
+        );
+        for node in &cluster.nodes {
+            // It would probe the simulated gateways, which do not listen.
+            wait::until("a gateway", async || node.process(Role::Gateway))
+                .await?
+                .signal(Signal::STOP)?;
+        }
+        // A control node accepts ten joins per second from one address.
+        let joins = (0..3).map(async |zone| {
+            let (token, mut nodes) = (cluster.token(&["--uses", "1000"]).await?, Vec::new());
+            for number in (zone..workers + workers / 10).step_by(3) {
+                let options = Options {
+                    number: number.try_into()?,
+                    zone: (number < workers).then_some(zone),
+                    root: cluster.path().to_owned(),
+                    control: cluster.nodes[zone].api(),
+                    token: token.clone(),
+                };
+                nodes.push((
+                    options.zone,
+                    wait::until("a join", async || {
+                        SimulatedNode::join(&options, &counters).await
+                    })
+                    .await?,
+                ));
+            }
+            anyhow::Ok(nodes)
+        });
+        let nodes = Vec::from_iter(try_join_all(joins).await?.into_iter().flatten());
+        wait::until_true("all sessions", async || {
+            counters.get().sessions >= nodes.len()
+        })
+        .await?;
+        let (small, leader) = (
+            Project::create(&cluster, SMALL).await?,
+            cluster.leader().await?,
+        );
+        small.write("fleet.yml", &manifest("2"))?;
+        small.deploy().await?;
+        Ok(Self {
+            nodes,
+            cluster,
+            counters,
+            leader,
+            small,
+        })
+    }
+
+    /// Creates apps with a release each, of which every tenth is autoscaled. Returns the requests that start them.
+    pub async fn create_apps(&self, count: usize) -> Result<Vec<v1::PromoteRequest>> {
+        let (api, template) = (
+            self.cluster.api(self.leader)?,
+            Project::create(&self.cluster, "template").await?,
+        );
+        let mut builds = Vec::new();
+        for max in [FRONTENDS_PER_APP, 2 * FRONTENDS_PER_APP] {
+            template.write(
+                "fleet.yml",
+                &manifest(&format!("{FRONTENDS_PER_APP}-{max}")),
+            )?;
+            template.cli.line("build").await?;
+            builds.push(api.newest_build("template").await?);
+        }
+        let apps = (0..count)
+            .map(|it| create_app(&api, format!("app{it}"), &builds[usize::from(it % 10 == 0)]));
+        stream::iter(apps)
+            .buffered(CALLS_IN_FLIGHT)
+            .try_collect()
+            .await
+    }
+
+    /// Returns the time from the first call until all three control nodes list all frontends as running.
+    pub async fn promote(&self, requests: Vec<v1::PromoteRequest>) -> Result<Duration> {
+        let total = self.quiet().await?.assigned + requests.len() * FRONTENDS_PER_APP;
+        let (api, began) = (self.cluster.api(self.leader)?, Instant::now());
+        let calls = requests.into_iter().map(async |it| {
+            ReleasesClient::new(api.channel())
+                .promote(it)
+                .await
+                .map(drop)
+        });
+        stream::iter(calls)
+            .buffer_unordered(CALLS_IN_FLIGHT)
+            .try_collect::<()>()
+            .await?;
+        self.wait_for_running(total).await.map(|()| began.elapsed())
+    }
+
+    pub async fn deploy_small(&self) -> Result<Deploy> {
+        self.small.write("VERSION", &random_id())?;
+        let (before, began) = (self.quiet().await?, Instant::now());
+        self.small.cli.line("deploy").await?;
+        let (time, after) = (began.elapsed(), self.quiet().await?);
+        ensure!(
+            after.started == before.started + 2,
+            "{before:?} became {after:?}"
+        );
+        Ok(Deploy {
+            time,
+            orders: after.orders - before.orders,
+            routes: after.routes - before.routes,
+            gateway_tables: after.gateway_tables - before.gateway_tables,
+            log_settings: after.log_settings - before.log_settings,
+        })
+    }
+
+    /// Returns the times until the next write, and until all nodes have a new session. Fails if a worker is
+    /// declared lost, or a frontend starts.
+    pub async fn kill_leader(&mut self) -> Result<[Duration; 2]> {
+        let (before, survivor) = (self.quiet().await?, (self.leader + 1) % 3);
+        let (api, leader) = (
+            self.cluster.api(survivor)?,
+            self.cluster.nodes[self.leader].process(Role::Control)?,
+        );
+        write(&api).await?;
+        let began = Instant::now();
+        leader.kill()?;
+        wait::until("a write", async || write(&api).await).await?;
+        let written = began.elapsed();
+        wait::until_true("new sessions", async || {
+            self.counters.get().sessions >= before.sessions + self.nodes.len()
+        })
+        .await?;
+        let (connected, after) = (began.elapsed(), self.quiet().await?);
+        ensure!(
+            (after.started, after.assigned) == (before.started, before.assigned),
+            "{before:?} became {after:?}"
+        );
+        ensure!(
+            !api.events()
+                .await?
+                .iter()
+                .any(|it| it.r#type == "node.lost"),
+            "a worker was lost"
+        );
+        self.leader = self.cluster.leader().await?;
+        Ok([written, connected])
+    }
+
+    /// Ends a third of the workers. Returns the number of their frontends, the time from the first loss that
+    /// the leader declares until all replacements run, and the slowest write meanwhile.
+    pub async fn lose_zone(&mut self) -> Result<(usize, [Duration; 2])> {
+        let (before, api) = (self.quiet().await?, self.cluster.api(self.leader)?);
+        self.nodes.retain(|(zone, _)| *zone != Some(2));
+        wait::until_true("a lost worker", async || {
+            self.frontends(self.leader, "lost")
+                .await
+                .is_ok_and(|it| it > 0)
+        })
+        .await?;
+        let (began, mut slowest) = (Instant::now(), Duration::ZERO);
+        let writes = wait::holds_for("writes", 2 * DEADLINE, async || {
+            let began = Instant::now();
+            write(&api)
+                .await
+                .map(|()| slowest = slowest.max(began.elapsed()))
+        });
+        tokio::select! {
+            result = writes => result?,
+            result = self.wait_for_running(before.assigned) => result?,
+        }
+        Ok((
+            self.counters.get().started - before.started,
+            [began.elapsed(), slowest],
+        ))
+    }
+
+    /// Waits until the nodes receive nothing but confirmations of heartbeats.
+    pub async fn quiet(&self) -> Result<Counts> {
+        let (mut last, mut since) = (self.counters.get(), Instant::now());
+        wait::until_within("silence", DEADLINE, async || {
+            if std::mem::replace(&mut last, self.counters.get()) != last {
+                since = Instant::now();
+            }
+            ensure!(since.elapsed() >= QUIET, "{last:?}");
+            Ok(last)
+        })
+        .await
+    }
+
+    pub fn end(self) -> Result<()> {
+        drop(self.nodes);
+        self.cluster.end()
+    }
+
+    async fn wait_for_running(&self, total: usize) -> Result<()> {
+        wait::until_within(&format!("{total} frontends"), DEADLINE, async || {
+            let counts = self.counters.get();
+            ensure!(counts.assigned == total, "{counts:?}");
+            for node in 0..3 {
+                let running = self.frontends(node, "running").await?;
+                ensure!(running == total, "{running} run");
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    async fn frontends(&self, node: usize, state: &str) -> Result<usize> {
+        self.cluster.nodes[node]
+            .control_metric(&format!("fleet_control_frontends{{state=\"{state}\"}}"))
+            .await
+    }
+}
+
+fn manifest(count: &str) -> String {
+    format!("services: {{web: {{command: [/bin/true], port: 3000, scale: {{count: {count}}}}}}}")
+}
+
+async fn create_app(api: &Api, app: String, build: &v1::Build) -> Result<v1::PromoteRequest> {
+    AppsClient::new(api.channel())
+        .create(v1::CreateAppRequest {
+            request_id: random_id(),
+            name: app.clone(),
+        })
+        .await?;
+    turn_guard_off(api, &app).await?;
+    let request = v1::CreateBuildRequest {
+        request_id: random_id(),
+        app: app.clone(),
+        sha256: build.sha256.clone(),
+        name: build.name.clone(),
+        environment: Some(String::new()),
+        ..Default::default()
+    };
+    let created = BuildsClient::new(api.channel())
+        .create(request)
+        .await?
+        .into_inner();
+    api.wait(created.receipt.and_then(|it| it.wait)).await?;
+    Ok(v1::PromoteRequest {
+        request_id: random_id(),
+        app,
+        release: created.release_id,
+        ..Default::default()
+    })
+}
+
+async fn turn_guard_off(api: &Api, app: &str) -> Result<()> {
+    let request = v1::SetGuardRequest {
+        request_id: random_id(),
+        app: app.to_owned(),
+        environment: "prod".to_owned(),
+        seconds: 0,
+    };
+    Ok(api.environments().set_guard(request).await.map(drop)?)
+}
+
+async fn write(api: &Api) -> Result<()> {
+    turn_guard_off(api, SMALL).await
+}

@@ -1,0 +1,185 @@
+//! Ranks the nodes for the frontends of one service.
+
+use std::{
+    borrow::Cow,
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet, BinaryHeap},
+};
+
+use super::{
+    Candidate, Placer, affinity, capacity,
+    choice::{self, Demand},
+    images, service_spec, volume_needs,
+};
+use crate::{
+    ids::{LoadedKey, NodeId, ServiceName},
+    process::frontend::Desired,
+    rules::report::Refusal,
+};
+
+/// Lower is better. The fields are in order of priority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Score {
+    disk: (bool, bool),
+    /// The sum of the weights of the matching affinity labels.
+    affinity: Reverse<u32>,
+    /// The frontends of the same service and release in the node's zone. It is 0 while the score is in
+    /// a [`Zone`], so that a placement changes only the score of its node.
+    in_zone: u32,
+    /// The frontends of the same service and release on the node.
+    on_node: u32,
+    /// Frontends, jobs and resources on the node.
+    total: u32,
+    /// The node would have to download the artefact.
+    must_download: bool,
+    /// The position in [`Placer::nodes`], which is in id order.
+    node: usize,
+}
+
+#[derive(Default)]
+struct Zone {
+    frontends: u32,
+    nodes: BinaryHeap<Reverse<Score>>,
+}
+
+/// Each node without a zone counts as a zone of its own.
+type Zones<'a> = BTreeMap<Option<&'a str>, Zone>;
+
+impl<'a> Placer<'a> {
+    /// Chooses a node for another frontend and counts it there.
+    ///
+    /// # Errors
+    ///
+    /// How many nodes each filter rejected, if none is left.
+    pub fn place(
+        &mut self,
+        loaded: &LoadedKey,
+        service: &ServiceName,
+    ) -> Result<NodeId, Vec<Refusal>> {
+        let (nodes, refusals) = self.place_many(loaded, service, 1);
+        nodes.first().copied().ok_or(refusals)
+    }
+
+    /// Repeats [`Self::place`] `count` times or until it fails. It scores each node once, and runs the
+    /// filters only on the best ones.
+    pub(crate) fn place_many(
+        &mut self,
+        loaded: &LoadedKey,
+        service: &ServiceName,
+        count: usize,
+    ) -> (Vec<NodeId>, Vec<Refusal>) {
+        let (state, key) = (self.state, (loaded.clone(), service.clone()));
+        let (spec, images) = (
+            service_spec(state, loaded, service),
+            images(state, loaded, service),
+        );
+        let needs = volume_needs(state, loaded, service);
+        let demand = Demand {
+            compute: capacity::request(state, loaded, service),
+            new_bytes: needs.new_bytes,
+        };
+        let mut zones = self.rank(&key, demand);
+        // Stopping frontends count, because two agents on one node would compete for its ports.
+        let mut with_agent = spec.filter(|it| it.agent).map(|_| {
+            let all = state.frontends_of(loaded).filter(|f| {
+                f.service == *service
+                    && (f.desired != Desired::Stop || !f.observed.phase.has_ended())
+            });
+            BTreeSet::from_iter(
+                all.map(|f| f.node)
+                    .chain(self.placed.get(&key).into_iter().flatten().copied()),
+            )
+        });
+        let (mut chosen, mut refusals) = (Vec::new(), Vec::new());
+        while chosen.len() < count
+            && let Some((zone, score)) = take_best(&mut zones)
+        {
+            let node = self.nodes[score.node];
+            let candidate = Candidate {
+                node,
+                now: self.now,
+                private: state.is_private(),
+                service: spec,
+                images: &images,
+                fits: self.fits(node, demand.compute),
+                has_same_agent: with_agent.as_ref().is_some_and(|it| it.contains(&node.id)),
+            };
+            // Check the volumes first, so that the other reasons count only nodes that can mount them.
+            if let Some(why) = needs
+                .refusal(node)
+                .or_else(|| candidate.refusal().map(Cow::Borrowed))
+            {
+                refusals.push(why);
+                continue;
+            }
+            self.reserve(node.id, demand);
+            chosen.push(node.id);
+            with_agent.iter_mut().for_each(|it| it.extend([node.id]));
+            zone.frontends += 1;
+            zone.nodes.push(Reverse(Score {
+                disk: self.disk_rank(node, demand),
+                on_node: score.on_node + 1,
+                total: score.total + 1,
+                ..score
+            }));
+        }
+        self.placed.entry(key).or_default().extend(&chosen);
+        (chosen, choice::count(refusals))
+    }
+
+    fn rank(&self, key: &(LoadedKey, ServiceName), demand: Demand) -> Zones<'a> {
+        let (state, (loaded, service)) = (self.state, key);
+        let spec = service_spec(state, loaded, service);
+        let build = state
+            .loaded
+            .get(loaded)
+            .and_then(|it| state.builds.get(&it.build));
+        let mut with_artefact: BTreeSet<_> = build
+            .into_iter()
+            .flat_map(|it| &it.replicas)
+            .copied()
+            .collect();
+        let mut counts = BTreeMap::new();
+        for frontend in state.frontends_of(loaded) {
+            with_artefact.insert(frontend.node);
+            *counts.entry(frontend.node).or_insert(0) +=
+                u32::from(frontend.service == *service && frontend.desired != Desired::Stop);
+        }
+        for node in self.placed.get(key).into_iter().flatten() {
+            *counts.entry(*node).or_insert(0) += 1;
+        }
+        let mut zones = Zones::new();
+        for (position, &node) in self.nodes.iter().enumerate() {
+            let (zone, on_node) = (
+                zones.entry(node.zone()).or_default(),
+                counts.get(&node.id).copied().unwrap_or(0),
+            );
+            zone.frontends += on_node;
+            zone.nodes.push(Reverse(Score {
+                disk: self.disk_rank(node, demand),
+                affinity: affinity(spec, node),
+                in_zone: 0,
+                on_node,
+                total: self.processes_on(node),
+                must_download: !with_artefact.contains(&node.id),
+                node: position,
+            }));
+        }
+        zones
+    }
+}
+
+fn take_best<'a>(zones: &'a mut Zones<'_>) -> Option<(&'a mut Zone, Score)> {
+    let best = zones.iter_mut().filter_map(|(name, zone)| {
+        let Reverse(score) = *zone.nodes.peek()?;
+        Some((
+            Score {
+                in_zone: name.map_or(score.on_node, |_| zone.frontends),
+                ..score
+            },
+            zone,
+        ))
+    });
+    let (_, zone) = best.min_by_key(|(score, _)| *score)?;
+    zone.nodes.pop().map(|Reverse(score)| (zone, score))
+}

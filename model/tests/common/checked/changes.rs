@@ -1,0 +1,119 @@
+//! Compares what is derived from the changes of a state with what is derived from all of it.
+
+use std::collections::BTreeMap;
+
+use fleet_model::{
+    State,
+    ids::{FrontendId, NodeId},
+    process::frontend::Desired,
+    route::{
+        changes,
+        link::{self, Connections, LinkGroup},
+    },
+    rules::{allow, found, network::CallerTables},
+    state::dependencies::Dependencies,
+};
+
+/// Larger states add time, but no cases.
+const MAX_FRONTENDS: usize = 12;
+
+pub(super) fn are_found(before: &State, after: &State, context: &str) {
+    if after.frontends.len() > MAX_FRONTENDS {
+        return;
+    }
+    let exports = [before, after].map(allow::exports);
+    let mut outdated = changes::between(before, after, exports.iter().flatten());
+    let (mut followed, mut fresh) = (CallerTables::default(), CallerTables::default());
+    followed.update(before);
+    followed.update(after);
+    fresh.update(after);
+    for &node in after.nodes.keys() {
+        assert_eq!(
+            followed.of(node),
+            fresh.of(node),
+            "callers on {node} {context}"
+        );
+        let outdated = outdated.remove(&node).unwrap_or_default();
+        let [old, new] = [before, after].map(|state| {
+            let mut all = processes(state, node);
+            all.retain(|id, _| !outdated.processes.contains(id));
+            all
+        });
+        assert_eq!(old, new, "processes on {node} {context}");
+        let volumes = |state: &State| {
+            (
+                Vec::from_iter(found::labels(state, node)),
+                Vec::from_iter(state.volumes_to_delete(node)),
+                Vec::from_iter(state.volumes_on(node).map(|it| state.is_exported(it))),
+            )
+        };
+        assert!(
+            outdated.volumes || volumes(before) == volumes(after),
+            "volumes on {node} {context}"
+        );
+    }
+}
+
+fn processes(state: &State, node: NodeId) -> BTreeMap<FrontendId, ([bool; 3], Connections)> {
+    let (mut all, exports) = (BTreeMap::new(), allow::exports(state));
+    for it in state.frontends_on(node) {
+        let (key, loaded) = (&it.loaded, &state.loaded[&it.loaded]);
+        let group = LinkGroup {
+            release: key.clone(),
+            service: it.service.clone(),
+            node,
+            are_jobs: false,
+        };
+        let release = Dependencies {
+            environment: &key.environment,
+            manifest: &loaded.manifest,
+            variables: &loaded.variables,
+        };
+        let connections = state
+            .builds
+            .get(&loaded.build)
+            .map(|build| group.connections(state, &exports, build, release));
+        let flags = [
+            it.desired == Desired::Stop,
+            state.is_private(),
+            state.is_autoscaled(key, &it.service),
+        ];
+        all.insert(it.id, (flags, connections.unwrap_or_default()));
+    }
+    for it in state.jobs.active_on(node) {
+        all.insert(
+            it.id,
+            (
+                [
+                    it.stop_reason.is_some(),
+                    state.is_private(),
+                    it.started.is_some(),
+                ],
+                Connections::default(),
+            ),
+        );
+    }
+    for (resource, it) in state.resources_on(node) {
+        let destinations = Vec::from_iter(
+            resource
+                .duty(it)
+                .map(|duty| link::upstream(resource, duty.member)),
+        );
+        let flags = [
+            it.stop_reason.is_some(),
+            state.is_private(),
+            state.is_closing(&resource.key.environment),
+        ];
+        all.insert(
+            it.id,
+            (
+                flags,
+                Connections {
+                    destinations,
+                    ..Connections::default()
+                },
+            ),
+        );
+    }
+    all
+}

@@ -1,0 +1,154 @@
+//! Derives and encodes each change of the route table once, for all ingresses.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use fleet_model::State;
+use fleet_proto::internal::{Fence, IngressHello, ingress_order::Routes as Encoded};
+use prost::Message as _;
+use sha2::{Digest as _, Sha256};
+use tokio::sync::{Mutex, OnceCell, watch};
+
+use super::{
+    pause_after,
+    routes::{self, Routes},
+};
+use crate::{Context, certificates::KeyDecryptor, context::control_addresses};
+
+/// Sending this many bytes costs about as much as one more message.
+const BYTES_PER_MESSAGE: usize = 16 << 10;
+
+/// The version that an ingress has, and what it supports.
+type Recipient = (Option<u64>, Support);
+
+#[derive(Clone, Default)]
+pub(super) struct Feed(watch::Sender<Arc<Table>>);
+
+/// One version of the route table.
+#[derive(Default)]
+pub(super) struct Table {
+    state: State,
+    pub(super) fence: Fence,
+    pub(super) control_addresses: Vec<String>,
+    encoded: Mutex<BTreeMap<Recipient, Option<Encoded>>>,
+    digest: OnceCell<Vec<u8>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Support {
+    Basic,
+    TlsAndBalancers,
+    All,
+}
+
+impl Support {
+    pub(super) fn of(hello: &IngressHello) -> Self {
+        match (
+            hello.supports_canaries_and_sign_in,
+            hello.supports_tls_and_balancers,
+        ) {
+            (true, _) => Self::All,
+            (_, true) => Self::TlsAndBalancers,
+            _ => Self::Basic,
+        }
+    }
+}
+
+impl Feed {
+    /// Returns a receiver whose table is that of the local state.
+    pub(super) fn subscribe(&self, context: &Context) -> watch::Receiver<Arc<Table>> {
+        self.update(context);
+        self.0.subscribe()
+    }
+
+    pub(super) async fn run(self, context: Arc<Context>) {
+        context
+            .while_leader(|| async {
+                let mut states = context.state.clone();
+                while states.changed().await.is_ok() {
+                    let (base, recipients) = (self.0.borrow().version(), self.0.receiver_count());
+                    if recipients > 0 && self.update(&context) {
+                        let table = self.0.borrow().clone();
+                        let bytes = table
+                            .since(&context, Some(base), Support::All)
+                            .await
+                            .map_or(0, |it| it.encoded_len());
+                        pause_after(recipients * (1 + bytes / BYTES_PER_MESSAGE)).await;
+                    }
+                }
+            })
+            .await;
+    }
+
+    fn update(&self, context: &Context) -> bool {
+        self.0.send_if_modified(|table| {
+            let state = context.local_state();
+            let (fence, control_addresses) =
+                (context.fence(&state), control_addresses(context, &state));
+            let is_new = (fence.term, state.route_version, &control_addresses)
+                != (table.fence.term, table.version(), &table.control_addresses);
+            // The routes of a later state are the same, but the keys in it may have been sealed anew.
+            if is_new
+                || state.trust.keys != table.state.trust.keys
+                || !state.certificates.ptr_eq(&table.state.certificates)
+                || state.tls != table.state.tls
+            {
+                *table = Arc::new(Table {
+                    state,
+                    fence,
+                    control_addresses,
+                    ..Table::default()
+                });
+            }
+            is_new
+        })
+    }
+}
+
+impl Table {
+    pub(super) fn version(&self) -> u64 {
+        self.state.route_version
+    }
+
+    /// Whether an ingress reports the version and the digest of this table.
+    pub(super) async fn is_known_to(&self, context: &Context, hello: &IngressHello) -> bool {
+        let digest = || async {
+            match self.since(context, None, Support::All).await {
+                Some(Encoded::Full(bytes)) => Sha256::digest(bytes).to_vec(),
+                _ => Vec::new(),
+            }
+        };
+        hello.applied_generation == self.version()
+            && hello.table_digest == *self.digest.get_or_init(digest).await
+    }
+
+    /// Returns the changes since the version `base`, if there are any, or the whole table.
+    pub(super) async fn since(
+        &self,
+        context: &Context,
+        base: Option<u64>,
+        support: Support,
+    ) -> Option<Encoded> {
+        let mut encoded = self.encoded.lock().await;
+        let encode = || {
+            let (decryptor, node) = (KeyDecryptor::new(context), &context.node.settings);
+            let mut routes = match base {
+                Some(base) => routes::delta(&self.state, base, &decryptor, node)?,
+                None => Routes::Full(routes::full(&self.state, &decryptor, node)),
+            };
+            if support < Support::All {
+                routes = routes::without_canaries_and_sign_in(routes);
+            }
+            if support < Support::TlsAndBalancers {
+                routes = routes::without_tls_backends(routes);
+            }
+            Some(match routes {
+                Routes::Full(table) => Encoded::Full(table.encode_to_vec().into()),
+                Routes::Delta(delta) => Encoded::Delta(delta.encode_to_vec().into()),
+            })
+        };
+        encoded
+            .entry((base, support))
+            .or_insert_with(encode)
+            .clone()
+    }
+}

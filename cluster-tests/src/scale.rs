@@ -22,9 +22,7 @@ use crate::{
 pub const FRONTENDS_PER_APP: usize = 50;
 const SMALL: &str = "small";
 const DEADLINE: Duration = Duration::from_secs(180);
-const CALLS_IN_FLIGHT: usize = 32;
-/// Longer than the pauses in which the control nodes collect changes.
-const QUIET: Duration = Duration::from_secs(2);
+const CALLS_IN_FLIGHT: usize = 250;
 
 #[derive(Debug)]
 pub struct LargeCluster {
@@ -66,6 +64,7 @@ impl LargeCluster {
             for number in (zone..workers + workers / 10).step_by(3) {
                 let options = Options {
                     number: number.try_into()?,
+                    cluster_size: (workers + workers / 10).try_into()?,
                     zone: (number < workers).then_some(zone),
                     root: cluster.path().to_owned(),
                     control: cluster.nodes[zone].api(),
@@ -222,12 +221,14 @@ impl LargeCluster {
 
     /// Waits until the nodes receive nothing but confirmations of heartbeats.
     pub async fn quiet(&self) -> Result<Counts> {
+        // As long as the longest pause in which the leader collects changes.
+        let silence = Duration::from_secs(2);
         let (mut last, mut since) = (self.counters.get(), Instant::now());
         wait::until_within("silence", DEADLINE, async || {
             if std::mem::replace(&mut last, self.counters.get()) != last {
                 since = Instant::now();
             }
-            ensure!(since.elapsed() >= QUIET, "{last:?}");
+            ensure!(since.elapsed() >= silence, "{last:?}");
             Ok(last)
         })
         .await

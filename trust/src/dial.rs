@@ -5,6 +5,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
@@ -15,6 +16,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use crate::name::{CONTROL_HOST, node_host};
+use rustix::net::sockopt;
 
 /// The identity that the server must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -44,14 +46,28 @@ where
     Connector {
         expected,
         config: Arc::new(config),
+        detects_failures: false,
     }
 }
 
 /// See [`connector`].
 #[derive(Clone)]
 pub struct Connector {
+    detects_failures: bool,
     expected: ExpectedPeer,
     config: Arc<dyn Fn() -> Arc<ClientConfig> + Send + Sync>,
+}
+
+impl Connector {
+    /// Lets the kernel end a connection whose peer has acknowledged nothing for 10 s. Unlike pings, that wakes
+    /// neither process.
+    #[must_use]
+    pub fn detecting_failures(self) -> Self {
+        Self {
+            detects_failures: true,
+            ..self
+        }
+    }
 }
 
 impl tower::Service<Uri> for Connector {
@@ -64,11 +80,18 @@ impl tower::Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let (expected, config) = (self.expected, (self.config)());
+        let (expected, config, detects_failures) =
+            (self.expected, (self.config)(), self.detects_failures);
         Box::pin(async move {
             let address = address(&uri)?;
             let tcp = TcpStream::connect(address).await?;
             tcp.set_nodelay(true)?;
+            if detects_failures {
+                sockopt::set_socket_keepalive(&tcp, true)?;
+                sockopt::set_tcp_keepidle(&tcp, Duration::from_secs(5))?;
+                sockopt::set_tcp_keepintvl(&tcp, Duration::from_secs(1))?;
+                sockopt::set_tcp_user_timeout(&tcp, 10_000)?;
+            }
             let connector = TlsConnector::from(config);
             connector
                 .connect(expected.host()?, tcp)

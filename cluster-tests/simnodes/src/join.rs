@@ -19,6 +19,7 @@ use tonic::transport::Endpoint;
 pub struct Options {
     /// Gives the node its name and its loopback address.
     pub number: u32,
+    pub cluster_size: u32,
     /// `None` for an ingress.
     pub zone: Option<usize>,
     /// The parent of its data directory.

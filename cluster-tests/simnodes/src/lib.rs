@@ -39,15 +39,21 @@ pub struct SimulatedNode {
 impl SimulatedNode {
     /// Joins the cluster and connects to it.
     pub async fn join(options: &Options, counters: &Counters) -> anyhow::Result<Self> {
-        Ok(Self::start(&join::join(options).await?, counters))
+        let node = join::join(options).await?;
+        // A gateway is another process, with its own connections. It takes the size from its table.
+        let of_gateway = trust::Trust::load(&node.paths())?;
+        of_gateway
+            .connections()
+            .set_cluster_size(options.cluster_size);
+        Ok(Self::start(&node, of_gateway, counters))
     }
 
     // Not inlined, so that the tasks are compiled with the optimisation level of this crate.
     #[inline(never)]
-    fn start(node: &Node, counters: &Counters) -> Self {
+    fn start(node: &Node, of_gateway: trust::Trust, counters: &Counters) -> Self {
         let mut tasks = JoinSet::new();
         tasks.spawn(report(node.clone()));
-        tasks.spawn(streams::run(node.clone(), counters.clone()));
+        tasks.spawn(streams::run(node.clone(), of_gateway, counters.clone()));
         tasks.spawn(keep_session(node.clone(), counters.clone()));
         Self { _tasks: tasks }
     }
@@ -89,7 +95,7 @@ async fn keep_session(node: Node, counters: Counters) {
             .is_some_and(|it| search.follow(it.to_owned()))
         {
             search.continue_after(&address);
-            sleep(backoff.delay()).await;
+            sleep(backoff.delay() + leader::spread(&node.trust)).await;
         }
     }
 }

@@ -5,6 +5,7 @@ use std::{io, time::Duration};
 use fleet_local::{
     config::Node,
     streams::{Connection, ControlStreams},
+    trust::Trust,
     tunnel,
 };
 use fleet_model::cluster::{network::GatewayReport, node::Role};
@@ -29,13 +30,13 @@ use crate::counts::Counters;
 
 const RETRY: Duration = Duration::from_millis(500);
 
-pub(crate) async fn run(node: Node, counters: Counters) {
+pub(crate) async fn run(node: Node, of_gateway: Trust, counters: Counters) {
     let (mut gateways, mut tunnels) = (ControlStreams::default(), ControlStreams::default());
     let report = GatewayReport {
         address: node.settings.advertise.to_string(),
         ..Default::default()
     };
-    gateways.update(&node.trust, node.control_addresses(), |it| {
+    gateways.update(&of_gateway, node.control_addresses(), |it| {
         keep_gateway(it, report.clone(), counters.clone())
     });
     let (connections, incoming) = mpsc::channel(1);
@@ -71,7 +72,7 @@ async fn keep_gateway(mut control: Connection, report: GatewayReport, counters: 
             Ok(())
         };
         let result = session.await;
-        control.call_ended("gateway", result);
+        control.call_ended("gateway", result).await;
         sleep(RETRY).await;
     }
 }
@@ -85,7 +86,7 @@ async fn keep_tunnel(mut control: Connection, connections: mpsc::Sender<io::Resu
             Ok(receiver.receive(incoming.into_inner()).await?)
         };
         let result = tunnel.await;
-        control.call_ended("tunnel", result);
+        control.call_ended("tunnel", result).await;
         sleep(RETRY).await;
     }
 }

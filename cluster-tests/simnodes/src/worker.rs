@@ -185,7 +185,8 @@ impl<'a> Worker<'a> {
             .frontends
             .iter()
             .filter(|(_, it)| of_all || !it.has_fixed_count);
-        let frontends = Vec::from_iter(sampled.map(|(id, _)| wire::FrontendUsage {
+        let frontends = Vec::from_iter(sampled.map(|(id, it)| wire::FrontendUsage {
+            has_fixed_count: it.has_fixed_count,
             frontend_id: id.0,
             cpu_usec: now,
             memory_bytes: 32 << 20,

@@ -50,8 +50,9 @@ pub type Machine = (NodeId, Option<NodeLoad>, Option<Disk>);
 pub struct Collector {
     began: Time,
     last_tick: Time,
-    /// The first and the last sample of this tick.
-    usage: BTreeMap<FrontendId, [FrontendUsage; 2]>,
+    /// The first and the last sample of this tick, and whether the last one is new. By node, so that a report
+    /// reads little memory.
+    usage: BTreeMap<(NodeId, FrontendId), ([FrontendUsage; 2], bool)>,
     /// By series: the requests, the errors and the latencies of this tick.
     traffic: BTreeMap<String, (u64, u64, Record)>,
     /// When an ingress reported last before this tick, and last in it.
@@ -72,15 +73,13 @@ impl Collector {
         }
     }
 
-    pub fn record_usage(&mut self, state: &State, node: NodeId, samples: &[FrontendUsage]) {
+    pub fn record_usage(&mut self, node: NodeId, samples: &[FrontendUsage]) {
         for sample in samples {
-            if state
-                .frontends
-                .get(&sample.frontend)
-                .is_some_and(|it| it.node == node)
-            {
-                self.usage.entry(sample.frontend).or_insert([*sample; 2])[1] = *sample;
-            }
+            let ([_, last], is_new) = self
+                .usage
+                .entry((node, sample.frontend))
+                .or_insert(([*sample; 2], true));
+            (*last, *is_new) = (*sample, true);
         }
     }
 
@@ -162,22 +161,34 @@ impl Collector {
     }
 
     fn take_usage(&mut self, state: &State, records: &mut BTreeMap<String, Record>) {
-        self.usage.retain(|id, [first, last]| {
-            let Some(frontend) = state.frontends.get(id) else {
-                return false;
-            };
+        let mut all = Vec::new();
+        self.usage.retain(|(node, id), ([first, last], is_new)| {
             let used = last
                 .cpu_usec
                 .saturating_sub(first.cpu_usec)
                 .saturating_mul(1_000);
-            if let Some(microcores) = used.checked_div(last.sampled.since(first.sampled).0) {
-                let record = records.entry(series(state, frontend)).or_default();
-                record.add(Metric::Microcores, microcores);
-                record.add(Metric::MemoryKib, last.memory_bytes / 1024);
-            }
+            let microcores = used.checked_div(last.sampled.since(first.sampled).0);
+            all.extend(microcores.map(|it| (*id, *node, [it, last.memory_bytes / 1024])));
             *first = *last;
-            true
+            std::mem::take(is_new)
         });
+        // The frontends of a service mostly have consecutive ids.
+        all.sort_unstable();
+        let all = Vec::from_iter(all.into_iter().filter_map(|(id, node, usage)| {
+            Some((
+                state.frontends.get(&id).filter(|it| it.node == node)?,
+                usage,
+            ))
+        }));
+        for of_service in
+            all.chunk_by(|(a, _), (b, _)| (&a.loaded, &a.service) == (&b.loaded, &b.service))
+        {
+            let record = records.entry(series(state, of_service[0].0)).or_default();
+            for (_, [microcores, memory]) in of_service {
+                record.add(Metric::Microcores, *microcores);
+                record.add(Metric::MemoryKib, *memory);
+            }
+        }
     }
 
     fn take_machines(&mut self, machines: &[Machine], records: &mut BTreeMap<String, Record>) {

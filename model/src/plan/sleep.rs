@@ -31,13 +31,26 @@ pub(super) fn plan(
 ) {
     // A silent ingress may have requests, and could not wake anything.
     let knows_all_requests = ingresses.silent_unconfirmed(u64::MAX).is_empty();
+    let mut releases = state.loaded.iter().peekable();
     for environment in state.environments.values().filter(|it| !it.destroying) {
+        // Reading the releases side by side saves a lookup for each environment.
+        let mut has_minimum_0 = false;
+        while let Some((_, loaded)) = releases.next_if(|(it, _)| it.environment <= environment.key)
+        {
+            has_minimum_0 |= loaded
+                .manifest
+                .services
+                .keys()
+                .any(|it| loaded.bounds(it, &environment.settings).min == 0);
+        }
         let (key, sleep) = (&environment.key, &environment.sleep);
         if sleep.is_asleep {
             if ingresses.is_holding(key) || is_outdated(state, environment) {
                 draft.commands.push(Command::Wake(key.clone()));
             }
-        } else if environment.preview.is_some() || !sleepers(state, environment).is_empty() {
+        } else if environment.preview.is_some()
+            || has_minimum_0 && !sleepers(state, environment).is_empty()
+        {
             let last_request = observations
                 .last_requests
                 .get(key)

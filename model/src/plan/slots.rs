@@ -4,6 +4,7 @@
 mod draining;
 mod restart;
 mod scale_down;
+mod steady;
 
 use std::{cell::LazyCell, collections::BTreeSet};
 
@@ -32,7 +33,7 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
     let mut throttle = Throttle::of(state, draft.now);
     draining::enforce_deadlines(state, draft);
     let on_draining_nodes = draining::frontends(state);
-    for (key, loaded) in &state.loaded {
+    for (key, loaded) in steady::other_releases(state, |key| on_draining_nodes.contains_key(key)) {
         let Some(environment) = state.environments.get(&key.environment) else {
             continue;
         };

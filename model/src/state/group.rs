@@ -145,6 +145,12 @@ impl Group {
             .collect()
     }
 
+    /// Whether it consists of one healthy frontend in each slot from 1 to `count`.
+    pub(crate) fn is_complete(&self, count: u32) -> bool {
+        [self.members, self.healthy, self.slots.len() as u32] == [count; 3]
+            && self.slots.get_max().is_some_and(|(last, _)| *last == count)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.members == 0
     }

@@ -177,14 +177,14 @@ impl Context {
         self.state.borrow().clone()
     }
 
-    /// Passes the latest state to the sessions of workers. Returns how many nodes it affects.
-    pub(crate) fn dispatch(&self) -> usize {
+    /// Passes the latest state to the sessions of workers.
+    pub(crate) fn dispatch(&self) {
         self.dispatcher.advance(|last| {
             let state = self.local_state();
             let addresses = control_addresses(self, &state);
             (state.index != last.state.index || addresses != last.control_addresses)
                 .then(|| dispatch::Version::new(state, addresses))
-        })
+        });
     }
 
     /// Returns a state that includes every command committed before the call (Raft's ReadIndex).

@@ -24,9 +24,12 @@ use crate::{
 /// Binds the API port.
 pub(super) async fn bind(context: &Context) -> anyhow::Result<TcpListener> {
     let address = context.node.settings.api_listen;
-    TcpListener::bind(address)
+    let listener = TcpListener::bind(address)
         .await
-        .with_context(|| format!("failed listening on {address}"))
+        .with_context(|| format!("failed listening on {address}"))?;
+    // All nodes connect to a new leader within seconds.
+    rustix::net::listen(&listener, 4_096)?;
+    Ok(listener)
 }
 
 /// Serves until `stopped` becomes true.

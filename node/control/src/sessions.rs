@@ -59,7 +59,8 @@ pub(crate) async fn dispatch(context: Arc<Context>) {
         .while_leader(|| async {
             let mut states = context.state.clone();
             while states.changed().await.is_ok() {
-                pause_after(context.dispatch()).await;
+                context.dispatch();
+                pause_after(context.dispatcher.wake()).await;
             }
         })
         .await;
@@ -68,7 +69,7 @@ pub(crate) async fn dispatch(context: Arc<Context>) {
 /// Lets changes accumulate in proportion to the messages that the last ones have caused. That bounds
 /// the rate of messages, and hardly delays a small change.
 pub(crate) async fn pause_after(messages: usize) {
-    let pause = Duration::from_micros(400 * messages as u64).min(Duration::from_secs(1));
+    let pause = Duration::from_millis(2 * messages as u64).min(Duration::from_secs(2));
     if !pause.is_zero() {
         tokio::time::sleep(pause).await;
     }

@@ -29,6 +29,15 @@ const FIRST_DELAY: Duration = Duration::from_millis(100);
 /// 15 seconds without a heartbeat.
 const MAX_DELAY: Duration = Duration::from_secs(2);
 
+/// Returns how long a worker waits in addition to its [`Backoff`]. The lease of singletons bounds it.
+#[must_use]
+pub fn spread(trust: &Trust) -> Duration {
+    trust
+        .connections()
+        .spread(Duration::from_millis(3))
+        .min(Duration::from_secs(3))
+}
+
 /// Opens the connection for a session to the control node at `address` (`host:port`).
 ///
 /// # Errors

@@ -1,6 +1,6 @@
 //! Keeps a long-running gRPC call open to every control node.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use fleet_trust::ExpectedPeer;
 use tokio_util::task::AbortOnDropHandle;
@@ -11,8 +11,9 @@ use tonic::{
 
 use crate::{config::Endpoint, trust::Trust};
 
-/// The time limit for connecting and for the response to a ping.
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// See [`crate::trust::Connections::spread`].
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(20);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One task per control node. Dropping it cancels the tasks.
 #[derive(Default)]
@@ -40,21 +41,18 @@ impl ControlStreams {
     }
 }
 
-/// A connection to one control node that is opened on first use.
+/// A connection to one control node that is opened on first use. The calls of a process share it.
 pub struct Connection {
     trust: Trust,
     endpoint: transport::Endpoint,
-    channel: Channel,
+    channel: Arc<Channel>,
 }
 
 impl Connection {
     fn new(trust: &Trust, target: &Endpoint) -> Option<Self> {
         let endpoint = transport::Endpoint::from_shared(target.uri()).ok()?;
-        let endpoint = endpoint
-            .connect_timeout(TIMEOUT)
-            .http2_keep_alive_interval(TIMEOUT)
-            .keep_alive_timeout(TIMEOUT);
-        let channel = trust.connect_lazy(&endpoint, ExpectedPeer::Control);
+        let endpoint = endpoint.connect_timeout(CONNECT_TIMEOUT);
+        let channel = shared_channel(trust, &endpoint, None);
         Some(Self {
             trust: trust.clone(),
             endpoint,
@@ -63,22 +61,34 @@ impl Connection {
     }
 
     pub fn channel(&self) -> Channel {
-        self.channel.clone()
+        Channel::clone(&self.channel)
     }
 
     /// Handles the result of a call, which `name` identifies in the log. After an error, the next
     /// call uses a new connection, because this node's certificate may have been renewed since the
     /// old connection was opened.
-    pub fn call_ended(&mut self, name: &str, result: Result<(), Status>) {
+    pub async fn call_ended(&mut self, name: &str, result: Result<(), Status>) {
         // Keep the connection after `Unimplemented`: the control node runs version 0.1.0, which
         // lacks the service, so reconnecting would not help.
         if let Err(status) = result
             && status.code() != Code::Unimplemented
         {
             tracing::debug!(target = %self.endpoint.uri(), %status, "the {name} stream has ended");
-            self.channel = self
-                .trust
-                .connect_lazy(&self.endpoint, ExpectedPeer::Control);
+            tokio::time::sleep(self.trust.connections().spread(RECONNECT_INTERVAL)).await;
+            self.channel = shared_channel(&self.trust, &self.endpoint, Some(&self.channel));
         }
     }
+}
+
+fn shared_channel(
+    trust: &Trust,
+    endpoint: &transport::Endpoint,
+    failed: Option<&Arc<Channel>>,
+) -> Arc<Channel> {
+    let connect = || {
+        endpoint.connect_with_connector_lazy(
+            trust.connector(ExpectedPeer::Control).detecting_failures(),
+        )
+    };
+    trust.connections().share(endpoint.uri(), failed, connect)
 }

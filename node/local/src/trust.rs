@@ -5,6 +5,7 @@
 //! the control process authorises calls. See docs/reference/security.md.
 
 mod cluster_key;
+mod connections;
 mod files;
 mod renewal;
 mod sync;
@@ -20,6 +21,7 @@ use tonic::transport::{Channel, Endpoint};
 pub use cluster_key::{
     protect_cluster_key, read_cluster_key, read_or_generate_cluster_key, write_cluster_key,
 };
+pub use connections::Connections;
 pub use files::{
     CertificateWithKey, FilesError, InitialAuthority, TrustError, read_operator_token,
     read_or_create_joining_key, write_authorities, write_operator_token,
@@ -62,7 +64,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// This node's TLS identity. All clones of this value see a reloaded certificate.
 #[derive(Clone)]
-pub struct Trust(Arc<ArcSwap<LoadedCredentials>>);
+pub struct Trust(Arc<ArcSwap<LoadedCredentials>>, Arc<Connections>);
 
 struct LoadedCredentials {
     credentials: Arc<Credentials>,
@@ -79,9 +81,15 @@ impl Trust {
     /// # Errors
     /// If there is none, or no trusted authority has signed it.
     pub fn load(paths: &Paths) -> Result<Self, TrustError> {
-        Ok(Self(Arc::new(ArcSwap::from_pointee(
-            LoadedCredentials::read(paths)?,
-        ))))
+        Ok(Self(
+            Arc::new(ArcSwap::from_pointee(LoadedCredentials::read(paths)?)),
+            Arc::default(),
+        ))
+    }
+
+    #[must_use]
+    pub fn connections(&self) -> &Connections {
+        &self.1
     }
 
     /// Returns the current credentials.
@@ -185,7 +193,7 @@ impl Trust {
         }
     }
 
-    fn connector(&self, expected: ExpectedPeer) -> fleet_trust::Connector {
+    pub(crate) fn connector(&self, expected: ExpectedPeer) -> fleet_trust::Connector {
         let trust = self.clone();
         connector(expected, move || trust.credentials().client_config())
     }

@@ -303,6 +303,7 @@ impl Runtime {
         let usages = self.supervisor.usage(&names).await?;
         let usages = usages.into_iter().filter_map(|usage| {
             Some(FrontendUsage {
+                has_fixed_count: false,
                 frontend_id: frontend_id(&usage.id)?.0,
                 cpu_usec: usage.cpu_usec,
                 memory_bytes: usage.memory_bytes,

@@ -99,7 +99,7 @@ impl Session {
                     "not connected to the control plane; frontends keep running"
                 ),
             }
-            tokio::time::sleep(backoff.delay()).await;
+            tokio::time::sleep(backoff.delay() + fleet_local::leader::spread(&self.trust)).await;
         }
     }
 

@@ -53,7 +53,7 @@ async fn follow_control_nodes(node: &Node, connections: Connections) {
 async fn keep_open(mut control: Connection, connections: Connections) {
     loop {
         let result = open(control.channel(), &connections).await;
-        control.call_ended("tunnel", result);
+        control.call_ended("tunnel", result).await;
         sleep(RETRY).await;
     }
 }

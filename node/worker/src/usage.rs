@@ -42,15 +42,22 @@ pub(crate) fn sample(
         {
             ticks.tick().await;
             let mut running = running(&views.borrow().statuses);
+            let autoscaled = views.borrow().autoscaled.clone();
             if number > 0 {
-                let autoscaled = views.borrow().autoscaled.clone();
                 running.retain(|id| autoscaled.binary_search(id).is_ok());
             }
             if running.is_empty() {
                 continue;
             }
             match read(runtime.as_ref(), &running).await {
-                Ok(usage) => drop(publish.send_replace(usage)),
+                Ok(mut usage) => {
+                    for it in &mut usage.frontends {
+                        it.has_fixed_count = autoscaled
+                            .binary_search(&FrontendId(it.frontend_id))
+                            .is_err();
+                    }
+                    publish.send_replace(usage);
+                }
                 // Send nothing, so that the control plane sees a gap instead of zeroes.
                 Err(error) => {
                     tracing::debug!(error = %error_chain(&error), "cannot read the usage of frontends")
@@ -102,6 +109,7 @@ mod tests {
     #[test]
     fn a_reading_of_a_frontend_takes_at_most_24_bytes() {
         let usage = wire::FrontendUsage {
+            has_fixed_count: false,
             frontend_id: 1_000_000,
             // Large values: one core for a day, 100 GiB, and more processes than the default limit.
             cpu_usec: 86_400_000_000,

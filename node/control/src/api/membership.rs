@@ -104,18 +104,15 @@ impl Membership for Service {
         self.remove_node(request).await.map(Response::new)
     }
 
-    /// Every node calls this every few seconds. Records the node's address, its issuer and the CAs
+    /// Every node calls this periodically. Records the node's address, its issuer and the CAs
     /// that it trusts. Returns the cluster's CAs, and whether the node must renew its certificate
     /// because another CA signs now.
     async fn trust(&self, call: Request<TrustRequest>) -> Reply<TrustResponse> {
         let peer = calling_node(&call)?;
         let request = message(call);
         // Use a quorum read, because a lagging follower would return outdated CAs and addresses.
-        self.context
-            .shared_read()
-            .await
-            .ok_or_else(|| Status::unavailable("no quorum responds"))?;
-        let (state, node) = (self.context.local_state(), NodeId(peer.name.node));
+        let state = self.context.quorum_read().await?;
+        let node = NodeId(peer.name.node);
         // The number of the CA that signed the node's certificate; 0 if the state lacks that CA.
         let issuer = fingerprints(&state).find(|(_, fingerprint)| *fingerprint == peer.authority);
         let issuer = issuer.map_or(0, |(number, _)| number);
@@ -140,6 +137,7 @@ impl Membership for Service {
         let address_is_recorded =
             request.address.is_empty() || self.record_address(node, &request.address).await;
         reply(TrustResponse {
+            cluster_size: state.nodes.len() as u32,
             address_pending: !address_is_recorded,
             control_addresses: control_addresses(&self.context, &state),
             authorities: authorities(&state),

@@ -67,9 +67,14 @@ async fn serve(queue: Queue, context: Arc<Context>, mut stopped: watch::Receiver
             replace(&context, &current, &digest).await;
             continue;
         }
+        let is_relevant = |new: &State| {
+            !(new.builds.ptr_eq(&current.builds)
+                && new.snapshots.ptr_eq(&current.snapshots)
+                && new.nodes.ptr_eq(&current.nodes))
+        };
         tokio::select! {
             _ = stopped.changed() => return,
-            changed = state.changed() => if changed.is_err() { return },
+            has_ended = async { state.wait_for(is_relevant).await.is_err() } => if has_ended { return },
             () = tokio::time::sleep(FETCH_RETRY_DELAY), if missing => {}
             _ = compare.tick() => match self::compare(&context, queue).await {
                 Some(found) => lost = found,

@@ -8,8 +8,10 @@ use std::{
 use fleet_model::{
     State,
     ids::NodeId,
+    process::assignment::Assignment,
     route::changes::{self, Outdated},
     rules::allow::{self, Export},
+    scaling::ServiceKey,
 };
 use tokio::sync::Notify;
 
@@ -19,12 +21,15 @@ pub(crate) struct Version {
     pub(crate) state: State,
     pub(crate) exports: Vec<Export>,
     pub(crate) control_addresses: Vec<String>,
+    /// What the assignments of the frontends of each service have in common.
+    pub(crate) services: Mutex<BTreeMap<ServiceKey, Option<Assignment>>>,
 }
 
 impl Version {
     pub(crate) fn new(state: State, control_addresses: Vec<String>) -> Self {
         Self {
             exports: allow::exports(&state),
+            services: Mutex::default(),
             state,
             control_addresses,
         }
@@ -32,7 +37,10 @@ impl Version {
 }
 
 #[derive(Default)]
-pub(crate) struct Dispatcher(Mutex<Sessions>);
+pub(crate) struct Dispatcher {
+    sessions: Mutex<Sessions>,
+    pub(crate) first_orders: tokio::sync::Mutex<()>,
+}
 
 #[derive(Default)]
 struct Sessions {
@@ -66,15 +74,15 @@ impl Dispatcher {
         }
     }
 
-    /// Moves on to the version that `next` returns for the current one. Returns the number of affected nodes.
-    pub(crate) fn advance(&self, next: impl FnOnce(&Version) -> Option<Version>) -> usize {
+    /// Moves on to the version that `next` returns for the current one.
+    pub(crate) fn advance(&self, next: impl FnOnce(&Version) -> Option<Version>) {
         let sessions = &mut *self.lock();
         let Some(new) = next(&sessions.version).map(Arc::new) else {
-            return 0;
+            return;
         };
         let old = std::mem::replace(&mut sessions.version, new.clone());
         if sessions.all.is_empty() {
-            return 0;
+            return;
         }
         let affected = changes::between(
             &old.state,
@@ -82,9 +90,8 @@ impl Dispatcher {
             old.exports.iter().chain(&new.exports),
         );
         for (node, outdated) in &affected {
-            for (_, (pending, changed)) in sessions.all.range_mut((*node, 0)..=(*node, u64::MAX)) {
+            for (_, (pending, _)) in sessions.all.range_mut((*node, 0)..=(*node, u64::MAX)) {
                 pending.add(outdated);
-                changed.notify_one();
             }
         }
         if old.control_addresses != new.control_addresses {
@@ -93,11 +100,21 @@ impl Dispatcher {
                 .values()
                 .for_each(|(_, changed)| changed.notify_one());
         }
-        affected.len()
+    }
+
+    /// Wakes the sessions that have something to send, and returns their number. A session also sends it with
+    /// the next confirmation of a heartbeat.
+    pub(crate) fn wake(&self) -> usize {
+        let sessions = self.lock();
+        let due = sessions
+            .all
+            .values()
+            .filter(|(it, _)| *it != Outdated::default());
+        due.inspect(|(_, changed)| changed.notify_one()).count()
     }
 
     fn lock(&self) -> MutexGuard<'_, Sessions> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -40,6 +40,10 @@ pub(crate) struct Table {
     pub(crate) index: u64,
     pub(crate) privacy: Privacy,
     pub(crate) nodes: OrdMap<NodeId, Member>,
+    /// Increases when `privacy` or `nodes` change.
+    pub(crate) version: u64,
+    /// The encoded changes of those since earlier versions.
+    pub(crate) changes: Arc<Mutex<BTreeMap<u64, bytes::Bytes>>>,
     pub(crate) callers: OrdMap<Arc<str>, Arc<Callers>>,
 }
 

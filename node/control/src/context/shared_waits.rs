@@ -14,24 +14,15 @@ const MAX_PAUSE: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
 pub(crate) struct SharedWaits {
-    readers: Mutex<Vec<oneshot::Sender<Confirmed>>>,
+    readers: Mutex<Vec<oneshot::Sender<u64>>>,
     has_readers: Notify,
     members: Mutex<BTreeMap<NodeId, CancellationToken>>,
 }
 
-/// The local state includes every command that was committed before the request.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Confirmed {
-    Follower,
-    /// So do the inboxes of the workers' sessions.
-    Leader {
-        term: u64,
-    },
-}
-
 impl Context {
-    /// Waits for a quorum read that begins after this call. Returns `None` if it fails.
-    pub(crate) async fn shared_read(&self) -> Option<Confirmed> {
+    /// Returns the term in which a quorum has confirmed this leader after the call. The inboxes of the
+    /// sessions then have all earlier commits.
+    pub(crate) async fn confirmed_term(&self) -> Option<u64> {
         let (reader, result) = oneshot::channel();
         self.waits.readers.lock().await.push(reader);
         self.waits.has_readers.notify_one();
@@ -62,29 +53,16 @@ async fn serve_reads(context: &Context) {
     loop {
         context.waits.has_readers.notified().await;
         let readers = std::mem::take(&mut *context.waits.readers.lock().await);
-        if let Some(confirmed) = read(context).await {
+        let term = context.term();
+        if context.consensus.confirm_leadership(term).await.is_ok() {
+            context.dispatch();
             for reader in readers {
-                let _ = reader.send(confirmed);
+                let _ = reader.send(term);
             }
         }
         let nodes = context.state.borrow().nodes.len() as u32;
         tokio::time::sleep(MAX_PAUSE.min(PAUSE_PER_NODE * nodes)).await;
     }
-}
-
-async fn read(context: &Context) -> Option<Confirmed> {
-    if !context.is_leader() {
-        return context
-            .consensus
-            .read_barrier()
-            .await
-            .ok()
-            .map(|_| Confirmed::Follower);
-    }
-    let term = context.term();
-    context.consensus.confirm_leadership(term).await.ok()?;
-    context.dispatch();
-    Some(Confirmed::Leader { term })
 }
 
 async fn watch_removals(context: &Context) {

@@ -17,7 +17,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) type Connected = OrdMap<NodeId, Arc<Channel>>;
 
 #[derive(Default)]
-pub(crate) struct Workers(watch::Sender<Connected>);
+pub(crate) struct Workers {
+    tunnels: watch::Sender<Connected>,
+    /// Changes only when a tunnel closes, so that a new one does not wake all others.
+    removed: watch::Sender<()>,
+}
 
 impl Workers {
     /// The channel is valid until the tunnel closes; get a new one for each call.
@@ -25,7 +29,7 @@ impl Workers {
         let mut connected = self.connected();
         let wait = connected.wait_for(|tunnels| tunnels.contains_key(&node));
         drop(timeout(CONNECT_TIMEOUT, wait).await);
-        let channel = self.0.borrow().get(&node).map(|c| Channel::clone(c));
+        let channel = self.tunnels.borrow().get(&node).map(|c| Channel::clone(c));
         channel.ok_or_else(|| {
             unavailable(&format!(
                 "node {node} is not connected: it is down, or runs fleet 0.1.0 (see `fleet node list`)"
@@ -34,19 +38,19 @@ impl Workers {
     }
 
     pub(crate) fn connected(&self) -> watch::Receiver<Connected> {
-        self.0.subscribe()
+        self.tunnels.subscribe()
     }
 
     /// Keeps `channel` registered for `node` until the future is dropped. A newer tunnel of the
     /// node takes its place, and this one is registered again when the newer one closes.
     pub(crate) async fn register(&self, node: NodeId, channel: &Arc<Channel>) {
-        let mut connected = self.connected();
+        let mut removed = self.removed.subscribe();
         loop {
-            self.0
+            self.tunnels
                 .send_modify(|tunnels| drop(tunnels.insert(node, channel.clone())));
             drop(
-                connected
-                    .wait_for(|tunnels| !tunnels.contains_key(&node))
+                removed
+                    .wait_for(|()| !self.tunnels.borrow().contains_key(&node))
                     .await,
             );
         }
@@ -54,9 +58,10 @@ impl Workers {
 
     /// Unregisters `channel`, unless another tunnel of the node has taken its place.
     pub(crate) fn remove(&self, node: NodeId, channel: &Arc<Channel>) {
-        self.0.send_if_modified(|tunnels| {
+        self.tunnels.send_if_modified(|tunnels| {
             let current = tunnels.get(&node).is_some_and(|c| Arc::ptr_eq(c, channel));
             current && tunnels.remove(&node).is_some()
         });
+        self.removed.send_replace(());
     }
 }

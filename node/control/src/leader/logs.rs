@@ -57,7 +57,7 @@ async fn distribute(context: &Context) {
         up_to_date = update(&connected, &up_to_date, &old, &current).await;
         sleep(MIN_INTERVAL).await;
         if old != current {
-            crate::sessions::pause_after(4 * connected.len()).await;
+            crate::sessions::pause_after(connected.len()).await;
         }
         let changed = |new: &State| {
             !new.environments.ptr_eq(&state.environments) || new.is_paused() != state.is_paused()
@@ -111,7 +111,9 @@ async fn update(
                 };
                 let forwarders =
                     (known.is_none() || has_new_forwarders).then(|| new.forwarders.clone());
+                let size = retention.environments.len();
                 let sent = Box::pin(send(&tunnel, retention, forwarders)).await;
+                crate::sessions::pause_after(size / 4).await;
                 let accepts_changes = sent
                     .inspect_err(
                         |error| tracing::warn!(%node, error, "cannot send the log settings"),

@@ -99,7 +99,7 @@ async fn store(context: &Context, batch: Batch) -> Result<(), Status> {
 async fn keep_following(context: Arc<Context>, mut peer: Connection) {
     loop {
         let result = timeout(CALL_DURATION, follow(&context, peer.channel())).await;
-        peer.call_ended("history", result.unwrap_or(Ok(())));
+        peer.call_ended("history", result.unwrap_or(Ok(()))).await;
         sleep(RETRY_DELAY).await;
     }
 }

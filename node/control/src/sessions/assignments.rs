@@ -5,7 +5,10 @@ pub(crate) mod prefetch;
 pub(crate) mod resource;
 mod sent;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, PoisonError},
+};
 
 use fleet_images::ImageConfig;
 use fleet_model::manifest::Run;
@@ -30,6 +33,7 @@ use fleet_model::{manifest::Program, process::assignment::Limits};
 use imbl::OrdSet;
 
 pub(crate) use self::sent::SentAssignments;
+use crate::context::dispatch::Version;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Instruction {
@@ -72,7 +76,12 @@ impl Instruction {
     }
 }
 
-fn assignment(state: &State, id: FrontendId) -> Option<Assignment> {
+fn assignment(
+    Version {
+        state, services, ..
+    }: &Version,
+    id: FrontendId,
+) -> Option<Assignment> {
     if let Some((resource, process)) = state.resource_process(id) {
         return resource::assignment(state, resource, process);
     }
@@ -82,14 +91,22 @@ fn assignment(state: &State, id: FrontendId) -> Option<Assignment> {
     let (key, service) = (&frontend.loaded, &frontend.service);
     let loaded = state.loaded.get(key)?;
     let build = state.builds.get(&loaded.build)?;
-    let mut base = service_assignment(
-        state,
-        key,
-        build,
-        &loaded.manifest,
-        &loaded.variables,
-        service,
-    )?;
+    let derive = || {
+        service_assignment(
+            state,
+            key,
+            build,
+            &loaded.manifest,
+            &loaded.variables,
+            service,
+        )
+    };
+    let mut base = services
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .entry((key.clone(), service.clone()))
+        .or_insert_with(derive)
+        .clone()?;
     let (manifest, node) = (&loaded.manifest, frontend.node);
     base.mounts = mounts::resolve(state, &key.environment, manifest, service, node);
     if let Some(environment) = state.environments.get(&key.environment) {

@@ -1,7 +1,10 @@
 //! The session of a gateway with any control node. It needs no quorum, because the gateway keeps the
 //! newest table of all that it receives.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, PoisonError},
+    time::Duration,
+};
 
 use fleet_model::{
     State,
@@ -29,6 +32,7 @@ use crate::{
         gateways::{Gateways, Peers, Table},
     },
 };
+use bytes::Bytes;
 
 /// The shortest time between two changes of a table, each of which the gateway writes to its disk.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
@@ -101,7 +105,10 @@ async fn send_tables(context: &Context, node: NodeId, orders: &Orders) {
         if table.nodes.contains_key(&node) {
             let order = GatewayOrder {
                 index: table.index,
-                change: change(&sent, &table).encode().into(),
+                changes: vec![
+                    shared_change(&sent, &table),
+                    change_of_callers(&sent, &table),
+                ],
             };
             sent = table;
             if orders.send(Ok(order)).await.is_err() {
@@ -111,7 +118,15 @@ async fn send_tables(context: &Context, node: NodeId, orders: &Orders) {
     }
 }
 
-fn change(old: &Table, new: &Table) -> TableChange {
+fn shared_change(old: &Table, new: &Table) -> Bytes {
+    let mut known = new.changes.lock().unwrap_or_else(PoisonError::into_inner);
+    known
+        .entry(old.version)
+        .or_insert_with(|| change_of_nodes(old, new))
+        .clone()
+}
+
+fn change_of_nodes(old: &Table, new: &Table) -> Bytes {
     let mut change = TableChange::default();
     change.set.privacy = new.privacy;
     for (node, [_, member]) in changes(&old.nodes, &new.nodes) {
@@ -120,6 +135,12 @@ fn change(old: &Table, new: &Table) -> TableChange {
             None => change.removed_nodes.push(*node),
         }
     }
+    change.encode().into()
+}
+
+fn change_of_callers(old: &Table, new: &Table) -> Bytes {
+    let mut change = TableChange::default();
+    change.set.privacy = new.privacy;
     for (environment, [_, callers]) in changes(&old.callers, &new.callers) {
         match callers {
             Some(callers) => drop(
@@ -131,7 +152,7 @@ fn change(old: &Table, new: &Table) -> TableChange {
             None => change.removed_callers.push(environment.to_string()),
         }
     }
-    change
+    change.encode().into()
 }
 
 /// Keeps the tables of all gateways current.
@@ -153,7 +174,11 @@ pub(crate) async fn compute_tables(context: Arc<Context>) {
             .checked_sub(started.elapsed())
             .filter(|_| !is_complete);
         if wait.is_none() && !context.consensus.has_diverged() {
-            pause_after(tables.publish(gateways, &state, &known)).await;
+            let messages = tables.publish(gateways, &state, &known);
+            // The tables of a follower usually only repeat those of the leader.
+            for _ in 0..if context.is_leader() { 1 } else { 4 } {
+                pause_after(messages).await;
+            }
         }
         sleep(MIN_INTERVAL).await;
         tokio::select! {
@@ -180,6 +205,7 @@ impl Tables {
         let mut tables = gateways.tables();
         let is_for_all = before.privacy != self.common.privacy || before.nodes != self.common.nodes;
         if is_for_all {
+            (self.common.version, self.common.changes) = (before.version + 1, Arc::default());
             affected.extend(state.nodes.keys());
             tables.retain(|node, _| state.is_authorized_peer(*node));
         }

@@ -72,7 +72,8 @@ impl Feed {
                             .since(&context, Some(base), Support::All)
                             .await
                             .map_or(0, |it| it.encoded_len());
-                        pause_after(recipients * (1 + bytes / BYTES_PER_MESSAGE)).await;
+                        // Unlike an order to a worker, a table leads to no commits.
+                        pause_after(recipients * (1 + bytes / BYTES_PER_MESSAGE) / 4).await;
                     }
                 }
             })

@@ -21,7 +21,6 @@ use fleet_proto::internal::{
     ReleasePool, RouteDelta, RouteLimit, RouteSettings, RouteTable, SignInRoute, backend,
 };
 use ring::hmac;
-use sha2::Digest as _;
 
 use crate::{certificates::KeyDecryptor, context::route_failures::listen_port};
 use fleet_local::config::Settings;

@@ -33,7 +33,6 @@ use crate::{
     Context,
     context::build_output::Output,
     context::observations::{DuplicateNode, Incarnation},
-    context::shared_waits::Confirmed,
     sessions::builds::{awaits_attempt, ended, is_running},
     sessions::{assignments::SentAssignments, builds::orders::SentBuilds},
 };
@@ -190,10 +189,13 @@ async fn receive_reports(
             Some(worker_report::Report::Heartbeat(beat)) => {
                 queues.heartbeat.send_replace(beat.sequence);
             }
-            Some(worker_report::Report::Usage(usage)) => {
+            Some(worker_report::Report::Usage(mut usage)) => {
                 let (state, now) = (context.local_state(), context.now());
+                observations
+                    .collector()
+                    .record_usage(node, &samples(&usage));
+                usage.frontends.retain(|it| !it.has_fixed_count);
                 let usage = samples(&usage);
-                observations.collector().record_usage(&state, node, &usage);
                 observations.measure(|signals| signals.record_usage(&state, node, now, &usage));
             }
             Some(worker_report::Report::Databases(all)) => {
@@ -284,7 +286,7 @@ async fn confirm_heartbeats(
 ) {
     while heartbeats.changed().await.is_ok() {
         let sequence = *heartbeats.borrow_and_update();
-        if context.shared_read().await == Some(Confirmed::Leader { term }) {
+        if context.confirmed_term().await == Some(term) {
             confirmed.send_replace(sequence);
         }
     }
@@ -301,6 +303,9 @@ async fn send_orders(
     mut confirmed: watch::Receiver<u64>,
     orders: mpsc::Sender<Result<WorkerOrder, Status>>,
 ) {
+    // A new leader derives the first orders of all workers. In turns, they leave the threads to other work.
+    let mut turn = Some(context.dispatcher.first_orders.lock().await);
+    tokio::task::yield_now().await;
     context.dispatch();
     let inbox = context.dispatcher.subscribe(node);
     let (mut sent, mut builds, mut volumes) = (
@@ -333,6 +338,7 @@ async fn send_orders(
                     .flatten(),
             }
         };
+        drop(turn.take());
         let has_changes = next.order.is_some() || next.builds.is_some() || next.volumes.is_some();
         if has_changes || next.confirmed.is_some() || next.control_addresses != addresses {
             addresses.clone_from(&next.control_addresses);

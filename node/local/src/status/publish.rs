@@ -47,7 +47,7 @@ async fn keep_connected(
         if result.as_ref().is_ok_and(|end| end.restart) {
             restart.notify_one();
         }
-        control.call_ended("status", result.map(drop));
+        control.call_ended("status", result.map(drop)).await;
     }
 }
 
@@ -57,9 +57,15 @@ async fn stream(
 ) -> Result<NodeReportsEnd, Status> {
     let (sender, reports) = mpsc::channel(1);
     let feed = async {
+        let mut last = None;
         loop {
-            // A report that cannot be sent now is superseded by the next one.
-            let _ = sender.try_send(latest.borrow_and_update().clone());
+            // Every second report is left out if only its measurements are new.
+            let report = latest.borrow_and_update().clone();
+            if last.take() != Some(essence(&report)) {
+                last = Some(essence(&report));
+                // A report that cannot be sent now is superseded by the next one.
+                let _ = sender.try_send(report);
+            }
             if latest.changed().await.is_err() {
                 return;
             }
@@ -70,4 +76,18 @@ async fn stream(
         ended = client.publish(ReceiverStream::new(reports)) => ended.map(Response::into_inner),
         () = feed => Ok(NodeReportsEnd::default()),
     }
+}
+
+fn essence(message: &NodeReport) -> (Report, bool) {
+    let (_, report) = wire::decode(message.clone());
+    let is_full = report.disk.is_some_and(|it| it.is_full());
+    (
+        Report {
+            clock: Default::default(),
+            disk: None,
+            load: None,
+            ..report
+        },
+        is_full,
+    )
 }

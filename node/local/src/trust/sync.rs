@@ -2,22 +2,24 @@
 //! certificate, the certificate authorities that it trusts and the addresses of the control nodes
 //! current.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use fleet_model::cluster::node::Role;
 use fleet_proto::internal as wire;
 use fleet_proto::internal::membership_client::MembershipClient;
-use fleet_trust::{Credentials, ExpectedPeer, Fingerprint};
+use fleet_trust::{ExpectedPeer, Fingerprint};
 use tokio::sync::watch;
 use tonic::Code;
-use tonic::transport::{Channel, Endpoint, Uri};
+use tonic::transport::Endpoint;
 
 use super::renewal::{RenewError, renew, renew_expired, update_authorities};
 use crate::config::{Node, Peers};
 
 /// The interval between calls. A rotation of the certificate authority takes a few intervals.
 const INTERVAL: Duration = Duration::from_secs(5);
+/// Each call costs a handshake, so the interval grows with the cluster.
+const INTERVAL_PER_NODE: Duration = Duration::from_secs(1);
+const MAX_INTERVAL: Duration = Duration::from_secs(120);
 
 /// The pause after a failure. Each further failure lengthens the pause by this amount, up to
 /// [`INTERVAL`].
@@ -25,8 +27,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Only a new connection shows that a control node still accepts the certificate.
-const CONNECTION_LIFETIME: Duration = Duration::from_secs(40);
 
 /// The minimum time between scheduled renewals. If clocks differ by weeks, a new certificate would
 /// otherwise be renewed again at once.
@@ -44,15 +44,6 @@ struct ClusterSync<'a> {
     last_renewal: Option<Instant>,
     /// The cluster has not stored this node's address yet.
     address_pending: bool,
-    /// The connection of the last call, if that has succeeded. A handshake costs more than a call.
-    connection: Option<Connection>,
-}
-
-struct Connection {
-    channel: Channel,
-    uri: Uri,
-    credentials: Arc<Credentials>,
-    opened: SystemTime,
 }
 
 /// Runs until dropped. `refusal_reason` holds why the cluster rejects this node, if it does. This
@@ -64,7 +55,6 @@ pub async fn sync_with_cluster(node: &Node, refusal_reason: &watch::Sender<Optio
         renewal_point: rand::random_range(RENEWAL_WINDOW),
         last_renewal: None,
         address_pending: true,
-        connection: None,
     };
     let mut last_logged_error = String::new();
     let mut retry = Duration::ZERO;
@@ -89,7 +79,17 @@ pub async fn sync_with_cluster(node: &Node, refusal_reason: &watch::Sender<Optio
         } else {
             INTERVAL.min(retry + RETRY_DELAY)
         };
-        tokio::time::sleep(if done { INTERVAL } else { retry }).await;
+        let interval = node
+            .trust
+            .connections()
+            .scaled(INTERVAL_PER_NODE)
+            .clamp(INTERVAL, MAX_INTERVAL);
+        tokio::time::sleep(if done {
+            interval
+        } else {
+            retry + (interval - INTERVAL) / 10
+        })
+        .await;
     }
 }
 
@@ -153,27 +153,13 @@ impl ClusterSync<'_> {
         if (self.address_pending || reports_repeatedly) && self.refusal_reason.borrow().is_none() {
             request.address = node.settings.advertise.to_string();
         }
-        let is_usable = |it: &Connection| {
-            it.uri == *control.uri()
-                && Arc::ptr_eq(&it.credentials, &credentials)
-                && it
-                    .opened
-                    .elapsed()
-                    .is_ok_and(|age| age < CONNECTION_LIFETIME)
-        };
-        let connection = match self.connection.take_if(|it| is_usable(it)) {
-            Some(connection) => connection,
-            None => Connection {
-                channel: node.trust.connect(control, ExpectedPeer::Control).await?,
-                uri: control.uri().clone(),
-                credentials,
-                opened: SystemTime::now(),
-            },
-        };
-        let mut client = MembershipClient::new(connection.channel.clone());
+        let mut client =
+            MembershipClient::new(node.trust.connect(control, ExpectedPeer::Control).await?);
         let response = client.trust(request).await?.into_inner();
-        self.connection = Some(connection);
         self.address_pending = response.address_pending;
+        node.trust
+            .connections()
+            .set_cluster_size(response.cluster_size);
         Peers::update(&node.paths(), &response.control_addresses);
         update_authorities(node, &response.authorities)?;
         let recent = |at: Instant| at.elapsed() < MIN_RENEWAL_INTERVAL;

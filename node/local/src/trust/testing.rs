@@ -36,7 +36,7 @@ impl TestAuthority {
         let loaded =
             LoadedCredentials::new(self.issue_certificate(id, roles), authorities, [None; 2])
                 .unwrap();
-        Trust(Arc::new(ArcSwap::from_pointee(loaded)))
+        Trust(Arc::new(ArcSwap::from_pointee(loaded)), Arc::default())
     }
 
     fn issue_certificate(&self, id: u64, roles: &[&str]) -> CertificateWithKey {

@@ -38,7 +38,7 @@ async fn keep_connected(gateway: Arc<Gateway>, mut control: Connection) {
     loop {
         let began = Instant::now();
         let result = session(&gateway, control.channel()).await;
-        control.call_ended("gateway", result);
+        control.call_ended("gateway", result).await;
         pause = match began.elapsed() > MAX_PAUSE {
             true => MIN_PAUSE,
             false => (2 * pause).min(MAX_PAUSE),
@@ -58,11 +58,17 @@ async fn session(gateway: &Gateway, channel: Channel) -> Result<(), Status> {
     let mut orders = client.session(reports).await?.into_inner();
     let mut table = NodeTable::default();
     while let Some(order) = orders.message().await? {
-        table.apply(
-            TableChange::decode(&order.change)
-                .map_err(|error| Status::internal(error.to_string()))?,
-        );
+        for change in &order.changes {
+            table.apply(
+                TableChange::decode(change).map_err(|error| Status::internal(error.to_string()))?,
+            );
+        }
         privacy.send_if_modified(|it| std::mem::replace(it, table.privacy) != table.privacy);
+        gateway
+            .dialer
+            .trust
+            .connections()
+            .set_cluster_size(table.nodes.len() as u32);
         gateway.change_nodes(|nodes| nodes.merge(order.index, &table));
     }
     Ok(())

@@ -50,8 +50,7 @@ impl SentAssignments {
                 Some(current) if sent.get(&id) == Some(&current) => {}
                 Some(current) => {
                     delta.upserts.extend(
-                        assignment(&version.state, id)
-                            .map(|it| current.complete(it).encode().into()),
+                        assignment(version, id).map(|it| current.complete(it).encode().into()),
                     );
                     sent.insert(id, current);
                 }

@@ -105,7 +105,7 @@ pub(crate) fn state(service: &str) -> State {
 }
 
 fn assignment_of(service: &str) -> Assignment {
-    assignment(&state(service), FrontendId(1)).unwrap()
+    assignment(&Version::new(state(service), Vec::new()), FrontendId(1)).unwrap()
 }
 
 fn shell(line: &str) -> Option<Run> {

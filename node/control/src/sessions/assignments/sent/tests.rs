@@ -15,7 +15,7 @@ use fleet_model::{
     process::assignment::Assignment,
     process::frontend::{Frontend, Observed, Phase},
     route::changes::{self, Outdated},
-    rules::network::CallerTables,
+    rules::network::{self, CallerTables},
 };
 use fleet_wire::Wire as _;
 
@@ -247,7 +247,7 @@ fn a_container_is_linked_to_the_declared_ports_of_other_services() {
 #[test]
 fn an_assignment_is_sent_again_only_if_its_targets_change() {
     let (mut state, sent) = (state(), &mut Worker::default());
-    sent.update(&state, NODE);
+    sent.update(&state);
     put(&mut state, (2, 2), "api", Phase::Fetching);
     put(&mut state, (3, 2), "web", Phase::Healthy);
     assert_eq!(sent_again(sent, &state), None);

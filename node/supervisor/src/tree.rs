@@ -71,12 +71,23 @@ pub(super) fn kill(mark: &str, main: Option<u32>) {
 /// Sends SIGSTOP or SIGCONT to the tree, and returns whether all its processes were already
 /// stopped. Otherwise one of them might have forked since the search.
 pub(super) fn set_stopped(mark: &str, main: Option<u32>, stopped: bool) -> bool {
-    let mut all_stopped = true;
-    for pid in pids(mark, main) {
-        all_stopped &= identity::stat(pid).is_ok_and(|stat| stat.state == b'T');
-        identity::send_signal(pid, if stopped { Signal::STOP } else { Signal::CONT });
+    let all = pids(mark, main)
+        .into_iter()
+        .map(|pid| (pid, identity::stat(pid).ok()));
+    let pending: BTreeMap<_, _> = all
+        .filter(|(_, stat)| !stopped || stat.as_ref().is_none_or(|it| it.state != b'T'))
+        .collect();
+    for (pid, stat) in &pending {
+        // Parents stop first, because one that has called vfork(2) cannot stop while its child does not run.
+        if !stopped
+            || stat
+                .as_ref()
+                .is_none_or(|it| !pending.contains_key(&it.parent))
+        {
+            identity::send_signal(*pid, if stopped { Signal::STOP } else { Signal::CONT });
+        }
     }
-    all_stopped
+    pending.is_empty()
 }
 
 /// Returns the usage of each tree, in order, from one scan of `/proc`. A tree is given as its mark

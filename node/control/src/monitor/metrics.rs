@@ -178,12 +178,13 @@ mod tests {
     use super::*;
 
     /// The metrics of the control process, without those that every process has.
-    const CONTROL: [Family; 11] = [
+    const CONTROL: [Family; 12] = [
         TERM,
         LEADER,
         APPLIED,
         SNAPSHOT,
         FSYNCS,
+        SENT,
         ROUTE_VERSION,
         FRONTENDS,
         BACKUP_TIME,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use fleet_model::{
     Time,
+    app::App,
     app::environment::{Environment, Previous, Settings},
     build::image::{BuildImage, Image, ImageSource},
     data::resource::{Definition, Password, Process, Resource, ResourceKey},
@@ -379,6 +380,25 @@ services:
 fn another_environment_is_reachable_while_its_active_release_allows_it() {
     let mut state = state_with("services: {web: {}}");
     let sent = &mut Worker::default();
+    let release = state.frontends[&FrontendId(1)].loaded.clone();
+    activate(&mut state, &release);
+    let EnvironmentKey {
+        app: name,
+        name: default_environment,
+    } = release.environment;
+    let app = App {
+        name,
+        default_environment,
+        created: Time::default(),
+        locked: false,
+        sql_scripts: Default::default(),
+        revision: 1,
+        former_names: Vec::new(),
+        first_name: None,
+        renamed: None,
+        previews: None,
+    };
+    state.apps.insert(app.name.clone(), app);
     let mut tables = CallerTables::default();
     let mut may_call = |state: &State| {
         tables.update(state);

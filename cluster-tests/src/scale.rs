@@ -85,6 +85,20 @@ impl LargeCluster {
             counters.get().sessions >= nodes.len()
         })
         .await?;
+        // The end of their sessions changes every table, and would be counted as the effect of something else.
+        wait::until("the loss of the frozen gateways", async || {
+            let problems = cluster.api(0)?.status().await?.problem_details;
+            ensure!(
+                problems
+                    .iter()
+                    .filter(|it| it.kind == "GATEWAY_LOST")
+                    .count()
+                    == 3,
+                "{problems:?}"
+            );
+            Ok(())
+        })
+        .await?;
         let (small, leader) = (
             Project::create(&cluster, SMALL).await?,
             cluster.leader().await?,

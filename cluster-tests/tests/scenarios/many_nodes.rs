@@ -15,6 +15,7 @@ const APPS: usize = 40;
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_receive_only_what_has_changed_for_them() -> Result<()> {
     let mut large = LargeCluster::start(WORKERS).await?;
+    large.cluster.cli.line("node moves 0").await?;
     let alone = large.deploy_small().await?;
     let (requests, before) = (large.create_apps(APPS).await?, large.quiet().await?);
     large.promote(requests).await?;

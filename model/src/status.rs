@@ -26,7 +26,7 @@ pub use self::replication::Follower;
 pub use self::upgrade::{Upgrade, UpgradeStep, UpgradeView};
 use crate::{State, Time, cluster::node::LOST_AFTER, ids::NodeId, port::Protocol, time::Millis};
 
-/// Time between two reports of a process.
+/// Time between two reports of a process. Every second one is left out if only its measurements are new.
 pub const REPORT_INTERVAL: Millis = Millis::seconds(2);
 
 /// How long a transient condition must last to count as a problem: longer than an election or the

@@ -87,7 +87,7 @@ impl Feed {
                 (context.fence(&state), control_addresses(context, &state));
             let is_new = (fence.term, state.route_version, &control_addresses)
                 != (table.fence.term, table.version(), &table.control_addresses);
-            // The routes of a later state are the same, but the keys in it may have been sealed anew.
+            // The routes of a later state are the same, but the keys in it may have been encrypted again.
             if is_new
                 || state.trust.keys != table.state.trust.keys
                 || !state.certificates.ptr_eq(&table.state.certificates)

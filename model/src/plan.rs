@@ -139,6 +139,11 @@ const BATCH_SIZE: usize = 256;
 /// Decides what should happen next.
 #[must_use]
 pub fn plan(state: &State, observations: &Observations, now: Time) -> Plan {
+    // The time of the state stands still between commits, but a quarantine must end in an idle cluster too.
+    let state = &State {
+        now: state.now.max(now),
+        ..state.clone()
+    };
     let mut draft = Draft {
         now,
         ..Draft::default()

@@ -183,3 +183,16 @@ fn a_forced_end_of_the_comparison_keeps_the_server_that_runs() {
     assert_eq!(world.shop.main().primary.node, Some(standby));
     assert_eq!(world.state().kept_volumes.len(), 1);
 }
+
+#[test]
+fn a_standby_is_placed_when_a_quarantine_ends_in_an_idle_cluster() {
+    let mut world = World::new(3, 0);
+    let fleet = &mut world.shop.fleet;
+    let start = fleet.now;
+    for id in fleet.nodes() {
+        let node = fleet.checked.state.nodes.get_mut(&id).unwrap();
+        (node.flap_count, node.returned_at) = (6, Some(start));
+    }
+    world.until_protected();
+    assert!(world.shop.fleet.now.since(start) >= Millis::seconds(480));
+}

@@ -386,11 +386,12 @@ impl Runtime {
     async fn release_uid(&self, owner: Owner) {
         let uid = self.uids().get(&owner);
         if let Some(uid) = uid {
-            let free = move || match directories::is_uid_in_use(uid)? {
-                // Keep the files: a process still has this uid, such as one of another cluster on
-                // this machine.
-                true => Ok(()),
-                false => directories::remove_owned(Path::new(isolation::SHARED_MEMORY), uid),
+            let free = move || {
+                directories::remove_owned(
+                    Path::new(isolation::SHARED_MEMORY),
+                    uid,
+                    directories::is_uid_in_use,
+                )
             };
             let freed = tokio::task::spawn_blocking(free).await;
             if let Err(error) = freed.unwrap_or_else(|error| Err(error.into())) {

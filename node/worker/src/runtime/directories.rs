@@ -166,18 +166,25 @@ pub(super) fn is_uid_in_use(uid: u32) -> io::Result<bool> {
     Ok(fs::read_dir("/proc")?.flatten().any(runs_as_uid))
 }
 
-/// Removes the entries of `dir` that `uid` owns. Tolerates concurrent changes.
-pub(super) fn remove_owned(dir: &Path, uid: u32) -> io::Result<()> {
-    for entry in fs::read_dir(dir)? {
-        let entry = entry?;
-        // This does not follow links.
-        let removed = match entry.metadata() {
-            Ok(metadata) if metadata.uid() != uid => continue,
-            Ok(metadata) if metadata.is_dir() => fs::remove_dir_all(entry.path()),
-            Ok(_) => fs::remove_file(entry.path()),
-            Err(error) => Err(error),
-        };
-        ignore_absent(removed)?;
+/// Removes the entries of `dir` that `uid` owns, unless a process still has that uid, such as one of another
+/// cluster on this machine. Tolerates concurrent changes.
+pub(super) fn remove_owned(
+    dir: &Path,
+    uid: u32,
+    is_in_use: fn(u32) -> io::Result<bool>,
+) -> io::Result<()> {
+    let mut owned = fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()?;
+    // This does not follow links.
+    owned.retain(|entry| entry.metadata().is_ok_and(|it| it.uid() == uid));
+    // The second check reads all processes of the machine.
+    if owned.is_empty() || is_in_use(uid)? {
+        return Ok(());
+    }
+    for entry in owned {
+        ignore_absent(match entry.file_type()?.is_dir() {
+            true => fs::remove_dir_all(entry.path()),
+            false => fs::remove_file(entry.path()),
+        })?;
     }
     Ok(())
 }
@@ -299,9 +306,10 @@ mod tests {
         assert!(is_uid_in_use(uid).unwrap(), "this test runs as the uid");
         assert!(!is_uid_in_use(uid + 77_777).unwrap());
         let entry_count = || fs::read_dir(&shared).unwrap().count();
-        remove_owned(&shared, uid + 1).unwrap();
+        remove_owned(&shared, uid + 1, |_| panic!("no file needs the search")).unwrap();
+        remove_owned(&shared, uid, is_uid_in_use).unwrap();
         assert_eq!(entry_count(), 3);
-        remove_owned(&shared, uid).unwrap();
+        remove_owned(&shared, uid, |_| Ok(false)).unwrap();
         assert_eq!(entry_count(), 0);
     }
 }

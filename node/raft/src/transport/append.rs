@@ -4,7 +4,7 @@
 //! would be unsafe, because openraft matches responses to requests by log id: the response to an
 //! earlier request could count as the response to a later one without entries.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use fleet_proto::internal::RaftAppendResponse;
 use futures::{Stream, StreamExt};
@@ -12,7 +12,7 @@ use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::network::{NetStreamAppend, RPCOption};
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 use tonic::Streaming;
 
@@ -25,7 +25,8 @@ const FIRST_BACKOFF: Duration = Duration::from_millis(30);
 
 /// How long a request without entries, which only announces the commit index, is held back in case
 /// a request with entries can replace it. Reads are not delayed, because the heartbeats that
-/// confirm leadership for a read carry the commit index too.
+/// confirm leadership for a read carry the commit index too. Neither is a node that has forwarded a
+/// proposal, because its callers wait until it has applied that.
 const COMMIT_DELAY: Duration = Duration::from_millis(5);
 
 type Request = AppendEntriesRequest<TypeConfig>;
@@ -42,7 +43,8 @@ impl NetStreamAppend<TypeConfig> for Network {
     {
         Box::pin(async move {
             let mut client = self.client(self.purpose)?;
-            let (requests, sent_permits) = one_at_a_time(input);
+            let (requests, sent_permits) =
+                one_at_a_time(input, self.common.pool.awaits_commit(self.target));
             let messages = requests.map(append_to_proto);
             let request = self.request(messages);
             let opening = timeout(option.soft_ttl(), client.append(request)).await;
@@ -91,26 +93,38 @@ type Permit = oneshot::Sender<()>;
 /// The requests to send, and one permit for each request that was sent.
 fn one_at_a_time(
     input: impl Stream<Item = Request> + Unpin,
+    awaits_commit: Arc<Notify>,
 ) -> (impl Stream<Item = Request>, mpsc::Receiver<Permit>) {
     let (permits, sent_permits) = mpsc::channel(1);
-    let start = (input.fuse(), permits, None::<oneshot::Receiver<()>>);
-    let requests = futures::stream::unfold(start, |(mut input, permits, previous)| async move {
-        if let Some(permit_receiver) = previous {
-            permit_receiver.await.ok()?;
-        }
-        let mut request = input.next().await?;
-        // A request without entries can be skipped if another follows soon, because both start at
-        // the same log id.
-        if request.entries.is_empty()
-            && let Ok(Some(next)) = timeout(COMMIT_DELAY, input.next()).await
-        {
-            request = next;
-        }
-        let (permit, permit_receiver) = oneshot::channel();
-        permits.send(permit).await.ok()?;
-        let previous = (!input.is_done()).then_some(permit_receiver);
-        Some((request, (input, permits, previous)))
-    });
+    let start = (
+        input.fuse(),
+        permits,
+        awaits_commit,
+        None::<oneshot::Receiver<()>>,
+    );
+    let requests = futures::stream::unfold(
+        start,
+        |(mut input, permits, awaits_commit, previous)| async move {
+            if let Some(permit_receiver) = previous {
+                permit_receiver.await.ok()?;
+            }
+            let mut request = input.next().await?;
+            // A request without entries can be skipped if another follows soon, because both start at
+            // the same log id.
+            if request.entries.is_empty() {
+                tokio::select! {
+                    biased;
+                    next = input.next() => request = next.unwrap_or(request),
+                    () = awaits_commit.notified() => {}
+                    () = sleep(COMMIT_DELAY) => {}
+                }
+            }
+            let (permit, permit_receiver) = oneshot::channel();
+            permits.send(permit).await.ok()?;
+            let previous = (!input.is_done()).then_some(permit_receiver);
+            Some((request, (input, permits, awaits_commit, previous)))
+        },
+    );
     (requests, sent_permits)
 }
 
@@ -157,5 +171,31 @@ impl Responses<'_> {
         }
         let answer = response.map(append_response_from_proto).transpose();
         answer.map_err(|error| error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{FutureExt as _, stream};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_commit_index_is_sent_at_once_to_a_node_that_awaits_it() {
+        let request = Request {
+            vote: crate::types::Vote::new(1, 1),
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: None,
+        };
+        let awaits_commit = Arc::new(Notify::new());
+        let (requests, _permits) = one_at_a_time(
+            stream::iter([request]).chain(stream::pending()),
+            awaits_commit.clone(),
+        );
+        let mut requests = std::pin::pin!(requests);
+        assert!(requests.next().now_or_never().is_none());
+        awaits_commit.notify_one();
+        assert!(requests.next().now_or_never().flatten().is_some());
     }
 }

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use fleet_proto::internal::raft_client::RaftClient;
+use tokio::sync::Notify;
 use tonic::transport::{Channel, Endpoint};
 
 use super::MAX_MESSAGE_BYTES;
@@ -25,6 +26,7 @@ pub(crate) enum Purpose {
 struct Target {
     address: String,
     channels: HashMap<Purpose, Channel>,
+    awaits_commit: Arc<Notify>,
 }
 
 impl Target {
@@ -32,6 +34,7 @@ impl Target {
         Self {
             address: address.to_owned(),
             channels: HashMap::new(),
+            awaits_commit: Arc::default(),
         }
     }
 }
@@ -63,6 +66,14 @@ impl Pool {
         if targets.get(&node).is_none_or(|old| old.address != address) {
             targets.insert(node, Target::new(address));
         }
+    }
+
+    /// Notified when proposals that `node` has forwarded are committed.
+    pub(super) fn awaits_commit(&self, node: u64) -> Arc<Notify> {
+        self.targets()
+            .get(&node)
+            .map(|it| it.awaits_commit.clone())
+            .unwrap_or_default()
     }
 
     fn targets(&self) -> MutexGuard<'_, HashMap<u64, Target>> {

@@ -205,9 +205,14 @@ impl RaftRpc for Service {
         &self,
         request: Request<RaftProposeBatchRequest>,
     ) -> Result<Response<RaftProposeBatchResponse>, Status> {
-        let request = self.check_caller(request)?;
+        let (caller, request) = self.check_and_identify_caller(request)?;
         let responses =
             forward::answer_proposals(&self.handle, request.payloads, request.timeout_ms).await;
+        self.handle
+            .core()
+            .pool
+            .awaits_commit(caller.node)
+            .notify_one();
         Ok(Response::new(RaftProposeBatchResponse { responses }))
     }
 

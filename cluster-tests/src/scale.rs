@@ -235,8 +235,8 @@ impl LargeCluster {
 
     /// Waits until the nodes receive nothing but confirmations of heartbeats.
     pub async fn quiet(&self) -> Result<Counts> {
-        // As long as the longest pause in which the leader collects changes.
-        let silence = Duration::from_secs(2);
+        // Longer than the longest pause in which the leader collects changes.
+        let silence = Duration::from_millis(2_500);
         let (mut last, mut since) = (self.counters.get(), Instant::now());
         wait::until_within("silence", DEADLINE, async || {
             if std::mem::replace(&mut last, self.counters.get()) != last {

@@ -298,3 +298,34 @@ fn a_step_of_another_rollout_is_rejected() {
     };
     assert!(checked.commit(Time(50), advance).is_err());
 }
+
+#[test]
+fn only_the_steps_of_a_first_start_are_left_out_of_the_log() {
+    use Phase::{Failed, Fetching, Healthy, Starting};
+    let (mut checked, _) = loaded();
+    let ids = Vec::from_iter(checked.state.frontends.keys().map(|id| id.0));
+    checked
+        .commit(Time(10), report(ids[1], Healthy, Some("10.0.0.1:1")))
+        .unwrap();
+    let kept = |id, phases: &[Phase]| {
+        let reports = phases.iter().flat_map(|it| match report(id, *it, None) {
+            Command::Observe { reports, .. } => reports,
+            _ => unreachable!(),
+        });
+        Vec::from_iter(
+            Report::without_passed_steps(&checked.state, reports)
+                .iter()
+                .map(|it| it.phase),
+        )
+    };
+    assert_eq!(
+        kept(ids[0], &[Fetching, Starting, Healthy, Starting]),
+        [Healthy, Starting]
+    );
+    assert_eq!(kept(ids[0], &[Starting, Failed]), [Starting, Failed]);
+    assert_eq!(kept(ids[1], &[Starting, Healthy]), [Starting, Healthy]);
+    assert_eq!(
+        checked.state.frontends_per_phase(),
+        [(Phase::Assigned, 1), (Healthy, 1)].into()
+    );
+}

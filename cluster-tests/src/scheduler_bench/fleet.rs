@@ -2,6 +2,7 @@
 
 use std::{
     path::Path,
+    process::Command,
     time::{Duration, Instant},
 };
 
@@ -14,7 +15,7 @@ use crate::{
     cluster::Cluster,
     images::{self, Project},
     process::{Process, Role},
-    wait,
+    programs, wait,
 };
 
 #[derive(Debug)]
@@ -61,13 +62,16 @@ impl Fleet {
 
     /// Starts a container on each worker, and describes what the control node has sent.
     pub(super) async fn distribute(&self, image: &Path) -> Result<String> {
+        let layout = self.path().join("image").display().to_string();
+        programs::run(Command::new("skopeo").args([
+            "copy",
+            &format!("dir:{}", image.display()),
+            &format!("oci:{layout}"),
+        ]))?;
         let began = Instant::now();
         self.project
             .write("fleet.yml", &manifest(self.cluster.nodes.len() - 1, 3_600))?;
-        self.project
-            .cli
-            .ok(&["deploy", "--image", &image.to_string_lossy()])
-            .await?;
+        self.project.cli.ok(&["deploy", "--image", &layout]).await?;
         let size = images::layer_blobs(&self.cluster.nodes)?
             .values()
             .sum::<u64>() as f64;

@@ -2,7 +2,7 @@
 //!
 //! Failures are counted per slot, across the frontends that occupy it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use super::{
     Detail, Rejection,
@@ -21,6 +21,27 @@ use crate::{
 };
 
 impl Report {
+    /// Leaves out the steps of a frontend's first start if a later report says that it is healthy.
+    pub fn without_passed_steps(
+        state: &State,
+        reports: impl DoubleEndedIterator<Item = Self>,
+    ) -> VecDeque<Self> {
+        let (mut started, mut kept) = (BTreeSet::new(), VecDeque::new());
+        for report in reports.rev() {
+            if report.phase < Phase::Healthy && started.contains(&report.frontend) {
+                continue;
+            }
+            let known = state.frontends.get(&report.frontend);
+            if report.phase == Phase::Healthy
+                && known.is_some_and(|it| it.observed.phase < Phase::Healthy)
+            {
+                started.insert(report.frontend);
+            }
+            kept.push_front(report);
+        }
+        kept
+    }
+
     /// Whether the report would change `state`. If not, it need not be committed.
     #[must_use]
     pub fn changes_state(&self, state: &State, node: NodeId) -> bool {

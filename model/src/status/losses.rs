@@ -75,7 +75,7 @@ fn of_nodes(state: &State) -> impl Iterator<Item = Loss> {
             Reverse((
                 it.has(Role::Control),
                 state.volumes_on(it.id).count(),
-                state.frontends_on(it.id).count(),
+                state.by_node.get(&it.id).map_or(0, |ids| ids.len()),
             ))
         });
     }
@@ -224,9 +224,8 @@ impl<'a> Aftermath<'a> {
                 .count(),
         };
         let left = state
-            .frontends_of(key)
-            .filter(|it| it.service == *service && it.holds_slot())
-            .count();
+            .group(key, service)
+            .map_or(0, |it| it.live_wanted() as usize);
         let text = match (left, replaced) {
             (0, 0) => format!("{service} stops and cannot be replaced"),
             _ if replaced < lost => format!(

@@ -30,7 +30,7 @@ mod gate;
 mod git;
 mod grants;
 mod handle;
-mod input;
+pub(crate) mod input;
 mod kept;
 mod keys;
 mod logs;

@@ -1,6 +1,8 @@
 //! The gRPC server of the control process. One port serves the public API, the sessions of workers
 //! and ingresses, Raft and artefacts, all behind access control.
 
+mod streams;
+
 use std::{sync::Arc, time::Duration};
 
 use anyhow::Context as _;
@@ -17,8 +19,14 @@ use tonic_health::{
 };
 
 use crate::{
-    api, auth::access_control::AccessControlLayer, cluster::replica, context::Context,
-    limits::MAX_ANONYMOUS_MESSAGE_BYTES, monitor, sessions, web, workers,
+    api,
+    auth::access_control::AccessControlLayer,
+    cluster::replica,
+    context::Context,
+    limits::{
+        MAX_ANONYMOUS_MESSAGE_BYTES, MAX_MESSAGE_BYTES, MAX_REQUEST_BYTES, MAX_WORKER_REPORT_BYTES,
+    },
+    monitor, sessions, web, workers,
 };
 
 /// Binds the API port.
@@ -48,18 +56,14 @@ pub(super) async fn run(
     let web = tower::service_fn(move |request: http::Request<_>| {
         web::serve(for_web.clone(), request.map(Body::new))
     });
-    let routes = Routes::from(
+    let mut routes = Routes::from(
         api::routes(&context)
             .into_axum_router()
             .route_service(fleet_proto::web::PATH, web),
     )
     .add_service(monitor::history::service(context.clone()))
     .add_service(membership(api::membership::Service::new(context.clone())))
-    .add_service(sessions::workers(context.clone()))
-    .add_service(sessions::ingresses(context.clone()))
-    .add_service(sessions::gateways(context.clone()))
     .add_service(monitor::service(context.clone()))
-    .add_service(workers::service::new(context.clone()))
     .add_service(BlobsServer::new(fleet_blobs::server::Service::new(
         context.blobs.clone(),
     )))
@@ -68,6 +72,7 @@ pub(super) async fn run(
     .add_service(super::git::webhook::service(context.clone()))
     .add_service(crate::auth::rotation::service(context.clone()))
     .add_service(context.consensus.service());
+    add_streams(&mut routes, &context);
     let incoming = context.node.trust.incoming(listener);
     Server::builder()
         .tcp_nodelay(true)
@@ -81,6 +86,39 @@ pub(super) async fn run(
         .serve_with_incoming_shutdown(incoming, wait_until_stopped(stopped))
         .await
         .context("the API server failed")
+}
+
+fn add_streams(routes: &mut Routes, context: &Arc<Context>) {
+    use sessions::{gateway, ingress, worker};
+    streams::add(
+        routes,
+        "WorkerSessions/Session",
+        MAX_WORKER_REPORT_BYTES,
+        context,
+        worker::session,
+    );
+    streams::add(
+        routes,
+        "GatewaySessions/Session",
+        MAX_MESSAGE_BYTES,
+        context,
+        gateway::session,
+    );
+    streams::add(
+        routes,
+        "Tunnels/Open",
+        MAX_REQUEST_BYTES,
+        context,
+        workers::service::open,
+    );
+    let ingresses = ingress::Sessions::new(context.clone());
+    streams::add(
+        routes,
+        "IngressSessions/Session",
+        MAX_MESSAGE_BYTES,
+        &ingresses,
+        ingress::Sessions::session,
+    );
 }
 
 fn membership<M: Membership>(service: M) -> MembershipServer<M> {

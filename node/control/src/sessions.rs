@@ -9,49 +9,29 @@ pub(crate) mod builds;
 mod found;
 mod frontend_reports;
 pub(crate) mod gateway;
-mod ingress;
+pub(crate) mod ingress;
 mod route_feed;
 pub(crate) mod routes;
 mod volumes;
-mod worker;
+pub(crate) mod worker;
 
 use std::{sync::Arc, time::Duration};
 
 use fleet_local::leader::LEADER_METADATA;
 use fleet_model::{cluster::node::Role, ids::NodeId};
-use fleet_proto::internal::{
-    gateway_sessions_server::GatewaySessionsServer, ingress_sessions_server::IngressSessionsServer,
-    worker_sessions_server::WorkerSessionsServer,
-};
 use fleet_raft::Leadership;
 use tonic::{Request, Status, Streaming, metadata::MetadataValue};
 
 use crate::{
     auth::access_control::{calling_node, not_a_member, wrong_node_id},
     context::Context,
-    limits::MAX_MESSAGE_BYTES,
 };
 
 /// The number of messages buffered for a slow worker or ingress.
 const QUEUE_CAPACITY: usize = 16;
 
-/// A worker's first report lists all its frontends, each failed one with up to 24 KiB of output.
-const MAX_WORKER_REPORT_BYTES: usize = 64 << 20;
-
-pub(super) fn workers(context: Arc<Context>) -> WorkerSessionsServer<worker::Sessions> {
-    WorkerSessionsServer::new(worker::Sessions(context))
-        .max_decoding_message_size(MAX_WORKER_REPORT_BYTES)
-}
-
-pub(super) fn ingresses(context: Arc<Context>) -> IngressSessionsServer<ingress::Sessions> {
-    IngressSessionsServer::new(ingress::Sessions::new(context))
-        .max_decoding_message_size(MAX_MESSAGE_BYTES)
-}
-
-pub(super) fn gateways(context: Arc<Context>) -> GatewaySessionsServer<gateway::Sessions> {
-    GatewaySessionsServer::new(gateway::Sessions(context))
-        .max_decoding_message_size(MAX_MESSAGE_BYTES)
-}
+const PAUSE_PER_MESSAGE: Duration = Duration::from_millis(2);
+const MAX_PAUSE: Duration = Duration::from_secs(2);
 
 /// Wakes the sessions of workers when their orders change.
 pub(crate) async fn dispatch(context: Arc<Context>) {
@@ -69,7 +49,7 @@ pub(crate) async fn dispatch(context: Arc<Context>) {
 /// Lets changes accumulate in proportion to the messages that the last ones have caused. That bounds
 /// the rate of messages, and hardly delays a small change.
 pub(crate) async fn pause_after(messages: usize) {
-    let pause = Duration::from_millis(2 * messages as u64).min(Duration::from_secs(2));
+    let pause = (PAUSE_PER_MESSAGE * messages as u32).min(MAX_PAUSE);
     if !pause.is_zero() {
         tokio::time::sleep(pause).await;
     }

@@ -1,12 +1,12 @@
 //! A byte stream over the messages of `fleet.internal.Tunnels`. Workers may be unreachable, so
 //! each opens a tunnel through which a control node makes HTTP/2 calls to the worker.
 
-use std::io;
+use std::{io, pin::Pin};
 
 use fleet_proto::internal::TunnelData;
-use futures::{Stream, StreamExt as _, TryStreamExt as _, future::ready};
+use futures::{Stream, TryStreamExt as _, stream};
 use tokio::io::{DuplexStream, WriteHalf};
-use tokio_util::io::{ReaderStream, StreamReader};
+use tokio_util::io::{StreamReader, poll_read_buf};
 use tonic::Streaming;
 
 const BUFFER_BYTES: usize = 256 * 1024;
@@ -26,9 +26,13 @@ pub struct Receiver(WriteHalf<DuplexStream>);
 /// Returns the byte stream, the messages to send, and the destination of received messages.
 pub fn new() -> (DuplexStream, impl Stream<Item = TunnelData>, Receiver) {
     let (local, remote) = tokio::io::duplex(BUFFER_BYTES);
-    let (reader, writer) = tokio::io::split(remote);
-    let outgoing = ReaderStream::with_capacity(reader, BUFFER_BYTES)
-        .filter_map(|data| ready(data.ok().map(|data| TunnelData { data })));
+    let (mut reader, writer) = tokio::io::split(remote);
+    let outgoing = stream::poll_fn(move |cx| {
+        // An idle tunnel keeps no buffer, because a control node has a tunnel for each worker.
+        let mut data = Vec::with_capacity(BUFFER_BYTES);
+        let read = poll_read_buf(Pin::new(&mut reader), cx, &mut data);
+        read.map(|read| matches!(read, Ok(1..)).then(|| TunnelData { data: data.into() }))
+    });
     (local, outgoing, Receiver(writer))
 }
 

@@ -1,5 +1,7 @@
 //! `fleet.v1.Apps`.
 
+use std::collections::HashMap;
+
 use fleet_model::rules::permission::Need;
 use fleet_model::{
     Command, State,
@@ -39,17 +41,18 @@ impl Apps for Api {
         receipt::warn(&mut receipt, taken);
         reply(v1::CreateAppResponse {
             receipt: Some(receipt),
-            app: created.map(|created| app(&state, created)),
+            app: created.map(|created| app(&state, created, &builds_per_app(&state))),
         })
     }
 
     async fn list(&self, call: Request<v1::ListAppsRequest>) -> Reply<v1::ListAppsResponse> {
         let request = message(call);
         let state = self.read(request.stale).await?;
+        let builds = builds_per_app(&state);
         let rows = state
             .apps
             .values()
-            .map(|a| (a.name.to_string(), app(&state, a)));
+            .map(|a| (a.name.to_string(), app(&state, a, &builds)));
         let (apps, next_page_token) = page::paginate(rows, request.page_size, &request.page_token);
         reply(v1::ListAppsResponse {
             apps,
@@ -61,7 +64,10 @@ impl Apps for Api {
         let request = message(call);
         let state = self.read(request.stale).await?;
         let name = resolve::app(&state, &request.app)?;
-        let app = state.apps.get(&name).map(|record| app(&state, record));
+        let app = state
+            .apps
+            .get(&name)
+            .map(|record| app(&state, record, &builds_per_app(&state)));
         reply(v1::GetAppResponse { app })
     }
 
@@ -156,7 +162,15 @@ impl Apps for Api {
 /// The version of the manifest format of Convox, a platform whose manifests fleet accepts.
 const GENERATION: u32 = 3;
 
-fn app(state: &State, app: &App) -> v1::App {
+fn builds_per_app(state: &State) -> HashMap<&str, u32> {
+    let mut counts = HashMap::new();
+    for build in state.builds.values() {
+        *counts.entry(build.app.as_str()).or_default() += 1;
+    }
+    counts
+}
+
+fn app(state: &State, app: &App, builds: &HashMap<&str, u32>) -> v1::App {
     let environments: Vec<_> = state.environments_of(&app.name).collect();
     let default = environments
         .iter()
@@ -173,11 +187,7 @@ fn app(state: &State, app: &App) -> v1::App {
         updated: Some(instant(updated.unwrap_or(app.created))),
         locked: app.locked,
         generation: GENERATION,
-        builds: state
-            .builds
-            .values()
-            .filter(|build| build.app == app.name)
-            .count() as u32,
+        builds: builds.get(app.name.as_str()).copied().unwrap_or(0),
     }
 }
 
@@ -197,8 +207,9 @@ fn status(state: &State, app: &App) -> AppStatus {
             _ => {}
         }
     }
-    let loading = state.loaded.iter().any(|(key, loaded)| {
-        key.environment.app == app.name && loaded.status == LoadedStatus::Loading
-    });
+    let mut releases = state
+        .environments_of(&app.name)
+        .flat_map(|it| state.loaded_in(&it.key));
+    let loading = releases.any(|(_, it)| it.status == LoadedStatus::Loading);
     if loading { AppStatus::Updating } else { status }
 }

@@ -2,7 +2,7 @@
 
 use bytes::{BufMut as _, Bytes};
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
-use prost::Message as _;
+
 use prost_reflect::{DynamicMessage, MessageDescriptor, Value};
 use tonic::{Status, body::Body};
 
@@ -133,9 +133,13 @@ fn describe(value: &Value) -> String {
     }
 }
 
-pub(super) fn frame(message: &DynamicMessage) -> Vec<u8> {
-    let (mut frame, encoded) = (vec![0], message.encode_to_vec());
-    frame.put_u32(encoded.len() as u32);
-    frame.extend(encoded);
+/// Encodes a message with the header of gRPC.
+pub(crate) fn frame(message: &impl prost::Message) -> Vec<u8> {
+    let length = message.encoded_len();
+    let mut frame = Vec::with_capacity(FRAME_HEADER + length);
+    frame.put_u8(0);
+    frame.put_u32(length as u32);
+    // It fails only without space, and a vector grows.
+    let _ = message.encode(&mut frame);
     frame
 }

@@ -46,14 +46,14 @@ impl Nodes for Api {
         let request = message(call);
         let state = self.read(request.stale).await?;
         let health = self.health(&state)?;
-        let rows = state
-            .nodes
-            .values()
-            .map(|n| (page::key(n.id.0), self.node(&state, &health, n)));
+        let rows = state.nodes.values().map(|n| (page::key(n.id.0), n));
         let (nodes, next_page_token) = page::paginate(rows, request.page_size, &request.page_token);
         reply(v1::ListNodesResponse {
             quorum: Some(self.quorum(&state, &health)),
-            nodes,
+            nodes: nodes
+                .into_iter()
+                .map(|it| self.node(&state, &health, it))
+                .collect(),
             next_page_token,
         })
     }

@@ -7,7 +7,7 @@ mod scope;
 mod steps;
 mod target;
 
-use std::pin::Pin;
+use std::{pin::Pin, time::Duration};
 
 use fleet_model::{
     State,
@@ -31,6 +31,9 @@ use crate::{errors::leader_changed, sessions::builds::log::Reader};
 
 /// The number of lines buffered for a slow client.
 const QUEUE_CAPACITY: usize = 64;
+
+const FRONTENDS_PER_MILLISECOND: u32 = 10;
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 type ProgressStream = Pin<Box<dyn Stream<Item = Result<ProgressLine, Status>> + Send>>;
 
@@ -122,6 +125,7 @@ async fn send_progress(
                 return;
             }
         }
+        pause(&state, &goal).await;
         tokio::select! {
             changed = states.changed() => if changed.is_err() { return },
             _ = reports.changed() => {}
@@ -132,6 +136,20 @@ async fn send_progress(
                 return;
             }
         }
+    }
+}
+
+/// Each update reads all frontends of the environment, so a large one gets fewer updates.
+async fn pause(state: &State, goal: &Target) {
+    let frontends: u32 = goal.environment().map_or(0, |key| {
+        state
+            .loaded_in(key)
+            .map(|(key, _)| state.frontend_count(key))
+            .sum()
+    });
+    let pause = Duration::from_millis((frontends / FRONTENDS_PER_MILLISECOND).into());
+    if !pause.is_zero() {
+        tokio::time::sleep(pause.min(MAX_PAUSE)).await;
     }
 }
 

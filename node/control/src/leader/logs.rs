@@ -27,6 +27,8 @@ const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Bounds the memory for complete lists, which a new leader sends to every worker.
 const CONCURRENT_CALLS: usize = 32;
+/// Paces those lists, so that the sessions of workers come first.
+const ENVIRONMENTS_PER_MESSAGE: usize = 4;
 
 #[derive(Default, PartialEq)]
 struct Settings {
@@ -113,7 +115,7 @@ async fn update(
                     (known.is_none() || has_new_forwarders).then(|| new.forwarders.clone());
                 let size = retention.environments.len();
                 let sent = Box::pin(send(&tunnel, retention, forwarders)).await;
-                crate::sessions::pause_after(size / 4).await;
+                crate::sessions::pause_after(size / ENVIRONMENTS_PER_MESSAGE).await;
                 let accepts_changes = sent
                     .inspect_err(
                         |error| tracing::warn!(%node, error, "cannot send the log settings"),

@@ -146,9 +146,7 @@ fn page(local: &LocalMetrics, state: &State, process: &Process) -> String {
     page.write_unlabelled(&SENT, local.sent_bytes);
     page.write_unlabelled(&ROUTE_VERSION, state.route_version);
     let mut counts = BTreeMap::from(PHASES.map(|phase| (phase, 0_u64)));
-    for frontend in state.frontends.values() {
-        *counts.entry(frontend.observed.phase).or_insert(0) += 1;
-    }
+    counts.extend(state.frontends_per_phase());
     let mut frontends = page.family(&FRONTENDS);
     for (phase, count) in counts {
         frontends.add(&[&phase.to_string()], count);

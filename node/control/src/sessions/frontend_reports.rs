@@ -41,35 +41,12 @@ pub(super) async fn record(
             observed.extend(more);
         }
         let statuses = observed.iter().filter_map(|bytes| decode(node, bytes));
-        let mut pending = without_passed_steps(&context.local_state(), statuses.map(report));
+        let mut pending =
+            Report::without_passed_steps(&context.local_state(), statuses.map(report));
         while let Some(reports) = next_batch(&context.local_state(), node, &mut pending) {
             commit(context, node, reports).await;
         }
     }
-}
-
-/// Leaves out the steps of a frontend's first start if a later report says that it is healthy.
-fn without_passed_steps(
-    state: &State,
-    reports: impl DoubleEndedIterator<Item = Report>,
-) -> VecDeque<Report> {
-    let (mut started, mut kept) = (BTreeSet::new(), VecDeque::new());
-    for report in reports.rev() {
-        let is_first_start = || {
-            state
-                .frontends
-                .get(&report.frontend)
-                .is_some_and(|it| it.observed.phase < Phase::Healthy)
-        };
-        if report.phase < Phase::Healthy && started.contains(&report.frontend) {
-            continue;
-        }
-        started.extend(
-            (report.phase == Phase::Healthy && is_first_start()).then_some(report.frontend),
-        );
-        kept.push_front(report);
-    }
-    kept
 }
 
 async fn commit(context: &Context, node: NodeId, mut reports: Vec<Report>) {

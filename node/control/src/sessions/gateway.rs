@@ -13,16 +13,14 @@ use fleet_model::{
     maps::changes,
     rules::network::CallerTables,
 };
-use fleet_proto::internal::{
-    GatewayOrder, GatewayStatus, gateway_sessions_server::GatewaySessions,
-};
+use fleet_proto::internal::{GatewayOrder, GatewayStatus};
 use fleet_wire::Wire as _;
 use tokio::{
     sync::mpsc,
     time::{sleep, timeout},
 };
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Status, Streaming};
 
 use super::{pause_after, wait_until_removed};
 use crate::{
@@ -38,34 +36,29 @@ use bytes::Bytes;
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 /// Every agent reports within this time after the start of this process.
 const FIRST_REPORTS: Duration = Duration::from_secs(5);
+/// The tables of a follower usually only repeat those of the leader, so it sends them less often.
+const PAUSES_OF_FOLLOWER: usize = 4;
 
 type Orders = mpsc::Sender<Result<GatewayOrder, Status>>;
 
-pub(crate) struct Sessions(pub(super) Arc<Context>);
-
-#[tonic::async_trait]
-impl GatewaySessions for Sessions {
-    type SessionStream = ReceiverStream<Result<GatewayOrder, Status>>;
-
-    async fn session(
-        &self,
-        request: Request<Streaming<GatewayStatus>>,
-    ) -> Result<Response<Self::SessionStream>, Status> {
-        let (context, node) = (self.0.clone(), NodeId(calling_node(&request)?.name.node));
-        context.monitor.gateways.record_source(node, &request);
-        let (reports, (orders, outgoing)) = (request.into_inner(), mpsc::channel(1));
-        tokio::spawn(async move {
-            let result = tokio::select! {
-                status = wait_until_removed(&context, node) => Err(status),
-                result = receive_reports(&context, node, reports) => result,
-                () = send_tables(&context, node, &orders) => Ok(()),
-            };
-            if let Err(status) = result {
-                let _ = orders.send(Err(status)).await;
-            }
-        });
-        Ok(Response::new(ReceiverStream::new(outgoing)))
-    }
+pub(crate) async fn session(
+    context: Arc<Context>,
+    request: Request<Streaming<GatewayStatus>>,
+) -> Result<ReceiverStream<Result<GatewayOrder, Status>>, Status> {
+    let node = NodeId(calling_node(&request)?.name.node);
+    context.monitor.gateways.record_source(node, &request);
+    let (reports, (orders, outgoing)) = (request.into_inner(), mpsc::channel(1));
+    tokio::spawn(async move {
+        let result = tokio::select! {
+            status = wait_until_removed(&context, node) => Err(status),
+            result = receive_reports(&context, node, reports) => result,
+            () = send_tables(&context, node, &orders) => Ok(()),
+        };
+        if let Err(status) = result {
+            let _ = orders.send(Err(status)).await;
+        }
+    });
+    Ok(ReceiverStream::new(outgoing))
 }
 
 async fn receive_reports(
@@ -175,8 +168,11 @@ pub(crate) async fn compute_tables(context: Arc<Context>) {
             .filter(|_| !is_complete);
         if wait.is_none() && !context.consensus.has_diverged() {
             let messages = tables.publish(gateways, &state, &known);
-            // The tables of a follower usually only repeat those of the leader.
-            for _ in 0..if context.is_leader() { 1 } else { 4 } {
+            for _ in 0..if context.is_leader() {
+                1
+            } else {
+                PAUSES_OF_FOLLOWER
+            } {
                 pause_after(messages).await;
             }
         }

@@ -14,11 +14,11 @@ use fleet_model::{
 };
 use fleet_proto::internal::{
     FrontendLoad, IngressHello, IngressOrder, IngressReport, IngressStatus, OldestRoutes,
-    ingress_report, ingress_sessions_server::IngressSessions,
+    ingress_report,
 };
 use tokio::sync::{Notify, mpsc};
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Status, Streaming};
 
 use super::{
     AcceptedSession, QUEUE_CAPACITY, open,
@@ -27,28 +27,24 @@ use super::{
 };
 use crate::context::{Context, route_failures::IngressSupport};
 
+#[derive(Clone)]
 pub(crate) struct Sessions {
     context: Arc<Context>,
     feed: Feed,
 }
 
 impl Sessions {
-    pub(super) fn new(context: Arc<Context>) -> Self {
+    pub(crate) fn new(context: Arc<Context>) -> Self {
         let feed = Feed::default();
         tokio::spawn(feed.clone().run(context.clone()));
         Self { context, feed }
     }
-}
 
-#[tonic::async_trait]
-impl IngressSessions for Sessions {
-    type SessionStream = ReceiverStream<Result<IngressOrder, Status>>;
-
-    async fn session(
-        &self,
+    pub(crate) async fn session(
+        self,
         request: Request<Streaming<IngressReport>>,
-    ) -> Result<Response<Self::SessionStream>, Status> {
-        let (context, feed) = (self.context.clone(), self.feed.clone());
+    ) -> Result<ReceiverStream<Result<IngressOrder, Status>>, Status> {
+        let Self { context, feed } = self;
         let parse_hello = |first: IngressReport| match first.report? {
             ingress_report::Report::Hello(hello) => {
                 Some((hello.cluster_id.clone(), hello.node_id, hello))
@@ -87,7 +83,7 @@ impl IngressSessions for Sessions {
                 let _ = orders.send(Err(status)).await;
             }
         });
-        Ok(Response::new(ReceiverStream::new(outgoing)))
+        Ok(ReceiverStream::new(outgoing))
     }
 }
 

@@ -16,6 +16,8 @@ use crate::{Context, certificates::KeyDecryptor, context::control_addresses};
 
 /// Sending this many bytes costs about as much as one more message.
 const BYTES_PER_MESSAGE: usize = 16 << 10;
+/// An order to a worker costs as much as this many tables, because it leads to commits.
+const TABLES_PER_ORDER: usize = 4;
 
 /// The version that an ingress has, and what it supports.
 type Recipient = (Option<u64>, Support);
@@ -72,8 +74,10 @@ impl Feed {
                             .since(&context, Some(base), Support::All)
                             .await
                             .map_or(0, |it| it.encoded_len());
-                        // Unlike an order to a worker, a table leads to no commits.
-                        pause_after(recipients * (1 + bytes / BYTES_PER_MESSAGE) / 4).await;
+                        pause_after(
+                            recipients * (1 + bytes / BYTES_PER_MESSAGE) / TABLES_PER_ORDER,
+                        )
+                        .await;
                     }
                 }
             })

@@ -15,11 +15,11 @@ use fleet_model::{
 };
 use fleet_proto::internal::{
     BuildEnded, BuildOutput, WorkerHello, WorkerOrder, WorkerReport, WorkerUsage, WorkerVolumes,
-    capability::Verdict, worker_report, worker_sessions_server::WorkerSessions,
+    capability::Verdict, worker_report,
 };
 use tokio::sync::{mpsc, watch};
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Status, Streaming};
 
 use super::{
     AcceptedSession, QUEUE_CAPACITY,
@@ -37,79 +37,71 @@ use crate::{
     sessions::{assignments::SentAssignments, builds::orders::SentBuilds},
 };
 
-pub(crate) struct Sessions(pub(super) Arc<Context>);
-
-#[tonic::async_trait]
-impl WorkerSessions for Sessions {
-    type SessionStream = ReceiverStream<Result<WorkerOrder, Status>>;
-
-    async fn session(
-        &self,
-        request: Request<Streaming<WorkerReport>>,
-    ) -> Result<Response<Self::SessionStream>, Status> {
-        let context = self.0.clone();
-        let parse_hello = |first: WorkerReport| match first.report? {
-            worker_report::Report::Hello(hello) => {
-                Some((hello.cluster_id.clone(), hello.node_id, hello))
-            }
-            _ => None,
-        };
-        let AcceptedSession {
-            term,
-            node,
-            mut hello,
-            reports,
-        } = open(&context, request, Role::Worker, parse_hello).await?;
-        let state = context.local_state();
-        let incarnation = Incarnation {
-            boot: hello.boot_id.clone(),
-            nonce: hello.session_nonce,
-        };
-        let opened = context
-            .observations
-            .worker_opened(node, &incarnation, context.now());
-        if let Err(duplicate) = opened {
-            return Err(reject_duplicate(&context, &state, node, &incarnation, duplicate).await);
+pub(crate) async fn session(
+    context: Arc<Context>,
+    request: Request<Streaming<WorkerReport>>,
+) -> Result<ReceiverStream<Result<WorkerOrder, Status>>, Status> {
+    let parse_hello = |first: WorkerReport| match first.report? {
+        worker_report::Report::Hello(hello) => {
+            Some((hello.cluster_id.clone(), hello.node_id, hello))
         }
-        tracing::info!(%node, known = hello.known.len(), "worker session opened");
-        let mut found = Undecided::new(&state, node, &hello.directories);
-        let known = std::mem::take(&mut hello.known);
-        let (orders, outgoing) = mpsc::channel(QUEUE_CAPACITY);
-        tokio::spawn(async move {
-            // This precedes the node's facts, without which no volume is created or restored on it.
-            found.commit(&context).await;
-            let (observations, incoming) = mpsc::unbounded_channel();
-            // `known` has the status of every frontend that the worker already has.
-            let _ = observations.send(known);
-            let (build_results, ended) = mpsc::unbounded_channel();
-            let (heartbeat, heartbeats) = watch::channel(0);
-            let (confirmations, confirmed) = watch::channel(0);
-            let (volumes, volume_reports) = watch::channel(WorkerVolumes::default());
-            let queues = Queues {
-                observations,
-                build_results,
-                heartbeat,
-                volumes,
-            };
-            let end = tokio::select! {
-                status = wait_until_deposed(&context, term) => Some(status),
-                status = wait_until_removed(&context, node) => Some(status),
-                status = receive_reports(&context, node, &hello, reports, queues) => status,
-                () = record(&context, node, incoming) => None,
-                status = record_build_results(&context, node, ended) => status,
-                () = record_reports(&context, node, volume_reports) => None,
-                () = found.retry(&context) => None,
-                () = confirm_heartbeats(&context, term, heartbeats, confirmations) => None,
-                () = send_orders(&context, node, confirmed, orders.clone()) => None,
-            };
-            tracing::info!(%node, "worker session ended");
-            context.observations.worker_closed(node, &incarnation);
-            if let Some(status) = end {
-                let _ = orders.send(Err(status)).await;
-            }
-        });
-        Ok(Response::new(ReceiverStream::new(outgoing)))
+        _ => None,
+    };
+    let AcceptedSession {
+        term,
+        node,
+        mut hello,
+        reports,
+    } = open(&context, request, Role::Worker, parse_hello).await?;
+    let state = context.local_state();
+    let incarnation = Incarnation {
+        boot: hello.boot_id.clone(),
+        nonce: hello.session_nonce,
+    };
+    let opened = context
+        .observations
+        .worker_opened(node, &incarnation, context.now());
+    if let Err(duplicate) = opened {
+        return Err(reject_duplicate(&context, &state, node, &incarnation, duplicate).await);
     }
+    tracing::info!(%node, known = hello.known.len(), "worker session opened");
+    let mut found = Undecided::new(&state, node, &hello.directories);
+    let known = std::mem::take(&mut hello.known);
+    let (orders, outgoing) = mpsc::channel(QUEUE_CAPACITY);
+    tokio::spawn(async move {
+        // This precedes the node's facts, without which no volume is created or restored on it.
+        found.commit(&context).await;
+        let (observations, incoming) = mpsc::unbounded_channel();
+        // `known` has the status of every frontend that the worker already has.
+        let _ = observations.send(known);
+        let (build_results, ended) = mpsc::unbounded_channel();
+        let (heartbeat, heartbeats) = watch::channel(0);
+        let (confirmations, confirmed) = watch::channel(0);
+        let (volumes, volume_reports) = watch::channel(WorkerVolumes::default());
+        let queues = Queues {
+            observations,
+            build_results,
+            heartbeat,
+            volumes,
+        };
+        let end = tokio::select! {
+            status = wait_until_deposed(&context, term) => Some(status),
+            status = wait_until_removed(&context, node) => Some(status),
+            status = receive_reports(&context, node, &hello, reports, queues) => status,
+            () = record(&context, node, incoming) => None,
+            status = record_build_results(&context, node, ended) => status,
+            () = record_reports(&context, node, volume_reports) => None,
+            () = found.retry(&context) => None,
+            () = confirm_heartbeats(&context, term, heartbeats, confirmations) => None,
+            () = send_orders(&context, node, confirmed, orders.clone()) => None,
+        };
+        tracing::info!(%node, "worker session ended");
+        context.observations.worker_closed(node, &incarnation);
+        if let Some(status) = end {
+            let _ = orders.send(Err(status)).await;
+        }
+    });
+    Ok(ReceiverStream::new(outgoing))
 }
 
 /// Rejects a second machine with the identity of `node`, and records it once as an event.

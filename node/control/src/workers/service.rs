@@ -4,48 +4,34 @@ use std::{io, sync::Arc};
 
 use fleet_local::tunnel;
 use fleet_model::ids::NodeId;
-use fleet_proto::internal::{
-    TunnelData,
-    tunnels_server::{Tunnels, TunnelsServer},
-};
-use futures::{StreamExt as _, future::ready, stream::BoxStream};
+use fleet_proto::internal::TunnelData;
+use futures::{Stream, StreamExt as _, future::ready};
 use hyper_util::rt::TokioIo;
 use tokio::io::DuplexStream;
 use tonic::{
-    Request, Response, Status, Streaming,
+    Request, Status, Streaming,
     transport::{Channel, Endpoint},
 };
 
 use crate::{auth::access_control::calling_node, context::Context, errors::unavailable};
 
-pub(crate) struct Service(Arc<Context>);
-
-pub(crate) fn new(context: Arc<Context>) -> TunnelsServer<Service> {
-    TunnelsServer::new(Service(context))
-}
-
-#[tonic::async_trait]
-impl Tunnels for Service {
-    type OpenStream = BoxStream<'static, Result<TunnelData, Status>>;
-
-    async fn open(
-        &self,
-        request: Request<Streaming<TunnelData>>,
-    ) -> Result<Response<Self::OpenStream>, Status> {
-        let (node, context) = (NodeId(calling_node(&request)?.name.node), self.0.clone());
-        let (connection, outgoing, mut receiver) = tunnel::new();
-        let channel = Arc::new(client(connection).await?);
-        tokio::spawn(async move {
-            tokio::select! {
-                _ = receiver.receive(request.into_inner()) => {}
-                () = context.workers.register(node, &channel) => {}
-                // Close the tunnel of a removed node. Access control checks only a stream's start.
-                () = context.removal_of(node) => {}
-            }
-            context.workers.remove(node, &channel);
-        });
-        Ok(Response::new(outgoing.map(Ok).boxed()))
-    }
+pub(crate) async fn open(
+    context: Arc<Context>,
+    request: Request<Streaming<TunnelData>>,
+) -> Result<impl Stream<Item = Result<TunnelData, Status>>, Status> {
+    let node = NodeId(calling_node(&request)?.name.node);
+    let (connection, outgoing, mut receiver) = tunnel::new();
+    let channel = Arc::new(client(connection).await?);
+    tokio::spawn(async move {
+        tokio::select! {
+            _ = receiver.receive(request.into_inner()) => {}
+            () = context.workers.register(node, &channel) => {}
+            // Close the tunnel of a removed node. Access control checks only a stream's start.
+            () = context.removal_of(node) => {}
+        }
+        context.workers.remove(node, &channel);
+    });
+    Ok(outgoing.map(Ok))
 }
 
 async fn client(connection: DuplexStream) -> Result<Channel, Status> {

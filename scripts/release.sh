@@ -33,17 +33,10 @@ train() {
     rm -rf -- "$raw"
     mkdir -p "$raw" "$LOG_DIR/training"
     cp "$(release_dir)/fleetd" "$(bin_dir)/fleet" "$LOG_DIR/training/"
-    run_training commits
-    run_training ingress GET
-    run_training ingress POST
-    run_training ingress h2
-    run_training scale 100
+    echo "running benchmarks for the profile" >>"$LOG_DIR/progress"
+    printf '%s\n' commits "scale 100" "ingress GET" "ingress h2" |
+        FLEET_BIN_DIR="$LOG_DIR/training" xargs --max-procs 4 --max-lines=1 "$(bin_dir)/fleet-bench" >/dev/null
     # Without `--sparse`, code that no benchmark runs would count as cold and be optimised for size.
     "llvm-profdata-$llvm" merge --sparse --failure-mode=all --output "$1" "$raw"
     rm -rf -- "$raw"
-}
-
-run_training() {
-    echo "training: $*" >>"$LOG_DIR/progress"
-    FLEET_BIN_DIR="$LOG_DIR/training" "$(bin_dir)/fleet-bench" "$@" >/dev/null
 }

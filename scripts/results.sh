@@ -37,7 +37,7 @@ cargo_step() {
     if [ "$status" -ne 0 ] && [ "$failed" -eq 0 ]; then failed=1; fi
     record count "$passed" "$failed"
     if [ "$status" -ne 0 ]; then
-        record "failed: $name"
+        record "failed: $name$(sed -n 's/^---- \(.*\) stdout ----$/ \1/p' "$log" | sort -u | tr -d '\n')"
         say "FAIL  $name: $passed passed, $failed failed ($((SECONDS - began)) s)"
     else
         say "ok    $name: $passed passed ($((SECONDS - began)) s)"
@@ -59,7 +59,7 @@ failure_output() {
         }
         /^---- .* stdout ----$/ { flush(); inside = 1 }
         /^failures:$/ || /^test result:/ { flush(); inside = 0 }
-        inside && NF { text[++n] = $0 }
+        inside && NF { text[++n] = substr($0, 1, 400) }
         END { flush() }
     ' "$1"
 }

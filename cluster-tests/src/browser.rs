@@ -1,8 +1,13 @@
 //! Runs the scripts in `node/dashboard/journeys`, which drive Chromium.
 
-use anyhow::{Result, ensure};
+use std::process::Stdio;
+
+use anyhow::{Context as _, Result, ensure};
 use serde_json::json;
-use tokio::process::Command;
+use tokio::{
+    io::{AsyncBufReadExt as _, BufReader},
+    process::Command,
+};
 
 use crate::binaries::{binaries, source_root};
 use crate::cluster::Cluster;
@@ -15,6 +20,10 @@ pub fn is_installed() -> bool {
 }
 
 /// The script gets the variables of the command line, and the nodes in `FLEET_TEST_NODES`.
+#[allow(
+    clippy::print_stdout,
+    reason = "only what this process prints is in the report of a failed test"
+)]
 pub async fn run(cluster: &Cluster, script: &str) -> Result<()> {
     let mut nodes = Vec::new();
     for node in &cluster.nodes {
@@ -32,7 +41,7 @@ pub async fn run(cluster: &Cluster, script: &str) -> Result<()> {
             .collect();
         nodes.push(json!({"name": node.name, "host": node.http().ip(), "port": node.http().port(), "pids": pids?}));
     }
-    let status = Command::new("node")
+    let mut child = Command::new("node")
         .arg("--test-reporter=spec")
         .arg(
             source_root()
@@ -46,8 +55,13 @@ pub async fn run(cluster: &Cluster, script: &str) -> Result<()> {
         .env("FLEET_PROGRAM", &binaries()?.fleet)
         .env("FLEET_TEST_NODES", json!(nodes).to_string())
         .kill_on_drop(true)
-        .status()
-        .await?;
+        .stdout(Stdio::piped())
+        .spawn()?;
+    let mut lines = BufReader::new(child.stdout.take().context("no output")?).lines();
+    while let Some(line) = lines.next_line().await? {
+        println!("{line}");
+    }
+    let status = child.wait().await?;
     ensure!(status.success(), "{script} has failed; its output is above");
     Ok(())
 }

@@ -28,6 +28,8 @@ pub const ACTIVE_PHASE: Millis = Millis::seconds(240);
 /// The time limit for convergence: the longest wait for an ingress that does not respond (15 min),
 /// then the deadline for starting a release (10 min), plus one minute.
 const CONVERGE_WITHIN: Millis = Millis::seconds(26 * 60);
+/// How long a converged cluster is observed.
+pub const UNCHANGED_FOR: Millis = Millis::seconds(40);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Faults {
@@ -187,7 +189,7 @@ impl World {
             }
         }
         let converged = self.checked.state.clone();
-        self.run_idle(Millis::seconds(40));
+        self.run_idle(UNCHANGED_FOR);
         assert_eq!(
             self.checked.state, converged,
             "the state changed after convergence"

@@ -213,7 +213,12 @@ impl World {
         {
             return Some(format!("{rollout:?}"));
         }
-        if let Some(frontend) = balance::next(state) {
+        // A frontend may move to a node whose quarantine is about to end.
+        let later = fleet_model::State {
+            now: self.clocks.cluster.plus(super::run::UNCHANGED_FOR),
+            ..state.clone()
+        };
+        if let Some(frontend) = balance::next(&later) {
             return Some(format!("{} would spread better elsewhere", frontend.name()));
         }
         for (key, loaded) in &state.loaded {

@@ -31,6 +31,10 @@ use fleet_sim::campaign::{self, Campaign};
 use fleet_sim::contender::Contender;
 use fleet_sim::report::{self, plot, variance};
 
+/// The allocator of real nodes. That of glibc would take a third of the time of the simulated ones.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Requests per run. At about 30 us each, a run spans dozens of the kernel's 10 ms accounting
 /// ticks.
 const REQUESTS: usize = 20_000;

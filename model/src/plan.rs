@@ -76,6 +76,8 @@ pub struct Observations {
     pub since: Time,
     /// The time of each worker's last heartbeat.
     pub workers: BTreeMap<NodeId, Time>,
+    /// When a worker was last added to `workers`.
+    pub last_arrival: Time,
     /// The reports of ingresses, by node and process id (a random number). A node has two processes
     /// while its ingress is being replaced.
     pub ingresses: BTreeMap<NodeId, BTreeMap<u64, IngressObservation>>,

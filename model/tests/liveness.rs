@@ -420,3 +420,24 @@ fn a_new_leader_gives_ingresses_time_to_report_before_it_stops_a_frontend() {
     fleet.advance(3);
     assert!(!fleet.checked.state.frontends.contains_key(&before));
 }
+
+#[test]
+fn no_worker_is_lost_while_others_still_arrive_at_a_new_leader() {
+    let mut fleet = Fleet::latest(16, &[("web", count(2, |_| {}))]);
+    let nodes = fleet.nodes();
+    fleet.observations.restart(fleet.now);
+    // One worker arrives every two seconds, except the last.
+    for seconds in 1..=33 {
+        fleet.now = fleet.now.plus(Millis::seconds(1));
+        for node in &nodes[..(seconds / 2).min(15)] {
+            fleet.observations.record_worker_message(*node, fleet.now);
+        }
+        fleet.checked.settle(&fleet.observations, fleet.now);
+        assert_eq!(
+            fleet.events_with("is lost; its frontends"),
+            usize::from(seconds == 33),
+            "after {seconds} s"
+        );
+    }
+    assert_eq!(fleet.lease(16), Lease::Lost);
+}

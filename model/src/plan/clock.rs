@@ -78,6 +78,7 @@ impl Observations {
     pub fn restart(&mut self, now: Time) {
         self.since = now;
         self.workers.clear();
+        self.last_arrival = now;
         self.last_requests.clear();
         for database in self.databases.values_mut().flatten() {
             database.since = now;

@@ -5,17 +5,31 @@ use crate::{
     State,
     cluster::node::{LOST_AFTER, Lease, Role, SUSPECT_AFTER},
     command::Command,
-    time::Millis,
+    ids::NodeId,
+    time::{Millis, Time},
 };
 
+impl Observations {
+    /// Records a message of a worker. Returns whether that can change its lease.
+    pub fn record_worker_message(&mut self, node: NodeId, now: Time) -> bool {
+        let before = self.workers.insert(node, now);
+        if before.is_none() {
+            self.last_arrival = now;
+        }
+        before.is_none_or(|before| now.since(before) >= SUSPECT_AFTER)
+    }
+}
+
 pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft) {
+    // A worker that has not reached this leader gets the full timeout from the election. While others are still
+    // arriving, it may only be waiting for a slow leader.
+    let last_chance = observations.last_arrival.plus(SUSPECT_AFTER);
+    let awaited_since = Time(last_chance.0.saturating_sub(LOST_AFTER.0));
     for node in state.nodes_with(Role::Worker) {
         let last_heartbeat = observations.workers.get(&node.id).copied();
-        // Without a heartbeat, count from this leader's election, so every worker gets the full
-        // timeout.
         let silence = draft.now.since(
             last_heartbeat
-                .unwrap_or(observations.since)
+                .unwrap_or(awaited_since)
                 .max(observations.since),
         );
         if let Some(to) = next_state(node.lease, last_heartbeat.is_some(), silence) {

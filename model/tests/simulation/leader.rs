@@ -61,12 +61,8 @@ impl Leader {
         self.leads_from <= now
     }
 
-    /// A message triggers a plan only if it is the first or follows a silence, because only then
-    /// can it change the node's liveness status.
     pub fn on_worker_message(&mut self, node: NodeId, now: Time) {
-        let before = self.observations.workers.insert(node, now);
-        let silence = before.map(|at| now.since(at));
-        self.needs_plan |= silence.is_none_or(|silence| silence >= Millis::seconds(3));
+        self.needs_plan |= self.observations.record_worker_message(node, now);
     }
 
     pub fn on_ingress_status(&mut self, node: NodeId, report: IngressObservation, now: Time) {

@@ -151,8 +151,7 @@ impl ObservationStore {
     /// Records a message of a worker. It wakes the planner only if the worker was unresponsive
     /// before.
     pub(crate) fn record_worker_message(&self, node: NodeId, now: Time) {
-        let before = self.lock().data.workers.insert(node, now);
-        if before.is_none_or(|before| now.since(before) >= SUSPECT_AFTER) {
+        if self.lock().data.record_worker_message(node, now) {
             self.changed.notify_one();
         }
     }

@@ -22,6 +22,14 @@ const AUTOSCALE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the measurements of deleted frontends and services are dropped.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(30);
 
+/// Raft sends no heartbeat while it applies a batch. The loss of hundreds of workers in one batch would last until
+/// the next election.
+const COMMANDS_AT_ONCE: usize = 16;
+
+/// Reports alone keep the planner busy for at most a quarter of the time.
+const PAUSE_PER_PLANNING_TIME: u32 = 3;
+const MAX_PAUSE: Duration = Duration::from_millis(100);
+
 pub(crate) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool>) {
     let mut leadership = context.consensus.leadership();
     loop {
@@ -67,7 +75,7 @@ async fn plan_continuously(context: &Context) {
             last_pruned = Instant::now();
             context.observations.prune_measurements(&snapshot);
         }
-        let now = context.now();
+        let (now, began) = (context.now(), Instant::now());
         let mut observations = context.observations.take_for_plan(now);
         observations.full_disks = context.monitor.full_disks(&snapshot);
         observations.disks = context.monitor.disks(&snapshot);
@@ -89,13 +97,21 @@ async fn plan_continuously(context: &Context) {
                 Ok(()) => Vec::new(),
                 Err(_) => return,
             },
-            () = context.observations.changed() => Vec::new(),
+            () = new_reports(context, began.elapsed()) => Vec::new(),
             () = cluster_time::adjustment_due(context) => Vec::new(),
             () = tokio::time::sleep(wake) => Vec::new(),
             commands = autoscale(context, &snapshot) => commands,
         };
         commit_all(context, &commands).await;
     }
+}
+
+async fn new_reports(context: &Context, planning_time: Duration) {
+    // A timer would round a shorter pause up.
+    if planning_time >= Duration::from_millis(1) {
+        tokio::time::sleep((planning_time * PAUSE_PER_PLANNING_TIME).min(MAX_PAUSE)).await;
+    }
+    context.observations.changed().await;
 }
 
 /// Runs the autoscaler on new measurements until it returns commands. The caller must cancel this
@@ -115,7 +131,10 @@ async fn autoscale(context: &Context, state: &State) -> Vec<Command> {
 
 /// Commits the commands of a plan, and returns how many took effect.
 async fn commit_all(context: &Context, commands: &[Command]) -> usize {
-    let results = join_all(commands.iter().map(|command| context.propose(command))).await;
+    let mut results = Vec::new();
+    for chunk in commands.chunks(COMMANDS_AT_ONCE) {
+        results.extend(join_all(chunk.iter().map(|command| context.propose(command))).await);
+    }
     let mut effective = 0;
     for (command, result) in commands.iter().zip(results) {
         match result {

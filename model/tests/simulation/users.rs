@@ -214,10 +214,8 @@ impl World {
             return Some(format!("{rollout:?}"));
         }
         // A frontend may move to a node whose quarantine is about to end.
-        let later = fleet_model::State {
-            now: self.clocks.cluster.plus(super::run::UNCHANGED_FOR),
-            ..state.clone()
-        };
+        let mut later = state.clone();
+        later.now = self.clocks.cluster.plus(super::run::UNCHANGED_FOR);
         if let Some(frontend) = balance::next(&later) {
             return Some(format!("{} would spread better elsewhere", frontend.name()));
         }

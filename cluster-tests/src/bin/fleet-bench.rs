@@ -31,16 +31,14 @@ use fleet_sim::campaign::{self, Campaign};
 use fleet_sim::contender::Contender;
 use fleet_sim::report::{self, plot, variance};
 
-/// The allocator of real nodes. That of glibc would take a third of the time of the simulated ones.
+/// Simulated nodes use the allocator of real ones.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Requests per run. At about 30 us each, a run spans dozens of the kernel's 10 ms accounting
-/// ticks.
+/// Requests per run. At about 30 us each, a run spans dozens of the kernel's 10 ms ticks.
 const REQUESTS: usize = 20_000;
 const CONNECTIONS: usize = 32;
-/// The number of A B B A rounds.
-const ROUNDS: usize = 2;
+const ABBA_ROUNDS: usize = 2;
 const COMMANDS: u32 = 200;
 /// The name of the last row that the `ingress` subcommand prints.
 const SWITCHING: &str = "1,000 route switches per minute";
@@ -338,7 +336,7 @@ async fn proxies(cluster: &Cluster) -> Result<()> {
     }
     for peer in &peers {
         let (mut own, mut other) = (Vec::new(), Vec::new());
-        for _ in 0..ROUNDS {
+        for _ in 0..ABBA_ROUNDS {
             own.push(measure_run(&fleet).await?);
             other.push(measure_run(peer).await?);
             other.push(measure_run(peer).await?);

@@ -21,7 +21,7 @@ appendFileSync(
 resources:
   database: {type: postgres}
 timers:
-  invoices: {schedule: "0 3 * * *", service: admin, command: echo 12 invoices sent}
+  invoices: {schedule: "0 3 29 2 *", service: admin, command: echo 12 invoices sent}
 `,
 );
 let page = await open("about:blank");
@@ -309,7 +309,7 @@ journey(
       "fleet.yml",
       JSON.stringify({
         services: { web },
-        timers: { t: { schedule: "0 3 * * *", service: "web", command: echo } },
+        timers: { t: { schedule: "0 3 29 2 *", service: "web", command: echo } },
       }).replace("{", `# ${MARKUP}\n{`),
     );
     await fleet("env set -e qa", `VALUE=${MARKUP}`);

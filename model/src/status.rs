@@ -15,6 +15,7 @@ pub mod overview;
 mod replication;
 pub mod restored;
 pub mod sizes;
+pub mod supported;
 #[cfg(test)]
 mod tests;
 mod upgrade;

@@ -281,6 +281,18 @@ fn a_report_expires_but_is_not_dropped_when_an_older_stream_ends() {
 }
 
 #[test]
+fn a_cluster_above_the_supported_size_gets_a_note() {
+    let mut cluster = Cluster::new(1_001);
+    let notes = Vec::from_iter(supported::notes(&cluster.state));
+    assert!(
+        matches!(&notes[..], [it] if it.contains("1001 workers")),
+        "{notes:?}"
+    );
+    cluster.node(1).roles = [Role::Control].into();
+    assert_eq!(supported::notes(&cluster.state).count(), 0);
+}
+
+#[test]
 fn every_problem_kind_is_documented_and_unknown_ones_parse_as_other() {
     let manual = include_str!("../../../docs/reference/operating.md");
     for (_, name) in ProblemKind::NAMES {

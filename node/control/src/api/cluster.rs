@@ -131,6 +131,7 @@ impl Cluster for Api {
             notes: fleet_model::status::offsite::notes(&state)
                 .into_iter()
                 .chain(losses)
+                .chain(fleet_model::status::supported::notes(&state))
                 .collect(),
             network: state.privacy().as_str().to_owned(),
             indirect_paths: indirect_paths(&state, &self.monitor().gateways.reports()),

@@ -22,8 +22,8 @@ const AUTOSCALE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the measurements of deleted frontends and services are dropped.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Raft sends no heartbeat while it applies a batch. The loss of hundreds of workers in one batch would last until
-/// the next election.
+/// The writes of users and Raft's heartbeats wait while a batch is applied. The loss of hundreds of workers in one
+/// batch would last until the next election.
 const COMMANDS_AT_ONCE: usize = 16;
 
 /// Reports alone keep the planner busy for at most a quarter of the time.

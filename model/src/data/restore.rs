@@ -151,6 +151,13 @@ impl Item {
         }
     }
 
+    pub(crate) fn replay(&self) -> Option<&Replay> {
+        match &self.input {
+            Input::Archive(replay) => Some(replay),
+            Input::Snapshot(_) | Input::Upgrade(_) => None,
+        }
+    }
+
     /// Returns the version that the data has after loading, unless it comes from a snapshot.
     #[must_use]
     pub fn definition(&self) -> Option<&Definition> {

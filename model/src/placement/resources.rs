@@ -11,7 +11,11 @@ use super::{
 use crate::{
     State, Time,
     cluster::node::{Lease, Node},
-    data::{resource::Resource, volume::Volume},
+    data::{
+        resource::{Resource, archive::Replay},
+        restore::Stage,
+        volume::Volume,
+    },
     ids::NodeId,
     process::{
         assignment::{PORTS_CAPABILITY, VOLUMES_CAPABILITY},
@@ -49,7 +53,19 @@ fn refusal(
     {
         return Some(why);
     }
+    if replay_into(state, resource).is_some_and(|it| !it.runs_on(node)) {
+        return Some("have another CPU architecture than its archive");
+    }
     software_refusal(state, resource, node, fits, now)
+}
+
+/// Returns what a temporary resource is to replay.
+fn replay_into<'a>(state: &'a State, resource: &Resource) -> Option<&'a Replay> {
+    let stage = resource
+        .temporary
+        .then(|| Stage::LoadingDump(resource.key.name.clone()))?;
+    let mut items = state.restores.values().flat_map(|it| &it.items);
+    items.find(|it| it.stage == stage)?.replay()
 }
 
 /// Returns why a node cannot get a new copy of the primary's files.

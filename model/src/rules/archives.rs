@@ -2,6 +2,7 @@
 
 use crate::{
     Rejection, State, Time,
+    cluster::node::{Lease, Role},
     data::{
         resource::{
             Resource,
@@ -83,10 +84,8 @@ pub fn replays<'a>(state: &'a State, archive: &'a Archive) -> impl Iterator<Item
     let running = state.restores.values().filter(|it| it.is_running());
     running
         .flat_map(|it| &it.items)
-        .filter_map(|item| match &item.input {
-            Input::Archive(replay) if replay.directory == archive.directory => Some(&**replay),
-            _ => None,
-        })
+        .filter_map(Item::replay)
+        .filter(|it| it.directory == archive.directory)
 }
 
 /// Returns the periods to which a resource can be restored, oldest first. The last one has no end
@@ -125,10 +124,9 @@ pub fn items(
     for resource in state.visible_resources(key) {
         let source = SourceName::new(SourceKind::Resource, resource.key.name.as_str());
         if resource.definition.can_replicate() && filter.matches(&source) {
-            items.push(Item::new(
-                Input::Archive(Box::new(replay(state, resource, moment)?)),
-                source,
-            ));
+            let replay = replay(state, resource, moment)?;
+            check_architecture(state, &source, &replay)?;
+            items.push(Item::new(Input::Archive(Box::new(replay)), source));
         }
     }
     let other = filter
@@ -150,6 +148,21 @@ pub fn items(
     Ok(items)
 }
 
+fn check_architecture(
+    state: &State,
+    source: &SourceName,
+    replay: &Replay,
+) -> Result<(), Rejection> {
+    let mut workers = state.nodes_with(Role::Worker);
+    let has_worker = workers.any(|it| it.lease != Lease::Lost && replay.runs_on(it));
+    let Some(missing) = replay.architecture.as_ref().filter(|_| !has_worker) else {
+        return Ok(());
+    };
+    let message = format!("the archive of {source} needs a worker with the architecture {missing}");
+    Err(Rejection::new(Code::NoData, message)
+        .hint("add such a worker, or use a snapshot: fleet snapshot list"))
+}
+
 fn replay(state: &State, resource: &Resource, moment: Moment) -> Result<Replay, Rejection> {
     let found = resource.archives.all.iter().rev().find_map(|archive| {
         let (_, until) = period(state, resource, archive)?;
@@ -168,6 +181,7 @@ fn replay(state: &State, resource: &Resource, moment: Moment) -> Result<Replay, 
             definition: archive.definition.clone(),
             time,
             is_latest: moment == Moment::Latest,
+            architecture: archive.architecture.clone(),
         })
     });
     found.ok_or_else(|| {

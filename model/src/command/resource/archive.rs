@@ -99,6 +99,7 @@ fn begin(state: &mut State, resource: &mut Resource, next: Position) {
             event::resource::archive_gap(until, message),
         );
     }
+    let node = resource.primary.node.and_then(|id| state.nodes.get(&id));
     let all = &mut resource.archives.all;
     all.retain(|archive| archive.period().is_some());
     all.drain(..all.len().saturating_sub(MAX_ARCHIVES - 1));
@@ -108,6 +109,7 @@ fn begin(state: &mut State, resource: &mut Resource, next: Position) {
         bases: Vec::new(),
         next,
         until: Time::default(),
+        architecture: node.map(|it| it.architecture.clone()),
     });
     state.next_id += 1;
     resource.archives.is_open = true;

@@ -35,7 +35,8 @@ pub(super) fn prepare(state: &mut State, restore: &Restore, item: &Item) -> Resu
             current.map(|it| it.password.clone()).unwrap_or_default(),
         );
         let size_bytes = current.and_then(|it| it.data(state)?.size_for_copy());
-        let node = node::current(state, key, &item.source);
+        let can_load = |id: &NodeId| item.replay().is_none_or(|it| it.runs_on(&state.nodes[id]));
+        let node = node::current(state, key, &item.source).filter(can_load);
         return add_instance(state, restore, stored, size_bytes, node);
     }
     let part = state.part_of(item).ok_or("the snapshot was destroyed")?;

@@ -4,7 +4,7 @@
 use fleet_wire::Wire;
 
 use super::Definition;
-use crate::Time;
+use crate::{Time, cluster::node::Node};
 
 /// The longest time into the past to which a database can be restored.
 pub const MAX_DAYS: u32 = 7;
@@ -43,6 +43,9 @@ pub struct Archive {
     /// It has every commit before this time, and one after it, at which a replay can stop.
     #[wire(5)]
     pub until: Time,
+    /// That of the nodes which wrote it. A fail-over or a move does not change it.
+    #[wire(6)]
+    pub architecture: Option<String>,
 }
 
 /// A copy of the files of a running server.
@@ -93,6 +96,16 @@ pub struct Replay {
     /// It continues to the end of the archive.
     #[wire(5)]
     pub is_latest: bool,
+    #[wire(6)]
+    pub architecture: Option<String>,
+}
+
+impl Replay {
+    /// PostgreSQL opens files from `x86_64` on `aarch64`, but some indexes then give wrong results.
+    #[must_use]
+    pub fn runs_on(&self, node: &Node) -> bool {
+        self.architecture.iter().all(|it| *it == node.architecture)
+    }
 }
 
 impl Archives {

@@ -122,6 +122,30 @@ fn a_restore_waits_for_the_newest_commits_and_ends_the_archive() {
 }
 
 #[test]
+fn an_archive_is_replayed_only_on_the_architecture_that_wrote_it() {
+    for matching in 0..=3 {
+        let mut shop = Shop::archived();
+        shop.archive_day(1);
+        shop.run_all_transfers();
+        let mut others = shop.fleet.nodes();
+        let expected = (matching < 3).then(|| others.remove(matching));
+        for id in others {
+            // The image runs on a node with this value, so only the archive rules it out.
+            let node = shop.fleet.checked.state.nodes.get_mut(&id).unwrap();
+            node.architecture = "amd64".to_owned();
+        }
+        let selection = Selection {
+            at: Some(Moment::Latest),
+            ..Selection::default()
+        };
+        let result = shop.request(SnapshotCommand::Restore(prod(), selection));
+        shop.run_all_transfers();
+        let node = result.map(|_| shop.process().1);
+        assert_eq!(node, expected.ok_or(Code::NoData));
+    }
+}
+
+#[test]
 fn a_cancelled_upgrade_admits_clients_again() {
     let mut shop = Shop::with(1, postgres());
     shop.build("second", Some(spec("postgres", "17")));

@@ -167,7 +167,7 @@ async fn init_join_and_replace_ingress_use_the_local_socket() {
         init.output
     );
     assert!(
-        init.errors.contains("domain is localhost"),
+        init.errors.contains("fleet cluster domain DOMAIN"),
         "{}",
         init.errors
     );

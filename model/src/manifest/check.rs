@@ -56,7 +56,7 @@ pub fn caller(entry: &str) -> Result<(), Requirement> {
 }
 
 /// Validates the domain of a cluster and converts it to lower case without a trailing dot. One
-/// label is enough, because app names are prepended. The domain cannot be changed later.
+/// label is enough, because app names are prepended.
 pub fn cluster_domain(input: &str) -> Result<String, Requirement> {
     let domain = input.strip_suffix('.').unwrap_or(input);
     let domain = domain.to_ascii_lowercase();

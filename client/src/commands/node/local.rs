@@ -36,9 +36,8 @@ pub(super) async fn init(
     )?;
     if !has_domain && response.domain == "localhost" {
         session.console.warn(
-            "the cluster's domain is localhost and cannot be changed, so the names that fleet gives \
-             to apps work only on this machine. To start again with another domain before you \
-             create an app: fleet node leave --force, then fleet node init --domain DOMAIN",
+            "the cluster's domain is localhost, so the names that fleet gives to apps work only on \
+             this machine; to change it: fleet cluster domain DOMAIN",
         );
     }
     Ok(())

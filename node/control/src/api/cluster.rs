@@ -68,8 +68,8 @@ impl Cluster for Api {
         let request = message(call);
         let id = request_id(&request.request_id)?;
         if request.domain.is_some() {
-            let message = "the domain of a cluster cannot be changed after its creation";
-            let (code, hint) = (Code::Unimplemented, "fleet node init --domain DOMAIN");
+            let message = "this call does not change the domain of the cluster";
+            let (code, hint) = (Code::Unimplemented, "fleet cluster domain DOMAIN");
             return Err(with_reason(code, "NOT_IN_THIS_VERSION", message, hint));
         }
         let (state, app) = self.target_app(&request.app).await?;

@@ -194,6 +194,11 @@ impl<'a> Printer<'a> {
         match self.style {
             Style::Summary => self.summary.show(&mut self.session.console, line),
             _ if self.session.console.is_json() || failed => Ok(()),
+            // The text has a remedy, which must not be cut off.
+            Style::LastLine if line.phase == "blocked" => {
+                self.print_pending(line);
+                Ok(())
+            }
             Style::LastLine => {
                 let console = &self.session.console;
                 console.task_details(&[format!("  {:.76}", line.text)]);

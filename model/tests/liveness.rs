@@ -14,6 +14,7 @@ use fleet_model::{
     manifest::Service,
     plan::Observations,
     process::frontend::{self, Desired, Frontend},
+    status::goal::{Goal, Progress, frontends},
     time::Millis,
 };
 
@@ -440,4 +441,38 @@ fn no_worker_is_lost_while_others_still_arrive_at_a_new_leader() {
         );
     }
     assert_eq!(fleet.lease(16), Lease::Lost);
+}
+
+#[test]
+fn only_a_removal_waits_for_a_lost_node_and_it_says_so() {
+    let mut fleet = Fleet::latest(3, &[("web", count(3, |_| {}))]);
+    let key = fleet.healthy("web")[0].loaded.clone();
+    fleet.silence(3);
+    fleet.advance(1_000);
+    fleet.restart("web");
+    assert!(frontends::restarting(&fleet.checked.state, &key).is_some());
+    fleet.advance(60);
+    let state = &fleet.checked.state;
+    assert_eq!(state.frontends.len(), 4, "one is on the lost node");
+    assert_eq!(frontends::restarting(state, &key), None);
+    let progress = Goal::CountReached(key.clone()).progress(state, &[]);
+    assert!(matches!(progress, Progress::Reached(_)), "{progress:?}");
+    assert_eq!(frontends::awaited_nodes(state, &Goal::Gone(prod())), None);
+
+    fleet.commit(Command::Unload {
+        environment: prod(),
+        reference: "active".to_owned(),
+    });
+    fleet.advance(60);
+    let state = &fleet.checked.state;
+    let remedy = format!("fleet node remove {}", state.nodes[&fleet.node(3)].name);
+    let progress = Goal::Unloaded(key.clone()).progress(state, &[]);
+    assert!(matches!(progress, Progress::Pending { phase, .. } if phase == "blocked"));
+    for goal in [Goal::Unloaded(key), Goal::Gone(prod())] {
+        let awaited = frontends::awaited_nodes(state, &goal).unwrap();
+        assert!(
+            matches!(&awaited[..], [it] if it.ends_with(&remedy)),
+            "{awaited:?}"
+        );
+    }
 }

@@ -1,5 +1,6 @@
 //! The conditions that a client can wait for after a command, and their progress.
 
+pub mod frontends;
 mod moves;
 mod snapshots;
 
@@ -31,7 +32,8 @@ pub enum Goal {
     /// connections.
     Created(EnvironmentKey),
     Gone(EnvironmentKey),
-    /// The release has exactly the desired number of frontends, and they are healthy.
+    /// The release has exactly the desired number of frontends, and they are healthy. Those on
+    /// lost nodes do not count.
     CountReached(LoadedKey),
     /// A draining node has no frontends or jobs left, or is lost. Resources whose data is on the
     /// node stay.
@@ -85,6 +87,10 @@ impl Goal {
     /// last run.
     #[must_use]
     pub fn progress(&self, state: &State, waiting: &[Waiting]) -> Progress {
+        let removing = |phase, left: usize| {
+            let phase = frontends::awaited_nodes(state, self).map_or(phase, |_| "blocked");
+            Progress::pending(phase, 0, left as u32)
+        };
         match self {
             Self::BuildAvailable(id) => build(state, id),
             Self::Loaded(key) => loaded(state, key),
@@ -98,7 +104,7 @@ impl Goal {
             Self::Unloaded(key) => match state.loaded.get(key) {
                 None => Progress::Reached("unloaded".to_owned()),
                 Some(loaded) if loaded.status == LoadedStatus::Unloading => {
-                    Progress::pending("unloading", 0, state.frontends_of(key).count() as u32)
+                    removing("unloading", state.frontends_of(key).count())
                 }
                 Some(_) => Progress::Failed("the release was loaded again".to_owned()),
             },
@@ -108,16 +114,10 @@ impl Goal {
                 Some(environment) if !environment.destroying => {
                     Progress::Failed(format!("environment {} was created again", key.name))
                 }
-                Some(_) => {
-                    let loaded = state.loaded_in(key).count() as u32;
-                    snapshots::final_failure(state, key).unwrap_or(Progress::pending(
-                        "destroying",
-                        0,
-                        loaded,
-                    ))
-                }
+                Some(_) => snapshots::final_failure(state, key)
+                    .unwrap_or_else(|| removing("destroying", state.loaded_in(key).count())),
             },
-            Self::CountReached(key) => count(state, key),
+            Self::CountReached(key) => frontends::count(state, key),
             Self::ResourceReady(key) => resource(state, key),
             Self::SwitchedOver(key) => switched_over(state, key),
             Self::Drained(node) => drained(state, *node),
@@ -295,20 +295,4 @@ fn rollout(state: &State, rollout: &Rollout) -> Progress {
         }),
         Phase::Failed { reason } => Progress::Failed(reason.clone()),
     }
-}
-
-fn count(state: &State, key: &LoadedKey) -> Progress {
-    let Some(loaded) = state.loaded.get(key) else {
-        return Progress::Failed("the release was unloaded".to_owned());
-    };
-    let desired: u32 = loaded.desired.values().sum();
-    let existing = state.frontends_of(key).count() as u32;
-    let progress = warm_up::of(state, key);
-    if progress.is_warm() && existing == desired {
-        return Progress::Reached(format!(
-            "{desired} frontends of {} are healthy",
-            state.release_label(&key.release)
-        ));
-    }
-    Progress::pending("scaling", progress.healthy, desired)
 }

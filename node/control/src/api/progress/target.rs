@@ -4,14 +4,13 @@ use fleet_model::{
     State,
     app::rollout::Rollout,
     ids::{
-        AppName, BuildId, EnvironmentKey, EnvironmentName, LoadedKey, MoveId, ReleaseId, RestoreId,
-        RolloutId,
+        AppName, BuildId, EnvironmentKey, EnvironmentName, MoveId, ReleaseId, RestoreId, RolloutId,
     },
     rules::{
         reference,
         report::{Reason, Waiting},
     },
-    status::goal::{Goal, Progress},
+    status::goal::{Goal, Progress, frontends},
 };
 use fleet_proto::v1::{self, WaitGoal};
 use tonic::Status;
@@ -64,13 +63,13 @@ impl Target {
         }
     }
 
-    /// Returns the awaited moves, and then what is still on a draining node. Returns `None` for
-    /// other goals, for which the planner reports what they are waiting for.
+    /// Returns the awaited moves, what is still on a draining node, or the awaited lost nodes.
+    /// Returns `None` if the planner reports what the goal is waiting for.
     pub(super) fn remaining(&self, state: &State, waiting: &[Waiting]) -> Option<Vec<String>> {
         let (ids, node) = match &self.goal {
             Goal::Drained(node) => (&[][..], Some(*node)),
             Goal::Moved(ids, node) => (&ids[..], *node),
-            _ => return None,
+            goal => return frontends::awaited_nodes(state, goal),
         };
         if state.running_moves().any(|it| ids.contains(&it.id)) {
             let is_awaited =
@@ -102,27 +101,11 @@ impl Target {
         match (self.mode, &self.goal, progress) {
             (Mode::AnyEnd, _, Progress::Failed(reason)) => Progress::Reached(reason),
             (Mode::Restart, Goal::CountReached(key), Progress::Reached(text)) => {
-                restarting(state, key).unwrap_or(Progress::Reached(text))
+                frontends::restarting(state, key).unwrap_or(Progress::Reached(text))
             }
             (_, _, progress) => progress,
         }
     }
-}
-
-/// Returns the progress while frontends from before a restart still exist.
-fn restarting(state: &State, key: &LoadedKey) -> Option<Progress> {
-    let loaded = state.loaded.get(key)?;
-    let outdated = |f: &&fleet_model::process::frontend::Frontend| {
-        let since = loaded.restarts.get(&f.service);
-        since.is_some_and(|since| f.placed_at < *since)
-    };
-    let remaining = state.frontends_of(key).filter(outdated).count() as u32;
-    let total: u32 = loaded.desired.values().sum();
-    (remaining > 0).then(|| Progress::Pending {
-        phase: "restarting",
-        done: total.saturating_sub(remaining),
-        total,
-    })
 }
 
 fn goal(state: &State, target: &v1::WaitTarget) -> Result<Goal, Status> {

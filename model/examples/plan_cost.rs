@@ -1,6 +1,6 @@
 //! Repeats one planning pass in the middle of a rolling update, for an instruction counter:
 //! `plan_cost FRONTENDS ROUNDS`. With 0 rounds it runs only the setup, so the difference between
-//! two runs is the cost of planning. `./dev bench` runs it.
+//! two runs is the cost of planning. `./dev bench planning` runs it.
 
 use std::sync::Arc;
 

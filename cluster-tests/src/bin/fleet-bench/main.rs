@@ -6,11 +6,9 @@
     reason = "the output is the result"
 )]
 
-mod basic;
-
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use clap::Parser;
 use fleet_cluster_tests::programs::installed;
 use fleet_cluster_tests::{
@@ -34,33 +32,31 @@ const TRIALS: usize = 30;
 #[tokio::main]
 async fn main() -> Result<()> {
     match std::env::args().nth(1).as_deref() {
-        Some("planning") => return planning_cost(),
-        Some("failover") => return failovers().await,
-        Some("commits") => return commits().await,
-        Some("dashboard") => return dashboard_bench::measure().await,
-        Some("team") => return team_bench::measure(|line| println!("{line}")).await,
-        Some("autoscale") => return autoscale(),
-        Some("ingress") => return Box::pin(ingress()).await,
-        Some("releases") => return releases::measure(|line| println!("{line}")).await,
-        Some("idle") => return idle().await,
+        Some("planning") => planning_cost(),
+        Some("failover") => failovers().await,
+        Some("commits") => commits().await,
+        Some("dashboard") => dashboard_bench::measure().await,
+        Some("team") => team_bench::measure(|line| println!("{line}")).await,
+        Some("autoscale") => autoscale(),
+        Some("ingress") => Box::pin(ingress()).await,
+        Some("releases") => releases::measure(|line| println!("{line}")).await,
+        Some("idle") => idle().await,
         Some("scale") => {
             let workers = std::env::args()
                 .nth(2)
                 .map_or(Ok(1_000), |it| it.parse())
                 .context("the number of workers")?;
-            return Box::pin(scale_bench::measure(workers, |it| println!("{it}"))).await;
+            Box::pin(scale_bench::measure(workers, |it| println!("{it}"))).await
         }
         Some("scheduler") => {
             let filter = std::env::args().nth(2).unwrap_or_default();
-            return Box::pin(scheduler_bench::measure(&filter, |it| println!("{it}"))).await;
+            Box::pin(scheduler_bench::measure(&filter, |it| println!("{it}"))).await
         }
-        Some("images") => return container_images().await,
-        Some("data") => return Box::pin(data()).await,
-        Some("logs") => return logs().await,
-        _ => {}
+        Some("images") => container_images().await,
+        Some("data") => Box::pin(data()).await,
+        Some("logs") => logs().await,
+        _ => bail!("name a benchmark; ./dev help lists them"),
     }
-    basic::measure().await?;
-    planning_cost()
 }
 
 async fn idle() -> Result<()> {

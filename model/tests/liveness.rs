@@ -445,34 +445,44 @@ fn no_worker_is_lost_while_others_still_arrive_at_a_new_leader() {
 
 #[test]
 fn only_a_removal_waits_for_a_lost_node_and_it_says_so() {
-    let mut fleet = Fleet::latest(3, &[("web", count(3, |_| {}))]);
-    let key = fleet.healthy("web")[0].loaded.clone();
-    fleet.silence(3);
-    fleet.advance(1_000);
-    fleet.restart("web");
-    assert!(frontends::restarting(&fleet.checked.state, &key).is_some());
-    fleet.advance(60);
-    let state = &fleet.checked.state;
-    assert_eq!(state.frontends.len(), 4, "one is on the lost node");
-    assert_eq!(frontends::restarting(state, &key), None);
-    let progress = Goal::CountReached(key.clone()).progress(state, &[]);
-    assert!(matches!(progress, Progress::Reached(_)), "{progress:?}");
-    assert_eq!(frontends::awaited_nodes(state, &Goal::Gone(prod())), None);
-
-    fleet.commit(Command::Unload {
-        environment: prod(),
-        reference: "active".to_owned(),
-    });
-    fleet.advance(60);
-    let state = &fleet.checked.state;
-    let remedy = format!("fleet node remove {}", state.nodes[&fleet.node(3)].name);
-    let progress = Goal::Unloaded(key.clone()).progress(state, &[]);
-    assert!(matches!(progress, Progress::Pending { phase, .. } if phase == "blocked"));
-    for goal in [Goal::Unloaded(key), Goal::Gone(prod())] {
-        let awaited = frontends::awaited_nodes(state, &goal).unwrap();
+    // For the first 15 minutes, the node's ingress also keeps the old frontends of the other nodes.
+    for (silence, frontend_count, is_reported) in [(30, 7, true), (1_000, 4, false)] {
+        let mut fleet = Fleet::latest(3, &[("web", count(3, |_| {}))]);
+        let key = fleet.healthy("web")[0].loaded.clone();
+        let advance = |fleet: &mut Fleet, seconds| {
+            fleet.advance(seconds);
+            fleet.checked.settle(&fleet.observations, fleet.now).waiting
+        };
+        fleet.silence(3);
+        let earlier = advance(&mut fleet, silence);
+        fleet.restart("web");
+        assert!(frontends::restarting(&fleet.checked.state, &key, &earlier).is_some());
+        let waiting = advance(&mut fleet, 60);
+        let state = &fleet.checked.state;
+        assert_eq!(state.frontends.len(), frontend_count);
+        assert_eq!(frontends::restarting(state, &key, &waiting), None);
+        // An earlier plan does not show that the other ingresses have confirmed the withdrawals.
+        assert_eq!(
+            frontends::restarting(state, &key, &earlier).is_some(),
+            is_reported
+        );
+        let progress = Goal::CountReached(key.clone()).progress(state, &waiting);
         assert!(
-            matches!(&awaited[..], [it] if it.ends_with(&remedy)),
-            "{awaited:?}"
+            matches!(&progress, Progress::Reached(it) if it.contains("keep running") == is_reported),
+            "{progress:?}"
+        );
+
+        fleet.commit(Command::Unload {
+            environment: prod(),
+            reference: "active".to_owned(),
+        });
+        let waiting = advance(&mut fleet, 60);
+        let state = &fleet.checked.state;
+        let remedy = format!("fleet node remove {}", state.nodes[&fleet.node(3)].name);
+        let progress = Goal::Unloaded(key).progress(state, &waiting);
+        assert!(
+            matches!(&progress, Progress::Blocked(it) if it.len() == 1 && it[0].ends_with(&remedy)),
+            "{progress:?}"
         );
     }
 }

@@ -3,12 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cli::{Cli, NOT_FOUND};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::wait;
 use fleet_proto::v1::ProcessStatus;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_request_fails() -> Result<()> {
@@ -52,6 +53,45 @@ async fn no_request_fails() -> Result<()> {
 
     cancel(&cluster, &cli).await?;
     load.stop_without_failures().await?;
+    cluster.end()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_deletion_waits_for_a_dead_node_and_its_remedy_works() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    Shop::deploy(&cluster, "one").await?;
+    cluster.kill_permanently(2)?;
+    let cli = cluster.cli.with_env("FLEET_APP", app::APP);
+    for command in [
+        &["restart", "--wait"][..],
+        &["scale", "www", "--count", "1", "--min", "1", "--wait"],
+    ] {
+        let output = cli.ok(command).await?;
+        ensure!(
+            output.stderr.contains("are healthy; the ingress of"),
+            "{output}"
+        );
+    }
+
+    let mut deletion = cli.spawn(&[
+        "apps",
+        "delete",
+        app::APP,
+        "--no-confirm",
+        "--timeout",
+        "120s",
+    ])?;
+    let mut lines = BufReader::new(deletion.stderr.take().context("no pipe")?).lines();
+    let remedy = "node remove node3";
+    while !lines
+        .next_line()
+        .await?
+        .context("no remedy was printed")?
+        .ends_with(remedy)
+    {}
+    cli.line(&format!("{remedy} --no-confirm")).await?;
+    let status = deletion.wait().await?;
+    ensure!(status.success(), "{status}");
     cluster.end()
 }
 

@@ -32,8 +32,8 @@ pub enum Goal {
     /// connections.
     Created(EnvironmentKey),
     Gone(EnvironmentKey),
-    /// The release has exactly the desired number of frontends, and they are healthy. Those on
-    /// lost nodes do not count.
+    /// The release has exactly the desired number of frontends, and they are healthy. Those that
+    /// an unreachable node keeps do not count.
     CountReached(LoadedKey),
     /// A draining node has no frontends or jobs left, or is lost. Resources whose data is on the
     /// node stay.
@@ -57,6 +57,8 @@ pub enum Progress {
         done: u32,
         total: u32,
     },
+    /// Only unreachable nodes are awaited. There is a sentence with a remedy for each.
+    Blocked(Vec<String>),
     Reached(String),
     /// The goal can no longer be reached, for this reason.
     Failed(String),
@@ -87,10 +89,6 @@ impl Goal {
     /// last run.
     #[must_use]
     pub fn progress(&self, state: &State, waiting: &[Waiting]) -> Progress {
-        let removing = |phase, left: usize| {
-            let phase = frontends::awaited_nodes(state, self).map_or(phase, |_| "blocked");
-            Progress::pending(phase, 0, left as u32)
-        };
         match self {
             Self::BuildAvailable(id) => build(state, id),
             Self::Loaded(key) => loaded(state, key),
@@ -104,7 +102,7 @@ impl Goal {
             Self::Unloaded(key) => match state.loaded.get(key) {
                 None => Progress::Reached("unloaded".to_owned()),
                 Some(loaded) if loaded.status == LoadedStatus::Unloading => {
-                    removing("unloading", state.frontends_of(key).count())
+                    frontends::unloading(state, key, waiting)
                 }
                 Some(_) => Progress::Failed("the release was loaded again".to_owned()),
             },
@@ -115,9 +113,9 @@ impl Goal {
                     Progress::Failed(format!("environment {} was created again", key.name))
                 }
                 Some(_) => snapshots::final_failure(state, key)
-                    .unwrap_or_else(|| removing("destroying", state.loaded_in(key).count())),
+                    .unwrap_or_else(|| frontends::destroying(state, key, waiting)),
             },
-            Self::CountReached(key) => frontends::count(state, key),
+            Self::CountReached(key) => frontends::count(state, key, waiting),
             Self::ResourceReady(key) => resource(state, key),
             Self::SwitchedOver(key) => switched_over(state, key),
             Self::Drained(node) => drained(state, *node),

@@ -1,78 +1,146 @@
 //! The progress of scaling, restarting and unloading.
 //!
-//! A frontend on a lost node stays in the state until the node returns or is removed, which may
-//! never happen.
+//! An unreachable node keeps frontends in the state: its own until it returns or is removed, and those that its ingress
+//! may still use for some minutes. Only removals wait for them.
 
 use std::collections::BTreeSet;
 
-use super::{Goal, Progress};
+use super::Progress;
 use crate::{
-    State, cluster::node::Lease, ids::LoadedKey, process::frontend::Frontend, rollout::warm_up,
+    State,
+    cluster::node::Lease,
+    ids::{EnvironmentKey, LoadedKey},
+    process::frontend::{Desired, Frontend},
+    rollout::warm_up,
+    rules::report::{Reason, Waiting},
 };
 
-fn lost_node<'a>(state: &'a State, frontend: &Frontend) -> Option<&'a str> {
-    let node = state.nodes.get(&frontend.node)?;
-    (node.lease == Lease::Lost).then_some(&node.name)
+/// The frontends of a release, and the unreachable nodes that keep them from being removed.
+struct Frontends<'a> {
+    state: &'a State,
+    key: &'a LoadedKey,
+    /// Set if every withdrawn frontend of the environment waits only for silent ingresses.
+    silent_ingress: Option<&'a Reason>,
 }
 
-fn reachable<'a>(state: &'a State, key: &'a LoadedKey) -> impl Iterator<Item = &'a Frontend> {
-    state
-        .frontends_of(key)
-        .filter(|it| lost_node(state, it).is_none())
+impl<'a> Frontends<'a> {
+    fn of(state: &'a State, key: &'a LoadedKey, waiting: &'a [Waiting]) -> Self {
+        let withdrawn = || {
+            let releases = state.loaded_in(&key.environment);
+            releases
+                .flat_map(|(key, _)| state.frontends_of(key))
+                .filter(|it| is_withdrawn(it))
+                .count()
+        };
+        let silent_ingress = waiting
+            .iter()
+            .filter(|it| it.environment.as_ref() == Some(&key.environment) && it.release.is_none())
+            .map(|it| &it.reason)
+            .find(|it| matches!(it, Reason::SilentIngress { held, .. } if *held as usize == withdrawn()));
+        Self {
+            state,
+            key,
+            silent_ingress,
+        }
+    }
+
+    fn nodes_keeping(&self, frontend: &Frontend) -> Vec<&'a str> {
+        let own = self.state.nodes.get(&frontend.node);
+        let lost = own.filter(|it| it.lease == Lease::Lost).map(|it| &*it.name);
+        let silent = match self.silent_ingress {
+            Some(Reason::SilentIngress { nodes, .. }) if is_withdrawn(frontend) => &nodes[..],
+            _ => &[],
+        };
+        silent.iter().map(|it| &*it.name).chain(lost).collect()
+    }
+
+    fn not_kept(&self) -> impl Iterator<Item = &'a Frontend> {
+        self.state
+            .frontends_of(self.key)
+            .filter(|it| self.nodes_keeping(it).is_empty())
+    }
 }
 
-pub(super) fn count(state: &State, key: &LoadedKey) -> Progress {
+fn is_withdrawn(frontend: &Frontend) -> bool {
+    matches!(frontend.desired, Desired::Withdrawn { .. })
+}
+
+pub(super) fn count(state: &State, key: &LoadedKey, waiting: &[Waiting]) -> Progress {
     let Some(loaded) = state.loaded.get(key) else {
         return Progress::Failed("the release was unloaded".to_owned());
     };
     let desired: u32 = loaded.desired.values().sum();
-    let existing = reachable(state, key).count()..=state.frontends_of(key).count();
+    let frontends = Frontends::of(state, key, waiting);
+    let too_many = frontends.not_kept().count() > desired as usize;
+    let too_few = state.frontends_of(key).count() < desired as usize;
     let progress = warm_up::of(state, key);
-    if progress.is_warm() && existing.contains(&(desired as usize)) {
-        return Progress::Reached(format!(
-            "{desired} frontends of {} are healthy",
-            state.release_label(&key.release)
-        ));
+    if too_many || too_few || !progress.is_warm() {
+        return Progress::pending("scaling", progress.healthy, desired);
     }
-    Progress::pending("scaling", progress.healthy, desired)
+    let release = state.release_label(&key.release);
+    let kept = frontends
+        .silent_ingress
+        .map(|it| format!("; {it}"))
+        .unwrap_or_default();
+    Progress::Reached(format!(
+        "{desired} frontends of {release} are healthy{kept}"
+    ))
 }
 
 /// Returns the progress while frontends from before a restart still exist.
 #[must_use]
-pub fn restarting(state: &State, key: &LoadedKey) -> Option<Progress> {
+pub fn restarting(state: &State, key: &LoadedKey, waiting: &[Waiting]) -> Option<Progress> {
     let loaded = state.loaded.get(key)?;
     let outdated = |it: &&Frontend| {
         let since = loaded.restarts.get(&it.service);
         since.is_some_and(|since| it.placed_at < *since)
     };
-    let remaining = reachable(state, key).filter(outdated).count() as u32;
+    let remaining = Frontends::of(state, key, waiting)
+        .not_kept()
+        .filter(outdated)
+        .count() as u32;
     let total: u32 = loaded.desired.values().sum();
     (remaining > 0).then(|| Progress::pending("restarting", total.saturating_sub(remaining), total))
 }
 
-/// Returns a sentence for each lost node, if only their frontends keep a release or an environment
-/// from being removed.
-#[must_use]
-pub fn awaited_nodes(state: &State, goal: &Goal) -> Option<Vec<String>> {
-    let releases = match goal {
-        Goal::Unloaded(key) => vec![key],
-        // The environments of an app are deleted together.
-        Goal::Gone(key) => state
-            .environments_of(&key.app)
-            .filter(|it| it.key == *key || state.is_deleting(&key.app))
-            .flat_map(|it| state.loaded_in(&it.key))
-            .map(|(key, _)| key)
-            .collect(),
-        _ => return None,
-    };
-    let frontends = releases.into_iter().flat_map(|key| state.frontends_of(key));
-    let names: BTreeSet<_> = frontends
-        .map(|it| lost_node(state, it))
-        .collect::<Option<_>>()?;
+pub(super) fn unloading(state: &State, key: &LoadedKey, waiting: &[Waiting]) -> Progress {
+    let left = state.frontends_of(key).count() as u32;
+    blocked(state, [key], waiting).unwrap_or(Progress::pending("unloading", 0, left))
+}
+
+pub(super) fn destroying(state: &State, key: &EnvironmentKey, waiting: &[Waiting]) -> Progress {
+    // The environments of an app are deleted together.
+    let releases = state
+        .environments_of(&key.app)
+        .filter(|it| it.key == *key || state.is_deleting(&key.app))
+        .flat_map(|it| state.loaded_in(&it.key))
+        .map(|(key, _)| key);
+    let left = state.loaded_in(key).count() as u32;
+    blocked(state, releases, waiting).unwrap_or(Progress::pending("destroying", 0, left))
+}
+
+/// Returns the progress of a removal if unreachable nodes keep all remaining frontends.
+fn blocked<'a>(
+    state: &'a State,
+    releases: impl IntoIterator<Item = &'a LoadedKey>,
+    waiting: &'a [Waiting],
+) -> Option<Progress> {
+    let mut names = BTreeSet::new();
+    for key in releases {
+        let frontends = Frontends::of(state, key, waiting);
+        if frontends.not_kept().next().is_some() {
+            return None;
+        }
+        names.extend(
+            state
+                .frontends_of(key)
+                .flat_map(|it| frontends.nodes_keeping(it)),
+        );
+    }
     let sentence = |name| {
         format!(
-            "waiting for the lost node {name} to stop its frontends; if it will not return: fleet node remove {name}"
+            "waiting for node {name}, which does not respond; if it will not return: fleet node remove {name}"
         )
     };
-    (!names.is_empty()).then(|| names.into_iter().map(sentence).collect())
+    (!names.is_empty()).then(|| Progress::Blocked(names.into_iter().map(sentence).collect()))
 }

@@ -217,14 +217,16 @@ fn waiting_line(
     // The planner's reasons do not name a build, so the queue of another one is left out.
     let relevant =
         relevant.filter(|w| build.is_none() || !matches!(w.reason, Reason::NoBuilder { .. }));
-    let waiting_for: Vec<String> = match (&queued, goal.remaining(state, waiting)) {
+    let waiting_for: Vec<String> = match (&queued, progress) {
         (Some(reason), _) => vec![reason.to_string()],
-        (None, Some(remaining)) => remaining,
-        (None, None) => relevant.map(|w| w.reason.to_string()).collect(),
+        (None, Progress::Blocked(sentences)) => sentences.clone(),
+        (None, _) => goal
+            .remaining(state, waiting)
+            .unwrap_or_else(|| relevant.map(|w| w.reason.to_string()).collect()),
     };
     let (done, total) = match progress {
         Progress::Pending { done, total, .. } => (*done, *total),
-        Progress::Reached(_) | Progress::Failed(_) => (0, 0),
+        Progress::Blocked(_) | Progress::Reached(_) | Progress::Failed(_) => (0, 0),
     };
     ProgressLine {
         at: Some(instant(api.now())),
@@ -240,7 +242,7 @@ fn waiting_line(
 
 fn final_line(api: &Api, state: &State, progress: &Progress) -> Option<ProgressLine> {
     let (outcome, text) = match progress {
-        Progress::Pending { .. } => return None,
+        Progress::Pending { .. } | Progress::Blocked(_) => return None,
         Progress::Reached(text) => (ProgressOutcome::Ok, text),
         Progress::Failed(reason) => (ProgressOutcome::Failed, reason),
     };
@@ -257,6 +259,7 @@ fn final_line(api: &Api, state: &State, progress: &Progress) -> Option<ProgressL
 fn phase(progress: &Progress) -> &'static str {
     match progress {
         Progress::Pending { phase, .. } => phase,
+        Progress::Blocked(_) => "blocked",
         Progress::Reached(_) | Progress::Failed(_) => "",
     }
 }

@@ -103,7 +103,7 @@ impl Service {
         let _ = tokio::time::timeout(PROGRESS_INTERVAL, ended).await;
         let mut state = self.context.quorum_read().await?;
         match Goal::Moved(ids.clone(), None).progress(&state, &[]) {
-            Progress::Pending { .. } => {}
+            Progress::Pending { .. } | Progress::Blocked(_) => {}
             Progress::Failed(reason) => {
                 let hint = "the node is still a member; to try again: fleet node leave";
                 return Err(failed_precondition("MOVE_FAILED", reason, hint));
@@ -171,7 +171,7 @@ impl Service {
         let drained = async {
             loop {
                 match goal.progress(&states.borrow_and_update(), &[]) {
-                    Progress::Pending { .. } => {}
+                    Progress::Pending { .. } | Progress::Blocked(_) => {}
                     Progress::Reached(_) => return Ok(()),
                     Progress::Failed(reason) => {
                         let hint = "run fleet node leave again";

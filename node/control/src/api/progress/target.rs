@@ -63,13 +63,13 @@ impl Target {
         }
     }
 
-    /// Returns the awaited moves, what is still on a draining node, or the awaited lost nodes.
-    /// Returns `None` if the planner reports what the goal is waiting for.
+    /// Returns the awaited moves, and then what is still on a draining node. Returns `None` for
+    /// other goals, for which the planner reports what they are waiting for.
     pub(super) fn remaining(&self, state: &State, waiting: &[Waiting]) -> Option<Vec<String>> {
         let (ids, node) = match &self.goal {
             Goal::Drained(node) => (&[][..], Some(*node)),
             Goal::Moved(ids, node) => (&ids[..], *node),
-            goal => return frontends::awaited_nodes(state, goal),
+            _ => return None,
         };
         if state.running_moves().any(|it| ids.contains(&it.id)) {
             let is_awaited =
@@ -101,7 +101,7 @@ impl Target {
         match (self.mode, &self.goal, progress) {
             (Mode::AnyEnd, _, Progress::Failed(reason)) => Progress::Reached(reason),
             (Mode::Restart, Goal::CountReached(key), Progress::Reached(text)) => {
-                frontends::restarting(state, key).unwrap_or(Progress::Reached(text))
+                frontends::restarting(state, key, waiting).unwrap_or(Progress::Reached(text))
             }
             (_, _, progress) => progress,
         }

@@ -12,8 +12,12 @@ use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cli::REFUSED;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::wait;
+use fleet_local::{config::Paths, trust::Trust};
+use fleet_proto::internal::{TrustRequest, membership_client::MembershipClient};
 use fleet_proto::v1;
+use fleet_trust::ExpectedPeer;
 use futures::{StreamExt as _, TryStreamExt as _};
+use tonic::transport::Endpoint;
 
 /// The releases are spread over `ENVIRONMENTS`, because each environment keeps only its newest 20.
 const RELEASES: usize = 1_000;
@@ -42,6 +46,43 @@ async fn a_restore_has_the_same_state() -> Result<()> {
 
     check_restore_without_artefacts(&state_only, &old_id).await?;
     check_restore_with_artefacts(&complete, &releases, &old_credentials).await
+}
+
+/// The agent makes the same call, and stores the authorities that it gets.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_response_of_a_restored_node_has_the_new_authority() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let directory = tempfile::tempdir()?;
+    let backup = create_backup(&cluster, directory.path(), "bare", &[]).await?;
+    cluster.end()?;
+
+    let restored = Cluster::start_unjoined().await?;
+    let node = &restored.nodes[0];
+    let first_call = async {
+        let load = async || Ok(Trust::load(&Paths::new(&node.dir))?);
+        let trust = wait::until("the node's certificate", load).await?;
+        let endpoint = Endpoint::from_shared(format!("https://{}", node.api()))?;
+        // Without a pause, because the state of the backup lasts only for milliseconds.
+        let response = loop {
+            if let Ok(channel) = trust.connect(&endpoint, ExpectedPeer::Control).await
+                && let Ok(response) = MembershipClient::new(channel)
+                    .trust(TrustRequest::default())
+                    .await
+            {
+                break response.into_inner();
+            }
+        };
+        let own = trust.credentials().authorities()[0].to_vec();
+        ensure!(
+            response.authorities == [own],
+            "the response has other authorities"
+        );
+        Ok(())
+    };
+    let restore = ["cluster", "restore", &backup.path.to_string_lossy()];
+    let first_call = async { tokio::time::timeout(wait::DEFAULT_DEADLINE, first_call).await? };
+    tokio::try_join!(restored.cli.ok(&restore), first_call)?;
+    restored.end()
 }
 
 /// The restored cluster has all data and serves requests.

@@ -117,8 +117,10 @@ async fn run_control(node: &config::Node) -> anyhow::Result<()> {
 
     let (stop, stopped) = watch::channel(false);
     let listener = server::bind(&context).await?;
-    let mut server = tokio::spawn(server::run(context.clone(), listener, stopped.clone()));
+    // Until a restore or recovery is finished, the state has the CAs, nodes and routes of the former cluster.
+    // Callers wait in the listener's queue.
     start::finish(&context, first_start).await?;
+    let mut server = tokio::spawn(server::run(context.clone(), listener, stopped.clone()));
     let tasks = [
         tokio::spawn(reconciler::run(context.clone(), stopped.clone())),
         tokio::spawn(membership::run(context.clone(), stopped.clone())),

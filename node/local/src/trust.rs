@@ -175,6 +175,26 @@ impl Trust {
         Ok(())
     }
 
+    /// Stores and loads the cluster's CA certificates, unless the list is empty or unchanged.
+    fn update_authorities(
+        &self,
+        paths: &Paths,
+        authorities: &[impl AsRef<[u8]>],
+    ) -> Result<(), TrustError> {
+        let authorities: Vec<_> = authorities
+            .iter()
+            .map(|der| CertificateDer::from(der.as_ref().to_vec()))
+            .collect();
+        if authorities.is_empty() || authorities == self.credentials().authorities() {
+            return Ok(());
+        }
+        // No process of this node could start with a list that lacks the issuer of its certificate.
+        let own = CertificateWithKey::read(paths)?;
+        Credentials::new(&own.certificate, &own.key, authorities.clone(), own.begins)?;
+        write_authorities(paths, &authorities)?;
+        self.reload(paths)
+    }
+
     /// Reloads the files whenever they change, until dropped.
     pub async fn watch(self, paths: Paths) {
         let mut last_versions = self.0.load().file_versions;
@@ -240,3 +260,28 @@ impl LoadedCredentials {
 
 #[doc(hidden)]
 pub mod testing;
+
+#[cfg(test)]
+mod tests {
+    use super::{testing::TestAuthority, *};
+
+    #[test]
+    fn authorities_are_stored_only_if_the_node_can_start_with_them() -> anyhow::Result<()> {
+        let directory = tempfile::tempdir()?;
+        let paths = Paths::new(directory.path());
+        TestAuthority::new("own").write_node_files(&paths, 1, &["worker"]);
+        let authorities = |trust: &Trust| trust.credentials().authorities().to_vec();
+        let trust = Trust::load(&paths)?;
+        let own = authorities(&trust);
+        let other = authorities(&TestAuthority::new("other").node(1, &["worker"]));
+
+        assert!(trust.update_authorities(&paths, &other).is_err());
+        assert_eq!(authorities(&Trust::load(&paths)?), own);
+
+        let both = [own, other].concat();
+        trust.update_authorities(&paths, &both)?;
+        assert_eq!(authorities(&trust), both);
+        assert_eq!(authorities(&Trust::load(&paths)?), both);
+        Ok(())
+    }
+}

@@ -9,7 +9,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
 use super::files::read_or_create_key;
-use super::{CertificateWithKey, FilesError, TrustError, write_authorities};
+use super::{CertificateWithKey, FilesError, TrustError};
 use crate::clock::to_unix_ms;
 use crate::config::Node;
 
@@ -96,24 +96,9 @@ async fn renew_with_key(
         renewal: Some(request(&key)?),
     };
     let response = client.renew_expired(request).await?.into_inner();
-    update_authorities(node, &response.authorities)?;
+    node.trust
+        .update_authorities(&node.paths(), &response.authorities)?;
     install(node, response.certificate, key)
-}
-
-/// Stores and loads the cluster's CA certificates, unless the list is empty or unchanged.
-pub(super) fn update_authorities(
-    node: &Node,
-    authorities: &[impl AsRef<[u8]>],
-) -> Result<(), RenewError> {
-    let authorities: Vec<_> = authorities
-        .iter()
-        .map(|der| CertificateDer::from(der.as_ref().to_vec()))
-        .collect();
-    if !authorities.is_empty() && authorities != node.trust.credentials().authorities() {
-        write_authorities(&node.paths(), &authorities)?;
-        node.trust.reload(&node.paths())?;
-    }
-    Ok(())
 }
 
 fn request(key: &NodeKey) -> Result<wire::RenewRequest, RenewError> {

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tonic::Code;
 use tonic::transport::Endpoint;
 
-use super::renewal::{RenewError, renew, renew_expired, update_authorities};
+use super::renewal::{RenewError, renew, renew_expired};
 use crate::config::{Node, Peers};
 
 /// The interval between calls. A rotation of the certificate authority takes a few intervals.
@@ -161,7 +161,8 @@ impl ClusterSync<'_> {
             .connections()
             .set_cluster_size(response.cluster_size);
         Peers::update(&node.paths(), &response.control_addresses);
-        update_authorities(node, &response.authorities)?;
+        node.trust
+            .update_authorities(&node.paths(), &response.authorities)?;
         let recent = |at: Instant| at.elapsed() < MIN_RENEWAL_INTERVAL;
         if response.renew || self.is_renewal_due() && !self.last_renewal.is_some_and(recent) {
             renew(node, &mut client).await?;

@@ -149,9 +149,35 @@ async fn a_node_that_a_recovery_has_removed_brings_its_volume_back() -> Result<(
     local
         .retry(&["node", "join", &address, "--token", token.trim()])
         .await?;
-    // The survivor may lack the build, which only two nodes store.
-    let cli = cli.in_dir(&cluster.path().join("notes"));
-    cli.retry(&["deploy", "--wait"]).await?;
+
     expect_and_append(&cli, "a", "b").await?;
     cluster.end()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_joins_again_brings_the_last_copies_of_builds_and_snapshots() -> Result<()> {
+    let old = Cluster::start(1).await?;
+    deploy(&old).await?;
+    expect_and_append(&old.cli, "", "a").await?;
+    old.cli.line("snapshot create prod --name s").await?;
+    expect_and_append(&old.cli, "a", "b").await?;
+    let backup = old.path().join("backup");
+    old.cli
+        .ok(&["cluster", "backup", &backup.to_string_lossy()])
+        .await?;
+    let (new, _) = Cluster::restore(&backup, &["--name", "new"]).await?;
+
+    let local = old.cli_on(&old.nodes[0]);
+    local.ok(&LEAVE).await?;
+    let (address, token) = (new.nodes[0].api().to_string(), new.token(&[]).await?);
+    local
+        .retry(&["node", "join", &address, "--token", &token])
+        .await?;
+    expect_and_append(&new.cli, "ab", "c").await?;
+    new.cli
+        .retry(&["snapshot", "restore", "s", "--no-confirm"])
+        .await?;
+    expect_and_append(&new.cli, "a", "d").await?;
+    old.end()?;
+    new.end()
 }

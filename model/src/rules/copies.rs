@@ -177,6 +177,13 @@ pub fn available_layers(
     available.map(|(digest, _)| digest).collect()
 }
 
+/// Returns the blobs of builds and snapshots that no node is known to store.
+#[must_use]
+pub fn without_replica(state: &State) -> BTreeSet<Digest> {
+    let lost = all_blobs(state).filter(|(.., replicas)| replicas.is_empty());
+    lost.map(|(digest, ..)| digest.clone()).collect()
+}
+
 /// Returns every blob that a build or snapshot refers to.
 #[must_use]
 pub fn referenced(state: &State) -> BTreeSet<Digest> {

@@ -69,14 +69,34 @@ pub(super) async fn leave(
     agent.processes.stop_gateways().await?;
     fleet_worker::remove_port_filter(&node.identity);
     fleet_worker::unmount_volumes(&agent.paths.volumes());
+    // Only a removal by the cluster shows that other nodes have copies.
+    if was_removed {
+        remove(&agent.paths.blobs(), |path| std::fs::remove_dir_all(path))?;
+    }
     delete_data(&agent.paths, node.identity.log_epoch)?;
-    let volumes = agent.paths.volumes().join(&node.identity.cluster_id);
-    if volumes.read_dir().is_ok_and(|mut all| all.next().is_some()) {
-        let volumes = volumes.display();
+    report_kept_data(&node, was_removed, progress).await;
+    progress.report("this machine has left the cluster").await;
+    Ok(())
+}
+
+async fn report_kept_data(node: &Node, was_removed: bool, progress: &Progress) {
+    let paths = node.paths();
+    let volumes = paths.volumes().join(&node.identity.cluster_id);
+    for (what, directory) in [
+        ("volumes", volumes),
+        ("builds and snapshots", paths.blobs()),
+    ] {
+        if !directory
+            .read_dir()
+            .is_ok_and(|mut all| all.next().is_some())
+        {
+            continue;
+        }
+        let directory = directory.display();
         let text = match was_removed {
-            true => format!("the cluster no longer uses the volumes that remain in {volumes}"),
+            true => format!("the cluster no longer uses the {what} that remain in {directory}"),
             false => format!(
-                "the volumes of this node are kept in {volumes}; they are used again if this \
+                "the {what} of this node are kept in {directory}; they are used again if this \
                  machine restores a backup of the cluster, or joins it after `fleet node remove \
                  {} --force`",
                 node.identity.name
@@ -84,8 +104,6 @@ pub(super) async fn leave(
         };
         progress.report(&text).await;
     }
-    progress.report("this machine has left the cluster").await;
-    Ok(())
 }
 
 /// Returns this node's identity and settings. After a failed leave, `agent.node` is already
@@ -177,7 +195,7 @@ fn delete_data(paths: &Paths, log_epoch: u64) -> Result<(), MembershipError> {
     // Each restore or recovery starts a new Raft log (epoch) and leaves the earlier ones on disk.
     let logs =
         (0..=log_epoch).flat_map(|e| [paths.raft_of_epoch(e), paths.raft_snapshots_of_epoch(e)]);
-    for directory in logs.chain([paths.blobs(), paths.git(), paths.history(), paths.worker()]) {
+    for directory in logs.chain([paths.git(), paths.history(), paths.worker()]) {
         remove(&directory, |path| std::fs::remove_dir_all(path))?;
     }
     // Not fatal: the log writer may still be adding the last lines of the frontends.

@@ -177,13 +177,23 @@ pub(crate) enum CopyError {
     Fetch(#[from] fleet_blobs::client::Error),
 }
 
-/// Deletes unreferenced objects (only for `Queue::Builds`), and returns the objects of `queue` that
-/// this node has lost, or `None` without a quorum. It needs a quorum read, because a partitioned
-/// node would delete the objects of newer builds.
+/// Returns the objects of `queue` that this node has lost, or `None` without a quorum. For
+/// `Queue::Builds`, it also deletes unreferenced objects and records found ones. It needs a quorum
+/// read, because a partitioned node would delete the objects of newer builds.
 async fn compare(context: &Context, queue: Queue) -> Option<Vec<Digest>> {
     let state = context.quorum_read().await.ok()?;
     if queue == Queue::Builds {
         collect(context, &state).await;
+        // A machine that has joined again may have the last copies.
+        for digest in copies::without_replica(&state) {
+            if context.blobs.has(&digest) {
+                let node = context.id();
+                context
+                    .propose(&Command::RecordCopy { digest, node })
+                    .await
+                    .ok()?;
+            }
+        }
     }
     let mut lost = lost(&context.blobs, &state, context.id());
     lost.retain(|digest| queue.has(&state, digest));

@@ -118,6 +118,8 @@ fn apply(root: &Path, (path, edit): &(PathBuf, Edit)) -> io::Result<()> {
             Mode::RWXU,
             0,
         )?),
+        // Repeated moves can nest directories beyond the limit of a copy.
+        Edit::Rename(_) | Edit::Exchange(_) if depth(root) > 32 => Ok(()),
         Edit::Rename(to) => fs::rename(&path, root.join(to)),
         Edit::Exchange(with) => Ok(rustix::fs::renameat_with(
             CWD,
@@ -138,6 +140,11 @@ fn apply(root: &Path, (path, edit): &(PathBuf, Edit)) -> io::Result<()> {
             XattrFlags::empty(),
         )?),
     }
+}
+
+fn depth(path: &Path) -> usize {
+    let entries = path.read_dir().into_iter().flatten().flatten();
+    entries.map(|it| 1 + depth(&it.path())).max().unwrap_or(0)
 }
 
 /// Many random edits are impossible, such as writing to a directory.

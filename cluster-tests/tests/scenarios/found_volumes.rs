@@ -168,7 +168,8 @@ async fn a_node_that_joins_again_brings_the_last_copies_of_builds_and_snapshots(
     let (new, _) = Cluster::restore(&backup, &["--name", "new"]).await?;
 
     let local = old.cli_on(&old.nodes[0]);
-    local.ok(&LEAVE).await?;
+    let left = local.ok(&LEAVE).await?;
+    ensure!(left.to_string().contains("deletes those that"), "{left}");
     let (address, token) = (new.nodes[0].api().to_string(), new.token(&[]).await?);
     local
         .retry(&["node", "join", &address, "--token", &token])

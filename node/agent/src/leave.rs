@@ -82,9 +82,13 @@ pub(super) async fn leave(
 async fn report_kept_data(node: &Node, was_removed: bool, progress: &Progress) {
     let paths = node.paths();
     let volumes = paths.volumes().join(&node.identity.cluster_id);
-    for (what, directory) in [
-        ("volumes", volumes),
-        ("builds and snapshots", paths.blobs()),
+    for (what, directory, limit) in [
+        ("volumes", volumes, ""),
+        (
+            "builds and snapshots",
+            paths.blobs(),
+            "; the next cluster on this machine deletes those that it does not list",
+        ),
     ] {
         if !directory
             .read_dir()
@@ -98,7 +102,7 @@ async fn report_kept_data(node: &Node, was_removed: bool, progress: &Progress) {
             false => format!(
                 "the {what} of this node are kept in {directory}; they are used again if this \
                  machine restores a backup of the cluster, or joins it after `fleet node remove \
-                 {} --force`",
+                 {} --force`{limit}",
                 node.identity.name
             ),
         };

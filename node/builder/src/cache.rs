@@ -57,7 +57,7 @@ impl Cache {
     /// `key` form its name. A job can have only one entry.
     pub(crate) fn entry(&self, kind: &str, key: &str) -> Result<PathBuf, Error> {
         let entry = self.path.join(format!("{kind}-{:.16}", crate::sha256(key)));
-        let lock = lock_file(&entry).with_path(&entry)?;
+        let lock = lock_file(&self.path, &entry).with_path(&entry)?;
         if !is_acquired(lock.try_lock()).with_path(&entry)? {
             log("Waiting for another build that uses the same cache");
             lock.lock().with_path(&entry)?;
@@ -77,18 +77,23 @@ impl Cache {
             .with_path(&entry)?;
         Ok(entry)
     }
+
+    /// Locks an entry until the file is dropped. Returns `None` if a job uses it, also this one.
+    /// `entry` can be below another mount of the cache, as in the sandbox of a build.
+    pub(crate) fn lock_unused(&self, entry: &Path) -> Result<Option<File>, Error> {
+        lock_unused(&self.path, entry).with_path(entry)
+    }
 }
 
-/// Locks an entry until the file is dropped. Returns `None` if a job uses it, also this one.
-pub(crate) fn lock_unused(entry: &Path) -> io::Result<Option<File>> {
-    let lock = lock_file(entry)?;
+fn lock_unused(cache: &Path, entry: &Path) -> io::Result<Option<File>> {
+    let lock = lock_file(cache, entry)?;
     Ok(is_acquired(lock.try_lock())?.then_some(lock))
 }
 
 /// Opens the lock of an entry and its trash. A lock file cannot be removed safely, so entries whose
 /// hashes end in the same three digits share one, which bounds their number.
-fn lock_file(entry: &Path) -> io::Result<File> {
-    let directory = entry.parent().unwrap_or(entry).with_extension("locks");
+fn lock_file(cache: &Path, entry: &Path) -> io::Result<File> {
+    let directory = cache.with_extension("locks");
     create_private(&directory)?;
     let stem = entry.file_stem().unwrap_or_default().to_string_lossy();
     File::create(directory.join(String::from_iter(stem.chars().rev().take(3))))
@@ -117,7 +122,7 @@ fn prune_unused(cache: &Path) -> io::Result<()> {
     let mut entries = Vec::from_iter(list(cache)?);
     entries.sort_by_cached_key(|path| (!is_trash(path), last_used(path)));
     for path in entries {
-        let Some(_lock) = lock_unused(&path)? else {
+        let Some(_lock) = lock_unused(cache, &path)? else {
             continue;
         };
         let idle = last_used(&path).and_then(|time| time.elapsed().ok()) > Some(MAX_IDLE);

@@ -96,7 +96,7 @@ pub(super) fn build(
     let app = key.split('/').next().unwrap_or(key);
     let entry = cache.entry("build", app)?;
     let path = inputs.job.cache.join(entry.file_name().unwrap_or_default());
-    let storage = Storage::open(inputs, sandbox, path)?;
+    let storage = Storage::open(inputs, sandbox, cache, path)?;
     let service_hash = format!("{:.16}", sha256(key));
     let tag = format!("localhost/fleet-build:{service_hash}");
     let (config, images) = match run_steps(inputs, &storage, version, &tag) {

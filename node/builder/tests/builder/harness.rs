@@ -122,10 +122,28 @@ impl Node {
         });
     }
 
+    /// Gives the following jobs the cache key, context, output and log of `app`.
+    pub(crate) fn select_app(&mut self, app: &str) {
+        self.sh(&format!("mkdir -p {app} && cp -rn context {app}"));
+        self.job.output = self.path(app).join("output");
+        self.spec.context = self.path(app).join("context");
+        self.spec.file = self.spec.context.join("Dockerfile");
+        self.spec.cache_key = format!("{app}/web");
+    }
+
+    fn job_file(&self, name: &str) -> PathBuf {
+        self.job.output.with_file_name(name)
+    }
+
     fn start(&mut self, source: Source) -> Process {
         self.job.source = source;
-        self.sh("rm -rf output && mkdir output");
-        self.write("job.json", serde_json::to_vec(&self.job).unwrap());
+        let _ = fs::remove_dir_all(&self.job.output);
+        fs::create_dir(&self.job.output).unwrap();
+        fs::write(
+            self.job_file("job.json"),
+            serde_json::to_vec(&self.job).unwrap(),
+        )
+        .unwrap();
         let cgroup_procs = self
             .cgroup
             .as_ref()
@@ -150,13 +168,13 @@ impl Node {
                 "DOCKER_HOST",
                 format!("unix://{}", self.path("no-engine").display()),
             )
-            .env("FLEET_TEST_JOB", self.path("job.json"))
-            .stdout(File::create(self.path("log")).unwrap())
+            .env("FLEET_TEST_JOB", self.job_file("job.json"))
+            .stdout(File::create(self.job_file("log")).unwrap())
             .spawn();
         Process(child.unwrap())
     }
 
-    fn finish(&self, mut process: Process) -> Result<BuiltImage, String> {
+    pub(crate) fn finish(&self, mut process: Process) -> Result<BuiltImage, String> {
         wait_for("the job to end", || process.0.try_wait().unwrap().is_some());
         eprintln!("{}", self.log());
         fleet_builder::result(&self.job.output).unwrap().unwrap()
@@ -170,7 +188,7 @@ impl Node {
     }
 
     pub(crate) fn start_build(&mut self, dockerfile: &str) -> Process {
-        self.write("context/Dockerfile", dockerfile);
+        fs::write(&self.spec.file, dockerfile).unwrap();
         self.start(Source::Dockerfile(self.spec.clone()))
     }
 
@@ -180,7 +198,7 @@ impl Node {
     }
 
     pub(crate) fn log(&self) -> String {
-        String::from_utf8_lossy(&fs::read(self.path("log")).unwrap()).into_owned()
+        String::from_utf8_lossy(&fs::read(self.job_file("log")).unwrap()).into_owned()
     }
 
     /// Unpacks the new layers into the directory `layers`. Later jobs treat them as layers that the

@@ -3,6 +3,7 @@
 
 mod builds;
 mod compatibility;
+mod concurrency;
 mod confinement;
 mod failures;
 mod harness;

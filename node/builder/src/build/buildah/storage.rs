@@ -13,7 +13,7 @@ use crate::build::inputs::Inputs;
 use crate::build::mounts::NoSync;
 use crate::build::process;
 use crate::build::sandbox::Sandbox;
-use crate::cache;
+use crate::cache::{self, Cache};
 use crate::error::{Error, WithPath as _};
 
 /// The input file that buildah gets as `SSL_CERT_FILE`.
@@ -45,6 +45,7 @@ impl<'a> Storage<'a> {
     pub(super) fn open(
         inputs: &'a Inputs,
         sandbox: &'a Sandbox,
+        cache: &Cache,
         path: PathBuf,
     ) -> Result<Self, Error> {
         let storage_at = |path| Self {
@@ -61,7 +62,7 @@ impl<'a> Storage<'a> {
             .map(storage_at)
         {
             // The storage of another app may be in use.
-            let lock = cache::lock_unused(&storage.path).with_path(&storage.path)?;
+            let lock = cache.lock_unused(&storage.path)?;
             if lock.is_none() && storage.path != path {
                 continue;
             }

@@ -32,6 +32,7 @@ mod snapshot;
 mod sql;
 mod team;
 mod timer;
+mod units;
 mod volume;
 mod whitelist;
 
@@ -131,7 +132,7 @@ pub struct Globals {
     #[arg(long, global = true, help_heading = GLOBAL)]
     pub stale: bool,
     /// Give up after this time: seconds, or 500ms, 90s, 10m, 1h
-    #[arg(long, global = true, help_heading = GLOBAL, value_name = "TIME", value_parser = parse_duration)]
+    #[arg(long, global = true, help_heading = GLOBAL, value_name = "TIME", value_parser = units::timeout)]
     pub timeout: Option<std::time::Duration>,
 }
 
@@ -436,27 +437,6 @@ pub fn parse(words: &[String]) -> Result<Cli, clap::Error> {
         options.validate()?;
     }
     Ok(cli)
-}
-
-/// Parses a number of seconds, or a number with the unit ms, s, m or h.
-pub(crate) fn parse_duration(text: &str) -> Result<std::time::Duration, String> {
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let number: u64 = digits
-        .parse()
-        .map_err(|_| "expected a time such as 90s or 10m".to_owned())?;
-    let factor_ms: u64 = match &text[digits.len()..] {
-        "" | "s" => 1_000,
-        "ms" => 1,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        unit => return Err(format!("unknown unit {unit}")),
-    };
-    let millis = number
-        .checked_mul(factor_ms)
-        .filter(|&ms| ms > 0 && ms <= 604_800_000);
-    millis
-        .map(std::time::Duration::from_millis)
-        .ok_or_else(|| "must be between 1ms and 168h".to_owned())
 }
 
 #[cfg(test)]

@@ -198,23 +198,11 @@ pub enum BackupInterval {
     Every(Duration),
 }
 
-fn parse_interval(text: &str) -> Result<BackupInterval, String> {
+fn parse_interval(text: &str) -> Result<BackupInterval, &'static str> {
     if text == "off" {
         return Ok(BackupInterval::Off);
     }
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let number: u64 = digits
-        .parse()
-        .map_err(|_| "expected a time such as 12h or 1d, or off".to_owned())?;
-    let seconds = match &text[digits.len()..] {
-        "" | "s" => 1,
-        "m" => 60,
-        "h" => 3_600,
-        "d" => 86_400,
-        unit => return Err(format!("unknown unit {unit}")),
-    };
-    number
-        .checked_mul(seconds)
-        .map(|seconds| BackupInterval::Every(Duration::from_secs(seconds)))
-        .ok_or_else(|| "too long".to_owned())
+    super::units::duration_or_seconds(text)
+        .map(BackupInterval::Every)
+        .map_err(|_| "expected a time such as 12h or 1d, or off")
 }

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
 use fleet_proto::v1::{Instant, PointInTime};
-use jiff::{Span, SpanRelativeTo, Timestamp, civil::DateTime, fmt::strtime, tz::Offset};
+use jiff::{Timestamp, civil::DateTime, fmt::strtime, tz::Offset};
+
+use super::units::{duration, size_or_off};
 
 #[derive(Debug, Subcommand)]
 pub enum LogVerb {
@@ -87,7 +89,7 @@ pub struct LogSettingsArgs {
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub keep: Option<Duration>,
     /// Limit the compressed size on each node, such as 500M or 1G
-    #[arg(long, value_parser = size)]
+    #[arg(long, value_parser = size_or_off)]
     pub size: Option<u64>,
     /// Forward to syslog: tcp://HOST[:PORT], tls://HOST[:PORT] or OFF
     #[arg(long, value_name = "URL", group = "collector")]
@@ -147,17 +149,6 @@ pub(super) fn point_in_time(text: &str) -> Result<PointInTime, &'static str> {
     Ok(PointInTime {
         time: Some(time.instant(Timestamp::now().as_millisecond().unsigned_abs())),
     })
-}
-
-pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
-    text.parse::<Span>()
-        .and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()))
-        .and_then(Duration::try_from)
-        .map_err(|_| "expected a duration such as 12h or 7d")
-}
-
-fn size(text: &str) -> Result<u64, &'static str> {
-    super::whitelist::size(text).map_err(|_| "expected a size such as 500M or 1G")
 }
 
 /// Parses a time with an offset such as `+0000`, or in RFC 3339.

@@ -31,7 +31,7 @@ pub enum NodeVerb {
         /// Id or name
         node: String,
         /// Stop the remaining frontends after this time: seconds, or 90s, 10m, 1h
-        #[arg(long, value_name = "TIME", value_parser = crate::args::parse_duration)]
+        #[arg(long, value_name = "TIME", value_parser = super::units::timeout)]
         deadline: Option<std::time::Duration>,
         /// Also move its databases and volumes, and wait until they have moved
         #[arg(long)]
@@ -131,7 +131,7 @@ pub enum TokenVerb {
         #[arg(long = "role", value_name = "ROLE")]
         roles: Vec<Role>,
         /// Lifetime, such as 90s, 10m or 1h; default: 15m
-        #[arg(long, value_name = "TIME", value_parser = super::parse_duration)]
+        #[arg(long, value_name = "TIME", value_parser = super::units::timeout)]
         ttl: Option<std::time::Duration>,
         /// Number of machines that can join with it; default: 1
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]

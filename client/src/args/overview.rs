@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use clap::{Args, value_parser};
 
-use super::parse_duration;
+use super::units;
 
 #[derive(Debug, Args)]
 pub struct TopArgs {
     /// Time between updates
-    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = units::timeout)]
     pub interval: Duration,
     /// Exit after this many updates
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]

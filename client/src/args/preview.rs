@@ -24,7 +24,7 @@ pub enum PreviewVerb {
     Share {
         name: String,
         /// How long it works, at most 168h
-        #[arg(long, value_name = "TIME", default_value = "24h", value_parser = super::parse_duration)]
+        #[arg(long, value_name = "TIME", default_value = "24h", value_parser = super::units::timeout)]
         expires: Duration,
     },
 }

@@ -148,7 +148,7 @@ pub enum AccessTokenVerb {
         #[command(flatten)]
         limit: GrantOptions,
         /// At most 365d
-        #[arg(long, value_name = "TIME", default_value = "90d", value_parser = super::log::duration)]
+        #[arg(long, value_name = "TIME", default_value = "90d", value_parser = super::units::duration)]
         expires: Duration,
     },
     /// Revoke a token, and end its sessions

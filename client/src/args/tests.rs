@@ -166,22 +166,3 @@ fn help_is_shown_for_commands_and_aliases() {
         );
     }
 }
-
-#[test]
-fn durations_are_parsed_with_an_optional_unit() {
-    assert_eq!(parse_duration("90").unwrap().as_secs(), 90);
-    assert_eq!(parse_duration("500ms").unwrap().as_millis(), 500);
-    assert_eq!(parse_duration("10m").unwrap().as_secs(), 600);
-    for bad in [
-        "",
-        "s",
-        "1d",
-        "-1",
-        "0",
-        "99999999999999999999",
-        "200h",
-        "1.5s",
-    ] {
-        assert!(parse_duration(bad).is_err(), "{bad}");
-    }
-}

@@ -38,7 +38,7 @@ pub enum VolumeVerb {
         /// Its name or ID, as shown by fleet volumes
         name: String,
         /// Such as 20Gi or 512Mi. A volume never shrinks
-        #[arg(value_parser = size)]
+        #[arg(value_parser = super::units::size_with_unit)]
         size: u64,
     },
 }
@@ -84,18 +84,4 @@ pub struct SetConfigFile {
     /// Restart all services, so that they get the new content
     #[arg(long)]
     pub restart: bool,
-}
-
-/// A unit is required, because `options.storage` counts in GiB and other sizes in bytes.
-fn size(text: &str) -> Result<u64, &'static str> {
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let shift = match text[digits.len()..].to_ascii_lowercase().as_str() {
-        "m" | "mi" | "mb" | "mib" => Some(20),
-        "g" | "gi" | "gb" | "gib" => Some(30),
-        "t" | "ti" | "tb" | "tib" => Some(40),
-        _ => None,
-    };
-    let number = digits.parse::<u64>().ok().zip(shift);
-    let bytes = number.and_then(|(number, shift)| number.checked_mul(1 << shift));
-    bytes.ok_or("expected a whole number with a unit, such as 512Mi or 20Gi")
 }

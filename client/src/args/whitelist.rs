@@ -43,7 +43,7 @@ pub struct LimitOptions {
     #[arg(long, value_name = "N[,BURST]")]
     pub address_rate: Option<Rate>,
     /// Maximum size of a request body, such as 500K, 10M or 2G; or OFF
-    #[arg(long, value_name = "SIZE", value_parser = size)]
+    #[arg(long, value_name = "SIZE", value_parser = super::units::size_or_off)]
     pub body: Option<u64>,
 }
 
@@ -69,25 +69,6 @@ impl std::str::FromStr for Rate {
             burst: number(burst)?,
         })
     }
-}
-
-/// Parses a size into bytes. K, M and G are powers of 1024, as in nginx. OFF gives 0.
-pub(super) fn size(text: &str) -> Result<u64, String> {
-    if text.eq_ignore_ascii_case("OFF") {
-        return Ok(0);
-    }
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let shift = match text[digits.len()..].to_ascii_lowercase().as_str() {
-        "" | "b" => Some(0),
-        "k" | "kb" | "kib" => Some(10),
-        "m" | "mb" | "mib" => Some(20),
-        "g" | "gb" | "gib" => Some(30),
-        _ => None,
-    };
-    let number: Option<u64> = digits.parse().ok().filter(|number| *number > 0);
-    let bytes = number.zip(shift);
-    let bytes = bytes.and_then(|(number, shift)| number.checked_mul(1 << shift));
-    bytes.ok_or_else(|| "expected a size such as 500K, 10M or 2G, or OFF".to_owned())
 }
 
 /// Parses a limit. The API represents OFF as 0.

@@ -29,6 +29,7 @@ mod prune;
 mod read;
 mod reference;
 mod schema;
+pub mod size;
 mod templates;
 mod values;
 mod warnings;

@@ -102,13 +102,10 @@ fn privileges(reader: &mut Reader<'_>, service: &Service<'_>, out: &mut Section)
     }
 }
 
-/// Docker's units are powers of 1024, however they are written.
+/// Docker takes a negative size as no limit, like 0.
 pub(super) fn bytes(text: &str) -> Option<u64> {
-    let text = text.to_ascii_lowercase();
-    let number = text.trim_end_matches(char::is_alphabetic);
-    let unit = text[number.len()..]
-        .trim_end_matches('b')
-        .trim_end_matches('i');
-    let power = ["", "k", "m", "g", "t"].iter().position(|it| *it == unit)?;
-    Some((number.trim().parse::<f64>().ok()? * (1_u64 << (10 * power)) as f64) as u64)
+    match text.strip_prefix('-') {
+        Some(size) => crate::size::parse(size).map(|_| 0),
+        None => crate::size::parse(text),
+    }
 }

@@ -291,19 +291,7 @@ fn size_limit(node: &Node) -> Result<u64, ManifestError> {
 fn bytes(node: &Node) -> Option<u64> {
     match &node.value {
         Value::Integer(bytes) => u64::try_from(*bytes).ok(),
-        Value::Text(text) => quantity(text),
+        Value::Text(text) => crate::size::parse_quantity(text),
         _ => None,
     }
-}
-
-fn quantity(text: &str) -> Option<u64> {
-    let number = text.trim_end_matches(char::is_alphabetic);
-    let unit = &text[number.len()..];
-    let decimal = ["", "k", "M", "G", "T"].iter().position(|u| *u == unit);
-    let binary = ["", "Ki", "Mi", "Gi", "Ti"].iter().position(|u| *u == unit);
-    let factor = match decimal {
-        Some(power) => 1000_u64.pow(power as u32),
-        None => 1024_u64.pow(binary? as u32),
-    };
-    Some((number.parse::<f64>().ok()? * factor as f64) as u64)
 }

@@ -133,12 +133,13 @@ pub enum ProblemKind {
     NodeUnreachable,
     PortsOpen,
     NotificationFailed,
+    DutyFailed,
     /// Reported by a newer version.
     Other,
 }
 
 impl ProblemKind {
-    const NAMES: [(Self, &'static str); 25] = [
+    const NAMES: [(Self, &'static str); 26] = [
         (Self::NoLeader, "NO_LEADER"),
         (Self::NotFollowing, "NOT_FOLLOWING"),
         (Self::NoQuorum, "NO_QUORUM"),
@@ -164,6 +165,7 @@ impl ProblemKind {
         (Self::NodeUnreachable, "NODE_UNREACHABLE"),
         (Self::PortsOpen, "PORTS_OPEN"),
         (Self::NotificationFailed, "NOTIFICATION_FAILED"),
+        (Self::DutyFailed, "DUTY_FAILED"),
     ];
 
     #[must_use]

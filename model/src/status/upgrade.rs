@@ -87,7 +87,7 @@ impl UpgradeView<'_> {
         let unready_reason = state.nodes.values().find_map(of_node);
         // Do not wait for a failed data snapshot: it concerns one app, and the problem can last for
         // a day. A backup depends on a service outside the cluster, and a pause or a firewall on the
-        // operator.
+        // operator. The upgrade can be what repairs a duty.
         use ProblemKind::{BackupFailed, BackupOld, ClusterPaused, SnapshotFailed};
         let mut problems = self.problems.iter();
         let problem = problems.find(|problem| {
@@ -101,6 +101,7 @@ impl UpgradeView<'_> {
                     | ProblemKind::DatabaseUnprotected
                     | ProblemKind::NodeUnreachable
                     | ProblemKind::PortsOpen
+                    | ProblemKind::DutyFailed
             )
         });
         if let Some(unready_reason) = unready_reason.or_else(|| Some(problem?.message(state))) {

@@ -97,6 +97,8 @@ async fn run_agent(settings: Settings) -> anyhow::Result<ExitReason> {
     let _lock = Lock::take(&paths.agent_lock())?;
     drop(stop_lock);
     DataDirLocation::check(&paths)?;
+    let alarms = Alarms::default();
+    fleet_local::duties::report_panics(&alarms);
     tokio::spawn(emergency_space::maintain(paths.clone()));
     let exe = executable::path()?;
     let supervisor = fleet_supervisor::Client::connect_or_start(&settings.data_dir, &exe)
@@ -125,7 +127,7 @@ async fn run_agent(settings: Settings) -> anyhow::Result<ExitReason> {
         node: watch::Sender::new(node),
         refusal_reason: watch::Sender::default(),
         membership_lock: Mutex::default(),
-        alarms: Alarms::default(),
+        alarms,
     });
     if agent.settings.dev && agent.node.borrow().is_none() {
         init::init(&agent, "", "")

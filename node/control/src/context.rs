@@ -65,7 +65,7 @@ pub(crate) struct Context {
     pub(crate) workers: Workers,
     pub(crate) dispatcher: dispatch::Dispatcher,
     waits: shared_waits::SharedWaits,
-    /// Problems of this process. Each makes `/readyz` fail.
+    /// Problems of this process.
     pub(crate) alarms: Alarms,
     /// What rollouts, builds and frontends are waiting for, according to the planner's last run.
     /// Empty on followers.

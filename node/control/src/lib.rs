@@ -14,7 +14,7 @@
 //! | Parts of a node | `cluster`, `auth`, `identity`, `notify`, `blobs`, `certificates`, `offsite`, `workers`, `monitor` |
 //! | The leader | `sessions`, `leader` |
 //! | Ways in | `api`, `git`, `ssh`, `web` |
-//! | The process | `server`, `start` |
+//! | The process | `server`, `duties`, `start` |
 
 mod api;
 mod auth;
@@ -22,6 +22,7 @@ mod blobs;
 mod certificates;
 mod cluster;
 mod context;
+mod duties;
 mod errors;
 mod forge;
 mod git;
@@ -57,16 +58,7 @@ use tokio::sync::watch;
 use fleet_local::{clock, config, trust};
 
 use self::{
-    auth::self_renewal,
-    blobs::{copies, retention},
-    certificates::acme,
-    cluster::{discovery, membership, replica},
-    context::format,
-    leader::{
-        data_snapshots, external_metrics, logs, moves, offsite_backups, reconciler,
-        scheduled_backups,
-    },
-    monitor::metrics,
+    cluster::{membership, replica},
     store::state_machine,
 };
 
@@ -121,41 +113,12 @@ async fn run_control(node: &config::Node) -> anyhow::Result<()> {
     // Callers wait in the listener's queue.
     start::finish(&context, first_start).await?;
     let mut server = tokio::spawn(server::run(context.clone(), listener, stopped.clone()));
-    let tasks = [
-        tokio::spawn(reconciler::run(context.clone(), stopped.clone())),
-        tokio::spawn(membership::run(context.clone(), stopped.clone())),
-        tokio::spawn(discovery::run(context.clone())),
-        tokio::spawn(context::shared_waits::run(context.clone())),
-        tokio::spawn(ssh::run(context.clone())),
-        tokio::spawn(data_snapshots::run(context.clone())),
-        tokio::spawn(moves::run(context.clone())),
-        tokio::spawn(leader::archives::run(context.clone())),
-        tokio::spawn(git::run(context.clone())),
-        tokio::spawn(self_renewal::run(context.clone())),
-        tokio::spawn(format::exclude_older_versions(context.clone())),
-        tokio::spawn(auth::call::commit_notes(context.clone())),
-        tokio::spawn(auth::rotation::run(context.clone())),
-        tokio::spawn(leader::notifications::run(context.clone())),
-        tokio::spawn(leader::team::run(context.clone())),
-        tokio::spawn(logs::run(context.clone())),
-        tokio::spawn(copies::run(context.clone(), stopped.clone())),
-        tokio::spawn(retention::run(context.clone(), stopped.clone())),
-        tokio::spawn(scheduled_backups::run(context.clone(), stopped.clone())),
-        tokio::spawn(offsite_backups::run(context.clone(), stopped.clone())),
-        tokio::spawn(certificates::run(context.clone(), stopped.clone())),
-        tokio::spawn(acme::run(context.clone(), stopped)),
-        tokio::spawn(external_metrics::run(context.clone())),
-        tokio::spawn(sessions::gateway::compute_tables(context.clone())),
-        tokio::spawn(monitor::run(context.clone())),
-        tokio::spawn(sessions::dispatch(context.clone())),
-        tokio::spawn(monitor::history::run(context.clone())),
-        tokio::spawn(metrics::run(context.clone())),
-        tokio::spawn(node.trust.clone().watch(paths)),
-    ];
+    let mut duties = duties::spawn(&context, &stopped);
     let outcome = tokio::select! {
         () = fleet_local::telemetry::terminated() => Ok(()),
         reason = context.consensus.failed() => Err(anyhow::Error::new(reason)),
         fault = replica::watch(&context) => Err(anyhow::Error::new(fault)),
+        failure = duties.failed() => Err(anyhow::Error::new(failure)),
         ended = &mut server => ended.context("the server panicked")?,
     };
     if outcome.is_ok() {
@@ -164,9 +127,6 @@ async fn run_control(node: &config::Node) -> anyhow::Result<()> {
     tracing::info!("the control process is stopping");
     let _ = stop.send(true);
     consensus.shutdown().await;
-    for task in tasks {
-        task.abort();
-    }
     outcome
 }
 

@@ -3,6 +3,7 @@
 pub mod clock;
 pub mod config;
 pub mod descriptors;
+pub mod duties;
 pub mod error_details;
 pub mod inherited;
 pub mod leader;

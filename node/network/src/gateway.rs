@@ -14,11 +14,13 @@ use std::{io, sync::Arc, time::Duration};
 use anyhow::Context as _;
 use fleet_local::{
     config::{Node, write_atomic},
+    duties::Duties,
     inherited::{DuplicateFd, Inherited},
     signals::{Command, wait_for_command, watch_signals},
+    status::Alarms,
 };
 use fleet_wire::Wire as _;
-use futures::future::BoxFuture;
+use futures::{FutureExt as _, future::BoxFuture};
 use tokio::{
     io::Interest,
     net::{TcpListener, UnixListener, UnixStream},
@@ -64,12 +66,16 @@ pub fn run(node: Node, duplicate: DuplicateFd) -> BoxFuture<'static, anyhow::Res
             tracing::warn!(%error, "cannot notify the supervisor");
         }
         tracing::info!(%address, "the gateway is accepting connections");
-        let (sessions, trust) = (
-            session::run(gateway.clone(), node.clone()),
-            node.trust.clone(),
-        );
-        tokio::spawn(gateway.retired.clone().run_until_cancelled_owned(sessions));
-        tokio::spawn(trust.watch(node.paths()));
+        // The gateway reports no alarms. Control notices a missing session by itself.
+        let (mut duties, own) = (Duties::new(&Alarms::default()), node.clone());
+        duties.spawn("certificate files", move || {
+            own.trust.clone().watch(own.paths())
+        });
+        duties.spawn("the session", move || {
+            let session = session::run(gateway.clone(), node.clone());
+            let retired = gateway.retired.clone();
+            retired.run_until_cancelled_owned(session).map(drop)
+        });
         serving.await;
         Ok(())
     })

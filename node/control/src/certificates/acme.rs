@@ -11,17 +11,15 @@ mod http;
 mod order;
 mod renewal_info;
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
+use fleet_local::duties::PerKey;
 use fleet_model::{
     Command, State,
     command::{AcmeChange, AcmeFailed, CertificateChange, Code},
     traffic::certificate::acme::Order,
 };
-use tokio::{
-    sync::{Mutex, watch},
-    task::JoinSet,
-};
+use tokio::sync::{Mutex, watch};
 
 use self::error::AcmeError;
 use crate::{
@@ -65,26 +63,18 @@ pub(crate) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
 /// Processes each pending order in its own task. Dropping the future cancels the tasks.
 async fn process_orders(client: Arc<AcmeClient>) {
     let mut state = client.context.state.clone();
-    let mut running = BTreeSet::new();
-    let mut tasks = JoinSet::new();
+    let mut tasks = PerKey::new(&client.context.alarms, "ACME");
     loop {
         for pending in pending_orders(&state.borrow_and_update()) {
-            if running.insert(pending.order) {
-                let client = client.clone();
-                tasks.spawn(async move {
-                    let order = pending.order;
-                    client.process(pending).await;
-                    order
-                });
-            }
+            let client = client.clone();
+            tasks.ensure(
+                pending.order,
+                || async move { client.process(pending).await },
+            );
         }
         tokio::select! {
             changed = state.changed() => if changed.is_err() { return },
-            Some(ended) = tasks.join_next() => match ended {
-                Ok(order) => drop(running.remove(&order)),
-                // The order is not retried in this Raft term. It fails when its timeout expires.
-                Err(error) => tracing::error!(%error, "the task of an ACME order panicked"),
-            },
+            () = tasks.ended() => {}
         }
     }
 }

@@ -4,6 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use anyhow::Result;
+use fleet_local::duties::PerKey;
 use fleet_model::{
     Command, State,
     app::preview::{LIFETIME, Previews, Pull, Reported, Status},
@@ -12,7 +13,6 @@ use fleet_model::{
     rules::previews,
 };
 use tokio::time::{Instant, sleep, timeout_at};
-use tokio_util::task::AbortOnDropHandle;
 
 use super::POLL_INTERVAL;
 use crate::{
@@ -28,7 +28,8 @@ const MAX_PAUSE: Duration = Duration::from_secs(300);
 pub(super) async fn run(context: &Arc<Context>) {
     context
         .while_leader(|| async {
-            let (mut states, mut tasks) = (context.state.clone(), BTreeMap::new());
+            let mut states = context.state.clone();
+            let mut tasks = PerKey::new(&context.alarms, "pull requests");
             loop {
                 let apps = states.borrow().apps.clone();
                 let has_forge = |name: &AppName| {
@@ -36,7 +37,7 @@ pub(super) async fn run(context: &Arc<Context>) {
                         .and_then(|it| it.previews.as_ref())
                         .is_some_and(|it| it.settings.forge.is_some())
                 };
-                tasks.retain(|name, _| has_forge(name));
+                tasks.retain(has_forge);
                 for name in apps.keys().filter(|it| has_forge(it)) {
                     let follower = || Follower {
                         context: context.clone(),
@@ -44,12 +45,12 @@ pub(super) async fn run(context: &Arc<Context>) {
                         served: 0,
                         next_sync: Instant::now(),
                     };
-                    tasks
-                        .entry(name.clone())
-                        .or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(follower().run())));
+                    tasks.ensure(name.clone(), || follower().run());
                 }
-                if states.wait_for(|it| !it.apps.ptr_eq(&apps)).await.is_err() {
-                    return;
+                let changed = states.wait_for(|it| !it.apps.ptr_eq(&apps));
+                tokio::select! {
+                    changed = changed => if changed.is_err() { return },
+                    () = tasks.ended() => {}
                 }
             }
         })

@@ -5,8 +5,9 @@
 
 mod server;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use fleet_local::duties::PerKey;
 use fleet_model::{
     Command, State, Time,
     command::{ArchiveStep, ResourceCommand},
@@ -23,7 +24,6 @@ use tokio::{
     sync::Semaphore,
     time::{sleep, timeout},
 };
-use tokio_util::task::AbortOnDropHandle;
 
 pub(super) use self::server::{Error, Server};
 use crate::Context;
@@ -41,41 +41,41 @@ pub(crate) async fn run(context: Arc<Context>) {
 }
 
 async fn run_archivers(context: &Arc<Context>) {
-    let (mut states, mut tasks) = (context.state.clone(), BTreeMap::new());
+    let mut states = context.state.clone();
+    let mut tasks = PerKey::new(&context.alarms, "WAL archives");
     let base_turn = Arc::new(Semaphore::new(1));
-    states.mark_changed();
-    while states.changed().await.is_ok() {
+    loop {
         let state = states.borrow_and_update().clone();
         let bucket = state.backups.offsite.as_ref().map(|it| it.revision);
         let resources = state
             .resources
             .values()
             .filter(|_| bucket.is_some() && context.is_own_cluster(&state));
-        let mut ended = std::mem::take(&mut tasks);
-        for resource in resources {
-            let Some(process) = archives::source(&state, resource) else {
-                continue;
-            };
-            let key = (
-                process,
-                bucket,
-                resource.archives.open().map(|it| it.directory.clone()),
-            );
-            let task = ended.remove(&key).unwrap_or_else(|| {
+        let wanted = BTreeSet::from_iter(resources.filter_map(|resource| {
+            let directory = resource.archives.open().map(|it| it.directory.clone());
+            Some((archives::source(&state, resource)?, bucket, directory))
+        }));
+        let cancelled = tasks.retain(|key| wanted.contains(key));
+        for (process, ..) in cancelled.into_iter().filter(|_| bucket.is_none()) {
+            // If this fails, the slot keeps WAL until it reaches its limit.
+            let server = Server::new(context, process);
+            tokio::spawn(async move { server.output("wal_release", &[]).await });
+        }
+        for key in wanted {
+            let (process, _, directory) = key.clone();
+            tasks.ensure(key, || {
                 let archiver = Archiver {
                     server: Server::new(context, process),
                     context: context.clone(),
                     process,
-                    directory: key.2.clone(),
+                    directory,
                 };
-                AbortOnDropHandle::new(tokio::spawn(archiver.run(base_turn.clone())))
+                archiver.run(base_turn.clone())
             });
-            tasks.insert(key, task);
         }
-        for (process, ..) in ended.into_keys().filter(|_| bucket.is_none()) {
-            // If this fails, the slot keeps WAL until it reaches its limit.
-            let server = Server::new(context, process);
-            tokio::spawn(async move { server.output("wal_release", &[]).await });
+        tokio::select! {
+            changed = states.changed() => if changed.is_err() { return },
+            () = tasks.ended() => {}
         }
     }
 }
@@ -103,6 +103,8 @@ impl Archiver {
         if self.directory.is_some() {
             tokio::join!(self.copy_wal(), self.copy_bases(&base_turn));
         }
+        // Returning would start this task again, until the state has the new directory.
+        std::future::pending().await
     }
 
     async fn copy_wal(&self) {

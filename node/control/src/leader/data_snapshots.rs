@@ -4,8 +4,9 @@
 
 mod copy;
 
-use std::{collections::BTreeSet, panic::AssertUnwindSafe, sync::Arc};
+use std::{panic::AssertUnwindSafe, sync::Arc};
 
+use fleet_local::duties::PerKey;
 use fleet_model::{
     State,
     command::{SnapshotCommand, TransferStep},
@@ -13,7 +14,7 @@ use fleet_model::{
     plan::transfers::{self, MAX_CONCURRENT, Task},
 };
 use futures::FutureExt as _;
-use tokio::{task::JoinSet, time::sleep};
+use tokio::time::sleep;
 
 use crate::{
     context::{Context, periodic::RETRY_DELAY},
@@ -26,11 +27,11 @@ pub(crate) async fn run(context: Arc<Context>) {
 
 async fn run_transfers(context: &Arc<Context>) {
     let mut states = context.state.clone();
-    let (mut attempts, mut active) = (JoinSet::new(), BTreeSet::new());
+    let mut attempts = PerKey::new(&context.alarms, "snapshots and restores");
     loop {
         let state = states.borrow_and_update().clone();
         for (work, _, transfer) in state.transfers() {
-            if active.contains(&work) {
+            if attempts.keys().any(|it| *it == work) {
                 continue;
             }
             let context = context.clone();
@@ -38,22 +39,18 @@ async fn run_transfers(context: &Arc<Context>) {
                 // Another leader began this transfer, or this leader could not record its result.
                 let reason = "the leader changed or lost its quorum".to_owned();
                 let step = TransferStep::Interrupted { reason };
-                attempts.spawn(async move {
+                attempts.ensure(work, || async move {
                     commit(&context, work, transfer.revision, step).await;
-                    work
                 });
-            } else if active.len() < MAX_CONCURRENT
+            } else if attempts.keys().len() < MAX_CONCURRENT
                 && let Some(task) = transfers::task(&state, work)
             {
-                attempts.spawn(attempt(context, work, transfer, task).map(move |()| work));
-            } else {
-                continue;
+                attempts.ensure(work, || attempt(context, work, transfer, task));
             }
-            active.insert(work);
         }
         tokio::select! {
             changed = states.changed() => if changed.is_err() { return },
-            Some(Ok(work)) = attempts.join_next() => { active.remove(&work); }
+            () = attempts.ended() => {}
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use fleet_exec::client::{Input, Output};
+use fleet_local::duties::PerKey;
 use fleet_model::{
     State,
     manifest::{MAX_EXTERNAL_VALUE, MetricSource, Run, parse_thousandths},
@@ -32,59 +33,51 @@ const MAX_OUTPUT_BYTES: usize = 1024;
 /// which may contain secrets.
 type Reading = Result<u64, String>;
 
-/// The task that reads one metric, and its last result.
-struct Reader {
-    last: watch::Receiver<Option<Reading>>,
-    _task: AbortOnDropHandle<()>,
-}
-
 /// Records the last value of each metric once per second, the rate at which the autoscaler's other
 /// inputs arrive.
 pub(crate) async fn run(context: Arc<Context>) {
-    let mut readers: BTreeMap<ServiceKey, Reader> = BTreeMap::new();
-    let mut leadership = context.consensus.leadership();
+    context.while_leader(|| record(&context)).await;
+}
+
+async fn record(context: &Arc<Context>) {
+    let mut readers = PerKey::new(&context.alarms, "external metrics");
+    let mut readings: BTreeMap<ServiceKey, watch::Receiver<Option<Reading>>> = BTreeMap::new();
     let mut ticks = interval(Duration::from_secs(1));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        ticks.tick().await;
-        if !leadership.borrow().is_self {
-            readers.clear();
-            if leadership.wait_for(|now| now.is_self).await.is_err() {
-                return;
-            }
+        tokio::select! {
+            _ = ticks.tick() => {}
+            () = readers.ended() => continue,
         }
         let state = context.local_state();
-        let mut previous_readers = std::mem::take(&mut readers);
-        for (key, metric) in external_metrics(&state) {
-            let reader = previous_readers.remove(&key);
-            let reader = reader.unwrap_or_else(|| Reader::start(&context, &key, &metric.source));
-            let last = reader.last.borrow().clone();
-            if let Some(reading) = last {
+        let metrics = BTreeMap::from_iter(external_metrics(&state));
+        readers.retain(|key| metrics.contains_key(key));
+        readings.retain(|key, _| metrics.contains_key(key));
+        for (key, metric) in metrics {
+            readers.ensure(key.clone(), || {
+                let (sender, last) = watch::channel(None);
+                readings.insert(key.clone(), last);
+                read_repeatedly(context.clone(), key.clone(), metric.source.clone(), sender)
+            });
+            if let Some(reading) = readings.get(&key).and_then(|last| last.borrow().clone()) {
                 let (observations, now) = (&context.observations, context.now());
                 observations.measure(|signals| signals.record_external(&state, &key, now, reading));
             }
-            readers.insert(key, reader);
         }
     }
 }
 
-impl Reader {
-    fn start(context: &Arc<Context>, key: &ServiceKey, source: &MetricSource) -> Self {
-        let (context, key, source) = (context.clone(), key.clone(), source.clone());
-        let (sender, last) = watch::channel(None);
-        let task = tokio::spawn(async move {
-            for round in 0.. {
-                let reading =
-                    timeout(TIMEOUT, Box::pin(read(&context, &key, &source, round))).await;
-                let too_slow = || format!("no result within {} s", TIMEOUT.as_secs());
-                sender.send_replace(Some(reading.unwrap_or_else(|_| Err(too_slow()))));
-                sleep(INTERVAL).await;
-            }
-        });
-        Self {
-            last,
-            _task: AbortOnDropHandle::new(task),
-        }
+async fn read_repeatedly(
+    context: Arc<Context>,
+    key: ServiceKey,
+    source: MetricSource,
+    last: watch::Sender<Option<Reading>>,
+) {
+    for round in 0.. {
+        let reading = timeout(TIMEOUT, Box::pin(read(&context, &key, &source, round))).await;
+        let too_slow = || format!("no result within {} s", TIMEOUT.as_secs());
+        last.send_replace(Some(reading.unwrap_or_else(|_| Err(too_slow()))));
+        sleep(INTERVAL).await;
     }
 }
 

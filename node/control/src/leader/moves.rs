@@ -1,9 +1,10 @@
 //! The leader's task that copies the data of moves. `fleet_model` decides when a pass runs, and what
 //! follows it. A pass belongs to one revision of its move, and is dropped when that changes.
 
-use std::{collections::BTreeSet, panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use fleet_local::duties::PerKey;
 use fleet_model::{
     Command, State,
     command::{MoveCommand, MoveStep},
@@ -13,10 +14,7 @@ use fleet_model::{
 };
 use fleet_proto::internal::node_caches_client::NodeCachesClient;
 use futures::{FutureExt as _, stream};
-use tokio::{
-    task::JoinSet,
-    time::{Instant, sleep, timeout},
-};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
 use super::tool;
@@ -38,7 +36,7 @@ pub(crate) async fn run(context: Arc<Context>) {
 
 async fn run_passes(context: &Arc<Context>) {
     let mut states = context.state.clone();
-    let (mut attempts, mut active) = (JoinSet::new(), BTreeSet::new());
+    let mut attempts = PerKey::new(&context.alarms, "moves");
     loop {
         let state = states.borrow_and_update().clone();
         for it in state.running_moves() {
@@ -47,14 +45,11 @@ async fn run_passes(context: &Arc<Context>) {
                 Phase::Finishing => Pass::Final,
                 _ => continue,
             };
-            let id = it.id;
-            if active.insert(id) {
-                attempts.spawn(attempt(context.clone(), it.clone(), pass).map(move |()| id));
-            }
+            attempts.ensure(it.id, || attempt(context.clone(), it.clone(), pass));
         }
         tokio::select! {
             changed = states.changed() => if changed.is_err() { return },
-            Some(Ok(id)) = attempts.join_next() => { active.remove(&id); }
+            () = attempts.ended() => {}
         }
     }
 }

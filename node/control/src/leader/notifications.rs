@@ -1,7 +1,8 @@
 //! Sends the notifications of each channel, in order and at least once.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
+use fleet_local::duties::PerKey;
 use fleet_model::{
     State,
     cluster::event,
@@ -10,7 +11,6 @@ use fleet_model::{
     team::channel::{Channel, Progress, Topic},
 };
 use tokio::time::{sleep, timeout};
-use tokio_util::task::AbortOnDropHandle;
 
 use crate::{context::Context, notify, store::audit};
 
@@ -26,21 +26,18 @@ const MAX_LAG: u64 = event::KEPT as u64 / 5;
 pub(crate) async fn run(context: Arc<Context>) {
     context
         .while_leader(|| async {
-            let (mut states, mut tasks) = (context.state.clone(), BTreeMap::new());
+            let mut states = context.state.clone();
+            let mut tasks = PerKey::new(&context.alarms, "notifications");
             loop {
                 let team = states.borrow().team.clone();
-                tasks.retain(|id, _| team.channels.contains_key(id));
+                tasks.retain(|id| team.channels.contains_key(id));
                 for id in team.channels.keys() {
-                    let start =
-                        || AbortOnDropHandle::new(tokio::spawn(serve(context.clone(), id.clone())));
-                    tasks.entry(id.clone()).or_insert_with(start);
+                    tasks.ensure(id.clone(), || serve(context.clone(), id.clone()));
                 }
-                if states
-                    .wait_for(|state| !Arc::ptr_eq(&state.team, &team))
-                    .await
-                    .is_err()
-                {
-                    return;
+                let changed = states.wait_for(|state| !Arc::ptr_eq(&state.team, &team));
+                tokio::select! {
+                    changed = changed => if changed.is_err() { return },
+                    () = tasks.ended() => {}
                 }
             }
         })

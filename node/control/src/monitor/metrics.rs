@@ -133,7 +133,7 @@ pub(crate) async fn run(context: Arc<Context>) {
         };
         page(&values, &context.local_state(), &process)
     };
-    fleet_metrics::serve(address(ingress), page, move || alarms.details()).await;
+    fleet_metrics::serve(address(ingress), page, move || alarms.reasons_not_ready()).await;
 }
 
 fn page(local: &LocalMetrics, state: &State, process: &Process) -> String {

@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use fleet_local::duties::Duties;
 use fleet_model::{
     cluster::node::Role,
     ids::{AppName, EnvironmentKey, EnvironmentName, FrontendId, NodeId},
@@ -31,20 +32,28 @@ use crate::context::{Context, route_failures::IngressSupport};
 pub(crate) struct Sessions {
     context: Arc<Context>,
     feed: Feed,
+    _duties: Arc<Duties>,
 }
 
 impl Sessions {
     pub(crate) fn new(context: Arc<Context>) -> Self {
-        let feed = Feed::default();
-        tokio::spawn(feed.clone().run(context.clone()));
-        Self { context, feed }
+        let (feed, mut duties) = (Feed::default(), Duties::new(&context.alarms));
+        let shared = (feed.clone(), context.clone());
+        duties.spawn("route tables", move || {
+            shared.0.clone().run(shared.1.clone())
+        });
+        Self {
+            context,
+            feed,
+            _duties: duties.into(),
+        }
     }
 
     pub(crate) async fn session(
         self,
         request: Request<Streaming<IngressReport>>,
     ) -> Result<ReceiverStream<Result<IngressOrder, Status>>, Status> {
-        let Self { context, feed } = self;
+        let Self { context, feed, .. } = self;
         let parse_hello = |first: IngressReport| match first.report? {
             ingress_report::Report::Hello(hello) => {
                 Some((hello.cluster_id.clone(), hello.node_id, hello))

@@ -13,9 +13,11 @@ use fleet_model::{
 };
 use tokio::time::Instant;
 
-/// At most one alarm per kind. Clones share the alarms.
+/// At most one alarm per kind and subject. Clones share the alarms.
 #[derive(Clone, Debug, Default)]
-pub struct Alarms(Arc<Mutex<BTreeMap<ProblemKind, Alarm>>>);
+pub struct Alarms(Arc<Mutex<Active>>);
+
+type Active = BTreeMap<(ProblemKind, &'static str), Alarm>;
 
 #[derive(Debug)]
 struct Alarm {
@@ -32,17 +34,27 @@ impl Alarms {
 
     /// Raises an alarm that clears itself unless it is raised again within `span`.
     pub fn raise_for(&self, kind: ProblemKind, detail: impl Into<String>, span: Duration) {
-        let (mut active, now) = (self.active(), Instant::now());
+        self.raise_about(kind, "", detail.into(), span);
+    }
+
+    pub(crate) fn raise_about(
+        &self,
+        kind: ProblemKind,
+        subject: &'static str,
+        detail: String,
+        span: Duration,
+    ) {
+        let (mut active, now, key) = (self.active(), Instant::now(), (kind, subject));
         let alarm = Alarm {
-            detail: detail.into(),
-            since: active.get(&kind).map_or(now, |alarm| alarm.since),
+            detail,
+            since: active.get(&key).map_or(now, |alarm| alarm.since),
             until: now.checked_add(span),
         };
-        active.insert(kind, alarm);
+        active.insert(key, alarm);
     }
 
     pub fn clear(&self, kind: ProblemKind) {
-        self.active().remove(&kind);
+        self.active().retain(|key, _| key.0 != kind);
     }
 
     pub fn details(&self) -> Vec<String> {
@@ -50,8 +62,17 @@ impl Alarms {
         active.values().map(|alarm| alarm.detail.clone()).collect()
     }
 
+    /// The details of the alarms that keep the process from serving.
+    pub fn reasons_not_ready(&self) -> Vec<String> {
+        let active = self.active();
+        let blocking = active
+            .iter()
+            .filter(|((kind, _), _)| *kind != ProblemKind::DutyFailed);
+        blocking.map(|(_, alarm)| alarm.detail.clone()).collect()
+    }
+
     pub fn problems(&self, node: NodeId) -> Vec<Problem> {
-        let problem = |(kind, alarm): (&ProblemKind, &Alarm)| Problem {
+        let problem = |((kind, _), alarm): (&(ProblemKind, _), &Alarm)| Problem {
             node: Some(node),
             kind: *kind,
             detail: alarm.detail.clone(),
@@ -60,7 +81,7 @@ impl Alarms {
         self.active().iter().map(problem).collect()
     }
 
-    fn active(&self) -> MutexGuard<'_, BTreeMap<ProblemKind, Alarm>> {
+    fn active(&self) -> MutexGuard<'_, Active> {
         let mut alarms = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         alarms.retain(|_, alarm| alarm.until.is_none_or(|until| Instant::now() < until));
         alarms

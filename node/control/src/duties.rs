@@ -1,0 +1,71 @@
+//! The list of the control process's duties. Operators see their names in `DUTY_FAILED`.
+
+use std::sync::Arc;
+
+use fleet_local::duties::Duties;
+use tokio::sync::watch;
+
+use crate::{
+    Context, auth, blobs, certificates,
+    cluster::{discovery, membership},
+    context::{format, shared_waits},
+    git, leader, monitor, sessions, ssh,
+};
+
+/// Starts all duties. Some finish their current step when `stopped` becomes true.
+pub(super) fn spawn(context: &Arc<Context>, stopped: &watch::Receiver<bool>) -> Duties {
+    let mut duties = Duties::new(&context.alarms);
+    // A leader without one of these does nothing, so it must make room for another. Any other panic
+    // must not end the process, because its cause would then stop each leader in turn.
+    duties.spawn_essential(
+        "planning",
+        leader::reconciler::run(context.clone(), stopped.clone()),
+    );
+    duties.spawn_essential(
+        "membership",
+        membership::run(context.clone(), stopped.clone()),
+    );
+    duties.spawn_essential("assignments", sessions::dispatch(context.clone()));
+    duties.spawn_essential("waiting calls", shared_waits::run(context.clone()));
+
+    macro_rules! spawn {
+        ($($name:literal => $run:path $([$stopped:ident])?;)*) => {$({
+            let context = context.clone();
+            $(let $stopped = $stopped.clone();)?
+            duties.spawn($name, move || $run(context.clone() $(, $stopped.clone())?));
+        })*};
+    }
+    spawn! {
+        "discovery of control nodes" => discovery::run;
+        "format levels" => format::exclude_older_versions;
+        "SSH" => ssh::run;
+        "Git" => git::run;
+        "the node's certificate" => auth::self_renewal::run;
+        "certificate files" => reload_certificate;
+        "audit records" => auth::call::commit_notes;
+        "CA rotation" => auth::rotation::run;
+        "certificates" => certificates::run [stopped];
+        "ACME" => certificates::acme::run [stopped];
+        "copies of artefacts" => blobs::copies::run [stopped];
+        "retention of artefacts" => blobs::retention::run [stopped];
+        "snapshots and restores" => leader::data_snapshots::run;
+        "moves" => leader::moves::run;
+        "WAL archives" => leader::archives::run;
+        "scheduled backups" => leader::scheduled_backups::run [stopped];
+        "off-site backups" => leader::offsite_backups::run [stopped];
+        "notifications" => leader::notifications::run;
+        "audit log and tokens" => leader::team::run;
+        "log settings" => leader::logs::run;
+        "external metrics" => leader::external_metrics::run;
+        "gateway tables" => sessions::gateway::compute_tables;
+        "status reports" => monitor::run;
+        "the history of metrics" => monitor::history::run;
+        "Prometheus metrics" => monitor::metrics::run;
+    }
+    duties
+}
+
+async fn reload_certificate(context: Arc<Context>) {
+    let node = &context.node;
+    node.trust.clone().watch(node.paths()).await;
+}

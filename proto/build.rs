@@ -42,7 +42,7 @@ const WITH_SECRETS: &[&str] = &[
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?);
-    println!("cargo:rerun-if-changed={}", root.join("fleet").display());
+    println!("cargo:rerun-if-changed=fleet");
     let mut files = Vec::new();
     collect(&root.join("fleet"), &mut files)?;
     files.sort();

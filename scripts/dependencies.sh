@@ -10,6 +10,8 @@ ensure_build_tools() {
     command -v pkg-config >/dev/null || missing+=(pkg-config)
     command -v ip >/dev/null || [ -x /usr/sbin/ip ] || missing+=(iproute2)
     [ -e /etc/ssl/certs/ca-certificates.crt ] || missing+=(ca-certificates)
+    command -v python3 >/dev/null || missing+=(python3)
+    [ ${#missing[@]} -eq 0 ] || can_install || die "root is needed once, to run: apt-get install ${missing[*]}"
     install_packages ${missing[@]+"${missing[@]}"}
     ensure_rust
 }
@@ -21,8 +23,8 @@ have_libclang() {
 }
 
 ensure_all_test_tools() {
+    ensure_nextest
     ensure_python
-    ensure_lint_tools
     ensure_network_tools
     ensure_test_tools
     ensure_ingress_peers
@@ -36,14 +38,29 @@ ensure_all_test_tools() {
     ensure_api_client_tools
     ensure_container_tools
     ensure_postgres
-    ensure_tutorial_tools
 }
+
+ensure_nextest() {
+    local version
+    version=$(cargo nextest --version 2>/dev/null | awk 'NR == 1 { print $2 }') || true
+    is_at_least "$NEXTEST_VERSION" "$version" && return
+    if command -v micromamba >/dev/null && ensure_conda_program cargo-nextest cargo-nextest "=$NEXTEST_VERSION"; then
+        mkdir -p "$CACHE/tools/bin" && ln -sf ../cargo-nextest/bin/cargo-nextest "$CACHE/tools/bin/"
+    else
+        install_crate cargo-nextest "$NEXTEST_VERSION"
+    fi
+}
+
+# is_at_least FLOOR VERSION
+is_at_least() { [ -n "$2" ] && printf '%s\n' "$1" "$2" | sort --version-sort --check=quiet; }
+
+has_python_module() { /usr/bin/python3 -c "import $(IFS=, && echo "$*")" 2>/dev/null; }
 
 ensure_lint_tools() {
     local missing=()
     command -v shellcheck >/dev/null || missing+=(shellcheck)
-    /usr/bin/python3 -c 'import pyflakes' 2>/dev/null || missing+=(python3-pyflakes)
-    /usr/bin/python3 -c 'import mypy' 2>/dev/null || missing+=(python3-mypy)
+    has_python_module pyflakes || missing+=(python3-pyflakes)
+    has_python_module mypy || missing+=(python3-mypy)
     install_packages ${missing[@]+"${missing[@]}"}
     ensure_page_tools
 }
@@ -52,6 +69,7 @@ ensure_lint_tools() {
 ensure_page_tools() {
     local pages=node/dashboard
     command -v npm >/dev/null || install_packages npm
+    command -v npm >/dev/null || return 0
     cmp -s $pages/package-lock.json $pages/node_modules/.installed && return
     npm --prefix $pages ci --ignore-scripts --no-audit --no-fund --no-update-notifier --loglevel=error
     cp $pages/package-lock.json $pages/node_modules/.installed
@@ -64,7 +82,7 @@ ensure_browser() {
 
 # The sample app and one test need the system's Python: frontends cannot read home directories.
 ensure_python() {
-    [ -x /usr/bin/python3 ] && /usr/bin/python3 -c 'import venv, ensurepip' 2>/dev/null && return
+    has_python_module venv ensurepip && return
     install_packages python3 python3-venv
 }
 
@@ -82,8 +100,9 @@ ensure_test_tools() {
     done
     command -v systemd-analyze >/dev/null || missing+=(systemd)
     command -v sftp >/dev/null || missing+=(openssh-client)
-    /usr/bin/python3 -c 'import google.protobuf' 2>/dev/null || missing+=(python3-protobuf)
-    /usr/bin/python3 -c 'import aiosmtpd' 2>/dev/null || missing+=(python3-aiosmtpd)
+    has_python_module google.protobuf || missing+=(python3-protobuf)
+    has_python_module aiosmtpd || missing+=(python3-aiosmtpd)
+    command -v openssl >/dev/null || missing+=(openssl)
     command -v vi >/dev/null || missing+=(vim-tiny)
     command -v top >/dev/null || missing+=(procps)
     install_packages ${missing[@]+"${missing[@]}"}
@@ -102,6 +121,7 @@ ensure_ingress_peers() {
     [ -e /usr/share/java/perfmark-api.jar ] || missing+=(libperfmark-java)
     install_packages ${missing[@]+"${missing[@]}"}
     ensure_proxies
+    ensure_program promtool promtool prometheus
 }
 
 ensure_proxies() {
@@ -149,10 +169,10 @@ ensure_identity_provider() {
     ensure_conda_program gitea gitea || skip "test of sign-in with Gitea" "micromamba could not install it"
 }
 
-# ensure_conda_program PROGRAM PACKAGE
+# ensure_conda_program PROGRAM PACKAGE [=VERSION]
 ensure_conda_program() {
     [ -x "$CACHE/tools/$2/bin/$1" ] ||
-        micromamba create --yes --quiet --prefix "$CACHE/tools/$2" --override-channels --channel conda-forge "$2"
+        micromamba create --yes --quiet --prefix "$CACHE/tools/$2" --override-channels --channel conda-forge "$2${3:-}"
 }
 
 # For the Go example of docs/reference/api.md.
@@ -192,12 +212,16 @@ ensure_current_buildah() {
             buildah netavark
 }
 
-# The node in cluster-tests/compat/v2 runs its database from the machine's packages, and the scenarios of durable
-# databases use its psql. Both need root.
+# Some scenarios run a database from the machine's packages, or use their psql. The stored nodes in
+# cluster-tests/compat need version 15. All need root.
 ensure_postgres() {
     is_root || return 0
     local missing=()
-    [ -x /usr/lib/postgresql/15/bin/postgres ] || missing+=(postgresql-15)
+    if [ ! -x /usr/lib/postgresql/15/bin/postgres ] && is_packaged postgresql-15; then
+        missing+=(postgresql-15)
+    elif ! compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null; then
+        missing+=(postgresql)
+    fi
     compgen -G '/usr/lib/*/libnss_wrapper.so' >/dev/null || missing+=(libnss-wrapper)
     install_packages ${missing[@]+"${missing[@]}"} || say "the tests with PostgreSQL will fail without: ${missing[*]}"
 }
@@ -216,15 +240,19 @@ ensure_tutorial_tools() {
         install_packages debhelper debootstrap e2fsprogs lowdown openssl
 }
 
-# ensure_program PROGRAM PACKAGE. Installing the package would start a server, so only the program is extracted.
+# ensure_program PROGRAM PACKAGE...: uses the first package that this release of Debian has. Installing it would start
+# a server, so only the program is extracted.
 ensure_program() {
     command -v "$1" >/dev/null && return
-    is_packaged "$2" || die "please install: $2"
+    local work package
+    for package in "${@:2}" ""; do
+        [ -n "$package" ] || { skip "installing $1" "apt does not know the package $2" && return; }
+        ! is_packaged "$package" || break
+    done
     say "installing $1 into $CACHE/tools (once)"
-    local work
     mkdir -p "$CACHE/tools/bin"
     work=$(mktemp -d "$CACHE/tools/$1.XXXXXX")
-    (cd "$work" && apt-get download -qq -o APT::Sandbox::User=root "$2")
+    (cd "$work" && apt-get download -qq -o APT::Sandbox::User=root "$package")
     dpkg-deb --extract "$work"/*.deb "$work"
     mv "$work"/usr/*bin/"$1" "$CACHE/tools/bin/"
     rm -rf -- "$work"
@@ -234,6 +262,8 @@ ensure_rust() {
     rust_is_new_enough && return
     if command -v rustup >/dev/null; then
         rustup toolchain install stable --profile minimal --component rustfmt --component clippy
+    elif ! can_install; then
+        :
     elif is_packaged rustup; then
         install_packages rustup
         rustup toolchain install stable --profile minimal --component rustfmt --component clippy
@@ -248,9 +278,9 @@ ensure_rust() {
 rust_is_new_enough() {
     local version
     version=$(rustc --version 2>/dev/null | awk '{ print $2 }') || return 1
-    [ -n "$version" ] && command -v cargo >/dev/null &&
+    command -v cargo >/dev/null &&
         cargo fmt --version >/dev/null 2>&1 && cargo clippy --version >/dev/null 2>&1 &&
-        printf '%s\n%s\n' "$RUST_FLOOR" "$version" | sort --version-sort --check=quiet
+        is_at_least "$RUST_FLOOR" "$version"
 }
 
 ensure_cargo_deny() {
@@ -288,31 +318,37 @@ is_packaged() {
     [[ "$(LC_ALL=C apt-cache policy "$1" 2>/dev/null)" == *"Candidate: "[0-9]* ]]
 }
 
+# Without root, the tests that need these packages are skipped.
 install_packages() {
     [ $# -gt 0 ] || return 0
-    command -v apt-get >/dev/null || die "please install: $*"
+    if ! can_install; then
+        skip "installing $*" "it needs root and apt-get"
+        return
+    fi
     refresh_package_lists
     say "installing $*"
-    as_root "$*" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" </dev/null >/dev/null
+    as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" </dev/null >/dev/null
 }
 
 LISTS_ARE_FRESH=no
 refresh_package_lists() {
-    [ "$LISTS_ARE_FRESH" = no ] || return 0
-    as_root "(package lists)" apt-get update -qq </dev/null
+    [ "$LISTS_ARE_FRESH" = no ] && can_install || return 0
+    as_root apt-get update -qq </dev/null
     LISTS_ARE_FRESH=yes
+}
+
+# sudo asks for a password only on a terminal, and is not tried again after a refusal.
+CAN_INSTALL=
+can_install() {
+    if [ -z "$CAN_INSTALL" ]; then
+        CAN_INSTALL=no
+        if command -v apt-get >/dev/null && as_root true 2>/dev/null; then CAN_INSTALL=yes; fi
+    fi
+    [ "$CAN_INSTALL" = yes ]
 }
 
 is_root() { [ "$(id -u)" -eq 0 ]; }
 
 as_root() {
-    local what="$1"
-    shift
-    if is_root; then
-        "$@"
-    elif command -v sudo >/dev/null; then
-        sudo "$@"
-    else
-        die "root or sudo is needed to install: $what"
-    fi
+    if is_root; then "$@"; else sudo "$@"; fi
 }

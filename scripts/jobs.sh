@@ -3,21 +3,20 @@
 
 declare -A JOBS=() # the pid of each running job, by its function
 
-# start_job NICE FUNCTION. A job gets its own session, because Linux divides CPU time between sessions first,
-# and so that all its processes can be signalled. The kernel signals it if this script is killed.
+# start_job FUNCTION. A job gets its own session, so that all its processes can be signalled. The kernel signals it
+# if this script is killed.
 start_job() {
-    local dir="$LOG_DIR/$2"
+    local dir="$LOG_DIR/$1"
     mkdir "$dir" && touch "$dir/progress"
-    LOG_DIR=$dir setpriv --pdeathsig TERM setsid nice -n "$1" "$BASH" dev job "$@" </dev/null >"$dir/output" 2>&1 &
-    JOBS[$2]=$!
+    LOG_DIR=$dir setpriv --pdeathsig TERM setsid "$BASH" dev job "$1" </dev/null >"$dir/output" 2>&1 &
+    JOBS[$1]=$!
 }
 
-# run_job NICE FUNCTION: the process that start_job starts.
+# run_job FUNCTION: the process that start_job starts.
 run_job() {
     trap 'trap - TERM; kill -- -$$' TERM
-    echo "$1" 2>/dev/null >/proc/self/autogroup || true
     # A trap would have to wait for a command in the foreground.
-    "$2" &
+    "$1" &
     wait $!
 }
 

@@ -17,13 +17,12 @@ use crate::programs;
 pub const MINUTE: i64 = 60;
 pub const DAY: i64 = 86_400;
 
-/// Returns whether the required programs are installed. Prints the reason if not.
-#[allow(clippy::print_stderr, reason = "a skipped test reports why")]
+/// Returns whether the required programs are installed. Skips the test if not.
 pub fn available() -> bool {
     let mut required = ["cc", "patchelf"].into_iter();
     let missing = required.find(|name| programs::installed(name).is_none());
     if let Some(name) = missing {
-        eprintln!("SKIPPED: {name} is not installed");
+        fleet_testing::skip(format!("{name} is not installed"));
     }
     missing.is_none()
 }

@@ -2,6 +2,7 @@
 //! commands) that is connected to it.
 
 mod conditions;
+mod logs;
 
 use std::collections::BTreeSet;
 use std::fs::Permissions;
@@ -397,6 +398,7 @@ impl Cluster {
     /// Kills every process and checks that none remains.
     pub fn end(mut self) -> Result<()> {
         self.end_nodes()?;
+        self.ensure_no_panic()?;
         if let Some(root) = self.root.take() {
             root.close()
                 .context("removing the directory of the cluster")?;
@@ -427,38 +429,6 @@ impl Drop for Cluster {
             // Ignores errors: the test has already failed, and its error is the relevant one.
             drop(self.end_nodes());
             self.keep_logs();
-        }
-    }
-}
-
-impl Cluster {
-    /// Copies the logs of the nodes to `FLEET_TEST_LOGS`, if that is set.
-    fn keep_logs(&self) {
-        let Ok(target) = std::env::var("FLEET_TEST_LOGS").map(PathBuf::from) else {
-            return;
-        };
-        drop(std::fs::create_dir_all(&target));
-        for node in &self.nodes {
-            let from = self.path.join(format!("{}.log", node.name));
-            drop(std::fs::copy(
-                from,
-                target.join(format!("{}.log", node.name)),
-            ));
-            let mut copy = std::process::Command::new("cp");
-            copy.arg("-rT").arg(node.dir.join("logs/apps"));
-            drop(
-                copy.arg(target.join(format!("{}-apps", node.name)))
-                    .output(),
-            );
-            let processes = std::fs::read_dir(node.dir.join("logs"));
-            for process in processes.into_iter().flatten().flatten() {
-                let what = process.file_name();
-                let to = format!("{}-{}.log", node.name, what.to_string_lossy());
-                drop(std::fs::copy(
-                    process.path().join("current"),
-                    target.join(to),
-                ));
-            }
         }
     }
 }

@@ -59,7 +59,4 @@ pub mod websocket_load;
 pub mod workload;
 pub mod writes;
 
-/// Returns whether `FLEET_LONG` is set, which selects the long variants of the scenarios.
-pub fn long_run() -> bool {
-    std::env::var_os("FLEET_LONG").is_some()
-}
+pub use fleet_testing::long_run;

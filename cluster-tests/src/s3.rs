@@ -36,7 +36,7 @@ impl S3Server {
     const BUCKET: &str = "backups";
     const PREFIX: &str = "team/fleet";
 
-    /// Starts rclone. Prints SKIPPED and returns `None` if it is not installed.
+    /// Starts rclone. Skips the test and returns `None` if it is not installed.
     pub async fn start() -> Result<Option<Self>> {
         Self::start_rclone(&[]).await
     }
@@ -130,13 +130,12 @@ impl S3Server {
         Ok(Some(server))
     }
 
-    #[allow(clippy::print_stderr, reason = "a skipped test reports why")]
     fn prepare(package: &str, program: &str) -> Result<Option<Self>> {
         let program = cache_dir()?.join(format!("tools/{package}/bin/{program}"));
         if !program.is_file() {
-            eprintln!(
-                "SKIPPED: {package} is not installed; ./dev test installs it if micromamba is"
-            );
+            fleet_testing::skip(format!(
+                "{package} is not installed; ./dev test installs it if micromamba is"
+            ));
             return Ok(None);
         }
         let dir = tempfile::tempdir()?;

@@ -27,12 +27,11 @@ pub struct SshClient {
 }
 
 impl SshClient {
-    /// Returns whether OpenSSH is installed. Prints SKIPPED if not.
-    #[allow(clippy::print_stderr)]
+    /// Returns whether OpenSSH is installed. Skips the test if not.
     pub fn available() -> bool {
         let installed = programs::installed("sftp").is_some();
         if !installed {
-            eprintln!("SKIPPED: OpenSSH's client is not installed");
+            fleet_testing::skip("OpenSSH's client is not installed");
         }
         installed
     }

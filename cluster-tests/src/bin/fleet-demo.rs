@@ -14,7 +14,7 @@ mod table;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::Parser;
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
@@ -25,6 +25,7 @@ use fleet_cluster_tests::sampler::{self, Sampler};
 use fleet_cluster_tests::scaling::{self, CountSampler};
 use fleet_cluster_tests::workload::RunningLoad;
 use fleet_cluster_tests::{binaries, faults, process_tracker, wait};
+use tokio::signal::unix::{SignalKind, signal};
 
 use self::table::Table;
 
@@ -55,16 +56,25 @@ struct Arguments {
 #[tokio::main]
 async fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let outcome = tokio::select! {
-        outcome = demo(&arguments) => outcome,
-        _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
-    };
-    match outcome {
+    match demo_until_signal(&arguments).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(cause) => {
             println!("\nthe demo failed: {cause:#}");
             ExitCode::FAILURE
         }
+    }
+}
+
+/// A signal drops the cluster, which ends its nodes.
+async fn demo_until_signal(arguments: &Arguments) -> Result<()> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut hangup = signal(SignalKind::hangup())?;
+    tokio::select! {
+        outcome = Box::pin(demo(arguments)) => outcome,
+        _ = interrupt.recv() => bail!("interrupted"),
+        _ = terminate.recv() => bail!("terminated"),
+        _ = hangup.recv() => bail!("the terminal was closed"),
     }
 }
 

@@ -66,12 +66,11 @@ impl LanHost {
 }
 
 impl Lan {
-    /// Returns whether this process can create networks. Prints the reason if not.
-    #[allow(clippy::print_stderr, reason = "a skipped test reports why")]
+    /// Returns whether this process can create networks. Skips the test if not.
     pub fn available() -> bool {
         let result = Lan::create(1);
         if let Err(why) = &result {
-            eprintln!("SKIPPED: network namespaces cannot be created: {why:#}");
+            fleet_testing::skip(format!("network namespaces cannot be created: {why:#}"));
         }
         result.is_ok()
     }

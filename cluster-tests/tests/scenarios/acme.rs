@@ -27,7 +27,7 @@ const NAMES: [&str; 2] = ["http", "alpn"];
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_are_issued_and_renewed_across_a_leader_change() -> Result<()> {
     if let Some(missing) = pebble::missing() {
-        eprintln!("SKIPPED: {missing} is not installed (package pebble)");
+        fleet_testing::skip(format!("{missing} is not installed (package pebble)"));
         return Ok(());
     }
     let cluster = Cluster::start(3).await?;

@@ -39,6 +39,7 @@ const SCALE_DOWN_DEADLINE: Duration = Duration::from_secs(120);
 
 /// The load drops, and the agent and the ingress of one node are frozen, so they send no reports.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn missing_reports_never_lower_the_count() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     Shop::deploy_with_manifest(&cluster, MANIFEST, "one").await?;
@@ -163,6 +164,7 @@ async fn count_stays_at_least(api: &Api, count: u32, span: Duration) -> Result<(
 /// The leader is killed during a scale-up. The next leader starts without samples, and must neither
 /// repeat nor undo a change of the count.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_new_leader_neither_repeats_nor_undoes_a_step() -> Result<()> {
     // If the test machine stalls, the load generator's next burst causes another scale-up.
     wait::retry_if_paused(kill_leader_during_scale_up).await

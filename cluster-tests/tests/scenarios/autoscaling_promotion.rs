@@ -17,6 +17,7 @@ const LOW_RATE: u32 = 20;
 const HIGH_RATE: u32 = 250;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_release_goes_live_while_the_count_grows() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let sources = Shop::deploy_with_manifest(&cluster, MANIFEST, "one").await?;

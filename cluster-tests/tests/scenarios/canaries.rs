@@ -10,6 +10,7 @@ use fleet_cluster_tests::{
 use crate::domains::curl;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn the_shares_hold_when_the_leader_and_an_ingress_are_killed() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let app = releases::create(&cluster).await?;

@@ -10,7 +10,7 @@ use fleet_cluster_tests::{browser, faults, images};
 #[tokio::test(flavor = "multi_thread")]
 async fn journeys_in_chromium() -> Result<()> {
     if !browser::is_installed() || images::check_machine().is_err() {
-        eprintln!("SKIPPED: this needs root, and the browser that ./dev test installs");
+        fleet_testing::skip("this needs root, and the browser that ./dev test installs");
         return Ok(());
     }
     let cluster = Cluster::start_configured(3, "resource_packages = \"postgres\"").await?;

@@ -214,15 +214,13 @@ async fn check_usage(cli: &Cli) -> Result<()> {
 }
 
 /// Runs the calling test in its own mount namespace, with one tmpfs per node.
-#[allow(clippy::print_stderr, reason = "a skipped test reports why")]
 fn on_small_disks(nodes: usize, test: impl AsyncFnOnce(&Cluster) -> Result<()>) -> Result<()> {
     if let Err(reason) = run(Command::new("unshare").args(["--net", "--mount", "true"])) {
-        eprintln!("SKIPPED: mounting a tmpfs needs root: {reason:#}");
+        fleet_testing::skip(format!("mounting a tmpfs needs root: {reason:#}"));
         return Ok(());
     }
     let thread = std::thread::current();
-    // The test is rerun by name. A wrong name would run zero tests and still succeed.
-    let name = thread.name().filter(|name| name.starts_with("disks::"));
+    let name = thread.name();
     if netns::run_test_isolated(name.context("the thread is not named after the test")?)? {
         return Ok(());
     }

@@ -11,6 +11,7 @@ use fleet_cluster_tests::programs::KillOnDrop;
 use fleet_cluster_tests::wait;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_busy_machine_causes_no_election() -> Result<()> {
     let span = if long_run() {
         Duration::from_secs(300)

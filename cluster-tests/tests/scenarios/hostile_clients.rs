@@ -57,6 +57,7 @@ const MANIFEST: &str = "services:
 ";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn attacks_barely_affect_normal_clients() -> Result<()> {
     if !Lan::available()
         || run_test_isolated("hostile_clients::attacks_barely_affect_normal_clients")?

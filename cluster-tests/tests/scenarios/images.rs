@@ -40,16 +40,14 @@ const BUSYBOX: &str = "busybox";
 
 /// Runs the calling test in its own network and mount namespaces, where it can neither reach a real
 /// registry nor change the machine's firewall. `base` is the base image that it uses.
-#[allow(clippy::print_stderr, reason = "a skipped test reports why")]
 fn isolated(base: &str, scenario: impl Future<Output = Result<()>>) -> Result<()> {
     if let Err(reason) = images::check_machine() {
-        eprintln!("SKIPPED: {reason:#}");
+        fleet_testing::skip(format!("{reason:#}"));
         return Ok(());
     }
     images::base_image(base)?;
     let thread = std::thread::current();
-    // The test is rerun by name. A wrong name would run zero tests and still succeed.
-    let test = thread.name().filter(|name| name.starts_with("images::"));
+    let test = thread.name();
     if netns::run_test_isolated(test.context("the thread is not named after the test")?)? {
         return Ok(());
     }

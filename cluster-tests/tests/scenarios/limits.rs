@@ -8,7 +8,6 @@ use anyhow::{Result, ensure};
 use fleet_cluster_tests::cli::{Cli, REFUSED};
 use fleet_cluster_tests::cluster::{Cluster, DOMAIN};
 use fleet_cluster_tests::faults::print_recovery;
-use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::netns::Lan;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::repository::Repository;
@@ -78,7 +77,7 @@ async fn a_deploy_fails_with_the_remedy_when_user_ids_run_out() -> Result<()> {
     // Only the initial user namespace maps all 4294967295 user ids.
     let uid_map = std::fs::read_to_string("/proc/self/uid_map")?;
     if !rustix::process::geteuid().is_root() || !uid_map.contains("4294967295") {
-        eprintln!("SKIPPED: frontends have their own user ids only under the machine's root");
+        fleet_testing::skip("frontends have their own user ids only under the machine's root");
         return Ok(());
     }
     let mut cluster = Cluster::start(1).await?;
@@ -135,7 +134,7 @@ async fn the_harness_removes_the_cgroups_of_a_node_that_is_off() -> Result<()> {
     // Ignores cgroups that systemd has delegated: systemd removes those, not the harness.
     cgroups.retain(|cgroup| !cgroup.to_string_lossy().contains(".slice"));
     if cgroups.is_empty() {
-        eprintln!("SKIPPED: the node has no cgroups of its own");
+        fleet_testing::skip("the node has no cgroups of its own");
     }
     faults::power_off(node).await?;
     cluster.end()?;
@@ -144,13 +143,14 @@ async fn the_harness_removes_the_cgroups_of_a_node_that_is_off() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_thousand_frontends_run_on_one_node() -> Result<()> {
     const COUNT: usize = 1000;
-    if !long_run() || !Lan::available() {
+    if !Lan::available() {
         return Ok(());
     }
     if programs::installed("busybox").is_none() {
-        eprintln!("SKIPPED: busybox is not installed");
+        fleet_testing::skip("busybox is not installed");
         return Ok(());
     }
     // In its own network namespace, the node can use any port.

@@ -20,9 +20,10 @@ const REQUESTS: usize = 10_000;
 const SETTINGS: &str = "trusted_proxies = ['127.0.0.1']\ningress_stop_delay = 0\n";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn no_request_fails_during_deploys() -> Result<()> {
     if installed("nginx").is_none() || installed("haproxy").is_none() {
-        eprintln!("SKIPPED: needs nginx and haproxy");
+        fleet_testing::skip("needs nginx and haproxy");
         return Ok(());
     }
     let cluster = Cluster::start_configured(2, SETTINGS).await?;

@@ -1,8 +1,8 @@
 //! Scenarios with clusters of real processes, one topic per file.
 //!
 //! `./dev test` runs several at a time. A scenario that needs the whole machine must be listed in
-//! `ALONE` in `scripts/tests.sh`. Each scenario starts its own cluster and checks at the end that
-//! no process remains.
+//! `.config/nextest.toml`. Each scenario starts its own cluster and checks at the end that
+//! no process remains and none has panicked.
 
 mod access;
 mod acme;

@@ -13,6 +13,7 @@ const INGRESSES: usize = WORKERS / 10;
 const APPS: usize = 40;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn nodes_receive_only_what_has_changed_for_them() -> Result<()> {
     let mut large = LargeCluster::start(WORKERS).await?;
     large.cluster.cli.line("node moves 0").await?;

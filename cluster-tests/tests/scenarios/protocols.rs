@@ -34,14 +34,14 @@ async fn third_party_clients_work_through_the_ingress() -> Result<()> {
                 run_client(Command::new(python).args([&script, &ingress.to_string(), &host(web)]))
                     .await?;
             }
-            Err(error) => {
-                eprintln!("SKIPPED: Python's WebSocket client is not available: {error:#}")
-            }
+            Err(error) => fleet_testing::skip(format!(
+                "Python's WebSocket client is not available: {error:#}"
+            )),
         }
         curl(ingress, &host(web)).await?;
     }
     if !h2load(ingress, &host("web")).await? {
-        eprintln!("SKIPPED: h2load is not installed (package nghttp2-client)");
+        fleet_testing::skip("h2load is not installed (package nghttp2-client)");
     }
 
     domains(&cluster).await?;

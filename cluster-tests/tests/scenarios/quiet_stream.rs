@@ -7,16 +7,14 @@ use anyhow::{Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::live_output::LiveOutput;
 use fleet_cluster_tests::process::Role;
-use fleet_cluster_tests::{faults, long_run, wait};
+use fleet_cluster_tests::{faults, wait};
 
 /// Longer than the 30 s for which the client tries to reconnect.
 const QUIET_TIME: Duration = Duration::from_secs(32);
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_stream_without_recent_events_is_reopened() -> Result<()> {
-    if !long_run() {
-        return Ok(());
-    }
     let cluster = Cluster::start(1).await?;
     cluster.cli.ok(&["apps", "create", "first"]).await?;
     let mut command = cluster.cli.spawn(&["events", "-f"])?;

@@ -19,7 +19,7 @@ fn unit(name: &str) -> Result<String> {
 #[test]
 fn systemd_accepts_the_unit() -> Result<()> {
     let Some(analyze) = programs::installed("systemd-analyze") else {
-        eprintln!("SKIPPED: systemd-analyze is not installed");
+        fleet_testing::skip("systemd-analyze is not installed");
         return Ok(());
     };
     let dir = tempfile::tempdir()?;

@@ -18,12 +18,13 @@ use self::page::Step;
 const NOT_RUN: &str = "./dev package";
 
 #[tokio::test]
+#[ignore = "long"]
 async fn the_commands_work_as_printed() -> Result<()> {
     let mut steps = read("docs/tutorial.md")?;
     ensure!(steps.remove(0).command == NOT_RUN, "the first step changed");
     steps.extend(read("cluster-tests/tutorial/checks.md")?);
     if let Err(reason) = machines::check_host() {
-        eprintln!("SKIPPED: {reason:#}");
+        fleet_testing::skip(format!("{reason:#}"));
         return Ok(());
     }
     let machines = Machines::start()?;

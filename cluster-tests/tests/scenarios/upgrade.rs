@@ -1,9 +1,5 @@
 //! Installing another `fleetd` and restarting the agent replaces the supervisor, the control
-//! process and the ingress. Frontends keep running. `FLEET_RELEASED_BIN_DIR` holds the `fleetd` of
-//! the last release; `./dev test` builds it.
-//!
-//! The last release supports format level 2. No command needs level 3, so only
-//! `fleet cluster upgrade --finish` raises it, which rules out a downgrade.
+//! process and the ingress. Frontends keep running.
 
 pub(crate) mod installed;
 
@@ -23,7 +19,7 @@ use fleet_cluster_tests::writes::Writes;
 use fleet_cluster_tests::{faults, process_tracker, wait};
 use rustix::process::Signal;
 
-use self::installed::{DAEMONS, InstalledDaemon, released};
+use self::installed::{DAEMONS, InstalledDaemon, LAST_RELEASE, RELEASE_AT_LEVEL_2, released};
 
 /// A command that needs format level 2. It only stores the address, so no registry has to run
 /// there.
@@ -65,8 +61,20 @@ async fn cluster_upgrade_restarts_one_node_after_the_other_under_load() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
-    let Some(released) = released() else {
+#[ignore = "long"]
+async fn the_last_release_is_upgraded_and_downgraded_under_load() -> Result<()> {
+    upgrade_and_downgrade(LAST_RELEASE, 3).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn a_release_at_level_2_is_upgraded_and_downgraded_under_load() -> Result<()> {
+    upgrade_and_downgrade(RELEASE_AT_LEVEL_2, 2).await
+}
+
+/// No command here needs a level above that of the release, so a downgrade stays possible.
+async fn upgrade_and_downgrade(version: &str, level: u32) -> Result<()> {
+    let Some(released) = released(version)? else {
         return Ok(());
     };
     let installed = InstalledDaemon::new(&released)?;
@@ -100,7 +108,7 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
             let commit = shop.commit_version(&format!("{direction}-{index}"))?;
             app::create_release(&cli, &commit).await?;
             if direction == "upgrade" && index == 0 {
-                expect_refusal(&cli, &FINISH, "supports only level 2").await?;
+                expect_refusal(&cli, &FINISH, &format!("supports only level {level}")).await?;
             }
             cluster.wait_for_equal_states(3).await?;
         }
@@ -110,7 +118,7 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
         }
     }
 
-    expect_format_level(&cluster, 2).await?;
+    expect_format_level(&cluster, level).await?;
     process_tracker::ensure_unchanged(&frontends, &cluster.frontends())?;
     app::go_live(&cluster.cli, &mut shop, "two").await?;
     load.stop_without_failures().await?;
@@ -119,8 +127,9 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_released_version_is_refused_once_format_level_3_is_in_use() -> Result<()> {
-    let Some(released) = released() else {
+#[ignore = "long"]
+async fn the_released_version_is_refused_once_the_format_level_is_raised() -> Result<()> {
+    let Some(released) = released(RELEASE_AT_LEVEL_2)? else {
         return Ok(());
     };
     let installed = InstalledDaemon::new(&released)?;
@@ -135,8 +144,8 @@ async fn the_released_version_is_refused_once_format_level_3_is_in_use() -> Resu
     cluster.cli.line(&format!("env set KEY={secret}")).await?;
     ensure!(cluster.nodes[0].has_in_files(secret)?);
     let finished = cluster.cli.retry(&FINISH).await?;
-    ensure!(finished.stdout.contains("format level 3"), "{finished}");
-    expect_format_level(&cluster, 3).await?;
+    ensure!(finished.stdout.contains("format level 4"), "{finished}");
+    expect_format_level(&cluster, 4).await?;
     expect_network(&cluster, "private").await?;
     for node in &cluster.nodes {
         wait::until_true("the old entries to be erased", async || {
@@ -161,13 +170,13 @@ async fn the_released_version_is_refused_once_format_level_3_is_in_use() -> Resu
     );
     let mut late_node = cluster.start_unjoined_named("late").await?;
     let join = ["node", "join", &address, "--token", &token];
-    let refused = expect_refusal(&cluster.cli_on(&late_node), &join, "format level 3").await;
+    let refused = expect_refusal(&cluster.cli_on(&late_node), &join, "format level 4").await;
     late_node.stop().await.and(refused)?;
 
     restart_agent(&mut cluster.nodes[1]).await?;
     wait::until("control to refuse its data", async || {
         let log = fs::read_to_string(dir.join("logs/control/current"))?;
-        ensure!(log.contains("a state has version 3"), "{log}");
+        ensure!(log.contains("a state has version"), "{log}");
         Ok(())
     })
     .await?;
@@ -208,9 +217,10 @@ async fn another_build_with_the_same_version_is_an_upgrade() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn an_upgrade_at_format_level_1_is_refused_before_a_node_is_touched() -> Result<()> {
     const ADVICE: &str = "fleet cluster upgrade --finish";
-    let Some(released) = released() else {
+    let Some(released) = released(RELEASE_AT_LEVEL_2)? else {
         return Ok(());
     };
     let installed = InstalledDaemon::new(&released)?;

@@ -192,7 +192,8 @@ journey(
     await stranger.close();
     await page.goto(url, { waitUntil: "commit" });
     await page.waitForURL(url);
-    await sees(page, "2");
+    // The deploy of version 2 was cancelled.
+    assert.equal(JSON.parse(await page.locator("pre").innerText()).version, "1");
     await page.goto(previews);
     await sees(page, "cart");
     await inspect(page, "previews");

@@ -157,7 +157,7 @@ async fn a_frontend_runs_its_code_with_its_variables_and_its_own_directories() {
     if capabilities.own_uids || capabilities.landlock_abi > 0 {
         want.push("code is read-only");
     } else {
-        eprintln!("skipped: code is protected only with root or Landlock");
+        fleet_testing::skip("code is protected only with root or Landlock");
     }
     assert_eq!(lines, want);
 
@@ -195,7 +195,7 @@ async fn interpreters_work_inside_the_sandbox() {
         ),
     ] {
         if !Path::new(interpreter).exists() {
-            eprintln!("skipped: there is no {interpreter}");
+            fleet_testing::skip(format!("there is no {interpreter}"));
             continue;
         }
         let lines = node
@@ -306,7 +306,7 @@ async fn a_command_that_cannot_run_fails_with_the_reason() {
             )
         );
     } else {
-        eprintln!("skipped: giving a frontend another uid needs root");
+        fleet_testing::skip("giving a frontend another uid needs root");
     }
     node.finish().await;
 }
@@ -315,7 +315,7 @@ async fn a_command_that_cannot_run_fails_with_the_reason() {
 async fn a_frontend_cannot_read_the_files_of_another_or_of_the_node() {
     let node = Node::start().await;
     if !node.runtime.capabilities().own_uids {
-        eprintln!("skipped: giving a frontend another uid needs root");
+        fleet_testing::skip("giving a frontend another uid needs root");
         return node.finish().await;
     }
     let code = node.write_artefact(&[]);

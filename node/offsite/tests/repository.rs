@@ -11,7 +11,6 @@ use std::{
 use anyhow::Result;
 use fleet_blobs::digest;
 use fleet_cluster_tests::{
-    long_run,
     programs::{installed, run},
     s3::{Action, Gate, S3Server},
 };
@@ -141,7 +140,7 @@ async fn age_and_tar_read_a_backup() -> Result<()> {
         assert!(!file.to_string_lossy().contains(digest::of(b"").as_str()));
     }
     if installed("age").is_none() {
-        eprintln!("SKIPPED: age is not installed");
+        fleet_testing::skip("age is not installed");
         return Ok(());
     }
     let dir = tempfile::tempdir()?;
@@ -169,10 +168,9 @@ async fn age_and_tar_read_a_backup() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn seaweedfs_works_too() -> Result<()> {
-    if long_run()
-        && let Some(server) = S3Server::start_seaweedfs().await?
-    {
+    if let Some(server) = S3Server::start_seaweedfs().await? {
         round_trip(&server).await?;
         unfinished_uploads_are_aborted(&server).await?;
         each_mistake_has_its_error(&server).await?;

@@ -30,7 +30,7 @@ fn wildcards_and_added_domains_get_certificates() -> Result<()> {
         .any(|it| installed(it).is_none())
         || fleet_cluster_tests::images::check_machine().is_err()
     {
-        eprintln!("SKIPPED: it needs root, knot, unbound and pebble");
+        fleet_testing::skip("it needs root, knot, unbound and pebble");
         return Ok(());
     }
     if netns::run_test_isolated("acme::dns::wildcards_and_added_domains_get_certificates")? {

@@ -13,9 +13,10 @@ use super::{DOMAIN, show, wait_until_issued};
 const LIFETIME: u32 = 150;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn steps_are_retried_and_renewal_information_is_followed() -> Result<()> {
     if let Some(missing) = pebble::missing() {
-        eprintln!("SKIPPED: {missing} is not installed (package pebble)");
+        fleet_testing::skip(format!("{missing} is not installed (package pebble)"));
         return Ok(());
     }
     let cluster = Cluster::start(1).await?;

@@ -8,7 +8,7 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::disk::Disk;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::s3::{Action, Gate, S3Server};
-use fleet_cluster_tests::{faults, long_run, wait};
+use fleet_cluster_tests::{faults, wait};
 use tokio::process::Child;
 
 use super::{Backup, in_volume, start_with_notes};
@@ -26,10 +26,8 @@ enum Victim {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_restore_continues_after_a_fault_at_any_step() -> Result<()> {
-    if !long_run() {
-        return Ok(());
-    }
     let Some(s3) = S3Server::start().await? else {
         return Ok(());
     };

@@ -5,7 +5,6 @@ use anyhow::{Result, ensure};
 use fleet_cluster_tests::cli::{Cli, REFUSED};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::images::{Framework, Project};
-use fleet_cluster_tests::long_run;
 
 use super::isolated_with_databases;
 
@@ -17,21 +16,15 @@ fn django() -> Result<()> {
 }
 
 #[test]
+#[ignore = "long"]
 fn laravel() -> Result<()> {
-    if long_run() {
-        exercise(Framework::LARAVEL)
-    } else {
-        Ok(())
-    }
+    exercise(Framework::LARAVEL)
 }
 
 #[test]
+#[ignore = "long"]
 fn rails() -> Result<()> {
-    if long_run() {
-        exercise(Framework::RAILS)
-    } else {
-        Ok(())
-    }
+    exercise(Framework::RAILS)
 }
 
 fn exercise(framework: Framework) -> Result<()> {

@@ -47,6 +47,7 @@ fn a_kill_during_a_build_leaks_nothing() -> Result<()> {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_kill_during_a_pull_leaks_nothing() -> Result<()> {
     isolated(
         BUSYBOX,
@@ -55,11 +56,13 @@ fn a_kill_during_a_pull_leaks_nothing() -> Result<()> {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_kill_during_an_unpack_leaks_nothing() -> Result<()> {
     isolated(BUSYBOX, kill_each_victim(Phase::Unpack, &[Victim::Agent]))
 }
 
 #[test]
+#[ignore = "long"]
 fn a_kill_during_a_start_leaks_nothing() -> Result<()> {
     isolated(
         BUSYBOX,

@@ -9,7 +9,7 @@ use fleet_cluster_tests::{
     cluster::Cluster,
     durable::{self, Database},
     images::Registry,
-    long_run, wait,
+    wait,
 };
 
 use super::isolated;
@@ -104,10 +104,8 @@ fn an_existing_database_gets_a_standby_and_switches_over() -> Result<()> {
 }
 
 #[test]
+#[ignore = "long"]
 fn changed_limits_and_a_failing_version_keep_the_data() -> Result<()> {
-    if !long_run() {
-        return Ok(());
-    }
     isolated(IMAGE, async {
         let (cluster, _registry, database) = start(
             3,
@@ -153,10 +151,8 @@ fn changed_limits_and_a_failing_version_keep_the_data() -> Result<()> {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_outdated_standby_takes_over_only_by_force() -> Result<()> {
-    if !long_run() {
-        return Ok(());
-    }
     isolated(IMAGE, async {
         let mut cluster = Cluster::start_configured(3, "resource_packages = \"postgres\"").await?;
         let database = Database::deploy(&cluster, DURABLE).await?;
@@ -204,10 +200,8 @@ fn an_outdated_standby_takes_over_only_by_force() -> Result<()> {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_recovered_cluster_finds_the_newer_copy() -> Result<()> {
-    if !long_run() {
-        return Ok(());
-    }
     isolated(IMAGE, async {
         let (mut cluster, _registry, database) = start(3, DURABLE).await?;
         let roles = database.until_protected(&cluster).await?;

@@ -11,7 +11,7 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::images::{self, DEADLINE, Project, Registry};
 use fleet_cluster_tests::programs::run;
 use fleet_cluster_tests::terminal::Terminal;
-use fleet_cluster_tests::{faults, long_run, wait};
+use fleet_cluster_tests::{faults, wait};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
@@ -32,15 +32,14 @@ fn postgres_and_redis_from_images() -> Result<()> {
 }
 
 #[test]
+#[ignore = "long"]
 fn postgres_and_redis_from_packages() -> Result<()> {
     scenario(Runtime::Packages, POSTGRES_AND_REDIS, postgres_and_redis)
 }
 
 #[test]
+#[ignore = "long"]
 fn mariadb_and_memcached_from_images() -> Result<()> {
-    if !long_run() {
-        return Ok(());
-    }
     scenario(
         Runtime::Images,
         MARIADB_AND_MEMCACHED,
@@ -49,10 +48,8 @@ fn mariadb_and_memcached_from_images() -> Result<()> {
 }
 
 #[test]
+#[ignore = "long"]
 fn mariadb_and_memcached_from_packages() -> Result<()> {
-    if !long_run() {
-        return Ok(());
-    }
     scenario(
         Runtime::Packages,
         MARIADB_AND_MEMCACHED,

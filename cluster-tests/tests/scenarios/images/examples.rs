@@ -10,6 +10,7 @@ use super::{expect_no_failures, isolated};
 const RATE: u32 = 200;
 
 #[test]
+#[ignore = "long"]
 fn express() -> Result<()> {
     exercise("express", "node:20-slim", "server.js")
 }
@@ -20,16 +21,19 @@ fn flask() -> Result<()> {
 }
 
 #[test]
+#[ignore = "long"]
 fn go() -> Result<()> {
     exercise("go", "golang:1", "main.go")
 }
 
 #[test]
+#[ignore = "long"]
 fn nginx() -> Result<()> {
     exercise("nginx", "nginx:stable", "public/index.html")
 }
 
 #[test]
+#[ignore = "long"]
 fn sinatra() -> Result<()> {
     exercise("sinatra", "ruby:3.1", "app.rb")
 }

@@ -37,6 +37,7 @@ fn dockerfiles_and_static_files() -> Result<()> {
 }
 
 #[test]
+#[ignore = "long"]
 fn node_js() -> Result<()> {
     let start = r#"{"scripts": {"build": "cp a.js b.js", "start": "node b.js"}}"#;
     let plain = [("package.json", "{}"), ("server.js", NODE)];
@@ -64,6 +65,7 @@ fn python() -> Result<()> {
 }
 
 #[test]
+#[ignore = "long"]
 fn ruby() -> Result<()> {
     let gemfile = ("Gemfile", "gem 'rack'\ngem 'puma'\n");
     let app = ("config.ru", "run ->(_) { [200, {}, ['Hello']] }\n");
@@ -71,6 +73,7 @@ fn ruby() -> Result<()> {
 }
 
 #[test]
+#[ignore = "long"]
 fn go() -> Result<()> {
     let files = [("go.mod", "module a.test/shop\ngo 1.19\n"), ("main.go", GO)];
     deploy_each(&["golang:1", "busybox"], &[&files])

@@ -3,7 +3,6 @@
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::images::{self, Project, Registry};
-use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::s3::S3Server;
 
 use super::isolated;
@@ -22,10 +21,8 @@ services:
 ";
 
 #[test]
+#[ignore = "long"]
 fn unchanged_databases_are_uploaded_once() -> Result<()> {
-    if !long_run() {
-        return Ok(());
-    }
     if images::check_machine().is_ok() {
         images::base_image("redis")?;
         images::base_image("mariadb")?;

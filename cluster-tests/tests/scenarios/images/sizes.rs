@@ -89,11 +89,9 @@ fn a_database_that_fills_its_volume_harms_no_other_and_continues_after_a_resize(
 }
 
 #[test]
+#[ignore = "long"]
 fn a_moved_database_has_its_size_and_starts_after_a_power_cut_without_the_control_nodes()
 -> Result<()> {
-    if !long_run() {
-        return Ok(());
-    }
     isolated("postgres", async {
         let mut disks = Vec::new();
         let mut cluster = Cluster::start_prepared(3, |directory| {

@@ -15,7 +15,7 @@ use fleet_cluster_tests::workload::{Load, RunningLoad};
 use fleet_cluster_tests::{process_tracker, wait};
 
 use super::{expect_no_failures, isolated_with_databases};
-use crate::upgrade::installed::{InstalledDaemon, released};
+use crate::upgrade::installed::{InstalledDaemon, LAST_RELEASE, RELEASE_AT_LEVEL_2, released};
 use crate::upgrade::{expect_format_level, expect_network};
 
 const APP: Framework = Framework::DJANGO;
@@ -25,8 +25,9 @@ const NODES: usize = 3;
 const CONTAINERS: usize = NODES + 2;
 
 #[test]
+#[ignore = "long"]
 fn containers_and_a_database_keep_running_under_load() -> Result<()> {
-    let Some(released) = released() else {
+    let Some(released) = released(LAST_RELEASE)? else {
         return Ok(());
     };
     isolated_with_databases(APP, async {
@@ -66,10 +67,11 @@ fn containers_and_a_database_keep_running_under_load() -> Result<()> {
 /// Nodes on loopback close no ports, so these have network namespaces. Each runs a container and a
 /// plain process, which open a connection to the resource for every request.
 #[test]
+#[ignore = "long"]
 fn old_processes_reach_their_resource_while_the_ports_close() -> Result<()> {
     const MARKER: &str = "secret-marker";
     const KEYS: &str = "port: 3000, resources: [cache]";
-    let Some(released) = released() else {
+    let Some(released) = released(RELEASE_AT_LEVEL_2)? else {
         return Ok(());
     };
     isolated_with_databases(APP, async {
@@ -106,10 +108,7 @@ fn old_processes_reach_their_resource_while_the_ports_close() -> Result<()> {
             ensure!(readable.is_none(), "plain text between nodes: {readable:?}");
             Ok(())
         };
-        ensure!(
-            check_private().await.is_err(),
-            "the last release is private"
-        );
+        ensure!(check_private().await.is_err(), "the old release is private");
 
         installed.replace(&binaries()?.fleetd)?;
         installed.upgrade_cluster(&cluster).await?;
@@ -137,7 +136,7 @@ async fn upgrade_and_deploy(
     let before = app_processes(cluster).await?;
     installed.replace(&binaries()?.fleetd)?;
     installed.upgrade_cluster(cluster).await?;
-    expect_format_level(cluster, 2).await?;
+    expect_format_level(cluster, 3).await?;
     app.cli.ok(&["cluster", "upgrade", "--finish"]).await?;
     let highest = cluster.api(0)?.status().await?.supported_format_level;
     expect_format_level(cluster, highest).await?;

@@ -11,7 +11,7 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::faults::{self, Frozen};
 use fleet_cluster_tests::netns::{Fault as Partition, Lan};
 use fleet_cluster_tests::process::{self, Role};
-use fleet_cluster_tests::{long_run, wait};
+use fleet_cluster_tests::wait;
 use fleet_proto::v1::{self, MovePhase, NodeState, volumes_client::VolumesClient};
 
 use super::{VOLUME, Writer, deploy, node_of};
@@ -49,17 +49,19 @@ const FAULTS: [Fault; 7] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn no_fault_while_copying_or_stopping_loses_a_write() -> Result<()> {
     campaign([Step::Copying, Step::Stopping]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn no_fault_in_the_final_pass_or_while_starting_loses_a_write() -> Result<()> {
     campaign([Step::FinalPass, Step::Starting]).await
 }
 
 async fn campaign(steps: [Step; 2]) -> Result<()> {
-    if !long_run() || !Lan::available() {
+    if !Lan::available() {
         return Ok(());
     }
     let mut cluster = Cluster::start_in_namespaces(3).await?;

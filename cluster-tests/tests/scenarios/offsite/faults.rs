@@ -47,6 +47,7 @@ struct Rig {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_backup_survives_a_fault_at_each_step() -> Result<()> {
     use Fault::{BucketKilled, ControlKilled, OthersKilled, Partition};
     let Some(server) = S3Server::start().await?.filter(|_| Lan::available()) else {

@@ -42,7 +42,7 @@ pub(super) async fn shell(cli: &Cli, admin_frontend: &str) -> Result<()> {
 #[allow(clippy::print_stderr, reason = "part of a test's output")]
 pub(super) async fn vi_and_top(cli: &Cli) -> Result<()> {
     if installed("vi").and(installed("top")).is_none() {
-        eprintln!("SKIPPED: vi or top is not installed");
+        fleet_testing::skip("vi or top is not installed");
         return Ok(());
     }
     let mut vi = exec(cli, "admin", "cd && vi note")?;

@@ -52,7 +52,7 @@ struct Member {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_method_admits_its_roles_and_hides_every_secret() -> Result<()> {
     if images::check_machine().is_err() || !std::path::Path::new("/usr/lib/postgresql").exists() {
-        eprintln!("SKIPPED: this needs root and the package postgresql");
+        fleet_testing::skip("this needs root and the package postgresql");
         return Ok(());
     }
     let (mut planted, rows) = (planted::start().await?, rows()?);

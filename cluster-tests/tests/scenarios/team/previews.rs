@@ -131,11 +131,10 @@ fn text(value: &Value) -> Result<&str> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[allow(clippy::print_stderr, reason = "a skipped test reports why")]
 async fn a_pull_request_is_opened_updated_and_closed() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let Some(gitea) = Gitea::start(&cluster).await? else {
-        eprintln!("SKIPPED: Gitea is not installed; ./dev test installs it");
+        fleet_testing::skip("Gitea is not installed; ./dev test installs it");
         return cluster.end();
     };
     let mut shop = Shop::connect(&cluster, gitea).await?;

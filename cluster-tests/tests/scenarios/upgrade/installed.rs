@@ -10,6 +10,7 @@ use anyhow::{Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::node::Node;
 use fleet_cluster_tests::process::{Process, Role, with_role};
+use fleet_cluster_tests::programs::cache_dir;
 use fleet_cluster_tests::wait;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -18,14 +19,19 @@ use tokio::process::Command;
 /// The processes that the agent replaces in an upgrade, and that the last release has too.
 pub(crate) const DAEMONS: [Role; 3] = [Role::Supervisor, Role::Control, Role::Ingress];
 
-/// Returns the `fleetd` of the last release.
-#[allow(clippy::print_stderr, reason = "a skipped test reports why")]
-pub(crate) fn released() -> Option<PathBuf> {
-    let dir = std::env::var_os("FLEET_RELEASED_BIN_DIR");
-    if dir.is_none() {
-        eprintln!("SKIPPED: FLEET_RELEASED_BIN_DIR is not set");
+/// The versions that `./dev test --long upgrades` builds.
+pub(crate) const LAST_RELEASE: &str = "0.3.0";
+/// The last version without encryption and the private network.
+pub(crate) const RELEASE_AT_LEVEL_2: &str = "0.2.0";
+
+/// Returns the `fleetd` of a release, or skips the test.
+pub(crate) fn released(version: &str) -> Result<Option<PathBuf>> {
+    let fleetd = cache_dir()?.join("released").join(version).join("fleetd");
+    if !fleetd.is_file() {
+        fleet_testing::skip(format!("./dev test --long upgrades builds fleet {version}"));
+        return Ok(None);
     }
-    Some(Path::new(&dir?).join("fleetd"))
+    Ok(Some(fleetd))
 }
 
 /// The `fleetd` that the nodes start, at a path that stays the same.

@@ -191,7 +191,7 @@ fn a_full_disk_refuses_and_stays_readable() {
         .unwrap();
     let stdout = String::from_utf8_lossy(&outcome.stdout).into_owned();
     if matches!(outcome.status.code(), Some(77)) || !rustix::process::geteuid().is_root() {
-        return;
+        return fleet_testing::skip("mounting a tmpfs needs root");
     }
     assert!(
         outcome.status.success() && stdout.contains("1 passed"),

@@ -13,7 +13,7 @@ fn a_killed_build_leaves_no_mounts_its_secrets_are_pruned_and_the_next_one_works
     let root = node.sh("findmnt -nft cgroup2 -o TARGET || true");
     let cgroup = Path::new(&root).join(format!("fleet-builder-test-{}", std::process::id()));
     if root.is_empty() || fs::create_dir(&cgroup).is_err() {
-        return eprintln!("SKIPPED: no writable cgroup v2 hierarchy");
+        return fleet_testing::skip("no writable cgroup v2 hierarchy");
     }
     node.cgroup = Some(cgroup.clone());
     node.spec

@@ -43,13 +43,13 @@ impl Node {
         let path = std::env::var_os("PATH").unwrap_or_default();
         for program in ["buildah", "runc", "busybox", "docker-registry", "skopeo"] {
             if !std::env::split_paths(&path).any(|directory| directory.join(program).exists()) {
-                eprintln!("SKIPPED: {program} is not installed");
+                fleet_testing::skip(format!("{program} is not installed"));
                 return None;
             }
         }
         #[expect(deprecated, reason = "only unsharing the descriptor table is unsound")]
         if let Err(error) = rustix::thread::unshare(UnshareFlags::NEWNET | UnshareFlags::NEWNS) {
-            eprintln!("SKIPPED: creating namespaces requires root: {error}");
+            fleet_testing::skip(format!("creating namespaces requires root: {error}"));
             return None;
         }
         let directory = tempfile::tempdir().unwrap();

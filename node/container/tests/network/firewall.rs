@@ -67,7 +67,7 @@ fn containers_have_outbound_but_no_inbound_access_with_every_firewall() {
     isolated_cases(&FIREWALLS, |(name, load, list)| {
         println!("{name}");
         if let Err(reason) = try_sh(list) {
-            return println!("SKIPPED {name}: {reason}");
+            return fleet_testing::skip(format!("{name}: {reason}"));
         }
         let (peer, lan) = (peer(), Namespace::neighbor("lan", "198.51.100"));
         sh(load);

@@ -36,14 +36,14 @@ pub(crate) fn isolated_cases<T>(cases: &[T], test: impl FnOnce(&T)) {
     let name = thread::current().name().unwrap().to_owned();
     let requirements = "unshare --net --mount nft list tables; ip -V; iptables -V; busybox true";
     if let Err(reason) = try_sh(requirements) {
-        return println!("SKIPPED {name}: {reason}");
+        return fleet_testing::skip(reason);
     }
     for index in 0..cases.len() {
         let stderr = tempfile::NamedTempFile::new().unwrap();
         let output = Command::new("unshare")
             .args(["--net", "--mount"])
             .arg(env::current_exe().unwrap())
-            .args(["--exact", "--nocapture", &name])
+            .args(["--exact", "--include-ignored", "--nocapture", &name])
             .env(CASE_VARIABLE, index.to_string())
             .stderr(stderr.reopen().unwrap())
             .output()

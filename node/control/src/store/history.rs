@@ -237,10 +237,8 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long"]
     fn the_disk_use_of_300_services_stops_growing() {
-        if std::env::var_os("FLEET_LONG").is_none() {
-            return;
-        }
         // A busy service: five metrics, and latencies in 30 buckets.
         let gauge = Gauge {
             samples: 60,

@@ -219,7 +219,7 @@ async fn the_memory_limit_is_visible_and_enforced() {
         return;
     };
     if !node.runtime.capabilities().memory_limit {
-        return eprintln!("SKIPPED: no memory controller");
+        return fleet_testing::skip("no memory controller");
     }
     let script = "cd /sys/fs/cgroup; cat memory.max 2>&- || cat memory/memory.limit_in_bytes
         exec dd if=/dev/zero of=/dev/null bs=512M count=1";

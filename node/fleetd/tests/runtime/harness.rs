@@ -112,7 +112,7 @@ impl Node {
             || program("runc").is_none()
             || program(BUSYBOX).is_none()
         {
-            eprintln!("SKIPPED: containers need root, runc and busybox-static");
+            fleet_testing::skip("containers need root, runc and busybox-static");
             return None;
         }
         enter_network_namespace();

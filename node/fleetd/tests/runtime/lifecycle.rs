@@ -24,7 +24,7 @@ async fn the_init_reaps_orphans_and_the_exit_status_is_preserved() {
         .await;
     assert_eq!(exit.status(), ExitStatus::Code(139));
     if program("catatonit").is_none() {
-        return eprintln!("SKIPPED: catatonit is not installed");
+        return fleet_testing::skip("catatonit is not installed");
     }
     let orphan =
         "pid=$(sleep 999 >&- & echo $!); kill $pid; while [ -e /proc/$pid ]; do :; done; exit 3";

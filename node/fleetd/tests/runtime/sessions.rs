@@ -332,10 +332,8 @@ async fn sessions_of_plain_processes() {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn running_and_ended_sessions_are_limited() {
-    if std::env::var_os("FLEET_LONG").is_none() {
-        return eprintln!("SKIPPED: 256 sessions need FLEET_LONG=1");
-    }
     let node = crate::Node::start().await;
     let mut spec = crate::spec(1, crate::shell_line("sleep 600"), node.write_artefact(&[]));
     spec.assignment.limits = Default::default();
@@ -368,7 +366,7 @@ async fn running_and_ended_sessions_are_limited() {
 async fn a_new_agent_does_not_reuse_the_uid_of_a_job() {
     let node = crate::Node::start().await;
     if !node.runtime.capabilities().own_uids {
-        return eprintln!("SKIPPED: separate uids need root");
+        return fleet_testing::skip("separate uids need root");
     }
     let agent = async || {
         let (supervisor, data_dir) = (node.supervisor.clone(), node.dir.path().join("node"));

@@ -256,7 +256,4 @@ pub(crate) fn spawn_errno(error: &Error) -> Option<i32> {
     }
 }
 
-/// Prints why part of a test is skipped.
-pub(crate) fn skip(why: &str) {
-    eprintln!("skipped: {why}");
-}
+pub(crate) use fleet_testing::skip;

@@ -79,7 +79,7 @@ async fn several_copies_bind_the_same_privileged_port() {
     let mut copies = Vec::new();
     for (name, host) in [("f-1", "127.0.0.1"), ("f-2", "127.0.0.1"), ("f-3", "::1")] {
         let Ok((_reserved, to)) = reserve_port(host) else {
-            skip(&format!("this machine has no address {host}"));
+            skip(format!("this machine has no address {host}"));
             continue;
         };
         let script = format!("accept(my $c, bind_port($from)); print $c '{name}'");

@@ -102,7 +102,7 @@ impl Scratch {
         {
             return Some(Self::new());
         }
-        eprintln!("SKIPPED: needs root and the programs {programs:?}");
+        fleet_testing::skip(format!("needs root and the programs {programs:?}"));
         None
     }
 

@@ -18,18 +18,13 @@ use tokio::process::{Child, Command};
 
 use super::harness::table;
 
-/// Returns whether the long variants of the tests are enabled.
-fn is_long() -> bool {
-    std::env::var_os("FLEET_LONG").is_some()
-}
-
-/// Returns whether all these programs and absolute paths exist. If not, prints `SKIPPED`.
+/// Returns whether all these programs and absolute paths exist. If not, skips the test.
 fn installed(names: &[&str]) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let exists = |name: &&str| std::env::split_paths(&path).any(|dir| dir.join(name).exists());
     let all = names.iter().all(exists);
     if !all {
-        eprintln!("SKIPPED: needs {names:?}");
+        fleet_testing::skip(format!("needs {names:?}"));
     }
     all
 }
@@ -48,7 +43,11 @@ fn command(program: impl AsRef<OsStr>) -> Command {
 
 /// Runs a command that must succeed, and returns its standard output.
 async fn output(command: &mut Command) -> String {
-    let limit = Duration::from_secs(if is_long() { 1_200 } else { 300 });
+    let limit = Duration::from_secs(if fleet_testing::long_run() {
+        1_200
+    } else {
+        300
+    });
     let output = tokio::time::timeout(limit, command.output()).await;
     let output = output.expect("the command timed out").unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);

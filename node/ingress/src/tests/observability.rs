@@ -465,7 +465,7 @@ fn check_with_promtool(page: &str) {
         .stderr(Stdio::piped())
         .spawn();
     let Ok(mut check) = check else {
-        eprintln!("promtool is not installed (package prometheus): skipping this check");
+        fleet_testing::skip("promtool is not installed");
         return;
     };
     check

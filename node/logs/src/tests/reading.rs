@@ -113,7 +113,7 @@ fn kernel_bytes_read() -> Option<u64> {
 #[test]
 fn a_query_reads_only_the_segments_that_it_needs() {
     // The log grows by 10 kB per second, to 2 GB with `FLEET_LONG=1` and to 60 MB otherwise.
-    let long = std::env::var("FLEET_LONG").is_ok_and(|value| value == "1");
+    let long = fleet_testing::long_run();
     let seconds = if long { 200_000 } else { 6000 };
     let mut log = Fixture::new();
     log.write(Source { process: 2, ..WEB }, 0, "job");

@@ -19,12 +19,11 @@ const MIB: u64 = 1 << 20;
 struct Node(tempfile::TempDir);
 
 impl Node {
-    #[allow(clippy::print_stderr, reason = "a skipped test reports why")]
     fn new() -> Option<Self> {
         #[expect(deprecated, reason = "only unsharing the descriptor table is unsound")]
         let isolate = |_| rustix::thread::unshare(UnshareFlags::NEWNS).map_err(|e| e.to_string());
         if let Err(reason) = detect_sizes().and_then(isolate) {
-            eprintln!("SKIPPED: {reason}");
+            fleet_testing::skip(reason);
             return None;
         }
         let private = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;

@@ -5,7 +5,6 @@ use fleet_cluster_tests::{
     cluster::Cluster,
     durable::{self, Database},
     images::DEADLINE,
-    long_run,
     s3::S3Server,
     wait,
 };
@@ -103,10 +102,8 @@ fn a_delete_is_undone_across_a_fail_over() -> Result<()> {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_outage_of_the_bucket_is_reported_and_a_damaged_archive_changes_nothing() -> Result<()> {
-    if !long_run() {
-        return Ok(());
-    }
     isolated(IMAGE, async {
         let Some(mut server) = S3Server::start().await? else {
             return Ok(());
@@ -182,10 +179,8 @@ fn an_outage_of_the_bucket_is_reported_and_a_damaged_archive_changes_nothing() -
 }
 
 #[test]
+#[ignore = "long"]
 fn a_restored_cluster_gets_the_commits_after_its_backup() -> Result<()> {
-    if !long_run() {
-        return Ok(());
-    }
     isolated(IMAGE, async {
         let Some(server) = S3Server::start().await? else {
             return Ok(());

@@ -6,7 +6,7 @@ use fleet_cluster_tests::{
     durable::{self, Database, Roles, Writers},
     faults,
     images::Registry,
-    long_run, netns,
+    netns,
     process::Role,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
@@ -52,6 +52,7 @@ fn no_acknowledged_row_is_lost() -> Result<()> {
 macro_rules! campaigns {
     ($($name:ident: $seed:literal),*) => {$(
         #[test]
+        #[ignore = "long"]
         fn $name() -> Result<()> {
             campaign($seed)
         }
@@ -60,9 +61,6 @@ macro_rules! campaigns {
 campaigns!(campaign_1: 1, campaign_2: 2, campaign_3: 3, campaign_4: 4);
 
 fn campaign(seed: u64) -> Result<()> {
-    if !long_run() {
-        return Ok(());
-    }
     let mut random = StdRng::seed_from_u64(seed);
     survive(&[(); 25].map(|()| {
         (

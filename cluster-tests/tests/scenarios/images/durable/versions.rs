@@ -81,6 +81,7 @@ fn a_major_upgrade_keeps_every_row_and_the_old_data() -> Result<()> {
 }
 
 #[test]
+#[ignore = "long"]
 fn valkey_keeps_its_data_unless_it_is_a_cache() -> Result<()> {
     const MANIFEST: &str = "
 resources:
@@ -89,9 +90,6 @@ resources:
 services:
   idle: {command: sleep infinity, resources: [queue, pages]}
 ";
-    if !long_run() {
-        return Ok(());
-    }
     isolated("valkey", async {
         let cluster = Cluster::start(3).await?;
         let registry = Registry::start_mirror(&cluster, "valkey").await?;

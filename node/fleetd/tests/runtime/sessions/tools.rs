@@ -55,7 +55,7 @@ async fn a_tool_loads_no_library_of_the_image() {
         "/lib/{}-linux-gnu/{module}",
         std::env::consts::ARCH
     )) else {
-        return eprintln!("SKIPPED: {module} is not installed");
+        return fleet_testing::skip(format!("{module} is not installed"));
     };
     let layer = node.layer("nss", &[("etc/nsswitch.conf", "hosts: compat files\n")]);
     fs::create_dir(layer.join("lib")).unwrap();

@@ -34,7 +34,7 @@ fn open(path: impl AsRef<Path>) -> File {
 fn is_root() -> bool {
     let is_root = rustix::process::geteuid().is_root();
     if !is_root {
-        eprintln!("SKIPPED: needs root");
+        fleet_testing::skip("needs root");
     }
     is_root
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use fleet_proto::internal::backend::Protocol;
 
-use super::{command, fixture, installed, is_long, output, routes_to, serve};
+use super::{command, fixture, installed, output, routes_to, serve};
 use crate::tests::harness::{HOST, Ingress, start_ingress};
 
 const GOPATH: &str = "/usr/share/gocode";
@@ -43,7 +43,11 @@ async fn small_messages_and_cancelled_calls_keep_their_connection() {
 
 /// Runs the Go client of the fixture `grpc.go`. It fails if a call fails or it has to reconnect.
 async fn go(program: &Path, mode: &str, ingress: &Ingress) {
-    let seconds = if is_long() { "600" } else { "5" };
+    let seconds = if fleet_testing::long_run() {
+        "600"
+    } else {
+        "5"
+    };
     output(command(program).args([mode, &ingress.address.to_string(), HOST, seconds])).await;
 }
 

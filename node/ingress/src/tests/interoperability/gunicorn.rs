@@ -9,7 +9,7 @@ use tokio::process::Child;
 use tokio::task::JoinSet;
 use tokio::time::{interval, interval_at};
 
-use super::{command, fixture, installed, is_long, routes_to, serve};
+use super::{command, fixture, installed, routes_to, serve};
 use crate::tests::control::MockControl;
 use crate::tests::harness::{HOST, Ingress, start_ingress};
 use crate::tests::raw_connection::RawConnection;
@@ -98,8 +98,9 @@ async fn slow_upload(ingress: SocketAddr, delay: Duration) {
 /// The baseline is a second app and ingress without uploads. Both are measured alternately, so that
 /// other load on the machine affects both.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn slow_uploads_do_not_delay_other_requests() {
-    if !is_long() || !installed(&["gunicorn"]) {
+    if !installed(&["gunicorn"]) {
         return;
     }
     let apps = [

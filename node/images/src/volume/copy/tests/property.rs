@@ -188,7 +188,7 @@ fn live_pass(copy: &mut Fixture, edits: &Edits, fault: &Fault) {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: if std::env::var_os("FLEET_LONG").is_some() { 400 } else { 40 },
+        cases: if fleet_testing::long_run() { 400 } else { 40 },
         max_shrink_time: 20_000,
         ..ProptestConfig::default()
     })]

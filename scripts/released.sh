@@ -1,0 +1,30 @@
+# shellcheck shell=bash
+# Builds the `fleetd` of earlier releases, for the scenarios that upgrade a running cluster (docs/formats.md).
+
+declare -rA RELEASES=([0.2.0]=eb8a6d2c1d21087edcfd1caec86b022a2282e082 [0.3.0]=8d1adc7047f10b04878039924b8f04eb675ae834)
+
+ensure_releases() {
+    local version
+    for version in "${!RELEASES[@]}"; do
+        [ ! -x "$CACHE/released/$version/fleetd" ] || continue
+        if git cat-file -e "${RELEASES[$version]}" 2>/dev/null; then
+            step "build of fleet $version (once)" compile_release_of "$version" || true
+        else
+            skip "build of fleet $version" "this clone does not have commit ${RELEASES[$version]}"
+        fi
+    done
+}
+
+# Uses today's profile and a copy of the compiled dependencies, which saves most of the time. In the shared target
+# directory, the build would replace the current programs.
+compile_release_of() (
+    local directory="$CACHE/released/$1" manifest=$PWD/Cargo.toml
+    rm -rf -- "$directory" && mkdir -p "$directory/source/target" || exit
+    git archive "${RELEASES[$1]}" | tar -x -C "$directory/source" && cd "$directory/source" || exit
+    env --chdir="$CARGO_TARGET_DIR" find debug/{.fingerprint,build,deps} -mindepth 1 -maxdepth 1 \
+        ! -name 'fleet*' ! -name 'libfleet*' \( -type d -o -name '*.*' \) -exec cp -a --parents -t "$PWD/target" {} +
+    sed -i '/^\[profile\./,$d' Cargo.toml && sed -n '/^\[profile\./,$p' "$manifest" >>Cargo.toml
+    unset FLEET_BUILD_VERSION
+    CARGO_INCREMENTAL=0 quiet_cargo build --locked --target-dir target --workspace --bin fleetd &&
+        mv target/debug/fleetd "$directory/" && rm -rf -- "$directory/source"
+)

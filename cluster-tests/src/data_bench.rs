@@ -1,5 +1,5 @@
 //! `./dev bench data`: moves a database and a volume under writes, and backs them up twice.
-//! docs/testing.md describes the measurements.
+//! docs/benchmarks.md describes the measurements.
 
 mod app;
 mod memory;

@@ -1,4 +1,4 @@
-//! `./dev bench images`. docs/testing.md describes the measurements.
+//! `./dev bench images`. docs/benchmarks.md describes the measurements.
 
 mod bulk;
 mod density;

@@ -214,7 +214,7 @@ async fn restore(cli: &Cli, main: &Database, rows: usize) -> Result<()> {
 }
 
 /// The databases take turns, so that the load of the machine affects both alike.
-#[allow(clippy::print_stderr, reason = "the figures of docs/testing.md")]
+#[allow(clippy::print_stderr, reason = "for docs/benchmarks.md")]
 fn print_commit_latencies(sized: &Database, plain: &Database) -> Result<()> {
     let commits = "do $$ declare began timestamptz; begin for n in 1..400 loop \
                    began = clock_timestamp(); insert into commits values (null); commit; \

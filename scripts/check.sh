@@ -25,8 +25,7 @@ run_selected() {
         esac
     done
     if [ -n "$FILTER" ]; then
-        filter=(--run-ignored all --no-tests pass -- "$FILTER")
-        [ -z "${FLEET_LONG:-}" ] || filter=("${filter[@]:2}")
+        filter=(-E "test($FILTER)")
     else
         step "format" cargo fmt --all -- --check || true
     fi

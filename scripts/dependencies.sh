@@ -44,7 +44,7 @@ ensure_nextest() {
     local version
     version=$(cargo nextest --version 2>/dev/null | awk 'NR == 1 { print $2 }') || true
     is_at_least "$NEXTEST_VERSION" "$version" && return
-    if command -v micromamba >/dev/null && ensure_conda_program cargo-nextest cargo-nextest "=$NEXTEST_VERSION"; then
+    if command -v micromamba >/dev/null && ensure_conda_program cargo-nextest cargo-nextest ">=$NEXTEST_VERSION"; then
         mkdir -p "$CACHE/tools/bin" && ln -sf ../cargo-nextest/bin/cargo-nextest "$CACHE/tools/bin/"
     else
         install_crate cargo-nextest "$NEXTEST_VERSION"
@@ -169,7 +169,7 @@ ensure_identity_provider() {
     ensure_conda_program gitea gitea || skip "test of sign-in with Gitea" "micromamba could not install it"
 }
 
-# ensure_conda_program PROGRAM PACKAGE [=VERSION]
+# ensure_conda_program PROGRAM PACKAGE [CONDITION OF ITS VERSION]
 ensure_conda_program() {
     [ -x "$CACHE/tools/$2/bin/$1" ] ||
         micromamba create --yes --quiet --prefix "$CACHE/tools/$2" --override-channels --channel conda-forge "$2${3:-}"

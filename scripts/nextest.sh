@@ -17,7 +17,8 @@ begin_tests() {
 nextest() {
     local name="$1" began=$SECONDS status=0 profile=default options=() passed failed
     shift
-    [ -z "${FLEET_LONG:-}" ] || { profile=long && options=(--run-ignored all); }
+    [ -z "${FLEET_LONG:-}$FILTER" ] || { profile=long && options=(--run-ignored all); }
+    [ -z "$FILTER" ] || options+=(--no-tests pass) # another program may have the test
     local junit="target/nextest/$profile/junit.xml" lines="$LOG_DIR/nextest"
     rm -f -- "$junit"
     TMPDIR=$TEST_TMP cargo nextest run --cargo-quiet --color never --show-progress counter --profile "$profile" \
@@ -28,6 +29,7 @@ nextest() {
         return
     fi
     python3 scripts/test-report.py "$junit" "$REPORTS/times.tsv" "$LOG_DIR/failures" | tee -a "$RESULTS" >"$lines"
+    [ "$profile" = long ] || list_long_tests "$@"
     cp "$junit" "$REPORTS/${name// /-}.xml"
     read -r _ passed failed _ < <(tail -n 1 "$lines")
     if [ "$status" -eq 0 ]; then
@@ -37,6 +39,11 @@ nextest() {
     else
         say "FAIL  $name: $passed passed, $failed failed ($((SECONDS - began)) s)"
     fi
+}
+
+list_long_tests() {
+    cargo nextest list --cargo-quiet --color never --run-ignored only --message-format oneline "$@" 2>/dev/null |
+        sed 's/.*/0\tlong\t&\t/' | tee -a "$REPORTS/times.tsv" | awk 'END { print "count 0 0", NR }' >>"$RESULTS"
 }
 
 # Turns the lines of passed tests into a count for the progress reports. nextest counts a skipped test as passed.

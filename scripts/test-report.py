@@ -23,8 +23,6 @@ def outcome(case: ElementTree.Element) -> tuple[str, str]:
     for tag in ("failure", "error"):
         if (failure := case.find(tag)) is not None:
             return "failed", failure.get("type", tag)
-    if case.find("skipped") is not None:
-        return "long", "it runs with --long"
     if reasons := dict.fromkeys(SKIP_LINE.findall(output(case))):
         return "skipped", "; ".join(reasons)
     return "passed", ""
@@ -48,7 +46,7 @@ def main(junit: str, times_path: str, failures_path: str) -> None:
                 print(f"{result}: {name}: {reason}")
             if result == "failed":
                 print(f"---- {name} ----\n{excerpt(output(case))}\n", file=failures)
-    print("count", counts["passed"], counts["failed"], counts["long"])
+    print("count", counts["passed"], counts["failed"])
 
 
 if __name__ == "__main__":

@@ -73,6 +73,7 @@ async fn python_runs_the_example_and_reads_errors() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn go_runs_the_example_and_reads_errors() -> Result<()> {
     let build_dir = tempfile::tempdir()?;
     let build = |name: &str, options: &[&str]| -> Result<Command> {

@@ -21,6 +21,7 @@ services:
 "#;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn counts_follow_external_metrics() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let mut shop = Shop::create(cluster.path())?;

@@ -24,6 +24,7 @@ const RELEASES: usize = 1_000;
 const ENVIRONMENTS: usize = 50;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_restore_has_the_same_state() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     Shop::deploy(&cluster, "one").await?;

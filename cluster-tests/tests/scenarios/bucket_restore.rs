@@ -150,6 +150,7 @@ async fn wrong_keys_change_nothing(backup: &Backup, spare: &Cluster) -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_damaged_or_missing_object_is_reported_and_an_older_copy_is_used() -> Result<()> {
     let Some(s3) = S3Server::start().await? else {
         return Ok(());

@@ -63,6 +63,7 @@ async fn damaged_and_diverged_replicas_are_repaired_by_the_others() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn cluster_recover_reports_entries_that_every_node_lost() -> Result<()> {
     let mut cluster = start_with_variables().await?;
     let applied = cluster.api(0)?.status().await?.applied_index;

@@ -24,6 +24,7 @@ const DISK_BYTES: u64 = 200 << 20;
 const DISK_FULL_MESSAGE: &str = "disk is full";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn only_the_newest_20_builds_and_their_blobs_are_kept() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let mut shop = Shop::create(cluster.path())?;
@@ -52,6 +53,7 @@ async fn only_the_newest_20_builds_and_their_blobs_are_kept() -> Result<()> {
 }
 
 #[test]
+#[ignore = "long"]
 fn three_nodes_serve_while_disks_fill_and_are_freed() -> Result<()> {
     on_small_disks(3, async |cluster| {
         let mut shop = Shop::deploy(cluster, "one").await?;
@@ -153,6 +155,7 @@ fn a_single_node_reports_its_full_disk_and_still_commits() -> Result<()> {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_disk_deletes_the_oldest_kept_data_until_it_has_room() -> Result<()> {
     on_small_disks(1, async |cluster| {
         let repository = Repository::create(&cluster.path().join("notes"))?;

@@ -122,6 +122,7 @@ async fn a_restore_on_the_same_machine_uses_the_volumes_or_keeps_them() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_node_that_a_recovery_has_removed_brings_its_volume_back() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     deploy(&cluster).await?;
@@ -155,6 +156,7 @@ async fn a_node_that_a_recovery_has_removed_brings_its_volume_back() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_node_that_joins_again_brings_the_last_copies_of_builds_and_snapshots() -> Result<()> {
     let old = Cluster::start(1).await?;
     deploy(&old).await?;

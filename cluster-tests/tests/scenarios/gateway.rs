@@ -160,6 +160,7 @@ async fn remove_node(cluster: &Cluster, app: &App) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn workers_behind_nat_serve_until_the_gateway_ports_are_blocked() -> Result<()> {
     if !Lan::available() {
         return Ok(());

@@ -14,6 +14,7 @@ const PERIOD: Duration = Duration::from_secs(10);
 const MAX_CHECKS: u64 = 3 * 3 + 3 * 2;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn heartbeats_open_no_connections() -> Result<()> {
     // Runs this test again in a network namespace of its own, so that only its connections are
     // counted. The outer run then returns here.

@@ -129,6 +129,7 @@ async fn detach_and_attach(cli: &Cli, id: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_job_outlives_killed_daemons_and_clients_and_never_starts_twice() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
     let app = deploy(&cluster).await?;

@@ -121,6 +121,7 @@ async fn a_traceback_survives_a_reboot_and_is_read_through_another_node() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn following_continues_when_agent_control_or_supervisor_is_killed() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     deploy(&cluster).await?;

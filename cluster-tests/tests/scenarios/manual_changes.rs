@@ -57,6 +57,7 @@ async fn no_request_fails() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn only_a_deletion_waits_for_a_dead_node_and_its_remedy_works() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     Shop::deploy(&cluster, "one").await?;

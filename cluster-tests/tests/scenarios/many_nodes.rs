@@ -62,6 +62,7 @@ async fn nodes_receive_only_what_has_changed_for_them() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn workers_fetch_from_each_other_unless_the_copies_are_damaged() -> Result<()> {
     const SIZE: usize = 1 << 20;
     let fleet = Fleet::start(7).await?;

@@ -19,6 +19,7 @@ const RATE: u32 = 200;
 const DRAIN_DEADLINE: Duration = Duration::from_secs(120);
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn no_request_fails_while_every_node_is_replaced() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     Shop::deploy(&cluster, "one").await?;

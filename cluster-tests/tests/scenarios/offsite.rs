@@ -244,6 +244,7 @@ async fn damage_is_found_and_repaired(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_backup_names_the_blobs_that_the_cluster_has_lost() -> Result<()> {
     let Some(server) = S3Server::start().await? else {
         return Ok(());

@@ -75,6 +75,7 @@ async fn a_promotion_survives_the_kill_of_the_leader_an_agent_or_the_client() ->
 /// A node loses power during a promotion. Its frontends start elsewhere, and the promotion
 /// completes.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_promotion_survives_the_loss_of_a_node() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let sources = Shop::deploy(&cluster, "one").await?;

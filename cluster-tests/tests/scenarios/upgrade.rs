@@ -187,6 +187,7 @@ async fn the_released_version_is_refused_once_the_format_level_is_raised() -> Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn another_build_with_the_same_version_is_an_upgrade() -> Result<()> {
     let fleetd = binaries()?.fleetd;
     let installed = InstalledDaemon::new(&fleetd)?;
@@ -266,6 +267,7 @@ async fn the_first_command_that_needs_format_level_2_raises_it() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_changed_address_is_recorded_in_a_cluster_at_format_level_1() -> Result<()> {
     let mut cluster = two_nodes_at_format_level_1(&binaries()?.fleetd).await?;
     cluster.nodes[1].move_api(2);

@@ -65,6 +65,7 @@ async fn clock_steps_lose_no_write_and_no_request() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn frontends_are_replaced_after_a_start_with_a_log_from_the_future() -> Result<()> {
     if !clocks::available() {
         return Ok(());

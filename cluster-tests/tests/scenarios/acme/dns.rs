@@ -24,6 +24,7 @@ _acme-challenge.updated TXT \"of another program\"
 ";
 
 #[test]
+#[ignore = "long"]
 fn wildcards_and_added_domains_get_certificates() -> Result<()> {
     if ["knotd", "knotc", "unbound", "pebble"]
         .iter()

@@ -27,6 +27,7 @@ fn metric<'a>(series: &'a Value, name: &str) -> Result<&'a Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn it_survives_the_leader_and_reaches_a_node_that_has_lost_its_copy() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     Shop::deploy(&cluster, "one").await?;

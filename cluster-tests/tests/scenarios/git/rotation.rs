@@ -13,6 +13,7 @@ use super::webhooks::{WebhookSender, field, push_event};
 use super::{fleet, push, start, wait_for_version};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn no_request_fails_and_git_keeps_working() -> Result<()> {
     if !SshClient::available() {
         return Ok(());

@@ -60,6 +60,7 @@ async fn two_voters_change_addresses_under_load_then_all_while_off() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn the_only_control_node_and_an_ingress_node_change_their_addresses() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
     let node = cluster.start_unjoined_named("edge").await?;

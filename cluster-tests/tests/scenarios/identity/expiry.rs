@@ -63,6 +63,7 @@ async fn certificates_that_expire_under_load_or_while_nodes_are_off_are_renewed(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn only_a_member_with_its_newest_key_renews_an_expired_certificate() -> Result<()> {
     if !clocks::available() {
         return Ok(());

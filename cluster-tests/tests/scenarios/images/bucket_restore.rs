@@ -31,6 +31,7 @@ services:
 const ROWS: &str = "create table notes as select generate_series(1, 1000) n;";
 
 #[test]
+#[ignore = "long"]
 fn a_cluster_comes_back_from_its_bucket_alone() -> Result<()> {
     if images::check_machine().is_ok() {
         images::base_image("postgres")?;

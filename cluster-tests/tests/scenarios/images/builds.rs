@@ -87,6 +87,7 @@ fn is_in_a_blob(cluster: &Cluster, text: &str) -> Result<bool> {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_change_reuses_the_cache_and_adds_one_layer() -> Result<()> {
     isolated(BUSYBOX, async {
         let (mut cluster, _registry, app) = start_with_hello(1).await?;

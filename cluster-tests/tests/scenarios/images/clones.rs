@@ -11,6 +11,7 @@ use super::isolated_with_databases;
 const CLONE: [&str; 5] = ["env", "create", "qa", "--source-environment", "prod"];
 
 #[test]
+#[ignore = "long"]
 fn django() -> Result<()> {
     exercise(Framework::DJANGO)
 }

@@ -36,6 +36,7 @@ services:
 const COUNT: &str = r#"psql "$DATABASE_URL" -Atc 'select count(*) from starts'"#;
 
 #[test]
+#[ignore = "long"]
 fn resources_keep_their_data_across_deploys_and_restarts() -> Result<()> {
     // Build these images first: that may need the network, which `isolated` cuts off.
     if images::check_machine().is_ok() {

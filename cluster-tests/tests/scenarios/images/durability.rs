@@ -22,6 +22,7 @@ const APP: Framework = Framework::DJANGO;
 const ROWS: usize = 20;
 
 #[test]
+#[ignore = "long"]
 fn a_database_survives_crashes_and_is_restored_after_the_loss_of_its_node() -> Result<()> {
     isolated_with_databases(APP, async {
         let mut disks = Vec::new();

@@ -16,6 +16,7 @@ fn express() -> Result<()> {
 }
 
 #[test]
+#[ignore = "long"]
 fn flask() -> Result<()> {
     exercise("flask", "python:3.11-slim", "app.py")
 }

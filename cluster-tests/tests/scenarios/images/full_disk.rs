@@ -15,6 +15,7 @@ use super::resources::Resources;
 use super::{BUSYBOX, expect_no_failures, isolated};
 
 #[test]
+#[ignore = "long"]
 fn a_full_disk_fails_only_the_operation_that_needs_space() -> Result<()> {
     isolated(BUSYBOX, async {
         let directory = tempfile::tempdir()?;

@@ -27,6 +27,7 @@ func main() {
 "#;
 
 #[test]
+#[ignore = "long"]
 fn dockerfiles_and_static_files() -> Result<()> {
     let projects: &[Files] = &[
         &[("Dockerfile", BUSYBOX), ("index.html", HTML)],
@@ -80,6 +81,7 @@ fn go() -> Result<()> {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_procfile_whose_release_command_must_succeed() -> Result<()> {
     const PROCFILE: &str = "web: httpd -f -p ${PORT}\r\nworker: sleep 3600\r\n\
                             release: echo migrated && exit ${STATUS:-0}\r\n";

@@ -25,6 +25,7 @@ services:
 ";
 
 #[test]
+#[ignore = "long"]
 fn replaced_and_destroyed_data_is_brought_back() -> Result<()> {
     isolated("postgres", async {
         let cluster = Cluster::start(1).await?;

@@ -48,6 +48,7 @@ fn broken_releases_are_rolled_back() -> Result<()> {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_healthcheck_of_the_image_decides_health() -> Result<()> {
     isolated(BUSYBOX, async {
         let (cluster, _registry, app) = start_with_hello(1).await?;
@@ -77,6 +78,7 @@ fn the_healthcheck_of_the_image_decides_health() -> Result<()> {
 }
 
 #[test]
+#[ignore = "long"]
 fn draining_a_node_moves_its_containers() -> Result<()> {
     isolated(BUSYBOX, async {
         let (cluster, _registry, app) = start_with_hello(2).await?;

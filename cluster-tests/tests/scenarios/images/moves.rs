@@ -27,6 +27,7 @@ services:
 ";
 
 #[test]
+#[ignore = "long"]
 fn no_write_is_lost_while_every_node_is_replaced() -> Result<()> {
     isolated_with_databases(BASE, async {
         let mut cluster = Cluster::start(3).await?;

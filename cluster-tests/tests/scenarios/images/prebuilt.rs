@@ -70,6 +70,7 @@ fn an_image_is_pulled_once_and_pinned() -> Result<()> {
 }
 
 #[test]
+#[ignore = "long"]
 fn releases_are_created_from_archives() -> Result<()> {
     isolated(BUSYBOX, async {
         let cluster = Cluster::start(1).await?;
@@ -102,6 +103,7 @@ fn releases_are_created_from_archives() -> Result<()> {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_backup_with_artefacts_restores_images() -> Result<()> {
     isolated(BUSYBOX, async {
         let cluster = Cluster::start(1).await?;

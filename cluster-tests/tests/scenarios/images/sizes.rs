@@ -37,6 +37,7 @@ const TABLE: &str = "create table notes (id int, text text default repeat('x', 4
                      alter table notes alter text set storage external";
 
 #[test]
+#[ignore = "long"]
 fn a_database_that_fills_its_volume_harms_no_other_and_continues_after_a_resize() -> Result<()> {
     isolated("postgres", async {
         let mut cluster = Cluster::start(1).await?;

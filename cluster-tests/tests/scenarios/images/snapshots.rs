@@ -28,6 +28,7 @@ services:
 const LOCK: &str = r#"psql "$MAIN_URL" -c 'begin; lock notes; select pg_sleep(600)'"#;
 
 #[test]
+#[ignore = "long"]
 fn a_snapshot_completes_across_a_leader_kill_and_is_restored() -> Result<()> {
     isolated("postgres", async {
         let cluster = Cluster::start(3).await?;

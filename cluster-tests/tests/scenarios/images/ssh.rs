@@ -21,6 +21,7 @@ done
 "#;
 
 #[test]
+#[ignore = "long"]
 fn ssh_has_the_files_and_network_of_the_container() -> Result<()> {
     if !SshClient::available() {
         return Ok(());

@@ -27,26 +27,31 @@ use crate::harness::Node;
 use crate::registry::{Image, response};
 
 #[test]
+#[ignore = "long"]
 fn format() {
     run_cases("format");
 }
 
 #[test]
+#[ignore = "long"]
 fn variables() {
     run_cases("variables");
 }
 
 #[test]
+#[ignore = "long"]
 fn stages() {
     run_cases("stages");
 }
 
 #[test]
+#[ignore = "long"]
 fn run() {
     run_cases("run");
 }
 
 #[test]
+#[ignore = "long"]
 fn copy() {
     run_cases("copy");
 }
@@ -57,6 +62,7 @@ fn context() {
 }
 
 #[test]
+#[ignore = "long"]
 fn configuration() {
     run_cases("configuration");
 }

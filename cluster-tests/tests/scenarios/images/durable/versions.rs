@@ -11,6 +11,7 @@ use fleet_cluster_tests::{
 use super::{DURABLE, IMAGE, isolated, start};
 
 #[test]
+#[ignore = "long"]
 fn a_major_upgrade_keeps_every_row_and_the_old_data() -> Result<()> {
     let (newer, nodes) = if long_run() {
         ("postgres18", 3)

@@ -46,6 +46,7 @@ pub(super) fn plan(
             items.extend(to_commit(autoscaled, service));
         }
     }
+    keep_frontends_that_are_needed_again(state, &items, draft);
     draft.commands.extend(
         items
             .chunks(BATCH_SIZE)
@@ -53,6 +54,17 @@ pub(super) fn plan(
     );
     // Nothing triggers planning when samples stop arriving, so check again periodically.
     draft.wake(draft.now.plus(SWEEP_INTERVAL));
+}
+
+/// The withdrawals in this plan follow from the counts before `items`. They cannot be undone, so a
+/// service whose count rises leaves them to the next plan.
+fn keep_frontends_that_are_needed_again(state: &State, items: &[Rescale], draft: &mut Draft) {
+    for item in items.iter().filter(|it| it.decision.to > it.decision.from) {
+        let frontends = state.frontends_of(&item.loaded);
+        for frontend in frontends.filter(|it| it.service == item.service && it.healthy()) {
+            draft.steps.remove(&frontend.id);
+        }
+    }
 }
 
 fn to_commit(autoscaled: AutoscaledService<'_>, service: &ServiceName) -> Option<Rescale> {

@@ -203,3 +203,22 @@ fn autoscaling_resumes_after_a_fixed_count() {
     cluster.advance(120);
     assert!(cluster.count() > 2);
 }
+
+#[test]
+fn a_lower_count_that_the_load_undoes_at_once_stops_no_frontend() {
+    let mut cluster = Cluster::new();
+    cluster.target(50);
+    cluster.demand = 3_000;
+    cluster.advance(400);
+    let before = cluster.checked.state.frontends.clone();
+    assert_eq!(before.len(), 6);
+    cluster.commit(Command::SetDesired {
+        environment: prod(),
+        reference: None,
+        count: 4,
+    });
+    cluster.tick();
+    assert!(cluster.count() >= 6, "{:#?}", cluster.decision_lines());
+    let frontends = &cluster.checked.state.frontends;
+    assert!(before.keys().all(|id| frontends[id].healthy()));
+}

@@ -3,7 +3,7 @@
 //! The replacement starts before the old frontend stops, as when a node is drained. A frontend
 //! moves only to a strictly better node, so rebalancing terminates.
 
-use std::collections::BTreeMap;
+use std::{cell::LazyCell, collections::BTreeMap};
 
 use super::Draft;
 use crate::{
@@ -13,7 +13,7 @@ use crate::{
     command::Command,
     ids::{LoadedKey, NodeId, ServiceName},
     manifest::Service,
-    placement,
+    placement::{self, Placer},
     process::frontend::Frontend,
     time::Millis,
 };
@@ -175,17 +175,20 @@ impl<'a> FrontendCounts<'a> {
                 targets.insert(node.zone(), (score, node));
             }
         }
+        // The placer chooses the node of the replacement, and also counts jobs and resources. If it
+        // chose one that is no better, the frontend would move back and forth without end.
+        let destination = LazyCell::new(|| {
+            let chosen = Placer::of(state, state.now).place(key, name);
+            state.nodes.get(&chosen.ok()?)
+        });
         let source = per_node.keys().find(|source| {
             let from = state.nodes.get(*source);
             from.is_some_and(|from| {
                 let current_score = score(from, Some(from));
-                let others = targets
-                    .values()
-                    .map(|(_, node)| node)
-                    .filter(|node| node.id != from.id);
-                others
-                    .map(|node| score(node, Some(from)))
-                    .any(|score| score < current_score)
+                let is_better =
+                    |node: &Node| node.id != from.id && score(node, Some(from)) < current_score;
+                targets.values().any(|(_, node)| is_better(node))
+                    && destination.is_some_and(is_better)
             })
         })?;
         healthy_frontends

@@ -143,3 +143,20 @@ fn a_drain_moves_a_cache_and_names_the_database_that_stays() {
         assert_eq!(stays, !moves, "{text}");
     }
 }
+
+#[test]
+fn rebalancing_ends_although_the_node_with_the_fewest_frontends_has_a_database() {
+    let mut shop = Shop::with(3, postgres());
+    // Nothing is rebalanced while the first snapshot is due.
+    shop.fleet.checked.initial_snapshots = true;
+    let node = shop.process().1;
+    shop.fleet.commit(drain(node, true));
+    shop.other_services = vec![("api", count(1, |_| {}))];
+    shop.deploy("second", Some(postgres()));
+    shop.fleet.commit(drain(node, false));
+    shop.fleet.advance(200);
+    let settled = shop.fleet.checked.state.frontends.clone();
+    shop.fleet.advance(60);
+    let frontends = &shop.fleet.checked.state.frontends;
+    assert!(frontends.keys().eq(settled.keys()));
+}

@@ -2,7 +2,6 @@
 //! receive.
 
 mod definitions;
-mod durable;
 mod moves;
 mod nodes;
 mod privacy;

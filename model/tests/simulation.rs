@@ -1,93 +1,150 @@
-//! A deterministic simulation of workers, ingresses, leader changes and users, with seeded faults.
-//! Each run prints its seed, so that a failure can be reproduced.
+//! One seeded, deterministic simulation of a whole cluster over the real `apply`, `plan` and
+//! `Driver`. Workers, disks, ingresses, PostgreSQL, the network and users are simulated.
 //!
-//! In the first phase, random commands and faults occur, and the invariants are checked after every
-//! command. Then both stop and the cluster must converge: the observed state matches the desired
-//! state, nothing waits, and nothing changes.
+//! A seed chooses an app, and a list of commands and faults ([`script`]). After those, the faults
+//! end and the cluster must converge ([`convergence`]). Besides the invariants of the state, which
+//! `CheckedState` checks after every command, the simulated machines must show that:
+//!
+//! 1. An acknowledged write stays readable or kept, unless a user accepts its loss ([`ledger`]).
+//! 2. No two primaries or singletons run, and a timer fires at most once per time ([`checks`]).
+//! 3. Without faults, no request fails outside a documented pause ([`ingress`]).
+//! 4. A command changes no environment that it does not name.
+//! 5. Every operation ends, or says why it waits.
+//! 6. A dry run predicts the result. Replay, and encoding and decoding, give the same state.
 
+mod app;
+mod campaign;
+mod checks;
 mod clocks;
+mod commands;
+mod convergence;
+mod dice;
+mod durable;
 mod faults;
+mod flaws;
 mod ingress;
 mod leader;
+mod ledger;
 mod network;
-mod run;
+mod nodes;
+mod postgres;
+mod script;
 mod timers;
 mod users;
 mod worker;
+mod world;
 
-use std::ops::Range;
+use std::time::SystemTime;
 
-use fleet_model::{cluster::format::FormatLevel, plan::clock::TOLERANCE};
+use fleet_model::Command;
 
-use self::run::{Faults, World};
+use self::{
+    flaws::Flaw,
+    script::{Setup, Topic},
+    world::World,
+};
 
-/// Runs the simulation for each seed, and checks that each kind of event in `counts` occurred.
-fn simulate(seeds: impl Iterator<Item = u64>, faults: Faults) {
-    let mut total = run::Stats::default();
-    let seeds: Vec<u64> = requested_seeds().map_or_else(|| seeds.collect(), Range::collect);
-    for seed in seeds {
-        // Print the seed first, so that it precedes a panic.
-        eprintln!("seed {seed} of {faults:?}");
-        let mut world = World::new(seed, faults);
-        // A quarter of the runs keep format level 1.
-        if !seed.is_multiple_of(4) {
-            world.checked.raise_format_level(world.clocks.cluster);
+const FIXED_SEEDS: u64 = 64;
+const NEW_SEEDS: u64 = 2_000;
+
+#[test]
+fn fixed_seeds_keep_the_invariants_and_accept_every_command() {
+    match campaign::requested_seeds() {
+        // A few seeds do not reach every command.
+        Some(seeds) => drop(campaign::run_seeds(seeds)),
+        None => {
+            let mut stats = campaign::run_seeds(0..FIXED_SEEDS);
+            // Any change of the planner changes the histories, and so which seed has a rare command.
+            for seed in FIXED_SEEDS..5 * FIXED_SEEDS {
+                if !commands::never_accepted(&stats.accepted).is_empty() {
+                    stats += campaign::run_seeds([seed]);
+                }
+            }
+            campaign::check_coverage(&stats);
         }
-        world.run_with_users(run::ACTIVE_PHASE);
-        world.converge();
-        total += world.stats;
     }
-    eprintln!("{faults:?}: {total:?}");
-    let counts = [
-        // Most activations are warm: they switch traffic immediately, because all frontends of the
-        // release are already healthy. Either kind is enough.
-        total.switches + total.warm_switches,
-        total.stops,
-        total.requests,
-        total.promotions,
-        total.rollbacks,
-    ];
-    assert!(counts.iter().all(|count| *count > 0), "{total:?}");
-}
-
-/// Returns the seeds from the environment, such as `WORLD_SEEDS=1000..2000`.
-fn requested_seeds() -> Option<Range<u64>> {
-    let requested = std::env::var("WORLD_SEEDS").ok()?;
-    let (first, end) = requested.split_once("..")?;
-    Some(first.parse().ok()?..end.parse().ok()?)
 }
 
 #[test]
-fn without_faults_no_request_is_lost() {
-    // Seed 68 cancels the promotion of a release that was loaded with more frontends than the
-    // maximum allows.
-    simulate((0..12).chain([68]), Faults::Off);
+#[ignore = "long"]
+fn new_seeds_keep_the_invariants_and_accept_every_command() {
+    let first = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() * NEW_SEEDS;
+    let seeds = campaign::requested_seeds().unwrap_or(first..first + NEW_SEEDS);
+    eprintln!("seeds {seeds:?}");
+    campaign::check_coverage(&campaign::run_seeds(seeds));
 }
 
 #[test]
-fn with_faults_the_invariants_hold_and_the_cluster_converges() {
-    simulate(100..124, Faults::On);
+#[should_panic(expected = r#"never accepted: [(User, "Command::RenameApp")]"#)]
+fn a_command_that_is_only_rejected_fails_the_campaign() {
+    let mut world = World::new(Setup::new(Topic::Administration.seed(0)), None);
+    world.set_up();
+    let missing = commands::never_accepted(&world.stats.accepted).into_iter();
+    let others = missing.filter(|it| it.1 != "Command::RenameApp");
+    world.stats.accepted.extend(others);
+    let unknown = crate::common::app("unknown");
+    world.submit(Command::RenameApp(unknown, "store".to_owned()));
+    campaign::check_coverage(&world.stats);
 }
 
 #[test]
-fn the_invariants_hold_with_clocks_that_are_ahead_behind_stepped_and_suspended() {
-    let mut total = run::Stats::default();
-    for seed in requested_seeds().unwrap_or(200..209) {
-        let faults = [Faults::Off, Faults::On][usize::from(seed % 2 == 1)];
-        let level = [FormatLevel::V1, FormatLevel::V2][usize::from(seed % 3 > 0)];
-        eprintln!("seed {seed} of {faults:?} at format level {level}");
-        let mut world = World::new(seed, faults);
-        if level > FormatLevel::V1 {
-            world.checked.raise_format_level(world.clocks.cluster);
+fn a_seed_always_gives_the_same_history() {
+    let [first, second] =
+        [(); 2].map(|()| campaign::run_seed(Topic::Database.seed(0), None).unwrap());
+    assert_eq!(
+        (first.state(), &first.stats),
+        (second.state(), &second.stats)
+    );
+}
+
+#[test]
+fn a_failure_is_reported_with_its_seed_and_few_actions() {
+    let flaw = Flaw::VariablesReachAllEnvironments;
+    let (seed, failure) = campaign::find(flaw, Topic::Releases, 0, "does not name");
+    let report = campaign::report(seed, Some(flaw), failure);
+    for expected in [
+        &format!("WORLD_SEEDS={seed} "),
+        "\n1 of its 40 actions",
+        "SetVariables",
+    ] {
+        assert!(report.contains(expected), "{report}");
+    }
+}
+
+/// Makes a test of each row: the flaw, the topic, the seed of that at which the search begins, and
+/// words of the check that must fail. Each test prints its seed, which only saves time.
+macro_rules! flaws_are_found {
+    ($($name:ident: $flaw:ident, $topic:ident, $first:literal, $words:literal;)*) => {
+        mod finds {
+            use super::*;
+            $(
+                #[test]
+                fn $name() {
+                    campaign::find(Flaw::$flaw, Topic::$topic, $first, $words);
+                }
+            )*
         }
-        world.break_clocks();
-        world.run_with_users(run::ACTIVE_PHASE);
-        world.converge();
-        let (cluster, wall) = (world.clocks.cluster, world.clocks.wall);
-        assert!(wall.since(cluster) <= TOLERANCE);
-        // At format level 1, cluster time cannot be set back.
-        assert!(cluster.since(wall) <= TOLERANCE || level == FormatLevel::V1);
-        total += world.stats;
-    }
-    assert!(total.clock_steps > 0 && total.stops > 0, "{total:?}");
+    };
+}
+
+flaws_are_found! {
+    reports_without_an_epoch: ReportsLackEpoch, Database, 0, "acknowledge";
+    commands_without_a_revision: CommandsLackRevision, Database, 0, "acknowledge";
+    a_missing_marker: NoMarker, Database, 0, "acknowledge";
+    a_missing_checkpoint: NoCheckpoint, Database, 0, "acknowledge";
+    a_worker_that_releases_its_primary: WorkerReleasesPrimary, Database, 0, "acknowledge";
+    a_fail_over_in_any_mode: FailsOverInAnyMode, Database, 0, "acknowledge";
+    a_primary_that_admits_clients_at_its_start: AdmitsAtStart, Database, 0, "acknowledge";
+    a_primary_that_awaits_any_standby: AwaitsAnyStandby, Database, 0, "acknowledge";
+    a_move_without_a_final_pass: MoveLacksFinalPass, Volumes, 0, "lacks an acknowledged write";
+    a_restore_that_loads_nothing: RestoreLoadsNothing, Backups, 0, "lacks an acknowledged write";
+    a_kept_volume_that_is_deleted: KeptVolumeIsDeleted, Backups, 0, "lacks an acknowledged write";
+    a_growth_that_never_ends: OfflineGrowthNeverEnds, Volumes, 0, "does not converge";
+    a_rename_that_leaves_the_data: RenameLeavesData, Volumes, 0, "is deleted by Rename";
+    a_singleton_that_outlives_its_lease: LeaseNeverEnds, Processes, 0, "singleton";
+    a_stateful_service_that_runs_twice: StoppingCountsAsStopped, Processes, 0, "stateful";
+    a_timer_that_fires_twice: TimerForgetsItsRun, Processes, 0, "runs twice";
+    a_stop_before_the_ingresses_know: RoutesCountAsConfirmed, Releases, 0, "routes to it";
+    a_request_that_wakes_nothing: RequestsWakeNothing, Sleep, 0, "found no frontend";
+    a_change_of_another_environment: VariablesReachAllEnvironments, Releases, 0, "does not name";
 }

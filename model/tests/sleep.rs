@@ -2,13 +2,13 @@
 
 use fleet_model::{
     Command,
-    command::{CanaryStep, Promotion, Scale, Setting},
+    command::{Scale, Setting},
     manifest::{self, Service},
     rules::sleep,
     time::Millis,
 };
 
-use crate::common::{Fleet, Random, count, prod, service};
+use crate::common::{Fleet, count, prod, service};
 
 fn sleeper(change: fn(&mut Service)) -> Service {
     Service {
@@ -146,72 +146,4 @@ fn what_a_running_service_needs_stays_awake_with_a_warning() {
         sleep::warnings(state, &state.environments[&prod()]).len(),
         2
     );
-}
-
-#[test]
-fn a_request_finds_a_frontend_after_any_mix_of_sleep_canaries_and_faults() {
-    let start = deploy(&services());
-    for seed in 0..200 {
-        let (mut fleet, mut random, mut moves) = (start.clone(), Random::new(seed), Vec::new());
-        for number in 0..14 {
-            let kind = random.between(0, 13);
-            moves.push(kind);
-            if let Some(command) = play(&mut fleet, kind, &format!("cccc{number:03}")) {
-                // A command that does not suit the moment is refused.
-                drop(fleet.checked.commit(fleet.now, command));
-            }
-        }
-        fleet.reconnect(3);
-        drop(
-            fleet
-                .checked
-                .commit(fleet.now, Command::Canary(prod(), CanaryStep::Complete)),
-        );
-        fleet.advance(150);
-        request(&mut fleet);
-        fleet.advance(45);
-        let is_rolling = fleet.phase().shares_traffic();
-        assert_eq!(
-            (running(&fleet), is_rolling),
-            ([1, 1], false),
-            "{seed}: {moves:?}"
-        );
-    }
-}
-
-/// Makes a move, or returns its command.
-fn play(fleet: &mut Fleet, kind: u64, name: &str) -> Option<Command> {
-    match kind {
-        0..=2 => {
-            fleet.build(name, &services());
-            let promotion = Promotion {
-                reference: Some(name.into()),
-                canary: (kind > 0).then(|| vec![5, 50]),
-                ..Default::default()
-            };
-            return Some(Command::PromoteWith(prod(), promotion));
-        }
-        3 => return Some(Command::Canary(prod(), CanaryStep::Pause)),
-        4 => return Some(Command::Canary(prod(), CanaryStep::Complete)),
-        5 => {
-            return Some(Command::CancelRollout {
-                environment: prod(),
-            });
-        }
-        6 => {
-            return Some(Command::Restart {
-                environment: prod(),
-                service: None,
-            });
-        }
-        7 => fleet.fail_to_start(),
-        8 => fleet.silence(3),
-        9 => request(fleet),
-        10 => fleet.plan(),
-        _ => {
-            fleet.reconnect(3);
-            fleet.advance(70);
-        }
-    }
-    None
 }

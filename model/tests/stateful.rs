@@ -6,9 +6,7 @@ use fleet_model::{
     command::{Code, VariableChange},
     manifest::{Completion, Condition, Service, Variable},
     process::frontend::{Desired, Exit, Frontend, Phase},
-    time::Millis,
 };
-use proptest::prelude::*;
 
 use crate::common::{Fleet, count, prod, report, service};
 
@@ -156,34 +154,4 @@ fn a_rename_leaves_the_old_name_only_where_it_is_meant_to_stay() {
         name: "shop".into(),
     });
     assert_ne!(fleet.checked.state.stored_key(&prod()), prod());
-}
-
-proptest! {
-    #[test]
-    fn a_stateful_service_never_runs_twice_and_always_returns(steps in prop::collection::vec(0..14_u8, 0..60)) {
-        let mut fleet = deployed();
-        for step in steps {
-            let mut attempt = |command| drop(fleet.checked.commit(fleet.now, command));
-            match step {
-                0 => attempt(Command::CancelRollout { environment: prod() }),
-                1 => attempt(Command::Rollback { environment: prod(), reference: None }),
-                2 => attempt(Command::Restart { environment: prod(), service: None }),
-                3 => change(&mut fleet, "db"),
-                4 => change(&mut fleet, "web"),
-                5 => exit(&mut fleet, "db", 0),
-                6 => exit(&mut fleet, "migrate", 1),
-                7 | 8 => exit(&mut fleet, "migrate", 0),
-                9 => fleet.slow_stops ^= true,
-                _ => fleet.advance(3),
-            }
-            fleet.now = fleet.now.plus(Millis(1));
-            fleet.plan();
-            prop_assert!(live(&fleet, "db").len() <= 1);
-        }
-        fleet.slow_stops = false;
-        finish(&mut fleet, 0);
-        prop_assert!(fleet.phase().has_ended());
-        let expected = usize::from(fleet.active().starts_with("bbbb222"));
-        prop_assert_eq!(["db", "web", "migrate"].map(|it| fleet.healthy(it).len()), [expected, expected, 0]);
-    }
 }

@@ -4,7 +4,10 @@ mod changes;
 mod data;
 mod rolling;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use fleet_model::{
     Command, Entry, Outcome, Rejection, State, Time,
@@ -145,7 +148,7 @@ impl CheckedState {
     }
 
     /// Applies a planned command and, unless it is rejected, checks the planner's guarantees.
-    pub fn commit_planned(&mut self, now: Time, command: Command) {
+    pub fn commit_planned(&mut self, now: Time, command: Command) -> Option<Outcome> {
         let before = self.state.clone();
         let context = format!("{command:?}");
         let is_step = matches!(command, Command::Step(_));
@@ -156,9 +159,7 @@ impl CheckedState {
         // The loss of a node can break the bounds of a rolling update. A lease change only records
         // that loss, so it is exempt.
         let is_lease_change = matches!(command, Command::MarkNode { .. });
-        if self.commit(now, command).is_err() {
-            return;
-        }
+        let outcome = self.commit(now, command).ok()?;
         if let Some(moved) = moved {
             let rollout = before
                 .rollouts
@@ -174,6 +175,7 @@ impl CheckedState {
         if !is_lease_change {
             rolling::bounds_hold(&before, &self.state, &context);
         }
+        Some(outcome)
     }
 
     /// Checks that replaying the log gives the same state.
@@ -306,7 +308,7 @@ fn rejection_has_no_effect(before: &State, after: &State, context: &str) {
 fn route_changes_are_versioned(before: &State, after: &State, context: &str) {
     assert!(after.route_version >= before.route_version, "{context}");
     let keys = before.environments.keys().chain(after.environments.keys());
-    for key in keys {
+    for key in BTreeSet::from_iter(keys) {
         let (was, is): (Option<EnvironmentRoutes>, _) = (
             route::environment(before, key),
             route::environment(after, key),

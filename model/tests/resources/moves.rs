@@ -1,7 +1,6 @@
 //! Moves of volumes and resources. [`World`] has the app, and checks after each step that no write
 //! is lost.
 
-mod faults;
 mod world;
 
 use fleet_model::{

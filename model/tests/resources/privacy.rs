@@ -9,7 +9,7 @@ use fleet_model::{
 use super::*;
 
 impl Shop {
-    pub(super) fn make_private(&mut self) {
+    fn make_private(&mut self) {
         for node in self.fleet.nodes() {
             self.set_capabilities(node, &[(GATEWAY_CAPABILITY, "")]);
         }

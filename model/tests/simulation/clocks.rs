@@ -1,5 +1,4 @@
-//! The leader's clocks and their faults. [`World::now`] is true time, which only the simulation and
-//! its assertions see. The leader keeps cluster time close to its wall clock.
+//! The leader's clocks and their faults. The leader keeps cluster time close to its wall clock.
 
 use std::collections::BTreeMap;
 
@@ -8,23 +7,21 @@ use fleet_model::{
     ids::FrontendId,
     plan::clock::{Adjustment, adjustment},
     process::frontend::Frontend,
+    scaling::Signals,
     time::Millis,
 };
 
-use super::run::{Faults, World};
+use super::{commands::Actor, world::World};
 
-const DAY: u64 = 86_400;
+pub const DAY: u64 = 86_400;
 /// Added to true time, so that a clock can be years behind.
 const EPOCH: Millis = Millis::seconds(20_000 * DAY);
 /// By how many seconds a wall clock is wrong.
 const ERROR_SECONDS: [u64; 7] = [0, 1, 5, 20, 3_000, 30 * DAY, 3_650 * DAY];
 
-#[derive(Debug)]
 pub struct Clocks {
     pub cluster: Time,
     pub wall: Time,
-    /// Whether the wall clock may become wrong and the leader's machine may be suspended.
-    faulty: bool,
     /// True time at which the leader's machine resumes.
     pub suspended_until: Time,
     /// True time at which each frontend was removed from the route table.
@@ -36,7 +33,6 @@ impl Clocks {
         Self {
             cluster: now.plus(EPOCH),
             wall: now.plus(EPOCH),
-            faulty: false,
             suspended_until: Time::default(),
             withdrawn: BTreeMap::new(),
         }
@@ -44,69 +40,50 @@ impl Clocks {
 }
 
 impl World {
-    pub fn break_clocks(&mut self) {
-        self.clocks.faulty = true;
-    }
-
     pub fn correct_clocks(&mut self) {
-        self.clocks.faulty = false;
         self.clocks.suspended_until = self.now;
         self.clocks.wall = self.now.plus(EPOCH);
     }
 
-    pub fn suspended(&self) -> bool {
-        self.now < self.clocks.suspended_until
-    }
-
     pub fn advance_clocks(&mut self, elapsed: Millis) {
-        for frontend in self.checked.state.leaving() {
-            let at = self.withdrawn_at(frontend);
-            self.clocks.withdrawn.insert(frontend.id, at);
-        }
+        let leaving = self.state().leaving();
+        self.clocks.withdrawn = leaving.map(|it| (it.id, self.withdrawn_at(it))).collect();
         self.now = self.now.plus(elapsed);
         self.clocks.wall = self.clocks.wall.plus(elapsed);
-        if self.suspended() {
-            return;
-        }
-        self.clocks.cluster = self.clocks.cluster.plus(elapsed);
-        if self.clocks.faulty && self.random.one_in(400) {
-            let may_suspend = self.faults == Faults::On && self.leader.leads(self.now);
-            if may_suspend && self.random.one_in(4) {
-                let span = Millis(self.random.between(1_000, 40_000));
-                self.clocks.suspended_until = self.now.plus(span);
-                self.disconnect_all();
-            } else {
-                self.change_wall_clock();
-            }
+        if self.clocks.suspended_until <= self.now {
+            self.clocks.cluster = self.clocks.cluster.plus(elapsed);
         }
     }
 
-    /// If clocks are faulty, gives the wall clock a new random error, as after a clock step or a
-    /// change of leader.
-    pub fn change_wall_clock(&mut self) {
-        if self.clocks.faulty {
-            let error = Millis::seconds(*self.random.pick(&ERROR_SECONDS).unwrap());
-            self.clocks.wall = match self.random.one_in(2) {
-                true => self.now.plus(EPOCH).plus(error),
-                false => self.now.plus(EPOCH).minus(error),
-            };
+    pub fn step_wall_clock(&mut self) {
+        let error = Millis::seconds(*self.random.pick(&ERROR_SECONDS).unwrap());
+        self.clocks.wall = match self.random.one_in(2) {
+            true => self.now.plus(EPOCH).plus(error),
+            false => self.now.plus(EPOCH).minus(error),
+        };
+    }
+
+    pub fn suspend_leader(&mut self) {
+        if self.leads() {
+            self.clocks.suspended_until = self.after(1_000, 40_000);
+            self.disconnect_all();
         }
     }
 
     /// Adjusts cluster time, as the real leader does before a plan. Returns whether it was changed.
     pub fn adjust_clock(&mut self) -> bool {
         let Clocks { cluster, wall, .. } = self.clocks;
-        self.clocks.cluster = match adjustment(&self.checked.state, cluster, Some(wall)) {
+        self.clocks.cluster = match adjustment(self.state(), cluster, Some(wall)) {
             None => return false,
             Some(Adjustment::Advance(to)) => to,
             Some(Adjustment::Step(to)) => {
                 let step = Command::SetClock { to };
-                self.checked.commit(cluster, step).unwrap();
+                self.commit(Actor::Leader, step).unwrap();
                 to
             }
         };
         self.leader.observations.restart(self.clocks.cluster);
-        self.stats.clock_steps += 1;
+        self.leader.signals = Signals::new(self.clocks.cluster);
         true
     }
 

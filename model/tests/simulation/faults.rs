@@ -1,171 +1,209 @@
-//! Injects faults: network partitions, power failures and leader changes.
+//! Faults of machines, disks and the leader, and the restore and recovery of the cluster.
 
-use fleet_model::{Time, ids::NodeId, time::Millis};
+use fleet_model::{
+    Command, Time,
+    app::{environment::LoadedStatus, rollout::DEADLINE},
+    cluster::format::FormatLevel,
+    command::{ClusterRecovery, ClusterRestore, SnapshotCommand},
+    data::snapshot::Filter,
+    plan::transfers::MAX_CONCURRENT,
+    rules::copies,
+    time::Millis,
+};
 
 use super::{
     leader::Leader,
-    network::{Message, Peer, Session},
-    run::{Faults, World},
+    worker::Disk,
+    world::{Health, World},
 };
-
-/// The fault state of a machine.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Machine {
-    /// The end of its partition from the leader.
-    pub partitioned_until: Time,
-    /// The end of its power failure.
-    pub off_until: Time,
-    /// The last time at which it could reach the leader.
-    pub last_seen: Time,
-}
+use crate::common::drain;
 
 impl World {
-    pub fn inject_faults(&mut self) {
-        if self.faults == Faults::On && self.random.one_in(100) {
-            let nodes: Vec<NodeId> = self.machines.keys().copied().collect();
-            let Some(node) = self.random.pick(&nodes).copied() else {
-                return;
-            };
-            let max_duration_ms = if self.random.one_in(30) {
-                1_000_000
-            } else {
-                40_000
-            };
-            let until = self
-                .now
-                .plus(Millis(self.random.between(500, max_duration_ms)));
-            match self.random.between(0, 4) {
-                0 | 1 => self.partition(node, until),
-                2 => self.switch_off(node, until),
-                _ => self.elect(),
+    pub fn set_health(&mut self, machine: usize, health: Health, until: Time) {
+        let it = &mut self.machines[machine];
+        (it.health, it.recovers_at) = (health, until);
+        if health == Health::Off {
+            it.ingress.requests.clear();
+            it.ingress.held.clear();
+            let (random, has_faults) = (&mut self.random, self.has_faults);
+            it.worker.lose_power(|| has_faults && random.one_in(4));
+        }
+        if !self.reaches_leader(machine) {
+            self.disconnect(machine);
+        }
+    }
+
+    /// Chooses a machine, and prefers those with the server of a resource.
+    fn victim(&mut self) -> usize {
+        let servers = Vec::from_iter(self.state().resource_processes().map(|it| it.1.node));
+        let node = self
+            .random
+            .pick(&servers)
+            .filter(|_| !self.random.one_in(3));
+        let any = self.random.between(0, self.machines.len() as u64) as usize;
+        node.and_then(|it| self.machine_of(*it)).unwrap_or(any)
+    }
+
+    pub fn fail_machine(&mut self) {
+        use Health::{Isolated, Off, Paused, WithoutLeader, WithoutPeers};
+        let all = [Off, Paused, Isolated, WithoutLeader, WithoutPeers];
+        let (machine, health) = (self.victim(), *self.random.pick(&all).unwrap());
+        let longest = match health {
+            _ if self.random.one_in(30) => 1_000_000,
+            WithoutLeader => 80_000,
+            _ => 30_000,
+        };
+        let until = self.after(500, longest);
+        self.note(|| {
+            format!(
+                "  machine {machine} is {health:?} until {}",
+                until.0 / 1_000
+            )
+        });
+        self.set_health(machine, health, until);
+    }
+
+    /// Replaces a machine with one that has an empty disk, or lets it join again with its own.
+    pub fn replace_machine(&mut self) {
+        let machine = self.victim();
+        if self.machines.iter().all(|it| it.node.is_some()) {
+            self.reset(machine);
+            let loses_disk = self.random.one_in(2);
+            self.note(|| format!("  machine {machine}; loses its disk: {loses_disk}"));
+            if loses_disk {
+                self.machines[machine].worker.disk = Disk::default();
             }
         }
-        self.connect_all();
     }
 
-    fn partition(&mut self, node: NodeId, until: Time) {
-        if let Some(machine) = self.machines.get_mut(&node) {
-            machine.partitioned_until = until;
-        }
-        self.disconnect(node);
-    }
-
-    fn switch_off(&mut self, node: NodeId, until: Time) {
-        if let Some(machine) = self.machines.get_mut(&node) {
-            machine.off_until = until;
-        }
-        self.disconnect(node);
-        if let Some(worker) = self.workers.get_mut(&node) {
-            worker.restart(until, &mut self.random);
-        }
-        if let Some(ingress) = self.ingresses.get_mut(&node) {
-            ingress.requests.clear();
+    /// Gives the servers of a machine a setting that prevents synchronous replication, for a while.
+    pub fn make_server_unsafe(&mut self) {
+        let machine = self.victim();
+        let processes = self.machines[machine].worker.processes.values_mut();
+        for server in processes.filter_map(|it| it.server.as_mut()) {
+            server.obstacle = Some("fsync is off".to_owned());
         }
     }
 
-    /// Elects a new leader after a delay.
-    fn elect(&mut self) {
+    /// Lets a machine fail while more parts wait than the leader copies at once.
+    pub fn take_many_snapshots(&mut self) {
+        for environment in Vec::from_iter(self.state().environments.keys().cloned()) {
+            for _ in 0..=MAX_CONCURRENT {
+                let (environment, filter) = (environment.clone(), Filter::default());
+                self.submit(
+                    SnapshotCommand::Create {
+                        environment,
+                        name: None,
+                        filter,
+                    }
+                    .into(),
+                );
+            }
+        }
+        self.run_for(Millis(250));
+        self.stall_copies(Millis::seconds(10));
+        self.fail_machine();
+    }
+
+    /// Activates a release that has too few frontends, while no node takes one until the deadline.
+    pub fn activate_without_room(&mut self) {
+        let mut loaded = self.state().loaded.iter();
+        let Some((key, it)) = loaded.find(|it| it.1.status == LoadedStatus::Running) else {
+            return;
+        };
+        let (environment, reference) = (key.environment.clone(), it.name.clone());
+        let nodes = Vec::from_iter(self.state().nodes.keys().copied());
+        nodes
+            .iter()
+            .for_each(|it| drop(self.submit(drain(*it, true))));
+        self.submit(Command::SetDesired {
+            environment: environment.clone(),
+            reference: None,
+            count: 4,
+        });
+        self.submit(Command::Activate {
+            environment,
+            reference,
+            now: false,
+        });
+        self.skip(DEADLINE);
+        nodes
+            .iter()
+            .for_each(|it| drop(self.submit(drain(*it, false))));
+    }
+
+    /// Fills the disk of a node, or frees it.
+    pub fn fill_disk(&mut self) {
+        let Some(node) = self.dice().node() else {
+            return;
+        };
+        let observations = &mut self.leader.observations;
+        if observations.full_disks.insert(node) {
+            observations.volume_shortages.insert(node, 1 << 20);
+        } else {
+            observations.full_disks.remove(&node);
+            observations.volume_shortages.remove(&node);
+        }
+    }
+
+    /// Elects a new leader after a delay. Proposals of the old one may still be committed.
+    pub fn elect(&mut self) {
         let delay = Millis(self.random.between(200, 4_000));
+        let late = std::mem::take(&mut self.leader.late);
         self.leader = Leader::new(self.now.plus(delay), self.clocks.cluster.plus(delay));
-        // The new leader's machine is not suspended, and its wall clock has a different error.
+        self.leader.late = late;
         self.clocks.suspended_until = self.now;
-        self.change_wall_clock();
         self.disconnect_all();
     }
 
-    pub fn disconnect_all(&mut self) {
-        let nodes: Vec<NodeId> = self.machines.keys().copied().collect();
-        for node in nodes {
-            self.disconnect(node);
+    /// Takes a backup, or restores the last one on the first machine. The others join later.
+    pub fn restore_cluster(&mut self) {
+        let Some(backup) = self.backup.take() else {
+            self.backup = Some(self.checked.clone());
+            return;
+        };
+        let log_epoch = self.state().cluster.log_epoch + 1;
+        (0..self.machines.len()).for_each(|machine| self.reset(machine));
+        self.checked = backup;
+        let restore = ClusterRestore {
+            id: format!("c{log_epoch}"),
+            log_epoch,
+            taken: self.state().now,
+            first_node: self.registration(0),
+            artefacts: copies::referenced(self.state()),
+            from_bucket: self.state().format_level() >= FormatLevel::V3 && self.random.one_in(2),
+        };
+        self.begin_log(|world| world.become_first_node(0, Command::RestoreCluster(restore)));
+    }
+
+    /// Continues with one control node. The others join again.
+    pub fn recover_cluster(&mut self) {
+        let log_epoch = self.state().cluster.log_epoch + 1;
+        if let Some(survivor) = self.machines[0].node {
+            let recovery = ClusterRecovery {
+                log_epoch,
+                survivor,
+            };
+            self.begin_log(|world| drop(world.submit(Command::RecoverCluster(recovery))));
+            self.reset_removed();
         }
+    }
+
+    /// No proposal of the old log reaches the new one.
+    fn begin_log(&mut self, first_command: impl FnOnce(&mut Self)) {
+        self.leader.late.clear();
+        self.clocks.cluster = self.clocks.cluster.max(self.state().now);
+        first_command(self);
+        self.elect();
     }
 
     pub fn end_faults(&mut self) {
-        let now = self.now;
-        for machine in self.machines.values_mut() {
-            machine.partitioned_until = machine.partitioned_until.min(now);
-            machine.off_until = machine.off_until.min(now);
-        }
-    }
-
-    fn disconnect(&mut self, node: NodeId) {
-        if let Some(worker) = self.workers.get_mut(&node) {
-            worker.session = None;
-        }
-        if let Some(ingress) = self.ingresses.get_mut(&node) {
-            ingress.session = None;
-        }
-    }
-
-    pub fn powered(&self, node: NodeId) -> bool {
-        self.machines[&node].off_until <= self.now
-    }
-
-    /// Returns for how long the node has been unable to reach the current leader.
-    pub fn silence(&self, node: NodeId) -> Millis {
-        let machine = &self.machines[&node];
-        self.now
-            .since(machine.last_seen.max(self.leader.leads_from))
-    }
-
-    fn reachable(&self, node: NodeId) -> bool {
-        self.powered(node)
-            && self.machines[&node].partitioned_until <= self.now
-            && self.leader.leads(self.now)
-            && !self.suspended()
-    }
-
-    fn connect_all(&mut self) {
-        let nodes: Vec<NodeId> = self.machines.keys().copied().collect();
-        for node in nodes
-            .into_iter()
-            .filter(|node| self.reachable(*node))
-            .collect::<Vec<_>>()
-        {
-            if let Some(machine) = self.machines.get_mut(&node) {
-                machine.last_seen = self.now;
-            }
-            // Workers and ingresses reconnect to the leader after a random delay.
-            if self.workers[&node].session.is_none() && self.random.one_in(10) {
-                self.open_worker(node);
-            }
-            if self.ingresses[&node].session.is_none() && self.random.one_in(10) {
-                self.open_ingress(node);
-            }
-        }
-    }
-
-    /// Returns a new connection to the leader, with a random message delay.
-    fn session(&mut self) -> Session {
-        self.sessions += 1;
-        let max_delay_ms = if self.faults == Faults::On {
-            1_500
-        } else {
-            120
-        };
-        Session {
-            id: self.sessions,
-            delay: Millis(self.random.between(1, max_delay_ms)),
-        }
-    }
-
-    fn open_worker(&mut self, node: NodeId) {
-        let session = self.session();
-        if let Some(worker) = self.workers.get_mut(&node) {
-            worker.session = Some(session);
-            let all = Message::Reports(worker.all());
-            self.network
-                .send(self.now, Peer::Worker(node), session, all);
-        }
-    }
-
-    fn open_ingress(&mut self, node: NodeId) {
-        let session = self.session();
-        if let Some(ingress) = self.ingresses.get_mut(&node) {
-            ingress.session = Some(session);
-            let hello = Message::Status(ingress.first_report(self.now));
-            self.network
-                .send(self.now, Peer::Ingress(node), session, hello);
+        self.has_faults = false;
+        self.correct_clocks();
+        self.leader.observations.full_disks.clear();
+        self.leader.observations.volume_shortages.clear();
+        for machine in &mut self.machines {
+            machine.recovers_at = machine.recovers_at.min(self.now);
         }
     }
 }

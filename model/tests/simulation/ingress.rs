@@ -1,30 +1,47 @@
-//! A simulated ingress: a route table and requests in flight.
+//! A simulated ingress: a route table, requests in flight, and requests that wait for a frontend.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
 
 use fleet_model::{
-    Time,
-    ids::{EnvironmentKey, FrontendId, NodeId},
+    State, Time,
+    ids::{EnvironmentKey, FrontendId},
     plan::IngressObservation,
-    route::EnvironmentRoutes,
+    route::{self, EnvironmentRoutes},
     time::Millis,
 };
 
-use super::network::{Session, Table};
-use crate::common::Random;
+use super::{
+    network::{Message, Session},
+    world::World,
+};
 
-#[derive(Debug)]
+#[derive(Default)]
 pub struct Ingress {
-    pub node: NodeId,
-    /// The connection to the leader.
     pub session: Option<Session>,
     /// The table survives restarts.
-    pub table: Table,
+    pub table: Rc<Table>,
     pub requests: Vec<Request>,
-    last_report: Option<(Time, IngressObservation)>,
+    /// When the oldest request that waits for a frontend fails.
+    pub held: BTreeMap<EnvironmentKey, Time>,
+    pub last_report: Option<(Time, IngressObservation)>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Default)]
+pub struct Table {
+    pub route_version: u64,
+    environments: BTreeMap<EnvironmentKey, Routes>,
+}
+
+struct Routes {
+    version: u64,
+    all: EnvironmentRoutes,
+    /// The host of the service `web`, unless its user has stopped that or made it fail.
+    host: Option<String>,
+}
+
 pub struct Request {
     pub frontend: FrontendId,
     environment: EnvironmentKey,
@@ -33,86 +50,36 @@ pub struct Request {
     ends: Time,
 }
 
-impl Ingress {
-    pub fn new(node: NodeId) -> Self {
-        Self {
-            node,
-            session: None,
-            table: Table::default(),
-            requests: Vec::new(),
-            last_report: None,
-        }
-    }
-
-    /// Ends and begins requests. Returns the number begun, or the environment in which a request
-    /// found no frontend.
-    pub fn tick(
-        &mut self,
-        now: Time,
-        responds: &dyn Fn(FrontendId) -> bool,
-        random: &mut Random,
-    ) -> Result<u64, EnvironmentKey> {
-        self.requests.retain(|request| request.ends > now);
-        let mut begun = 0;
-        for (key, (version, routes)) in &self.table.environments {
-            let active = format!("web.{}.{}.localhost", key.name, key.app);
-            let Some(target) = routes.hosts.get(&active).filter(|_| !routes.maintenance) else {
-                continue;
+impl Table {
+    pub fn of(state: &State) -> Self {
+        let routes = |key: &EnvironmentKey| {
+            let host = format!("web.{}.{}.{}", key.name, key.app, state.cluster.domain);
+            let routes = Routes {
+                version: state.route_changes.get(key).copied().unwrap_or_default(),
+                all: route::environment(state, key)?,
+                host: super::app::must_serve(state, key).then_some(host),
             };
-            if !random.one_in(10) {
-                continue;
-            }
-            let backends: Vec<_> = routes.backends[target].keys().copied().collect();
-            // Skip frontends that refuse the connection.
-            let responding: Vec<_> = backends.iter().copied().filter(|b| responds(*b)).collect();
-            let Some(frontend) = random.pick(&responding).copied() else {
-                return Err(key.clone());
-            };
-            let span = if random.one_in(200) { 45_000 } else { 2_500 };
-            begun += 1;
-            self.requests.push(Request {
-                frontend,
-                environment: key.clone(),
-                version: *version,
-                ends: now.plus(Millis(random.between(10, span))),
-            });
-        }
-        Ok(begun)
-    }
-
-    /// Returns a status report if one is due: after a new table, when a frontend has finished its
-    /// last request, when the oldest outdated route version with requests in flight has changed,
-    /// and once a second.
-    pub fn status(&mut self, now: Time) -> Option<IngressObservation> {
-        let observation = self.observation();
-        let due = match &self.last_report {
-            None => true,
-            Some((at, last_report)) => {
-                last_report.applied_route_version != observation.applied_route_version
-                    || !last_report
-                        .busy_frontends
-                        .is_subset(&observation.busy_frontends)
-                    || last_report.oldest_in_flight_versions
-                        != observation.oldest_in_flight_versions
-                    || now.since(*at) >= Millis::seconds(1)
-            }
+            Some((key.clone(), routes))
         };
-        due.then(|| {
-            self.last_report = Some((now, observation.clone()));
-            observation
-        })
+        Self {
+            route_version: state.route_version,
+            environments: state.environments.keys().filter_map(routes).collect(),
+        }
     }
 
-    pub fn observation(&self) -> IngressObservation {
-        let busy_frontends: BTreeSet<_> = self
-            .requests
-            .iter()
-            .map(|request| request.frontend)
-            .collect();
+    pub fn routes_to(&self, frontend: FrontendId) -> bool {
+        let all = self.environments.values();
+        let mut backends = all.flat_map(|it| it.all.backends.values());
+        backends.any(|it| it.contains_key(&frontend))
+    }
+}
+
+impl Ingress {
+    fn observation(&self) -> IngressObservation {
         let mut oldest_in_flight_versions: BTreeMap<EnvironmentKey, u64> = BTreeMap::new();
         for request in &self.requests {
             let current = self.table.environments.get(&request.environment);
-            if current.is_none_or(|(version, _)| request.version < *version) {
+            if current.is_none_or(|it| request.version < it.version) {
                 let oldest = oldest_in_flight_versions
                     .entry(request.environment.clone())
                     .or_insert(request.version);
@@ -122,20 +89,94 @@ impl Ingress {
         IngressObservation {
             last_seen: Time::default(),
             applied_route_version: self.table.route_version,
-            busy_frontends,
+            busy_frontends: BTreeSet::from_iter(self.requests.iter().map(|it| it.frontend)),
             oldest_in_flight_versions,
-            holding: Default::default(),
+            holding: self.held.keys().cloned().collect(),
+        }
+    }
+}
+
+/// Whether a report can end a wait of the planner.
+pub fn is_news(before: &IngressObservation, now: &IngressObservation) -> bool {
+    before.applied_route_version != now.applied_route_version
+        || before.oldest_in_flight_versions != now.oldest_in_flight_versions
+        || before.holding != now.holding
+}
+
+impl World {
+    /// Ends and begins requests, and reports to the leader after a change and once a second.
+    pub fn serve(&mut self, machine: usize) {
+        let now = self.now;
+        let ingress = &mut self.machines[machine].ingress;
+        let table = ingress.table.clone();
+        ingress.requests.retain(|request| request.ends > now);
+        let mut held = std::mem::take(&mut ingress.held);
+        for (key, routes) in &table.environments {
+            let deadline = held.remove(key);
+            if deadline.is_some() || self.has_visitors && self.random.one_in(4) {
+                self.forward(machine, routes, deadline);
+            }
+        }
+        let ingress = &mut self.machines[machine].ingress;
+        let report = ingress.observation();
+        let is_due = ingress.last_report.as_ref().is_none_or(|(at, last)| {
+            is_news(last, &report) || now.since(*at) >= Millis::seconds(1)
+        });
+        if is_due {
+            ingress.last_report = Some((now, report.clone()));
+            let status = Message::Status(report);
+            self.network.send(now, machine, ingress.session, status);
         }
     }
 
-    /// Returns the first report on a new connection to the leader.
-    pub fn first_report(&mut self, now: Time) -> IngressObservation {
-        let observation = self.observation();
-        self.last_report = Some((now, observation.clone()));
-        observation
+    /// Without faults, a request finds a frontend, at the latest at the end of a documented pause.
+    fn forward(&mut self, machine: usize, routes: &Routes, deadline: Option<Time>) {
+        let Routes { version, all, host } = routes;
+        let target = host.as_ref().and_then(|host| all.hosts.get(host));
+        let Some(target) = target.filter(|_| !all.maintenance) else {
+            return;
+        };
+        let environment = all.environment.clone();
+        let backends = all
+            .backends
+            .get(target)
+            .into_iter()
+            .flat_map(|it| it.keys());
+        // The ingress skips frontends that refuse the connection.
+        let responding = Vec::from_iter(backends.copied().filter(|it| self.responds(*it)));
+        let Some(frontend) = self.random.pick(&responding).copied() else {
+            let hold = all.hold.max(all.options.get(target).and_then(|it| it.hold));
+            let deadline = deadline.or(hold.map(|it| self.now.plus(it)));
+            if let Some(deadline) = deadline.filter(|it| self.now < *it) {
+                let held = &mut self.machines[machine].ingress.held;
+                held.insert(environment, deadline);
+            } else {
+                assert!(
+                    self.setup.has_faults,
+                    "a request to {environment} found no frontend: {:?}",
+                    all.backends
+                );
+            }
+            return;
+        };
+        let longest = if self.random.one_in(200) {
+            45_000
+        } else {
+            2_500
+        };
+        let request = Request {
+            frontend,
+            environment,
+            version: *version,
+            ends: self.after(10, longest),
+        };
+        self.machines[machine].ingress.requests.push(request);
+        self.stats.requests += 1;
     }
 
-    pub fn routes(&self, key: &EnvironmentKey) -> Option<&EnvironmentRoutes> {
-        self.table.environments.get(key).map(|(_, routes)| routes)
+    /// Whether a frontend is running and would respond.
+    pub fn responds(&self, id: FrontendId) -> bool {
+        let mut running = self.machines.iter().filter(|it| it.runs());
+        running.any(|it| it.worker.processes.get(&id).is_some_and(|it| it.responds()))
     }
 }

@@ -1,42 +1,53 @@
-//! The simulated leader: its observations, its planning loop, and checks of its decisions.
-//!
-//! True time is the simulation's clock (`World::now`). Cluster time is the leader's, which can be
-//! wrong.
+//! The simulated leader: its sessions, its observations and its planning loop.
 
-use std::collections::BTreeMap;
+mod chores;
+mod copies;
+
+use std::{collections::BTreeMap, rc::Rc};
 
 use fleet_model::{
-    Command, Time,
-    app::rollout::{Phase, SILENT_INGRESS_HOLD},
-    cluster::node::{LOST_AFTER, Lease},
-    command::{Action, Advance},
-    ids::{FrontendId, NodeId},
-    plan::{IngressObservation, Observations, plan},
-    process::frontend,
-    route,
+    Command, State, Time,
+    data::found::Finding,
+    ids::NodeId,
+    plan::{IngressObservation, Observations, plan, resources},
+    rules::{found, report::Waiting},
+    scaling::{FrontendUsage, Signals},
     time::Millis,
 };
 
 use super::{
-    network::{Assignment, Message, Peer, Session, Table},
-    run::World,
+    commands::Actor,
+    ingress::{self, Table},
+    network::Message,
+    world::World,
 };
 
-#[derive(Debug)]
+/// The maximum number of consecutive plans that may have commands.
+const MAX_PLAN_ROUNDS: usize = 20;
+
 pub struct Leader {
     pub observations: Observations,
-    /// There is no leader before this time.
+    pub signals: Signals,
+    /// There is no leader before this true time.
     pub leads_from: Time,
     /// True time of the last heartbeat of each worker.
-    heartbeats: BTreeMap<NodeId, Time>,
+    pub heartbeats: BTreeMap<NodeId, Time>,
+    /// What the last plan is waiting for.
+    pub waiting: Vec<Waiting>,
+    /// Planned commands that will be committed late or again, by their true time.
+    pub late: Vec<(Time, Command)>,
     /// The log index at which the plan was last empty.
-    planned_index: u64,
+    pub planned_index: u64,
     needs_plan: bool,
     next_wake: Option<Time>,
-    /// For each worker: the session id, and the last assignments sent in that session.
-    sent_assignments: BTreeMap<NodeId, (u64, BTreeMap<FrontendId, Assignment>)>,
-    /// For each ingress: the session id, and the last route version sent in that session.
-    sent_table: BTreeMap<NodeId, (u64, u64)>,
+    next_chores: Time,
+    tasks: Vec<copies::Task>,
+    orders: Rc<State>,
+    table: Rc<Table>,
+    /// The log index or route version that was last sent, by the id of the session.
+    sent: BTreeMap<u64, u64>,
+    /// The CPU time of each frontend, in microseconds.
+    cpu_usec: u64,
 }
 
 impl Leader {
@@ -47,316 +58,281 @@ impl Leader {
                 since,
                 ..Observations::default()
             },
+            signals: Signals::new(since),
             leads_from,
             heartbeats: BTreeMap::new(),
+            waiting: Vec::new(),
+            late: Vec::new(),
             planned_index: 0,
             needs_plan: true,
             next_wake: None,
-            sent_assignments: BTreeMap::new(),
-            sent_table: BTreeMap::new(),
+            next_chores: leads_from,
+            tasks: Vec::new(),
+            orders: Rc::default(),
+            table: Rc::default(),
+            sent: BTreeMap::new(),
+            cpu_usec: 0,
         }
     }
 
-    pub fn leads(&self, now: Time) -> bool {
-        self.leads_from <= now
-    }
-
-    pub fn on_worker_message(&mut self, node: NodeId, now: Time) {
-        self.needs_plan |= self.observations.record_worker_message(node, now);
-    }
-
-    pub fn on_ingress_status(&mut self, node: NodeId, report: IngressObservation, now: Time) {
-        let report = IngressObservation {
-            last_seen: now,
-            ..report
-        };
-        let processes = self.observations.ingresses.entry(node).or_default();
-        // A simulated ingress has only one process, with the id 1.
-        let before = processes.insert(1, report.clone());
-        self.needs_plan |= before.is_none_or(|before| {
-            before.applied_route_version != report.applied_route_version
-                || !before.busy_frontends.is_subset(&report.busy_frontends)
-                || before.oldest_in_flight_versions != report.oldest_in_flight_versions
-                || now.since(before.last_seen) >= Millis::seconds(3)
-        });
+    pub fn is_idle(&self) -> bool {
+        self.tasks.is_empty()
     }
 }
 
 impl World {
+    pub fn leads(&self) -> bool {
+        self.leader.leads_from.max(self.clocks.suspended_until) <= self.now
+    }
+
     /// Plans after a new log entry or a relevant report, or at the wake time of the last plan.
     pub fn lead(&mut self) {
-        if !self.leader.leads(self.now) || self.suspended() {
+        if !self.leads() {
             return;
         }
         self.leader.needs_plan |= self.adjust_clock();
-        let now = self.clocks.cluster;
-        let due = self.leader.next_wake.is_some_and(|wake| wake <= now);
-        if due || self.leader.needs_plan || self.leader.planned_index != self.checked.state.index {
-            self.leader.needs_plan = false;
+        let now = self.now;
+        for (_, command) in Vec::from_iter(self.leader.late.extract_if(.., |it| it.0 <= now)) {
+            self.commit_plan(command);
+        }
+        if self.leader.next_chores <= now {
+            self.leader.next_chores = now.plus(Millis::seconds(4));
+            self.record_load();
+            self.do_chores();
+        }
+        self.copy_data();
+        let is_due = self
+            .leader
+            .next_wake
+            .is_some_and(|it| it <= self.clocks.cluster);
+        if is_due || self.leader.needs_plan || self.leader.planned_index != self.state().index {
             self.settle();
         }
-        self.send_assignments();
-        self.send_tables();
+        self.send_changes();
     }
 
-    /// Plans and commits until the plan is empty.
+    /// Plans and commits until the plan is empty, or one of its commands is delayed.
     fn settle(&mut self) {
         let now = self.clocks.cluster;
-        for _ in 0..12 {
-            let planned = plan(&self.checked.state, &self.leader.observations, now);
+        self.leader.signals.forget(&self.checked.state);
+        self.leader.observations.signals = self.leader.signals.snapshot(now);
+        for _ in 0..MAX_PLAN_ROUNDS {
+            self.plant_in_observations();
+            let mut planned = plan(self.state(), &self.leader.observations, now);
+            let seed = u128::from(self.state().index).to_be_bytes();
+            planned
+                .commands
+                .extend(resources::passwords(self.state(), || seed));
+            self.leader.needs_plan = !planned.commands.is_empty();
             if planned.commands.is_empty() {
-                self.leader.next_wake = planned.next_wake;
-                self.leader.planned_index = self.checked.state.index;
-                self.waiting = planned.waiting;
-                if self.random.one_in(200) {
-                    self.check_idle_wakes(planned.next_wake);
-                }
+                self.check_plan(&planned);
+                self.leader.planned_index = self.state().index;
+                (self.leader.next_wake, self.leader.waiting) = (planned.next_wake, planned.waiting);
                 return;
             }
+            let mut is_delayed = false;
             for command in planned.commands {
-                self.check_stops(&command);
-                self.check_lease_expiry(&command);
-                self.stats.count(&command);
-                self.checked.commit_planned(now, command.clone());
-                self.check_switch_confirmed(&command);
+                self.check_decision(&command);
+                is_delayed |= !self.propose_plan(command);
             }
-        }
-        let planned = plan(&self.checked.state, &self.leader.observations, now);
-        panic!("the plan does not become empty: {:#?}", planned.commands);
-    }
-
-    /// Checks that an idle planner does not wake continuously.
-    fn check_idle_wakes(&self, first: Option<Time>) {
-        let mut next = first;
-        let mut idle = 0;
-        while let Some(wake) =
-            next.filter(|wake| wake.since(self.clocks.cluster) < Millis::seconds(60))
-        {
-            let planned = plan(&self.checked.state, &self.leader.observations, wake);
-            if !planned.commands.is_empty() {
+            if is_delayed {
                 return;
             }
-            idle += 1;
-            assert!(
-                idle < 60,
-                "{idle} idle wakes until {wake:?} from {:?}",
-                self.now
-            );
-            next = planned.next_wake;
         }
+        let planned = plan(self.state(), &self.leader.observations, now);
+        panic!("the plan does not become empty: {:?}", planned.commands);
     }
 
-    /// Checks that a worker is marked as lost only after the whole heartbeat timeout has passed in
-    /// true time. Otherwise a singleton could be replaced while it still runs.
-    fn check_lease_expiry(&self, command: &Command) {
-        if let Command::MarkNode { node, to, .. } = command
-            && *to == Lease::Lost
-        {
-            let last = self.leader.heartbeats.get(node).copied();
-            let silence = self.now.since(last.unwrap_or(self.leader.leads_from));
-            assert!(silence >= LOST_AFTER, "n{node} is lost after {silence}");
-        }
-    }
-
-    /// A frontend is stopped only when no ingress routes to it, and its requests have ended or
-    /// exceeded the drain time. Ingresses that have not reached the leader for
-    /// [`SILENT_INGRESS_HOLD`] or are powered off are exempt, as are frontends that no longer
-    /// respond.
-    fn check_stops(&self, command: &Command) {
-        let Command::Step(steps) = command else {
-            return;
+    /// With faults, a command is also committed late or again. Returns whether it is committed now.
+    fn propose_plan(&mut self, command: Command) -> bool {
+        let odds = if matches!(command, Command::Resource(..)) {
+            3
+        } else {
+            30
         };
-        let stops = steps
-            .iter()
-            .filter(|step| matches!(step.action, Action::Stop { .. }));
-        for step in stops {
-            let state = &self.checked.state;
-            let Some(frontend) = state.frontends.get(&step.frontend) else {
-                continue;
-            };
-            let environment = state.environments.get(&frontend.loaded.environment);
-            let drain = environment.map_or(Millis(0), |e| e.settings.drain);
-            let drained = self.withdrawn_at(frontend).plus(drain) <= self.now;
-            for ingress in self.ingresses.values() {
-                if self.silence(ingress.node) >= SILENT_INGRESS_HOLD
-                    || !self.powered(ingress.node)
-                    || !self.responds(frontend.id)
-                {
-                    continue;
+        while self.setup.has_late_plans && self.fails(odds) {
+            let at = self.after(0, 60_000);
+            self.leader.late.push((at, command.clone()));
+        }
+        // The margin of a singleton lease does not cover a delay of this command.
+        let is_urgent = matches!(command, Command::MarkNode { .. });
+        let is_delayed = self.setup.has_late_plans && !is_urgent && self.fails(2 * odds);
+        if !is_delayed {
+            self.commit_plan(command);
+        }
+        !is_delayed
+    }
+
+    fn commit_plan(&mut self, mut command: Command) {
+        self.plant_in_command(&mut command);
+        self.commit(Actor::Leader, command);
+    }
+
+    fn send_changes(&mut self) {
+        let (state, leader) = (&self.checked.state, &mut self.leader);
+        if leader.orders.index != state.index {
+            leader.orders = Rc::new(state.clone());
+        }
+        if leader.table.route_version != state.route_version {
+            leader.table = Rc::new(Table::of(state));
+        }
+        for (machine, it) in self.machines.iter().enumerate() {
+            // A worker gets orders only after the leader has examined its disk.
+            let is_known = it
+                .node
+                .is_some_and(|it| leader.heartbeats.contains_key(&it));
+            let orders = (
+                it.worker.session.filter(|_| is_known),
+                state.index,
+                Message::Orders(leader.orders.clone()),
+            );
+            let table = (
+                it.ingress.session,
+                state.route_version,
+                Message::Table(leader.table.clone()),
+            );
+            for (session, version, message) in [orders, table] {
+                if session.is_some_and(|it| leader.sent.insert(it.id, version) != Some(version)) {
+                    self.network.send(self.now, machine, session, message);
                 }
-                assert!(
-                    !ingress.table.routes_to(frontend.id),
-                    "{} is stopped while n{} routes to it: {frontend:#?}",
-                    frontend.name(),
-                    ingress.node
-                );
-                let in_flight = ingress.requests.iter().any(|r| r.frontend == frontend.id);
-                assert!(
-                    !in_flight || drained,
-                    "{} is stopped while n{} has requests there: {frontend:#?}",
-                    frontend.name(),
-                    ingress.node
-                );
-            }
-        }
-    }
-
-    /// When a rollout reports that traffic has switched, every live ingress has the new route
-    /// table.
-    fn check_switch_confirmed(&self, command: &Command) {
-        let Command::AdvanceRollout {
-            environment,
-            step: Advance::Replaced | Advance::GuardPeriodEnded | Advance::Confirmed,
-            ..
-        } = command
-        else {
-            return;
-        };
-        let rollout = self.checked.state.rollouts.get(environment);
-        let Some(Phase::Complete { route_version } | Phase::Draining { route_version }) =
-            rollout.map(|rollout| &rollout.phase)
-        else {
-            return;
-        };
-        let observations = &self.leader.observations;
-        for ingress in self.ingresses.values() {
-            let report = observations
-                .ingresses
-                .get(&ingress.node)
-                .and_then(|i| i.get(&1));
-            let last_seen = report.map_or(observations.since, |report| {
-                report.last_seen.max(observations.since)
-            });
-            assert!(
-                ingress.table.route_version >= *route_version
-                    || self.clocks.cluster.since(last_seen) >= LOST_AFTER
-                    || !self.powered(ingress.node),
-                "n{} serves table {} when {route_version} is reported as confirmed",
-                ingress.node,
-                ingress.table.route_version
-            );
-        }
-    }
-
-    fn send_assignments(&mut self) {
-        for worker in self.workers.values() {
-            let Some(session) = worker.session else {
-                continue;
-            };
-            let assignments = self.assignments_for(worker.node);
-            let sent = Some(&(session.id, assignments.clone()));
-            if self.leader.sent_assignments.get(&worker.node) != sent {
-                self.leader
-                    .sent_assignments
-                    .insert(worker.node, (session.id, assignments.clone()));
-                let to = Peer::Worker(worker.node);
-                self.network
-                    .send(self.now, to, session, Message::Assignments(assignments));
-            }
-        }
-    }
-
-    fn assignments_for(&self, node: NodeId) -> BTreeMap<FrontendId, Assignment> {
-        let state = &self.checked.state;
-        let fails = |frontend: &fleet_model::process::frontend::Frontend| {
-            let loaded = state.loaded.get(&frontend.loaded);
-            loaded.is_some_and(|loaded| loaded.name.starts_with("bad"))
-        };
-        state
-            .frontends_on(node)
-            .map(|frontend| {
-                let assignment = Assignment {
-                    desired: frontend.desired,
-                    fails: fails(frontend),
-                };
-                (frontend.id, assignment)
-            })
-            .collect()
-    }
-
-    fn send_tables(&mut self) {
-        let state = &self.checked.state;
-        let table = || Table {
-            route_version: state.route_version,
-            environments: state
-                .environments
-                .keys()
-                .filter_map(|key| {
-                    let version = state.route_changes.get(key).copied().unwrap_or_default();
-                    Some((key.clone(), (version, route::environment(state, key)?)))
-                })
-                .collect(),
-        };
-        for ingress in self.ingresses.values() {
-            let Some(session) = ingress.session else {
-                continue;
-            };
-            let newest = (session.id, state.route_version);
-            if self.leader.sent_table.get(&ingress.node) != Some(&newest) {
-                self.leader.sent_table.insert(ingress.node, newest);
-                let to = Peer::Ingress(ingress.node);
-                self.network
-                    .send(self.now, to, session, Message::Table(table()));
             }
         }
     }
 
     pub fn deliver(&mut self) {
-        while let Some((peer, session, message)) = self.network.next(self.now) {
-            let current = |session: Option<Session>| session.map(|session| session.id);
-            let now = self.clocks.cluster;
-            match peer {
-                Peer::Worker(node) => {
-                    if current(self.workers[&node].session) != Some(session) {
-                        continue;
-                    }
-                    match message {
-                        Message::Reports(reports) => {
-                            self.leader.on_worker_message(node, now);
-                            if !reports.is_empty() {
-                                let observe = Command::Observe { node, reports };
-                                drop(self.checked.commit(now, observe));
-                            }
-                        }
-                        Message::Heartbeat => {
-                            self.leader.heartbeats.insert(node, self.now);
-                            self.leader.on_worker_message(node, now);
-                        }
-                        Message::Assignments(assignments) => {
-                            self.check_assignments(node, &assignments);
-                            if let Some(worker) = self.workers.get_mut(&node) {
-                                worker.apply(&assignments, self.now, &mut self.random);
-                            }
-                        }
-                        Message::Status(_) | Message::Table(_) => {}
-                    }
+        while let Some((machine, session, message)) = self.network.next(self.now) {
+            let (it, now) = (&mut self.machines[machine], self.clocks.cluster);
+            let mut sessions = [it.worker.session, it.ingress.session]
+                .into_iter()
+                .flatten();
+            let Some(node) = it.node.filter(|_| sessions.any(|it| it.id == session)) else {
+                continue;
+            };
+            let leader = &mut self.leader;
+            match message {
+                Message::Hello(findings) => self.welcome(node, findings),
+                Message::Heartbeat(sent) => {
+                    leader.heartbeats.insert(node, self.now);
+                    leader.needs_plan |= leader.observations.record_worker_message(node, now);
+                    self.send(machine, Message::Lease(sent));
                 }
-                Peer::Ingress(node) => {
-                    let Some(ingress) = self.ingresses.get_mut(&node) else {
-                        continue;
-                    };
-                    if current(ingress.session) != Some(session) {
-                        continue;
-                    }
-                    match message {
-                        Message::Status(report) => self.leader.on_ingress_status(node, report, now),
-                        Message::Table(table) => ingress.table = table,
-                        Message::Reports(_) | Message::Heartbeat | Message::Assignments(_) => {}
-                    }
+                Message::Propose(command) => self.accept(node, *command),
+                Message::Databases(reports) => {
+                    leader.needs_plan |= leader.observations.record_databases(node, reports, now);
                 }
+                Message::Sizes(reports) => {
+                    leader.needs_plan |= !reports.is_empty();
+                    leader
+                        .observations
+                        .volume_sizes
+                        .insert(node, reports.into());
+                }
+                Message::Status(report) => {
+                    it.last_seen = self.now;
+                    self.record_status(node, report);
+                }
+                Message::Lease(sent) => it.worker.lease_from = it.worker.lease_from.max(Some(sent)),
+                Message::Orders(state) => self.receive_orders(machine, state),
+                Message::Table(table) => it.ingress.table = table,
             }
         }
     }
 
-    /// Without faults, a running frontend is never removed from a worker's assignments before it is
-    /// told to stop.
-    fn check_assignments(&self, node: NodeId, assignments: &BTreeMap<FrontendId, Assignment>) {
-        for (id, phase) in self.workers[&node].processes() {
-            let unassigned = !assignments.contains_key(&id) && !phase.has_ended();
-            assert!(
-                !unassigned || phase == frontend::Phase::Stopping || self.has_faults(),
-                "{id} was forgotten"
-            );
+    fn welcome(&mut self, node: NodeId, findings: Vec<Finding>) {
+        let findings = found::undecided(self.state(), node, findings);
+        if !findings.is_empty() {
+            self.commit(Actor::Node, Command::Found { node, findings });
+        }
+        if self
+            .state()
+            .nodes
+            .get(&node)
+            .is_some_and(|it| it.facts.is_none())
+        {
+            let facts = super::nodes::facts();
+            self.commit(Actor::Node, Command::RecordFacts { node, facts });
+        }
+    }
+
+    fn accept(&mut self, node: NodeId, mut command: Command) {
+        if let Command::Observe { reports, .. } = &mut command {
+            self.plant_in_reports(reports);
+            if !reports
+                .iter()
+                .any(|it| it.changes_state(self.state(), node))
+            {
+                return;
+            }
+        }
+        self.commit(Actor::Node, command);
+    }
+
+    fn record_status(&mut self, node: NodeId, mut report: IngressObservation) {
+        let (state, now) = (&self.checked.state, self.clocks.cluster);
+        let observations = &mut self.leader.observations;
+        for frontend in report
+            .busy_frontends
+            .iter()
+            .filter_map(|it| state.frontends.get(it))
+        {
+            observations.note_request(state, frontend, now);
+        }
+        report.last_seen = now;
+        // A simulated ingress has only one process, with the id 1.
+        let before = observations
+            .ingresses
+            .entry(node)
+            .or_default()
+            .insert(1, report.clone());
+        self.leader.needs_plan |= before.is_none_or(|before| {
+            let mut drained = before.busy_frontends.difference(&report.busy_frontends);
+            ingress::is_news(&before, &report)
+                || drained.any(|id| state.leaving().any(|it| it.id == *id))
+                || now.since(before.last_seen) >= Millis::seconds(3)
+        });
+    }
+
+    /// Records the CPU use of all frontends on connected machines, for autoscaling.
+    fn record_load(&mut self) {
+        let Some(millicores) = self.load else { return };
+        let (state, leader, now) = (&self.checked.state, &mut self.leader, self.clocks.cluster);
+        leader.cpu_usec += millicores * 4_000;
+        for machine in self
+            .machines
+            .iter()
+            .filter(|it| it.worker.session.is_some())
+        {
+            let running = machine.worker.processes.iter().filter(|it| it.1.responds());
+            let usage = Vec::from_iter(running.map(|(id, _)| FrontendUsage {
+                frontend: *id,
+                sampled: now,
+                cpu_usec: leader.cpu_usec,
+                memory_bytes: 64 << 20,
+                processes: 1,
+            }));
+            let node = machine.node.unwrap();
+            leader.signals.record_usage(state, node, now, &usage);
+            leader.signals.record_traffic(state, node, 1, now, &[]);
+        }
+        leader.needs_plan = true;
+    }
+
+    /// Stands in for the heartbeats of a time that was skipped.
+    pub fn renew_sessions(&mut self) {
+        let (leader, now) = (&mut self.leader, self.clocks.cluster);
+        for machine in self
+            .machines
+            .iter_mut()
+            .filter(|it| it.worker.session.is_some())
+        {
+            let node = machine.node.unwrap();
+            (machine.worker.lease_from, machine.last_seen) = (Some(self.now), self.now);
+            leader.heartbeats.insert(node, self.now);
+            leader.observations.workers.insert(node, now);
+            let reports = leader.observations.ingresses.get_mut(&node).into_iter();
+            reports
+                .flat_map(BTreeMap::values_mut)
+                .for_each(|it| it.last_seen = now);
         }
     }
 }

@@ -1,16 +1,16 @@
 //! The simulated network. A session delivers messages in order, and loses them when it ends.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{collections::BTreeMap, rc::Rc};
 
 use fleet_model::{
-    Time,
-    command::Report,
-    ids::{EnvironmentKey, FrontendId, NodeId},
+    Command, State, Time,
+    data::{found::Finding, volume::size},
     plan::IngressObservation,
-    process::frontend::Desired,
-    route::EnvironmentRoutes,
+    process::replication,
     time::Millis,
 };
+
+use super::ingress::Table;
 
 /// A connection of a worker or an ingress to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,70 +19,50 @@ pub struct Session {
     pub delay: Millis,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub enum Message {
-    // To the leader.
-    Reports(Vec<Report>),
-    Heartbeat,
+    // From a worker.
+    /// The first message of a session: the volume directories on its disk.
+    Hello(Vec<Finding>),
+    /// With the true time at which it was sent.
+    Heartbeat(Time),
+    Propose(Box<Command>),
+    Databases(Vec<replication::Report>),
+    Sizes(Vec<size::Report>),
+    // From an ingress.
     Status(IngressObservation),
     // From the leader.
-    Assignments(BTreeMap<FrontendId, Assignment>),
-    Table(Table),
+    /// Confirms the heartbeat that was sent at this time.
+    Lease(Time),
+    /// The state from which a worker reads its assignments.
+    Orders(Rc<State>),
+    Table(Rc<Table>),
 }
 
-/// The assignment of a frontend to a worker.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Assignment {
-    pub desired: Desired,
-    /// Whether the frontend fails at every start.
-    pub fails: bool,
-}
-
-/// A route table with the version of each environment's routes.
-#[derive(Clone, Debug, Default)]
-pub struct Table {
-    pub route_version: u64,
-    pub environments: BTreeMap<EnvironmentKey, (u64, EnvironmentRoutes)>,
-}
-
-impl Table {
-    pub fn routes_to(&self, frontend: FrontendId) -> bool {
-        let backends = |routes: &EnvironmentRoutes| -> BTreeSet<FrontendId> {
-            routes
-                .backends
-                .values()
-                .flat_map(|b| b.keys().copied())
-                .collect()
-        };
-        self.environments
-            .values()
-            .any(|(_, routes)| backends(routes).contains(&frontend))
-    }
-}
-
-/// The worker or ingress that has a session with the leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Peer {
-    Worker(NodeId),
-    Ingress(NodeId),
-}
-
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Network {
-    /// By arrival time and sequence number. The `u64` of a value is the id of the session.
-    in_transit: BTreeMap<(Time, u64), (Peer, u64, Message)>,
+    /// By arrival time and sequence number, with the machine and the id of its session.
+    in_transit: BTreeMap<(Time, u64), (usize, u64, Message)>,
     sequence: u64,
 }
 
 impl Network {
-    pub fn send(&mut self, now: Time, peer: Peer, session: Session, message: Message) {
+    pub fn open(&mut self, delay: Millis) -> Session {
         self.sequence += 1;
-        let at = (now.plus(session.delay), self.sequence);
-        self.in_transit.insert(at, (peer, session.id, message));
+        let id = self.sequence;
+        Session { id, delay }
     }
 
-    /// Returns the next message that is due, with the peer and the id of its session.
-    pub fn next(&mut self, now: Time) -> Option<(Peer, u64, Message)> {
+    pub fn send(&mut self, now: Time, machine: usize, session: Option<Session>, message: Message) {
+        if let Some(session) = session {
+            self.sequence += 1;
+            let at = (now.plus(session.delay), self.sequence);
+            self.in_transit.insert(at, (machine, session.id, message));
+        }
+    }
+
+    /// Returns the next message that is due, with its machine and the id of its session.
+    pub fn next(&mut self, now: Time) -> Option<(usize, u64, Message)> {
         let first = self.in_transit.first_entry()?;
         (first.key().0 <= now).then(|| first.remove())
     }

@@ -1,287 +1,261 @@
-//! Simulated users, who send random commands.
+//! Simulated users. The submodules choose single commands; operations of several steps are here.
+
+pub mod cluster;
+pub mod data;
+pub mod environments;
+pub mod releases;
+pub mod sources;
+pub mod team;
+pub mod traffic;
 
 use fleet_model::{
     Command, Detail,
-    app::{autoscaling::Limits, environment::LoadedStatus},
-    cluster::node::Lease,
-    command::{self, EnvironmentOptions, NewBuild, Setting, VariableChange},
-    ids::{EnvironmentKey, LoadedKey, NodeId, ServiceName},
-    manifest::{Scale, Service},
-    plan::balance,
-    process::frontend::Phase,
-    rollout::warm_up,
+    build::{
+        BuildStatus,
+        git::{BranchName, Commit, Push},
+    },
+    cluster::format::FormatLevel,
+    command::{EnvironmentOptions, GitChange, Promotion, Scale, Setting, VolumeCommand},
+    ids::{BuildId, EnvironmentKey},
+    status::forecast,
+    time::Millis,
 };
 
-use super::run::World;
-use crate::common::{app, digest, drain, environment, manifest, web};
+use super::{
+    app::{self, BAD_BUILD, BAD_POSTGRES, ENDLESS_BUILD, FAILING_BUILD, GOOD_BUILD, Part},
+    clocks::DAY,
+    dice::Dice,
+    script::Topic,
+    world::World,
+};
+use crate::common::prod;
 
-/// The available builds. `bad` never starts.
-const BUILDS: [&str; 4] = ["aaaa111", "bbbb222", "cccc333", "bad"];
+pub const POSTGRES: &str = "14.2";
 
 impl World {
-    /// Creates an app with two environments, and the builds.
-    pub fn create_app(&mut self) {
-        let mut commands = vec![
-            Command::CreateApp {
-                name: "shop".to_owned(),
-            },
-            Command::CreateEnvironment {
-                app: app("shop"),
-                name: "staging".to_owned(),
-                options: EnvironmentOptions::default(),
-            },
-        ];
-        commands.extend((1..).zip(BUILDS).map(|(number, name)| build(name, number)));
-        for command in commands {
-            self.checked.commit(self.clocks.cluster, command).unwrap();
+    pub fn set_up(&mut self) {
+        self.begin_first_deploy();
+        let is_active = |it: &Self| it.state().environments[&prod()].active.is_some();
+        assert!(
+            self.run_until(Millis::seconds(120), is_active),
+            "{:?}",
+            self.leader.waiting
+        );
+    }
+
+    /// Creates the cluster and the app `shop`, and promotes a build in one of its two environments.
+    pub fn begin_first_deploy(&mut self) {
+        self.create_cluster();
+        if self.setup.first_level > FormatLevel::V1 {
+            self.raise_format_level(self.setup.first_level);
         }
-        let nodes: Vec<NodeId> = self.checked.state.nodes.keys().copied().collect();
-        for number in 1..=BUILDS.len() as u64 {
-            let copy = Command::RecordCopy {
-                digest: digest(number),
-                node: nodes[1],
-            };
-            self.checked.commit(self.clocks.cluster, copy).unwrap();
+        self.run_for(Millis::seconds(2));
+        let name = "shop".to_owned();
+        self.submit(Command::CreateApp { name }).unwrap();
+        let staging = Command::CreateEnvironment {
+            app: prod().app,
+            name: "staging".to_owned(),
+            options: EnvironmentOptions::default(),
+        };
+        self.submit(staging).unwrap();
+        if self.setup.parts.contains(&Part::Durable) {
+            self.submit(Command::MakePrivate).unwrap();
+        }
+        if self.setup.parts.contains(&Part::Sleep) {
+            self.submit(Command::Set(Setting::SleepAfter(
+                prod(),
+                Millis::seconds(60),
+            )));
+        }
+        let (name, _) = self.build(&prod(), GOOD_BUILD, POSTGRES).unwrap();
+        self.promote(prod(), name, None).unwrap();
+    }
+
+    /// Creates a build, and waits a while for its end.
+    pub fn build(
+        &mut self,
+        key: &EnvironmentKey,
+        prefix: &str,
+        version: &str,
+    ) -> Option<(String, BuildId)> {
+        let parts = self.setup.parts.clone();
+        let mut dice = Dice {
+            key: key.clone(),
+            ..self.dice()
+        };
+        let (name, command) = app::build(&mut dice, &parts, prefix, version)?;
+        let Detail::Build { id, .. } = self.submit(command)?.detail else {
+            return None;
+        };
+        self.run_until(Millis::seconds(10), |it| {
+            let build = it.state().builds.get(&id);
+            build.is_none_or(|it| it.status != BuildStatus::Running)
+        });
+        Some((name, id))
+    }
+
+    /// Begins a promotion, which a dry run sometimes precedes.
+    pub fn promote(
+        &mut self,
+        key: EnvironmentKey,
+        build: String,
+        canary: Option<Vec<u32>>,
+    ) -> Option<()> {
+        let reference = Some(build);
+        if self.state().format_level() < FormatLevel::V3 {
+            return self
+                .submit(Command::Promote {
+                    environment: key,
+                    reference,
+                    force: false,
+                })
+                .map(drop);
+        }
+        let promotion = Promotion {
+            reference,
+            canary,
+            ..Promotion::default()
+        };
+        let observations = &self.leader.observations;
+        let is_refused = (self.random.one_in(8)).then(|| {
+            forecast::promotion(&self.checked.state, observations, &key, promotion.clone()).is_err()
+        });
+        let outcome = self.submit(Command::PromoteWith(key, promotion));
+        assert!(
+            is_refused.is_none_or(|it| it == outcome.is_none()),
+            "the dry run is wrong about a refusal"
+        );
+        outcome.map(drop)
+    }
+
+    fn any_build(&mut self, key: &EnvironmentKey) -> Option<(String, BuildId)> {
+        let prefix = match self.random.between(0, 12) {
+            0..2 => BAD_BUILD,
+            2 => FAILING_BUILD,
+            3 => ENDLESS_BUILD,
+            _ => GOOD_BUILD,
+        };
+        self.build(key, prefix, POSTGRES)
+    }
+
+    pub fn deploy(&mut self) {
+        let environment = self.dice().key;
+        let Some((reference, _)) = self.any_build(&environment) else {
+            return;
+        };
+        let has_canary = self.random.one_in(if self.setup.topic == Topic::Sleep {
+            2
+        } else {
+            6
+        });
+        if self.random.one_in(if self.setup.topic == Topic::Releases {
+            2
+        } else {
+            6
+        }) {
+            self.submit(Command::Load {
+                environment: environment.clone(),
+                reference: reference.clone(),
+            });
+            if self.random.one_in(2) {
+                self.submit(Command::Activate {
+                    environment,
+                    reference,
+                    now: false,
+                });
+            }
+        } else {
+            self.promote(environment, reference, has_canary.then(|| vec![5, 50]));
         }
     }
 
-    /// Sends one random command, in one call out of 60 on average.
-    pub fn simulate_users(&mut self) {
-        if !self.random.one_in(60) {
-            return;
+    /// Deploys a patch release of PostgreSQL, one that fails, or the next major version.
+    pub fn deploy_database(&mut self) {
+        let mut dice = self.dice();
+        let (version, key) = (
+            dice.word::<&str>(&["14.3", "14.4", BAD_POSTGRES, "15.1"]),
+            dice.key,
+        );
+        if let Some((name, _)) = self.build(&key, GOOD_BUILD, version) {
+            self.promote(key, name, None);
         }
-        let prod = !self.random.one_in(3);
-        let key = environment(if prod { "shop/prod" } else { "shop/staging" });
-        let some_build = (*self.random.pick(&BUILDS).unwrap()).to_owned();
-        let some_loaded = self.some_loaded(&key);
-        let nodes: Vec<NodeId> = self.checked.state.nodes.keys().copied().collect();
-        let some_node = *self.random.pick(&nodes).unwrap();
-        let on = self.random.one_in(2);
-        let command = match self.random.between(0, 36) {
-            0..6 => Command::Load {
-                environment: key,
-                reference: some_build,
+    }
+
+    /// Pushes a commit to a branch that an environment tracks, or else to `main`.
+    pub fn push(&mut self) {
+        let mut dice = self.dice();
+        let tracked = dice.any(dice.state.repository(&dice.key.app).trackers);
+        let (name, branch) = match tracked {
+            Some((name, tracker)) => (name, tracker.branch),
+            None => (dice.key.name.clone(), BranchName::parse("main").unwrap()),
+        };
+        let (id, key) = (
+            sources::commit(&mut dice),
+            EnvironmentKey {
+                app: dice.app(),
+                name,
             },
-            6..11 => Command::Activate {
-                environment: key,
-                reference: some_loaded,
-                now: self.random.one_in(8),
+        );
+        let Some((_, build)) = self.any_build(&key) else {
+            return;
+        };
+        let repository = self.state().repository(&key.app);
+        let push = Push {
+            commit: Commit {
+                id,
+                ancestors: Vec::new(),
             },
-            11..14 => Command::Activate {
-                environment: key,
-                reference: "previous".to_owned(),
-                now: false,
-            },
-            14..17 => Command::Unload {
-                environment: key,
-                reference: some_loaded,
-            },
-            17..20 => Command::SetDesired {
-                environment: key,
-                reference: Some(some_loaded),
-                count: self.random.between(1, 6) as u32,
-            },
-            20 => Command::SetLimits {
-                environment: key,
-                limits: Limits {
-                    min: self.random.between(1, 3) as u32,
-                    max: self.random.between(3, 7) as u32,
-                },
-            },
-            21 => drain(some_node, on),
-            22 => Command::Set(Setting::Recycling(key, on)),
-            _ if on => Command::Deactivate { environment: key },
-            23 => Command::SetVariables {
-                environment: key,
-                change: VariableChange {
-                    set: [("N".into(), self.now.0.to_string().into())].into(),
-                    ..VariableChange::default()
-                },
-            },
-            24..31 => Command::Promote {
-                environment: key,
-                reference: self.random.one_in(2).then_some(some_build),
-                force: false,
-            },
-            31..33 => Command::Rollback {
-                environment: key,
-                reference: None,
-            },
-            33 => Command::CancelRollout { environment: key },
-            34 => Command::Restart {
-                environment: key,
-                service: None,
-            },
-            _ => Command::Scale(command::Scale {
-                environment: key,
-                service: "web".to_owned(),
-                count: None,
-                min: Some(self.random.between(1, 2) as u32),
-                max: Some(self.random.between(2, 7) as u32),
+            user: "ada".into(),
+            builds: [(key.name, build)].into(),
+        };
+        let expected = repository.tip(&branch).cloned();
+        let update = GitChange::Update {
+            branch,
+            expected,
+            push: Some(push),
+        };
+        self.submit(Command::Git(key.app, Box::new(update)));
+    }
+
+    /// Scales a service with a volume to 0, destroys the volume, and scales the service up again.
+    pub fn destroy_volume(&mut self) {
+        let environment = self.dice().key;
+        let scale = |count| {
+            Command::Scale(Scale {
+                environment: environment.clone(),
+                service: "files".to_owned(),
+                count: Some(count),
+                min: None,
+                max: None,
                 cpu_millicores: None,
                 memory_bytes: None,
-            }),
+            })
         };
-        self.submit(command);
-    }
-
-    fn some_loaded(&mut self, key: &EnvironmentKey) -> String {
-        let names: Vec<String> = self
-            .checked
-            .state
-            .loaded_in(key)
-            .map(|(_, loaded)| loaded.name.clone())
-            .collect();
-        self.random.pick(&names).cloned().unwrap_or_default()
-    }
-
-    fn submit(&mut self, command: Command) {
-        let warm = match &command {
-            Command::Activate {
+        if self.submit(scale(0)).is_some() {
+            self.run_for(Millis::seconds(8));
+            let (environment, name) = (environment.clone(), "uploads".to_owned());
+            self.submit(Command::Volume(VolumeCommand::Destroy {
                 environment,
-                reference,
-                ..
-            } => self.warm_release(environment, reference),
-            _ => None,
-        };
-        let before = self.checked.state.clone();
-        self.requests_made += 1;
-        let request = format!("user-{}", self.requests_made);
-        let result = self
-            .checked
-            .request(self.clocks.cluster, Some(&request), command.clone());
-        // Activating a warm release, whose frontends are all healthy, switches traffic in the same
-        // log entry.
-        if let (Some(warm), Ok(outcome)) = (warm, &result) {
-            let state = &self.checked.state;
-            let active = state.environments[&warm.environment].active.as_ref();
-            assert_eq!(active, Some(&warm.release), "{command:?}: {outcome:?}");
-            assert!(matches!(outcome.detail, Detail::Rollout { .. }));
-            assert_eq!(
-                state.frontends, before.frontends,
-                "a switch touched a frontend"
-            );
-            self.stats.warm_switches += 1;
+                name,
+            }));
+            self.submit(scale(1));
         }
     }
 
-    /// Returns the release that `reference` names, if it is running and could carry the traffic
-    /// now.
-    fn warm_release(&self, key: &EnvironmentKey, reference: &str) -> Option<LoadedKey> {
-        let state = &self.checked.state;
-        let environment = state.environments.get(key)?;
-        let loaded = fleet_model::rules::reference::loaded(state, environment, reference).ok()?;
-        let counts = warm_up::counts(state, &loaded, environment.active.as_ref());
-        let healthy = |service: &ServiceName| {
-            state
-                .frontends_of(&loaded)
-                .filter(|f| f.service == *service && f.healthy())
-                .count()
-        };
-        let warm = counts
-            .iter()
-            .all(|(service, count)| healthy(service) >= *count as usize);
-        (warm && state.loaded[&loaded].status == LoadedStatus::Running).then_some(loaded)
+    pub fn change_visitors(&mut self) {
+        self.has_visitors ^= true;
     }
 
-    pub fn undrain_all(&mut self) {
-        let nodes: Vec<NodeId> = self.checked.state.nodes.keys().copied().collect();
-        for node in nodes {
-            self.checked
-                .commit(self.clocks.cluster, drain(node, false))
-                .unwrap();
-        }
+    pub fn change_load(&mut self) {
+        self.load = *self.random.pick(&[None, Some(10), Some(950)]).unwrap();
     }
 
-    /// Returns why the cluster has not converged, if it has not.
-    pub fn not_converged(&self) -> Option<String> {
-        let state = &self.checked.state;
-        // Without a leader, recent commands have not been planned.
-        if !self.leader.leads(self.now) {
-            return Some("there is no leader".to_owned());
-        }
-        if let Some(waiting) = self.waiting.first() {
-            return Some(format!("{} (since {:?})", waiting.reason, waiting.since));
-        }
-        if let Some(node) = state.nodes.values().find(|node| node.lease != Lease::Ready) {
-            return Some(format!("{node:?}"));
-        }
-        if let Some(rollout) = state
-            .rollouts
-            .values()
-            .find(|rollout| !rollout.phase.has_ended())
-        {
-            return Some(format!("{rollout:?}"));
-        }
-        // A frontend may move to a node whose quarantine is about to end.
-        let mut later = state.clone();
-        later.now = self.clocks.cluster.plus(super::run::UNCHANGED_FOR);
-        if let Some(frontend) = balance::next(&later) {
-            return Some(format!("{} would spread better elsewhere", frontend.name()));
-        }
-        for (key, loaded) in &state.loaded {
-            let settled = matches!(
-                loaded.status,
-                LoadedStatus::Running | LoadedStatus::Active | LoadedStatus::Failed { .. }
-            );
-            let wanted = match loaded.status.wants_frontends() {
-                true => loaded.desired.values().sum::<u32>() as usize,
-                false => 0,
-            };
-            let frontends_of_release: Vec<_> = state.frontends_of(key).collect();
-            let healthy = frontends_of_release.iter().filter(|f| f.healthy()).count();
-            if !settled || frontends_of_release.len() != wanted || healthy != wanted {
-                return Some(format!(
-                    "{loaded:#?} wants {wanted}, has {frontends_of_release:#?}"
-                ));
-            }
-        }
-        let processes_on = |node: &NodeId| {
-            self.workers
-                .get(node)
-                .into_iter()
-                .flat_map(|w| w.processes())
-        };
-        for frontend in state.frontends.values().filter(|f| f.healthy()) {
-            if !processes_on(&frontend.node).any(|process| process == (frontend.id, Phase::Healthy))
-            {
-                return Some(format!("{} is not healthy on its worker", frontend.name()));
-            }
-        }
-        let behind = self
-            .ingresses
-            .values()
-            .find(|i| i.table.route_version != state.route_version);
-        behind.map(|ingress| format!("the ingress of n{} is behind", ingress.node))
+    /// Waits for as long as one of the time limits of the product.
+    pub fn wait(&mut self) {
+        let span = self
+            .dice()
+            .seconds(&[70, 70, 700, 4_000, DAY, 8 * DAY, 40 * DAY]);
+        self.note(|| format!("  {span}"));
+        self.skip(span);
     }
-}
-
-/// Returns the command that creates a build. `number` determines its digest and its services.
-fn build(name: &str, number: u64) -> Command {
-    let job = Service {
-        port: None,
-        scale: Some(Scale {
-            count: 1,
-            min: 1,
-            max: 1,
-        }),
-        ..web()
-    };
-    let services = [("web", web()), ("job", job)];
-    // Every second build also has the service `job`.
-    let count = 1 + (number % 2) as usize;
-    Command::CreateBuild(NewBuild {
-        app: app("shop"),
-        name: name.to_owned(),
-        message: "a change".to_owned(),
-        digest: digest(number),
-        size: 10,
-        manifest: manifest(&services[..count]),
-        stored_on: NodeId(1),
-        environment: None,
-        description: None,
-        images: Vec::new(),
-        layers: Vec::new(),
-        commit: None,
-    })
 }

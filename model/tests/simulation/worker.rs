@@ -1,168 +1,256 @@
-//! A simulated worker. Its record of processes survives reboots, like the state file of a real one.
+//! A simulated worker, which runs frontends, jobs and the servers of resources. Its record of
+//! processes survives reboots, like the state file of a real one.
 
-use std::collections::BTreeMap;
+mod databases;
+mod disk;
+mod orders;
+
+use std::{collections::BTreeMap, rc::Rc};
 
 use fleet_model::{
-    Time,
+    Command, State, Time,
+    cluster::node::{SINGLETONS_KILLED_AFTER, SINGLETONS_STOP_AFTER},
     command::Report,
     ids::{FrontendId, NodeId},
-    process::frontend::{Desired, Exit, Phase},
+    process::frontend::{Exit, Phase},
     time::Millis,
 };
 
-use super::{
-    network::{Assignment, Session},
-    run::Faults,
+pub use self::{
+    disk::{Disk, directory},
+    orders::{Program, Role},
 };
-use crate::common::Random;
+use super::{
+    flaws::Flaw,
+    network::{Message, Session},
+    postgres::Postgres,
+    world::World,
+};
 
-#[derive(Debug)]
+#[derive(Default)]
 pub struct Worker {
-    pub node: NodeId,
-    /// The connection to the leader.
     pub session: Option<Session>,
-    /// The assigned frontends and their state.
-    assigned: BTreeMap<FrontendId, Process>,
-    /// Frontends whose report has not been sent.
-    changes: Vec<FrontendId>,
+    /// The state of its last assignments.
+    pub orders: Rc<State>,
+    pub processes: BTreeMap<FrontendId, Process>,
+    pub disk: Disk,
+    /// When it sent the last heartbeat that the leader has confirmed.
+    pub lease_from: Option<Time>,
+    last_heartbeat: Time,
 }
 
-#[derive(Clone, Debug)]
-struct Process {
-    phase: Phase,
-    /// When it finishes starting or stopping.
+pub struct Process {
+    pub program: Program,
+    pub phase: Phase,
+    /// The phase in the last report of this session.
+    pub reported: Option<Phase>,
+    /// When it finishes starting, stopping, or its job.
     transition_at: Time,
-    /// It fails at the end of its start instead of becoming healthy.
-    fails: bool,
+    exit_code: Option<i32>,
+    /// Only for the running server of a durable database.
+    pub server: Option<Postgres>,
+}
+
+impl Process {
+    pub fn responds(&self) -> bool {
+        matches!(self.phase, Phase::Healthy | Phase::Unhealthy)
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.phase > Phase::Assigned && !self.phase.has_ended()
+    }
+
+    fn end(&mut self, phase: Phase, exit_code: Option<i32>) {
+        (self.phase, self.exit_code, self.server) = (phase, exit_code, None);
+    }
+
+    fn stop(&mut self, at: Time) {
+        match self.phase {
+            Phase::Assigned => self.end(Phase::Stopped, None),
+            Phase::Stopping | Phase::Stopped | Phase::Failed => {}
+            _ => (self.phase, self.transition_at) = (Phase::Stopping, at),
+        }
+    }
+
+    fn report(&self, frontend: FrontendId, node: NodeId) -> Report {
+        let exit = self.exit_code.map(|code| Exit {
+            code: Some(code),
+            signal: None,
+            out_of_memory: false,
+            output: vec!["last output".to_owned()],
+        });
+        let port = match self.program.role {
+            Role::Resource => 29_000,
+            _ => 20_000 + frontend.0 % 9_000,
+        };
+        Report {
+            frontend,
+            // A job waits in this phase for the permission to start.
+            phase: self.phase.max(Phase::Starting),
+            address: Some(format!("10.0.0.{}:{port}", node.0 % 250)),
+            ports: [].into(),
+            pid: None,
+            reason: exit.iter().map(Exit::to_string).collect(),
+            exit,
+        }
+    }
 }
 
 impl Worker {
-    pub fn new(node: NodeId) -> Self {
-        Self {
-            node,
-            session: None,
-            assigned: BTreeMap::new(),
-            changes: Vec::new(),
-        }
+    pub fn is_idle(&self) -> bool {
+        let is_steady = |it: &Process| it.phase == Phase::Healthy || it.phase.has_ended();
+        self.session.is_none() || self.processes.values().all(is_steady)
     }
 
-    pub fn apply(
-        &mut self,
-        assignments: &BTreeMap<FrontendId, Assignment>,
-        now: Time,
-        random: &mut Random,
-    ) {
-        // Frontends that are no longer assigned are removed.
-        self.assigned.retain(|id, _| assignments.contains_key(id));
-        for (id, assignment) in assignments {
-            let process = self.assigned.get_mut(id);
-            match (assignment.desired, process) {
-                (Desired::Run, None) => self.start(*id, assignment.fails, now, random),
-                // A withdrawn frontend is out of the route table, but runs until it is stopped.
-                (Desired::Run | Desired::Withdrawn { .. }, Some(_)) => {}
-                (_, None) => {
-                    let never_started = Process {
-                        phase: Phase::Stopped,
-                        transition_at: now,
-                        fails: false,
-                    };
-                    self.assigned.insert(*id, never_started);
-                    self.changes.push(*id);
-                }
-                (Desired::Stop, Some(process)) => {
-                    if !process.phase.has_ended() && process.phase != Phase::Stopping {
-                        process.phase = Phase::Stopping;
-                        process.transition_at = now.plus(Millis(random.between(10, 2_000)));
-                        self.changes.push(*id);
-                    }
-                }
+    /// After a power failure, frontends and resources start again in place, or fail.
+    pub fn lose_power(&mut self, mut fails: impl FnMut() -> bool) {
+        self.lease_from = None;
+        for it in self.processes.values_mut().filter(|it| it.is_running()) {
+            if it.phase == Phase::Stopping {
+                it.end(Phase::Stopped, None);
+            } else if it.program.role == Role::Job || it.program.needs_lease || fails() {
+                it.end(Phase::Failed, Some(1));
+            } else {
+                (it.phase, it.server) = (Phase::Starting, None);
             }
         }
     }
+}
 
-    fn start(&mut self, id: FrontendId, fails: bool, now: Time, random: &mut Random) {
-        let process = Process {
-            phase: Phase::Starting,
-            transition_at: now.plus(Millis(random.between(100, 4_000))),
-            fails,
-        };
-        self.assigned.insert(id, process);
-        self.changes.push(id);
+impl World {
+    pub fn receive_orders(&mut self, machine: usize, state: Rc<State>) {
+        let node = self.machines[machine].node.unwrap();
+        let longest = if self.fails(4) { 10_000 } else { 2_000 };
+        let stop_at = self.after(10, longest);
+        let worker = &mut self.machines[machine].worker;
+        let assigned = orders::assigned(&state, node);
+        for (id, it) in worker
+            .processes
+            .extract_if(.., |id, _| !assigned.contains_key(id))
+        {
+            let is_killed = it.program.role == Role::Frontend && it.responds();
+            assert!(!is_killed || self.setup.has_faults, "{id} was forgotten");
+        }
+        for (id, must_stop) in assigned {
+            let process = worker.processes.entry(id).or_insert_with(|| Process {
+                program: orders::program(&state, node, id),
+                phase: Phase::Assigned,
+                reported: None,
+                transition_at: stop_at,
+                exit_code: None,
+                server: None,
+            });
+            // A withdrawn frontend runs until it is stopped, but does not start.
+            let is_withdrawn = state.leaving().any(|it| it.id == id);
+            if must_stop || is_withdrawn && process.phase == Phase::Assigned {
+                process.stop(stop_at);
+            }
+        }
+        worker.orders = state;
+        self.store_labels(machine);
     }
 
-    /// Advances the processes. With faults enabled, some of them fail.
-    pub fn tick(&mut self, now: Time, faults: Faults, random: &mut Random) {
-        for (id, process) in &mut self.assigned {
-            let has_faults = faults == Faults::On;
-            let next = match process.phase {
-                Phase::Starting if process.transition_at <= now && process.fails => Phase::Failed,
-                Phase::Starting if process.transition_at <= now => Phase::Healthy,
-                Phase::Stopping if process.transition_at <= now => Phase::Stopped,
-                Phase::Starting if has_faults && random.one_in(2_000) => Phase::Failed,
-                Phase::Healthy if has_faults && random.one_in(4_000) => Phase::Unhealthy,
-                Phase::Healthy if has_faults && random.one_in(8_000) => Phase::Failed,
-                Phase::Unhealthy if !has_faults || random.one_in(100) => Phase::Healthy,
-                _ => continue,
-            };
-            process.phase = next;
-            self.changes.push(*id);
+    pub fn work(&mut self, machine: usize) {
+        let node = self.machines[machine].node.unwrap();
+        let (mut reports, mut databases) = (Vec::new(), Vec::new());
+        for id in Vec::from_iter(self.machines[machine].worker.processes.keys().copied()) {
+            let mut process = self.machines[machine].worker.processes.remove(&id).unwrap();
+            self.enforce_lease(machine, &mut process);
+            self.advance(machine, id, &mut process);
+            databases.extend(self.run_server(machine, id, &mut process));
+            self.write(machine, &process);
+            if process.reported.replace(process.phase) != Some(process.phase) {
+                reports.push(process.report(id, node));
+            }
+            self.machines[machine].worker.processes.insert(id, process);
+        }
+        if !reports.is_empty() {
+            self.propose(machine, Command::Observe { node, reports });
+        }
+        self.report_databases(machine, databases);
+        let worker = &mut self.machines[machine].worker;
+        if worker.session.is_some() && self.now.since(worker.last_heartbeat) >= Millis(1_000) {
+            worker.last_heartbeat = self.now;
+            self.send(machine, Message::Heartbeat(self.now));
+            self.keep_house(machine);
         }
     }
 
-    /// Simulates a power failure until `power_on_at`. Afterwards, the recorded frontends start
-    /// again or fail.
-    pub fn restart(&mut self, power_on_at: Time, random: &mut Random) {
-        for process in self.assigned.values_mut() {
-            process.phase = match process.phase {
-                Phase::Stopping => Phase::Stopped,
-                phase if phase.has_ended() => phase,
-                _ if random.one_in(4) => Phase::Failed,
-                _ => Phase::Starting,
-            };
-            process.transition_at = power_on_at.plus(Millis(random.between(3_000, 6_000)));
+    pub fn send(&mut self, machine: usize, message: Message) {
+        let session = self.machines[machine].worker.session;
+        self.network.send(self.now, machine, session, message);
+    }
+
+    pub fn propose(&mut self, machine: usize, command: Command) {
+        self.send(machine, Message::Propose(Box::new(command)));
+    }
+
+    fn has_lease(&self, machine: usize, span: Millis) -> bool {
+        let from = self.machines[machine].worker.lease_from;
+        from.is_some_and(|it| self.now < it.plus(span))
+    }
+
+    fn enforce_lease(&mut self, machine: usize, process: &mut Process) {
+        let is_enforced = process.program.needs_lease && self.flaw != Some(Flaw::LeaseNeverEnds);
+        if is_enforced && process.is_running() && !self.has_lease(machine, SINGLETONS_STOP_AFTER) {
+            let from = self.machines[machine].worker.lease_from.unwrap_or_default();
+            process.stop(from.plus(SINGLETONS_KILLED_AFTER));
         }
     }
 
-    /// Returns the reports of all frontends, for a new connection to the leader.
-    pub fn all(&mut self) -> Vec<Report> {
-        self.changes = self.assigned.keys().copied().collect();
-        self.changes()
+    fn advance(&mut self, machine: usize, id: FrontendId, process: &mut Process) {
+        let is_due = process.transition_at <= self.now;
+        let exit_code = process.program.exit_code;
+        match process.phase {
+            Phase::Assigned => self.start(machine, id, process),
+            Phase::Starting
+                if is_due && exit_code.is_some() && process.program.role != Role::Job =>
+            {
+                process.end(Phase::Failed, exit_code);
+            }
+            Phase::Starting if is_due => {
+                if process.program.role == Role::Resource
+                    && !self.start_server(machine, id, process)
+                {
+                    return;
+                }
+                let longest = if self.fails(4) { 200_000 } else { 5_000 };
+                (process.phase, process.transition_at) = (Phase::Healthy, self.after(1, longest));
+            }
+            // Workers report every exit that they did not cause as a failure, even with status 0.
+            Phase::Healthy if is_due && exit_code.is_some() => {
+                process.end(Phase::Failed, exit_code)
+            }
+            Phase::Stopping if is_due => process.end(Phase::Stopped, None),
+            Phase::Starting if self.fails(400) => process.end(Phase::Failed, Some(1)),
+            Phase::Healthy if self.fails(2_000) => process.end(Phase::Failed, Some(1)),
+            Phase::Healthy if exit_code.is_none() && self.fails(1_000) => {
+                process.phase = Phase::Unhealthy;
+            }
+            Phase::Unhealthy if !self.has_faults || self.random.one_in(20) => {
+                process.phase = Phase::Healthy;
+            }
+            _ => {}
+        }
     }
 
-    /// Returns the reports of the frontends that changed since the last call.
-    pub fn changes(&mut self) -> Vec<Report> {
-        let changed = std::mem::take(&mut self.changes);
-        let node = self.node;
-        let report = |id: FrontendId| {
-            let process = self.assigned.get(&id)?;
-            let failed = process.phase == Phase::Failed;
-            Some(Report {
-                frontend: id,
-                phase: process.phase,
-                address: Some(format!("10.0.0.{node}:{}", 20_000 + id.0)),
-                ports: [].into(),
-                pid: None,
-                reason: if failed { "it ended" } else { "" }.to_owned(),
-                exit: failed.then(|| Exit {
-                    code: Some(1),
-                    signal: None,
-                    out_of_memory: false,
-                    output: vec!["last output".to_owned()],
-                }),
-            })
-        };
-        changed.into_iter().filter_map(report).collect()
-    }
-
-    /// Whether the frontend would respond to a request.
-    pub fn responds(&self, id: FrontendId) -> bool {
-        let phase = self.assigned.get(&id).map(|process| process.phase);
-        matches!(phase, Some(Phase::Healthy | Phase::Unhealthy))
-    }
-
-    pub fn processes(&self) -> impl Iterator<Item = (FrontendId, Phase)> + '_ {
-        self.assigned
-            .iter()
-            .map(|(id, process)| (*id, process.phase))
+    fn start(&mut self, machine: usize, id: FrontendId, process: &mut Process) {
+        let worker = &self.machines[machine].worker;
+        let program = &process.program;
+        let awaits_permission = worker
+            .orders
+            .jobs
+            .get(id)
+            .is_some_and(|it| it.started.is_none());
+        let awaits_lease = program.needs_lease && !self.has_lease(machine, SINGLETONS_STOP_AFTER);
+        // The supervisor refuses a second exclusive claim of a volume.
+        let has_claim = |it: &Process| it.is_running() && it.program.volumes == program.volumes;
+        let awaits_volume = program.role == Role::Resource
+            && !program.volumes.is_empty()
+            && worker.processes.values().any(has_claim);
+        if !awaits_permission && !awaits_lease && !awaits_volume {
+            self.check_start(id, &process.program);
+            (process.phase, process.transition_at) = (Phase::Starting, self.after(100, 3_000));
+        }
     }
 }

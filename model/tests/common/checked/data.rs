@@ -21,8 +21,14 @@ pub(super) fn volumes_are_kept(before: &State, after: &State, command: &Command,
     }
     let discarded = after.discarded_volumes.iter();
     for (id, node) in discarded.filter(|(id, _)| !before.discarded_volumes.contains_key(*id)) {
+        // The data of a preview is deleted with it.
+        let environment = before.volumes.get(id).map(|it| &it.environment);
+        let ends_preview = environment.is_some_and(|key| {
+            before.preview(key).is_some()
+                && after.environments.get(key).is_none_or(|it| it.destroying)
+        });
         assert!(
-            !has_served(before, *id),
+            !has_served(before, *id) || ends_preview,
             "volume {id} is not kept {context}"
         );
         let Some(kept) = before.kept_volumes.get(id) else {

@@ -2,8 +2,6 @@
 //!
 //! `shop()` has the resource `main`, and the volume `uploads` on another node.
 
-mod histories;
-
 use fleet_model::{
     Command, Rejection,
     cluster::format::FormatLevel,

@@ -12,7 +12,6 @@ use fleet_model::{
     rules::{mounts, restores::Selection},
     status::{Disk, sizes},
 };
-use proptest::prelude::*;
 
 use super::Shop;
 use crate::{
@@ -297,36 +296,4 @@ fn a_restore_gives_a_directory_a_size_that_its_data_fits_in() {
     assert!(shop.size_problems().contains("uses 5Gi of 2Gi"));
     shop.restore_everything();
     assert_eq!(shop.volume("main").size_to_enforce(), Some(16 * GIB));
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
-
-    /// The checked state tests the invariants after each command.
-    #[test]
-    fn the_resource_runs_again_after_any_requests_and_reports(
-        steps in proptest::collection::vec((0..6_u8, 1..9_u64), 1..25),
-    ) {
-        let (mut shop, mut enforced) = (sized(), 2);
-        let requested = |shop: &Shop| shop.volume("main").size.as_ref().unwrap().bytes / GIB;
-        for (number, (step, gib)) in steps.into_iter().enumerate() {
-            match step {
-                0 => drop(shop.resize("main", gib)),
-                1 => drop(shop.promote(&format!("r{number}"), storage(gib))),
-                2 => shop.observe("main", Some(enforced), Some(Obstacle::Mounted), 0),
-                3 => shop.observe("main", Some(enforced), no_space(), 0),
-                4 => {
-                    enforced = requested(&shop);
-                    shop.observe("main", Some(enforced), None, 0);
-                }
-                _ => shop.run_workers(),
-            }
-            prop_assert!(requested(&shop) >= enforced);
-            let is_offline = shop.volume("main").is_growing_offline();
-            prop_assert!(!is_offline || shop.main().primary.process.is_none() || shop.is_stopping());
-        }
-        shop.observe("main", Some(enforced), no_space(), 0);
-        shop.run_workers();
-        prop_assert!(shop.main().healthy_process().is_some());
-    }
 }

@@ -1,44 +1,55 @@
 //! What the safety of a standby depends on in PostgreSQL. The WAL is a list of transactions.
 
 use fleet_model::{
-    ids::{FrontendId, VolumeId},
+    ids::VolumeId,
     process::replication::{
         Duty, Settings, Stream,
         driver::{Action, Driver, Server},
     },
 };
 
-/// The files in a volume.
+/// The content of a volume.
 #[derive(Clone, Debug)]
-pub(super) struct Files {
-    pub(super) wal: Vec<u64>,
-    pub(super) timeline: u32,
-    pub(super) is_writable: bool,
+pub struct Files {
+    /// The ids of its writes, in ascending order.
+    pub wal: Vec<u64>,
+    pub timeline: u32,
+    pub is_writable: bool,
+}
+
+impl Files {
+    pub fn with(wal: Vec<u64>) -> Self {
+        Self {
+            wal,
+            timeline: 1,
+            is_writable: true,
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Postgres {
-    pub(super) process: FrontendId,
-    pub(super) volume: VolumeId,
-    pub(super) duty: Duty,
-    pub(super) driver: Driver,
-    pub(super) settings: Settings,
+pub struct Postgres {
+    pub volume: VolumeId,
+    pub duty: Duty,
+    pub driver: Driver,
+    pub settings: Settings,
     /// Whether commits wait. The checkpointer derives this from the settings, with a delay.
-    pub(super) waits: bool,
+    pub waits: bool,
     /// The positions of the commits that wait. Other sessions do not see them.
-    pub(super) waiting: Vec<usize>,
+    pub waiting: Vec<usize>,
     /// The number of transactions that sessions see.
-    pub(super) visible: usize,
+    pub visible: usize,
     /// The connected standbys, each with its name and flushed position.
-    pub(super) senders: Vec<(String, usize)>,
-    pub(super) receives: bool,
+    pub senders: Vec<(String, usize)>,
+    pub receives: bool,
+    /// A setting of the user with which an acknowledged commit could be lost.
+    pub obstacle: Option<String>,
 }
 
 impl Postgres {
-    pub(super) fn start(process: FrontendId, volume: VolumeId, duty: Duty, files: &Files) -> Self {
+    pub fn start(volume: VolumeId, duty: Duty, files: &Files) -> Self {
         let settings = duty.initial_settings();
         Self {
-            process,
             volume,
             duty,
             driver: Driver::new(duty),
@@ -48,10 +59,11 @@ impl Postgres {
             visible: files.wal.len(),
             senders: Vec::new(),
             receives: false,
+            obstacle: None,
         }
     }
 
-    pub(super) fn flushed_by(&self, name: &str) -> Option<usize> {
+    pub fn flushed_by(&self, name: &str) -> Option<usize> {
         self.senders
             .iter()
             .filter(|it| it.0 == name)
@@ -59,18 +71,18 @@ impl Postgres {
             .max()
     }
 
-    pub(super) fn can_acknowledge(&self, files: &Files) -> bool {
+    pub fn can_acknowledge(&self, files: &Files) -> bool {
         files.is_writable
             && self.settings.admits
             && (!self.waits || self.flushed_by(&self.settings.awaited).is_some())
     }
 
-    pub(super) fn run_checkpointer(&mut self) {
+    pub fn run_checkpointer(&mut self) {
         self.waits = !self.settings.awaited.is_empty();
     }
 
     /// Returns the transactions that a client now knows to be committed.
-    pub(super) fn acknowledge(&mut self, files: &Files) -> Vec<u64> {
+    pub fn acknowledge(&mut self, files: &Files) -> Vec<u64> {
         let limit = match self.waits {
             true => self.flushed_by(&self.settings.awaited).unwrap_or(0),
             false => usize::MAX,
@@ -83,7 +95,7 @@ impl Postgres {
         positions.into_iter().map(|at| files.wal[at]).collect()
     }
 
-    pub(super) fn observe(&self, files: &Files) -> Server {
+    pub fn observe(&self, files: &Files) -> Server {
         let flushed = self.flushed_by(&self.duty.standby_name());
         let is_synchronous = self.settings.awaited == self.duty.standby_name();
         Server {
@@ -92,6 +104,7 @@ impl Postgres {
             settings: self.settings.clone(),
             has_clients: !self.waiting.is_empty(),
             has_right_slots: true,
+            obstacle: self.obstacle.clone(),
             stream: if flushed.is_some() || self.receives {
                 Stream::Live
             } else {
@@ -104,7 +117,7 @@ impl Postgres {
     }
 
     /// Returns the position in the WAL afterwards.
-    pub(super) fn perform(&mut self, files: &mut Files, action: &Action, transaction: u64) -> u64 {
+    pub fn perform(&mut self, files: &mut Files, action: &Action, transaction: u64) -> u64 {
         match action {
             Action::Configure(settings) => self.settings = settings.clone(),
             Action::DropClients => self.waiting.clear(),

@@ -1,0 +1,222 @@
+//! Single histories of a durable database, without random faults.
+
+use fleet_model::{
+    Command, State, Time,
+    app::rollout::Phase,
+    cluster::format::FormatLevel,
+    command::{Code, NodeChange, ResourceCommand},
+    data::{resource::Resource, volume::Kind},
+    ids::NodeId,
+    process::replication::Mode,
+    state::resource_status::Status,
+    status::durability,
+    time::Millis,
+};
+
+use super::{
+    app::{BAD_POSTGRES, GOOD_BUILD, Part},
+    script::{Setup, Topic},
+    users::POSTGRES,
+    world::{Health, World},
+};
+use crate::common::{change, drain, prod};
+
+impl World {
+    /// Returns a cluster in which the primary is placed, and the standby is not.
+    fn durable(machines: usize) -> Self {
+        let setup = Setup {
+            seed: 0,
+            topic: Topic::Database,
+            machines,
+            parts: vec![Part::Durable],
+            first_level: FormatLevel::LATEST,
+            highest_level: FormatLevel::LATEST,
+            has_faults: true,
+            has_late_plans: false,
+        };
+        let mut world = Self::new(setup, None);
+        world.begin_first_deploy();
+        world.until(|_, main| main.primary.process.is_some());
+        assert_eq!(world.main().replication.standby.node, None);
+        world
+    }
+
+    fn protected(machines: usize) -> (Self, [NodeId; 2]) {
+        let mut world = Self::durable(machines);
+        world.until(|state, main| {
+            main.replication.mode == Mode::InSync && state.rollouts[&prod()].phase.has_ended()
+        });
+        let roles = world.roles();
+        (world, roles)
+    }
+
+    fn main(&self) -> &Resource {
+        self.state().resources.values().next().unwrap()
+    }
+
+    fn roles(&self) -> [NodeId; 2] {
+        let main = self.main();
+        [&main.primary, &main.replication.standby].map(|it| it.node.unwrap())
+    }
+
+    fn set(&mut self, node: NodeId, health: Health) {
+        self.set_health(self.machine_of(node).unwrap(), health, Time(u64::MAX));
+    }
+
+    fn pass(&mut self, seconds: u64) {
+        self.run_for(Millis::seconds(seconds));
+    }
+
+    #[track_caller]
+    fn until(&mut self, holds: impl Fn(&State, &Resource) -> bool) {
+        let holds = self.run_until(Millis::seconds(1_000), |it| holds(it.state(), it.main()));
+        assert!(holds, "it never holds: {:#?}", self.main());
+    }
+
+    fn until_protected(&mut self) {
+        self.until(|state, main| durability::exposure(state, main).is_none());
+    }
+
+    fn command(&mut self, command: ResourceCommand) -> Result<(), Code> {
+        let command = Command::Resource(self.main().key.clone(), command);
+        let result = self.checked.commit(self.clocks.cluster, command);
+        result.map(drop).map_err(|it| it.code)
+    }
+}
+
+#[test]
+fn a_dead_primary_is_replaced_before_its_node_is_lost_and_a_new_standby_follows() {
+    let (mut world, [primary, standby]) = World::protected(3);
+    let start = world.now;
+    world.set(primary, Health::Off);
+    world.until(|state, main| main.primary.node == Some(standby) && main.is_ready(state));
+    assert!(
+        world.now.since(start) < Millis::seconds(9),
+        "{}",
+        world.now.since(start)
+    );
+    world.until(|_, main| main.replication.mode == Mode::InSync);
+    assert!(!world.roles().contains(&primary));
+    let exposure = durability::exposure(world.state(), world.main()).unwrap();
+    assert!(exposure.contains("3 control nodes"), "{exposure}");
+}
+
+#[test]
+fn a_restart_of_the_agent_causes_no_fail_over() {
+    let (mut world, roles) = World::protected(3);
+    world.set(roles[0], Health::WithoutLeader);
+    let before = world.stats.writes;
+    world.pass(13);
+    assert_eq!(world.roles(), roles);
+    assert!(world.stats.writes >= before + 13 * 4);
+}
+
+#[test]
+fn the_standby_prefers_another_zone() {
+    for other in 0..3 {
+        let mut world = World::durable(4);
+        let mut nodes = Vec::from_iter(world.state().nodes.keys().copied());
+        nodes.sort_by_key(|it| Some(*it) == world.main().primary.node);
+        for (index, node) in nodes.iter().enumerate() {
+            let set = [("zone".to_owned(), (index == other).to_string())].into();
+            let labels = NodeChange::SetLabels {
+                set,
+                unset: [].into(),
+            };
+            world.submit(change(*node, labels)).unwrap();
+        }
+        world.until_protected();
+        assert_eq!(world.roles()[1], nodes[other]);
+    }
+}
+
+#[test]
+fn with_two_nodes_a_drain_leaves_the_standby_there() {
+    let (mut world, [primary, standby]) = World::protected(2);
+    world.submit(drain(primary, true)).unwrap();
+    world.pass(120);
+    assert_eq!(world.roles(), [standby, primary]);
+    let replication = &world.main().replication;
+    assert_eq!(
+        (replication.mode, replication.failovers.len()),
+        (Mode::InSync, 1)
+    );
+}
+
+#[test]
+fn a_failing_patch_release_never_reaches_the_primary() {
+    let (mut world, _) = World::protected(3);
+    let primary = |world: &World| world.main().primary.process.as_ref().unwrap().id;
+    let process = primary(&world);
+    let (name, _) = world.build(&prod(), GOOD_BUILD, BAD_POSTGRES).unwrap();
+    world.promote(prod(), name, None).unwrap();
+    world.pass(60);
+    let phase = &world.state().rollouts[&prod()].phase;
+    assert!(
+        matches!(phase, Phase::Failed { reason } if reason.contains("main failed")),
+        "{phase:?}"
+    );
+    assert_eq!(world.main().definition.version.as_deref(), Some(POSTGRES));
+    assert_eq!(
+        (primary(&world), world.main().replication.mode),
+        (process, Mode::InSync)
+    );
+}
+
+#[test]
+fn an_outdated_standby_is_kept_and_never_takes_over_by_itself() {
+    let (mut world, [primary, standby]) = World::protected(3);
+    world.set(standby, Health::Off);
+    world.pass(20);
+    world.set(primary, Health::Off);
+    world.set(standby, Health::Good);
+    world.pass(1_000);
+    assert_eq!(
+        (world.main().status(world.state()), world.roles()),
+        (Status::Lost, [primary, standby])
+    );
+    let mut waiting = world.leader.waiting.iter();
+    assert!(waiting.any(|it| it.reason.to_string().contains("switchover main --force")));
+    assert_eq!(
+        world.command(ResourceCommand::SwitchOver { force: false }),
+        Err(Code::NotReady)
+    );
+    world
+        .command(ResourceCommand::Destroy { force: true })
+        .unwrap();
+    assert_eq!(world.state().kept_volumes.len(), 2);
+    assert!(
+        world
+            .state()
+            .volumes
+            .values()
+            .all(|it| it.kind != Kind::Standby)
+    );
+}
+
+#[test]
+fn a_forced_end_of_the_comparison_keeps_the_server_that_runs() {
+    let (mut world, [_, standby]) = World::protected(3);
+    // A crash during pg_rewind has left the former primary unusable.
+    let key = world.main().key.clone();
+    let main = &mut world.checked.state.resources[&key];
+    (main.replication.mode, main.primary.process) = (Mode::Comparing, None);
+    world
+        .command(ResourceCommand::SwitchOver { force: true })
+        .unwrap();
+    assert_eq!(world.main().primary.node, Some(standby));
+    assert_eq!(world.state().kept_volumes.len(), 1);
+}
+
+#[test]
+fn a_standby_is_placed_when_a_quarantine_ends_in_an_idle_cluster() {
+    let mut world = World::durable(3);
+    let start = world.clocks.cluster;
+    for id in world.state().nodes.clone().keys() {
+        let node = &mut world.checked.state.nodes[id];
+        (node.flap_count, node.returned_at) = (6, Some(start));
+    }
+    world.until_protected();
+    let waited = world.clocks.cluster.since(start);
+    assert!((480..540).contains(&(waited.0 / 1_000)), "{waited}");
+}

@@ -1,0 +1,177 @@
+//! Commands that create, configure and destroy apps and environments.
+
+use fleet_model::{
+    Command,
+    app::autoscaling::PolicyKind,
+    command::{
+        AutoscalingChange, EnvironmentOptions, LogChange, MoveBalancerPort, Setting,
+        SnapshotCommand, SqlScriptChange, TargetsChange, VariableChange,
+    },
+    data::{
+        resource::{Password, archive::Moment},
+        sql_script::SqlScript,
+    },
+    port::TransportPort,
+    rules::cloning::{NewClone, Origin},
+};
+
+use crate::simulation::dice::Dice;
+
+const APPS: [&str; 3] = ["shop", "store", "blog"];
+
+pub fn variables(dice: &mut Dice<'_>) -> Option<Command> {
+    let name = dice.word(&["N", "STORE"]);
+    let change = VariableChange {
+        set: [(name, dice.state.index.to_string().into())].into(),
+        ..VariableChange::default()
+    };
+    let environment = dice.key.clone();
+    Some(Command::SetVariables {
+        environment,
+        change,
+    })
+}
+
+pub fn setting(dice: &mut Dice<'_>) -> Option<Command> {
+    let (environment, on) = (dice.key.clone(), dice.roll(3) == 0);
+    Some(match dice.roll(12) {
+        0 => Command::Set(Setting::Protected(environment, on)),
+        1 => Command::Set(Setting::Recycling(environment, on)),
+        2 => Command::Set(Setting::Maintenance(environment, on)),
+        3 => Command::Set(Setting::Guard(environment, dice.seconds(&[0, 10, 60]))),
+        4 => Command::Set(Setting::Drain(environment, dice.seconds(&[5, 30]))),
+        5 => Command::Set(Setting::Nfs(environment, on)),
+        6 => Command::Set(Setting::SleepAfter(environment, dice.seconds(&[60, 600]))),
+        7 => Command::Set(Setting::SignIn(
+            environment,
+            on.then(|| Password::from_random([1; 16])),
+        )),
+        8 => Command::SetMasked {
+            environment,
+            set: ["N".into()].into(),
+            unset: [].into(),
+        },
+        9 => Command::SetConfig {
+            environment,
+            id: "settings".to_owned(),
+            content: on.then(|| "b".into()),
+        },
+        10 => Command::MoveBalancerPort(MoveBalancerPort {
+            from: TransportPort::tcp(
+                *dice.any(
+                    dice.state
+                        .environments
+                        .get(&environment)?
+                        .balancer_ports
+                        .values(),
+                )?,
+            ),
+            environment,
+            to: 5_000 + dice.roll(3) as u16,
+        }),
+        _ => Command::Logs(Box::new(LogChange {
+            environment,
+            keep: Some(dice.seconds(&[3_600, 86_400])),
+            size: None,
+            syslog: None,
+            otlp: None,
+            delete_release: dice.loaded().filter(|_| on).map(|it| it.release.clone()),
+        })),
+    })
+}
+
+pub fn autoscaling(dice: &mut Dice<'_>) -> Option<Command> {
+    let change = match dice.roll(6) {
+        0 => AutoscalingChange::Thresholds {
+            down_percent: 20,
+            up_percent: 60,
+        },
+        1 => AutoscalingChange::Rates {
+            remove: 1,
+            add_percent: 50,
+        },
+        2 => AutoscalingChange::GracePeriod(dice.seconds(&[60, 300])),
+        3 => AutoscalingChange::Policy(dice.any([PolicyKind::Step, PolicyKind::Target])?),
+        4 => AutoscalingChange::Cooldown(dice.seconds(&[60, 300])),
+        _ => AutoscalingChange::Targets(TargetsChange {
+            cpu_percent: Some(Some(50 + dice.roll(40))),
+            ..TargetsChange::default()
+        }),
+    };
+    let environment = dice.key.clone();
+    Some(Command::SetAutoscaling {
+        environment,
+        change,
+    })
+}
+
+pub fn lifecycle(dice: &mut Dice<'_>) -> Option<Command> {
+    let (app, environment) = (dice.app(), dice.key.clone());
+    let (name, options) = (dice.word(&["staging", "qa"]), EnvironmentOptions::default());
+    Some(match dice.roll(20) {
+        _ if dice.state.apps.is_empty() => Command::CreateApp {
+            name: dice.word(&APPS),
+        },
+        0..2 => Command::CreateEnvironment { app, name, options },
+        2..11 => {
+            let origin = Origin {
+                environment: Some(environment.name),
+                no_volumes: dice.roll(4) == 0,
+                at: (dice.roll(6) == 0).then_some(Moment::Latest),
+                ..Origin::default()
+            };
+            let clone = NewClone {
+                app,
+                name,
+                origin,
+                scripts: None,
+                base_url: String::new(),
+            };
+            Command::CloneEnvironment {
+                clone: Box::new(clone),
+                options,
+            }
+        }
+        11..15 => Command::DestroyEnvironment { environment },
+        15..17 => SnapshotCommand::DestroyEnvironment(environment).into(),
+        17 | 18 => Command::DeleteApp { app },
+        _ => SnapshotCommand::DeleteApp(app).into(),
+    })
+}
+
+pub fn app(dice: &mut Dice<'_>) -> Option<Command> {
+    let (app, name) = (dice.app(), dice.word(&APPS));
+    Some(match dice.roll(10) {
+        0 => Command::CreateApp { name },
+        1 => Command::CreateOwnApp(name, dice.any(dice.state.team.users.keys())?.clone()),
+        2 | 3 => Command::RenameApp(app, name),
+        4 => Command::SetLocked {
+            app,
+            on: dice.flip(),
+        },
+        5 => Command::SetDefaultEnvironment {
+            environment: dice.key.clone(),
+        },
+        6 => Command::DestroyBuild {
+            app,
+            reference: dice.build()?,
+        },
+        7 => {
+            let name = dice
+                .any(dice.state.apps.get(&app)?.sql_scripts.keys())?
+                .clone();
+            Command::SqlScript(app, SqlScriptChange::Remove { name })
+        }
+        _ => {
+            let text = "DELETE FROM users".into();
+            Command::SqlScript(
+                app,
+                SqlScriptChange::Save(SqlScript {
+                    name,
+                    resource: None,
+                    text,
+                }),
+            )
+        }
+    })
+}

@@ -369,6 +369,26 @@ fn a_shared_volume_is_created_on_the_nfs_server() {
 
 /// The shared directory is the volume that the setting `nfs` adds to every service.
 #[test]
+fn the_users_of_a_shared_volume_stop_when_its_server_is_removed() {
+    let mut fleet = cluster();
+    set_capabilities(&mut fleet, 1, &[NFS_CLIENT_CAPABILITY]);
+    set_capabilities(
+        &mut fleet,
+        3,
+        &[NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY],
+    );
+    deploy(&mut fleet, "bbbb222", &[("web", with_shared_volume(4))]);
+    fleet.silence(3);
+    finish(&mut fleet);
+    assert_ne!(fleet.frontends_per_node("web")[0], 0);
+    fleet.commit(change(fleet.node(3), NodeChange::Remove { force: true }));
+    finish(&mut fleet);
+    assert_eq!(fleet.frontends_per_node("web"), [0, 0]);
+    let problems = problems(&fleet).concat();
+    assert!(problems.contains("volume media"), "{problems}");
+}
+
+#[test]
 fn the_shared_directory_needs_an_nfs_server_and_a_new_release() {
     let mut fleet = cluster();
     let services = [("web", with_volumes(1, &[]))];

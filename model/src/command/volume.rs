@@ -9,7 +9,7 @@ use fleet_wire::Wire;
 use super::{Action, Code, Detail, Rejection, Step, checks::refuse_if_protected, frontend, job};
 use crate::{
     State,
-    cluster::{event, node::Lease},
+    cluster::{event, format::FormatLevel, node::Lease},
     data::kept::Reason,
     data::volume::{Kind, size::Report},
     ids::{EnvironmentKey, NodeId, ServiceName, VolumeId},
@@ -272,6 +272,19 @@ pub(super) fn forget_nodes(state: &mut State, nodes: &BTreeSet<NodeId>) {
     let of_agents = all.values().filter(|volume| volume.kind == Kind::PerNode);
     for volume in of_agents.filter(|v| v.node.is_some_and(|node| nodes.contains(&node))) {
         state.volumes.remove(&volume.id);
+    }
+    // Their users on other nodes would get assignments without the mount, and after a reboot write
+    // to their containers instead.
+    if state.format_level() >= FormatLevel::V4 {
+        let exported = all.values().filter(|it| it.nfs_directory.is_some());
+        for volume in exported.filter(|it| it.node.is_some_and(|node| nodes.contains(&node))) {
+            stop_users(
+                state,
+                &volume.environment,
+                &volume.name,
+                "was on a removed node",
+            );
+        }
     }
     let discarded = state.discarded_volumes.clone().into_iter();
     state.discarded_volumes = discarded.filter(|(_, on)| !nodes.contains(on)).collect();

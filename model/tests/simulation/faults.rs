@@ -76,6 +76,20 @@ impl World {
         }
     }
 
+    /// Lets a standby keep streaming without the leader, for long enough that it is replaced.
+    pub fn cut_off_standby(&mut self) {
+        let node = self
+            .state()
+            .resources
+            .values()
+            .find_map(|it| it.replication.standby.node);
+        if let Some(machine) = node.and_then(|it| self.machine_of(it)) {
+            let until = self.after(90_000, 150_000);
+            self.set_health(machine, Health::WithoutLeader, until);
+            self.run_for(Millis::seconds(85));
+        }
+    }
+
     /// Gives the servers of a machine a setting that prevents synchronous replication, for a while.
     pub fn make_server_unsafe(&mut self) {
         let machine = self.victim();

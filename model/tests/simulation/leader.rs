@@ -93,7 +93,8 @@ impl World {
         self.leader.needs_plan |= self.adjust_clock();
         let now = self.now;
         for (_, command) in Vec::from_iter(self.leader.late.extract_if(.., |it| it.0 <= now)) {
-            self.commit_plan(command);
+            // A frontend that was healthy when this was planned may have failed since.
+            self.commit_plan(command, false);
         }
         if self.leader.next_chores <= now {
             self.leader.next_chores = now.plus(Millis::seconds(4));
@@ -158,14 +159,16 @@ impl World {
         let is_urgent = matches!(command, Command::MarkNode { .. });
         let is_delayed = self.setup.has_late_plans && !is_urgent && self.fails(2 * odds);
         if !is_delayed {
-            self.commit_plan(command);
+            // The pause of a move stops all users of its data, after a while also during a deploy.
+            let keeps_counts = !matches!(command, Command::MoveData(_));
+            self.commit_plan(command, keeps_counts);
         }
         !is_delayed
     }
 
-    fn commit_plan(&mut self, mut command: Command) {
+    fn commit_plan(&mut self, mut command: Command, keeps_counts: bool) {
         self.plant_in_command(&mut command);
-        self.commit(Actor::Leader, command);
+        self.commit_with(Actor::Leader, command, keeps_counts);
     }
 
     fn send_changes(&mut self) {

@@ -137,6 +137,7 @@ const ACTIONS: &[Action] = {
         action("take many snapshots", &[Backups], 2, Fault(World::take_many_snapshots)),
         action("activate without room", &[Releases], 1, Fault(World::activate_without_room)),
         action("make a server unsafe", &[Database], 1, Fault(World::make_server_unsafe)),
+        action("cut off a standby", &[Database], 1, Fault(World::cut_off_standby)),
         action("fill a disk", &[Volumes], 1, Fault(World::fill_disk)),
         action("hasten a move", &[Volumes], 2, Fault(World::hasten_move)),
         action("elect", &[Releases, Processes, Database], 1, Fault(World::elect)),
@@ -152,8 +153,11 @@ impl Setup {
         let topic = Topic::ALL[seed as usize % Topic::ALL.len()];
         let mut random = Random::new(!seed);
         let level = match topic {
-            Topic::Releases => FormatLevel(random.between(1, 4) as u32),
+            Topic::Releases => {
+                FormatLevel(1 + random.between(0, FormatLevel::LATEST.0.into()) as u32)
+            }
             Topic::Processes | Topic::Backups if random.one_in(5) => FormatLevel::V2,
+            _ if random.one_in(5) => FormatLevel::V3,
             _ => FormatLevel::LATEST,
         };
         let has_faults = topic == Topic::Database || !random.one_in(3);
@@ -209,7 +213,8 @@ fn parts(topic: Topic, level: FormatLevel, random: &mut Random) -> Vec<Part> {
         (Agent, v1, &[]),
         (Stateful, v3, &[Topic::Processes]),
         (Volume, v2, &[Topic::Volumes, Topic::Backups]),
-        (SharedVolume, v2, &[Topic::Volumes]),
+        // Below level 4, its users keep running without it when its NFS server is removed.
+        (SharedVolume, FormatLevel::V4, &[Topic::Volumes]),
         (
             Postgres,
             v2,

@@ -15,8 +15,11 @@ use fleet_model::{
         git::{BranchName, Commit, Push},
     },
     cluster::format::FormatLevel,
-    command::{EnvironmentOptions, GitChange, Promotion, Scale, Setting, VolumeCommand},
-    ids::{BuildId, EnvironmentKey},
+    command::{
+        EnvironmentOptions, GitChange, Promotion, Scale, Setting, SnapshotCommand, VolumeCommand,
+    },
+    data::resource::ResourceKey,
+    ids::{BuildId, EnvironmentKey, ResourceName},
     status::forecast,
     time::Millis,
 };
@@ -165,7 +168,19 @@ impl World {
                 });
             }
         } else {
-            self.promote(environment, reference, has_canary.then(|| vec![5, 50]));
+            self.promote(
+                environment.clone(),
+                reference,
+                has_canary.then(|| vec![5, 50]),
+            );
+            if has_canary && self.random.one_in(2) {
+                self.run_for(Millis::seconds(5));
+                let mut dice = Dice {
+                    key: environment,
+                    ..self.dice()
+                };
+                releases::canary(&mut dice).and_then(|it| self.submit(it));
+            }
         }
     }
 
@@ -176,8 +191,13 @@ impl World {
             dice.word::<&str>(&["14.3", "14.4", BAD_POSTGRES, "15.1"]),
             dice.key,
         );
-        if let Some((name, _)) = self.build(&key, GOOD_BUILD, version) {
-            self.promote(key, name, None);
+        let Some((name, _)) = self.build(&key, GOOD_BUILD, version) else {
+            return;
+        };
+        // A deploy does not change the major version by itself.
+        if self.promote(key.clone(), name, None).is_none() || version == "15.1" {
+            let (environment, name) = (key, ResourceName::parse("main").unwrap());
+            self.submit(SnapshotCommand::Upgrade(ResourceKey { environment, name }).into());
         }
     }
 

@@ -124,9 +124,12 @@ impl World {
         let stop_at = self.after(10, longest);
         let worker = &mut self.machines[machine].worker;
         let assigned = orders::assigned(&state, node);
+        // A frontend that is stopping gets its grace period, even if the cluster has forgotten it.
+        let is_ending =
+            |it: &Process| it.program.role == Role::Frontend && it.phase == Phase::Stopping;
         for (id, it) in worker
             .processes
-            .extract_if(.., |id, _| !assigned.contains_key(id))
+            .extract_if(.., |id, it| !assigned.contains_key(id) && !is_ending(it))
         {
             let is_killed = it.program.role == Role::Frontend && it.responds();
             assert!(!is_killed || self.setup.has_faults, "{id} was forgotten");

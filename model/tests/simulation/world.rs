@@ -195,6 +195,16 @@ impl World {
 
     /// Applies a command with all checks. Returns `None` if it is rejected.
     pub fn commit(&mut self, actor: Actor, command: Command) -> Option<Outcome> {
+        self.commit_with(actor, command, false)
+    }
+
+    /// `keeps_counts` adds the checks of the planner's guarantees about healthy frontends.
+    pub fn commit_with(
+        &mut self,
+        actor: Actor,
+        command: Command,
+        keeps_counts: bool,
+    ) -> Option<Outcome> {
         let (before, now) = (self.state().clone(), self.clocks.cluster);
         let is_raise = matches!(command, Command::RaiseFormatLevel { .. });
         if command.format_level() > before.format_level() && !is_raise {
@@ -207,10 +217,7 @@ impl World {
             self.note(|| format!("  {}: {:.300}", before.index + 1, format!("{command:?}")));
         }
         let outcome = match actor {
-            // The end of a restore stops the users of the old data, whatever a rollout guarantees.
-            Actor::Leader if !matches!(command, Command::Snapshot(_)) => {
-                self.checked.commit_planned(now, command.clone())
-            }
+            _ if keeps_counts => self.checked.commit_planned(now, command.clone()),
             Actor::Leader | Actor::Node => self.checked.commit(now, command.clone()).ok(),
             Actor::User => self.request(&command, is_noted),
         }?;

@@ -203,7 +203,7 @@ impl World {
             self.flaw == Some(Flaw::OfflineGrowthNeverEnds) && volume.is_growing_offline();
         if *bytes < size.bytes && !has_failed && !is_ignored {
             let why = "no space left".to_owned();
-            *obstacle = match mounted.contains(&volume.id) && machine > 0 {
+            *obstacle = match mounted.contains(&volume.id) && size.request % 4 > 0 {
                 _ if is_full => Some((size.request, Obstacle::Failed { why })),
                 true => Some((size.request, Obstacle::Mounted)),
                 false => None,

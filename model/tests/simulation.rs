@@ -100,7 +100,7 @@ fn a_seed_always_gives_the_same_history() {
 #[test]
 fn a_failure_is_reported_with_its_seed_and_few_actions() {
     let flaw = Flaw::VariablesReachAllEnvironments;
-    let (seed, failure) = campaign::find(flaw, Topic::Releases, 0, "does not name");
+    let (seed, failure) = campaign::find(flaw, Topic::Releases, 1, "does not name");
     let report = campaign::report(seed, Some(flaw), failure);
     for expected in [
         &format!("WORLD_SEEDS={seed} "),
@@ -128,23 +128,23 @@ macro_rules! flaws_are_found {
 }
 
 flaws_are_found! {
-    reports_without_an_epoch: ReportsLackEpoch, Database, 0, "acknowledge";
-    commands_without_a_revision: CommandsLackRevision, Database, 0, "acknowledge";
+    reports_without_an_epoch: ReportsLackEpoch, Database, 8, "acknowledge";
+    commands_without_a_revision: CommandsLackRevision, Database, 4, "acknowledge";
     a_missing_marker: NoMarker, Database, 0, "acknowledge";
     a_missing_checkpoint: NoCheckpoint, Database, 0, "acknowledge";
     a_worker_that_releases_its_primary: WorkerReleasesPrimary, Database, 0, "acknowledge";
     a_fail_over_in_any_mode: FailsOverInAnyMode, Database, 0, "acknowledge";
     a_primary_that_admits_clients_at_its_start: AdmitsAtStart, Database, 0, "acknowledge";
     a_primary_that_awaits_any_standby: AwaitsAnyStandby, Database, 0, "acknowledge";
-    a_move_without_a_final_pass: MoveLacksFinalPass, Volumes, 0, "lacks an acknowledged write";
+    a_move_without_a_final_pass: MoveLacksFinalPass, Volumes, 2, "lacks an acknowledged write";
     a_restore_that_loads_nothing: RestoreLoadsNothing, Backups, 0, "lacks an acknowledged write";
     a_kept_volume_that_is_deleted: KeptVolumeIsDeleted, Backups, 0, "lacks an acknowledged write";
     a_growth_that_never_ends: OfflineGrowthNeverEnds, Volumes, 0, "does not converge";
-    a_rename_that_leaves_the_data: RenameLeavesData, Volumes, 0, "is deleted by Rename";
-    a_singleton_that_outlives_its_lease: LeaseNeverEnds, Processes, 0, "singleton";
+    a_rename_that_leaves_the_data: RenameLeavesData, Volumes, 3, "is deleted by Rename";
+    a_singleton_that_outlives_its_lease: LeaseNeverEnds, Processes, 17, "singleton";
     a_stateful_service_that_runs_twice: StoppingCountsAsStopped, Processes, 0, "stateful";
     a_timer_that_fires_twice: TimerForgetsItsRun, Processes, 0, "runs twice";
-    a_stop_before_the_ingresses_know: RoutesCountAsConfirmed, Releases, 0, "routes to it";
-    a_request_that_wakes_nothing: RequestsWakeNothing, Sleep, 0, "found no frontend";
-    a_change_of_another_environment: VariablesReachAllEnvironments, Releases, 0, "does not name";
+    a_stop_before_the_ingresses_know: RoutesCountAsConfirmed, Releases, 2, "routes to it";
+    a_request_that_wakes_nothing: RequestsWakeNothing, Sleep, 4, "found no frontend";
+    a_change_of_another_environment: VariablesReachAllEnvironments, Releases, 1, "does not name";
 }

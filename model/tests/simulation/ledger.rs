@@ -30,6 +30,8 @@ pub struct Ledger {
     pub owed: BTreeMap<(String, VolumeId), Vec<u64>>,
     /// The volume that has taken the place of another, with all its data.
     successors: BTreeMap<VolumeId, VolumeId>,
+    /// Former primaries after a forced switchover. They can acknowledge writes until they know of it.
+    abandoned: BTreeSet<VolumeId>,
     /// The content of each part of a snapshot and of each archive, and the writes that it owes.
     pub copies: BTreeMap<String, (Vec<u64>, Vec<u64>)>,
 }
@@ -46,7 +48,9 @@ impl Ledger {
     }
 
     fn transfer(&mut self, from: &(String, VolumeId), to: (String, VolumeId)) {
-        let writes = self.owed.remove(from).unwrap_or_default();
+        let Some(writes) = self.owed.remove(from) else {
+            return;
+        };
         let owed = self.owed.entry(to).or_default();
         owed.extend(writes);
         owed.sort_unstable();
@@ -119,7 +123,7 @@ fn first_missing(owed: &[u64], stored: &[u64]) -> Option<u64> {
 impl World {
     pub fn acknowledge(&mut self, volume: VolumeId, write: u64) {
         let current = self.ledger.current(volume);
-        if listed(self.state(), current).is_some() {
+        if listed(self.state(), current).is_some() && !self.ledger.abandoned.contains(&current) {
             let key = directory(self.state(), current);
             let owed = self.ledger.owed.entry(key).or_default();
             if let Err(position) = owed.binary_search(&write) {
@@ -134,6 +138,7 @@ impl World {
         let (state, ledger) = (&self.checked.state, &mut self.ledger);
         if matches!(command, Command::RestoreCluster(_)) {
             // The directories of the old cluster owe their writes until they are found.
+            ledger.abandoned.clear();
             return ledger.successors.clear();
         }
         if let Command::Found { node, .. } = command {
@@ -160,9 +165,11 @@ impl World {
         );
         for (name, new) in in_use(state) {
             ledger.successors.remove(&new);
+            ledger.abandoned.remove(&new);
             let old = earlier.get(&name).filter(|old| **old != new);
             if let (Some(old), true) = (old, is_forced_switchover) {
                 ledger.owed.remove(&directory(state, *old));
+                ledger.abandoned.insert(*old);
             } else if let Some(old) = old.filter(|_| !replaces_data(before, command)) {
                 ledger.successors.insert(*old, new);
                 ledger.transfer(&directory(state, *old), directory(state, new));

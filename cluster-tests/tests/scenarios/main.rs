@@ -59,6 +59,7 @@ mod node_stop;
 mod nodes_replaced;
 mod offsite;
 mod overview;
+mod pairs;
 mod partitions;
 mod ports_changed;
 mod power_loss;

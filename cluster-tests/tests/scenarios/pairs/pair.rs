@@ -1,0 +1,210 @@
+//! Runs one operation during one condition under load, and collects the evidence.
+
+use std::time::Instant;
+
+use anyhow::{Context as _, Result, ensure};
+use fleet_cluster_tests::cli::Output;
+
+use super::checker::{Comparison, Evidence, Pause, Window};
+use super::step::{State, Step};
+use super::table::{CONDITIONS, Condition, OPERATIONS, Operation};
+use super::world::{Form, World};
+
+/// So many orders in a row pass through each ingress and each frontend.
+const ORDERS_OF_A_ROUND: usize = 6;
+
+/// An operation that may wait for the end of its condition has this many orders to get that far.
+const ORDERS_OF_A_DELAY: usize = 40;
+
+const DROP_PENDING: &str =
+    "releases create-from --use-active-release-build --use-active-release-env";
+
+#[derive(Clone, Copy)]
+pub(super) struct Pair {
+    pub form: Form,
+    pub condition: &'static Condition,
+    pub operation: &'static Operation,
+}
+
+/// The evidence of a pair that has run to its end.
+pub(super) struct Ended {
+    pub evidence: Evidence,
+    /// Whether the load ran during the operation.
+    pub had_load: bool,
+}
+
+impl Pair {
+    pub(super) fn named(form: Form, condition: &str, operation: &str) -> Result<Self> {
+        let found = CONDITIONS.iter().find(|it| it.name == condition);
+        let condition = found.with_context(|| format!("no condition is named {condition}"))?;
+        let found = OPERATIONS.iter().find(|it| it.name == operation);
+        let operation = found.with_context(|| format!("no operation is named {operation}"))?;
+        Ok(Self {
+            form,
+            condition,
+            operation,
+        })
+    }
+
+    /// Returns the exit code with which the condition refuses the operation.
+    pub(super) fn refusal(self) -> Option<i32> {
+        let mut refusals = self.condition.refuses.iter();
+        refusals.find_map(|(name, code)| (*name == self.operation.name).then_some(*code))
+    }
+
+    /// Fails if a step fails or does not end.
+    pub(super) async fn run(self, world: &mut World) -> Result<Ended> {
+        let (condition, operation) = (self.condition, self.operation);
+        world.serial += 1;
+        world.saved = None;
+        perform(world, operation.prepare).await?;
+        perform(world, condition.prepare).await?;
+        let clone_before = world.clone_state().await?;
+
+        let began = Instant::now();
+        world.ledger.start(world.host());
+        world.ledger.until_ended(1).await?;
+        let entering = Instant::now();
+        let entered = perform(world, condition.enter).await;
+        entered.context("entering the condition")?;
+        end_pause(world, entering, condition.pause, None).await?;
+
+        let had_load = world.ledger.is_running();
+        let refusal = match self.refusal() {
+            Some(code) => self.expect_refusal(world, code).await?,
+            None => self.operate(world).await.map(|()| Comparison::default())?,
+        };
+        world.until_settled().await?;
+        let mut evidence = collect_evidence(world, began).await?;
+        evidence.refusal = refusal;
+        evidence.other_environment = Comparison {
+            before: clone_before,
+            after: world.clone_state().await?,
+        };
+        Ok(Ended { evidence, had_load })
+    }
+
+    async fn expect_refusal(self, world: &mut World, code: i32) -> Result<Comparison> {
+        let before = world.state("prod").await?;
+        let output = attempt(world, self.operation.steps).await?;
+        expect_code(output, code)?;
+        let after = world.state("prod").await?;
+        self.leave(world).await?;
+        if before != after {
+            // The next pair would promote what this one has left pending.
+            perform(
+                world,
+                &[Step::Until(State::Settled), Step::Fleet(DROP_PENDING)],
+            )
+            .await?;
+        }
+        Ok(Comparison { before, after })
+    }
+
+    async fn operate(self, world: &mut World) -> Result<()> {
+        let Operation { name, steps, .. } = self.operation;
+        let (began, is_delayed) = (Instant::now(), self.condition.delays.contains(name));
+        let output = match is_delayed {
+            true => self.attempt_while_leaving(world).await?,
+            false => attempt(world, steps).await?,
+        };
+        expect_code(output, self.operation.code)?;
+        let restored_to = world.saved.filter(|_| self.operation.restores);
+        end_pause(world, began, self.operation.pause, restored_to).await?;
+        match is_delayed {
+            true => Ok(()),
+            false => self.leave(world).await,
+        }
+    }
+
+    /// Ends the condition while the last command of the operation runs.
+    async fn attempt_while_leaving(self, world: &mut World) -> Result<Option<Output>> {
+        let (last, first) = self.operation.steps.split_last().context("no steps")?;
+        perform(world, first).await?;
+        let command = last.begin(world).await?.context("no command")?;
+        let mut running = tokio::spawn(command.run());
+        let early = tokio::select! {
+            output = &mut running => Some(output),
+            delay = world.ledger.until_ended(ORDERS_OF_A_DELAY) => delay.map(|()| None)?,
+        };
+        self.leave(world).await?;
+        let output = match early {
+            Some(output) => output??,
+            None => running.await??,
+        };
+        if output.code != 0 {
+            return Ok(Some(output));
+        }
+        last.finish(world).await.map(|()| None)
+    }
+
+    async fn leave(self, world: &mut World) -> Result<()> {
+        let left = perform(world, self.condition.leave).await;
+        left.context("leaving the condition")
+    }
+}
+
+/// Places a round of orders with the release that must serve now, and stops the load.
+pub(super) async fn collect_evidence(world: &mut World, began: Instant) -> Result<Evidence> {
+    let settled = Instant::now();
+    world.ledger.until_ended(1).await?;
+    world.ledger.stop().await?;
+    Ok(Evidence {
+        entries: world.ledger.entries(),
+        windows: world.windows.clone(),
+        began,
+        settled,
+        stamp: world.stamp()?,
+        data: world.data("prod").await?,
+        timer_runs: world.timer_runs().await?,
+        other_environment: Comparison::default(),
+        refusal: Comparison::default(),
+    })
+}
+
+/// Runs steps that must succeed.
+pub(super) async fn perform(world: &mut World, steps: &[Step]) -> Result<()> {
+    expect_code(attempt(world, steps).await?, 0)
+}
+
+/// Runs steps until a command fails, and returns the output of that one.
+async fn attempt(world: &mut World, steps: &[Step]) -> Result<Option<Output>> {
+    for step in steps {
+        let command = Box::pin(step.begin(world)).await;
+        if let Some(command) = command.with_context(|| format!("in {step:?}"))? {
+            let output = command.run().await?;
+            if output.code != 0 {
+                return Ok(Some(output));
+            }
+            step.finish(world).await?;
+        }
+    }
+    Ok(None)
+}
+
+fn expect_code(failed: Option<Output>, code: i32) -> Result<()> {
+    match failed {
+        Some(output) => ensure!(output.code == code, "expected exit code {code}: {output}"),
+        None => ensure!(code == 0, "expected exit code {code}, but all succeeded"),
+    }
+    Ok(())
+}
+
+/// Records a pause. It lasts until the app works again, however long the machine needs for that.
+async fn end_pause(
+    world: &mut World,
+    from: Instant,
+    pause: Pause,
+    restored_to: Option<Instant>,
+) -> Result<()> {
+    if pause != Pause::None && world.ledger.is_running() {
+        world.ledger.until_acknowledged(ORDERS_OF_A_ROUND).await?;
+    }
+    world.windows.push(Window {
+        from,
+        to: Instant::now(),
+        pause,
+        restored_to,
+    });
+    Ok(())
+}

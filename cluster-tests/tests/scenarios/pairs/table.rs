@@ -1,0 +1,293 @@
+//! The operations, the conditions during which they run, and the known failures.
+//!
+//! A row states only what the manual permits. A new feature adds a row, and so meets all others.
+
+use fleet_cluster_tests::cli::REFUSED;
+
+use super::checker::{Fault, Pause};
+use super::step::State::{
+    Asleep, Awake, CanaryRuns, JobRuns, MoveRuns, NodesReady, Protected, RolloutHeld, Settled,
+    SnapshotVerified, VictimLost,
+};
+use super::step::Step::{self, Fleet, Until};
+
+pub(super) struct Operation {
+    pub name: &'static str,
+    /// Runs before the load and the condition begin.
+    pub prepare: &'static [Step],
+    pub steps: &'static [Step],
+    /// The exit code of its last command.
+    pub code: i32,
+    pub pause: Pause,
+    /// Whether the orders since `Step::Save` are lost.
+    pub restores: bool,
+}
+
+pub(super) struct Condition {
+    pub name: &'static str,
+    /// Runs before the load begins.
+    pub prepare: &'static [Step],
+    pub enter: &'static [Step],
+    /// Applies only while the condition begins.
+    pub pause: Pause,
+    pub leave: &'static [Step],
+    /// The operations that must change nothing, with their exit codes.
+    pub refuses: &'static [(&'static str, i32)],
+    /// The operations that may wait for the end of the condition.
+    pub delays: &'static [&'static str],
+}
+
+/// A fault of fleet that is not fixed yet. All other findings of its pairs still count.
+pub(super) struct KnownFailure {
+    pub case: &'static str,
+    pub fault: Fault,
+    /// Part of the finding's detail.
+    pub symptom: &'static str,
+    /// The operations and conditions in whose pairs it is tolerated.
+    pub rows: &'static [&'static str],
+    /// Whether these operations have it when they are refused, instead of when they run.
+    pub when_refused: bool,
+    /// The rows that provoke it. A run with three such pairs fails if it does not occur.
+    pub provoked_by: &'static [&'static str],
+}
+
+const OPERATION: Operation = Operation {
+    name: "",
+    prepare: &[],
+    steps: &[],
+    code: 0,
+    pause: Pause::None,
+    restores: false,
+};
+
+pub(super) const OPERATIONS: &[Operation] = &[
+    Operation {
+        name: "deploy",
+        steps: &[Step::Deploy],
+        ..OPERATION
+    },
+    Operation {
+        name: "failing_deploy",
+        steps: &[Step::DeployBroken],
+        code: 1,
+        ..OPERATION
+    },
+    Operation {
+        name: "rollback",
+        prepare: &[Step::SetNote("--promote")],
+        steps: &[Step::Rollback],
+        ..OPERATION
+    },
+    Operation {
+        name: "change_variables",
+        steps: &[Step::SetNote("--promote")],
+        ..OPERATION
+    },
+    Operation {
+        name: "scale",
+        steps: &[
+            Fleet("scale web --count 3 --min 3 --max 3 --wait"),
+            Fleet("scale api --count 3 --min 3 --max 3 --wait"),
+            Fleet("scale web --count 2 --min 2 --max 2 --wait"),
+            Fleet("scale api --count 2 --min 2 --max 2 --wait"),
+        ],
+        ..OPERATION
+    },
+    Operation {
+        name: "run_job",
+        steps: &[Fleet("run worker -- python3 migrate.py")],
+        ..OPERATION
+    },
+    Operation {
+        name: "rename",
+        steps: &[Step::Rename],
+        ..OPERATION
+    },
+    // docs/reference/snapshots.md: the stores restart, without the writes since the snapshot.
+    Operation {
+        name: "restore",
+        prepare: &[Step::Save],
+        steps: &[Step::Restore],
+        pause: Pause::Stores,
+        restores: true,
+        ..OPERATION
+    },
+    // docs/reference/postgres.md and moves.md: the connections to the server are closed.
+    Operation {
+        name: "switch_over",
+        steps: &[Until(Protected), Step::SwitchOver],
+        pause: Pause::Stores,
+        ..OPERATION
+    },
+    // docs/reference/moves.md: the stores on the node move.
+    Operation {
+        name: "retire_node",
+        steps: &[Step::Retire],
+        pause: Pause::Stores,
+        ..OPERATION
+    },
+    Operation {
+        name: "kill_leader",
+        steps: &[Step::KillLeader],
+        ..OPERATION
+    },
+    Operation {
+        name: "upgrade_fleet",
+        steps: &[Step::Upgrade],
+        ..OPERATION
+    },
+];
+
+const CONDITION: Condition = Condition {
+    name: "",
+    prepare: &[],
+    enter: &[],
+    pause: Pause::None,
+    leave: &[],
+    refuses: &[],
+    delays: &[],
+};
+
+/// An environment has one rollout at a time, and neither its counts nor its name change meanwhile.
+const REFUSED_IN_ROLLOUTS: &[(&str, i32)] = &[
+    ("deploy", REFUSED),
+    ("failing_deploy", REFUSED),
+    ("change_variables", REFUSED),
+    ("scale", REFUSED),
+    ("rename", REFUSED),
+];
+
+pub(super) const CONDITIONS: &[Condition] = &[
+    Condition {
+        name: "rollout",
+        enter: &[
+            Step::SetNote(""),
+            Step::HoldRollout,
+            Fleet("promote --no-wait"),
+            Until(RolloutHeld),
+        ],
+        leave: &[Step::ContinueRollout],
+        refuses: REFUSED_IN_ROLLOUTS,
+        delays: &["switch_over", "retire_node"],
+        ..CONDITION
+    },
+    Condition {
+        name: "paused_canary",
+        enter: &[
+            Step::SetNote(""),
+            Fleet("promote --canary 50 --no-wait"),
+            Until(CanaryRuns),
+            Fleet("canary pause --wait"),
+        ],
+        leave: &[Step::CompleteCanary],
+        refuses: REFUSED_IN_ROLLOUTS,
+        delays: &["switch_over", "retire_node"],
+        ..CONDITION
+    },
+    // Only `web` sleeps, because the app has a timer.
+    Condition {
+        name: "asleep",
+        enter: &[
+            Step::StopLoad,
+            Fleet("scale web --min 0"),
+            Fleet("env sleep-after prod 5"),
+            Until(Asleep),
+        ],
+        leave: &[
+            Until(Settled),
+            Step::StartLoad,
+            Until(Awake),
+            Fleet("scale web --count 2 --min 2 --max 2 --wait"),
+        ],
+        ..CONDITION
+    },
+    Condition {
+        name: "clone",
+        prepare: &[Step::Clone],
+        ..CONDITION
+    },
+    // A job that uses the volume keeps the move from reaching its pause.
+    Condition {
+        name: "moving_data",
+        enter: &[
+            Fleet("run worker --detach -- sleep 600"),
+            Until(JobRuns),
+            Fleet("volumes move receipts --no-wait"),
+            Until(MoveRuns),
+        ],
+        leave: &[Step::StopJobs],
+        refuses: &[("rename", REFUSED)],
+        delays: &["restore", "switch_over", "retire_node"],
+        ..CONDITION
+    },
+    Condition {
+        name: "snapshot",
+        enter: &[Fleet("snapshot create prod --name during-{n} --no-wait")],
+        leave: &[Until(SnapshotVerified)],
+        ..CONDITION
+    },
+    // docs/reference/moves.md: the stores on the node move.
+    Condition {
+        name: "drained_node",
+        enter: &[
+            Step::ChooseVictim,
+            Fleet("node drain {node} --move-data --wait"),
+            Until(Settled),
+        ],
+        pause: Pause::Stores,
+        leave: &[Fleet("node undrain {node}"), Step::ReleaseVictim],
+        ..CONDITION
+    },
+    // Guarantee 3 of the README: requests can fail until the frontends are replaced. An upgrade
+    // needs all nodes.
+    Condition {
+        name: "dead_node",
+        enter: &[
+            Step::ChooseVictim,
+            Step::KillVictim,
+            Until(VictimLost),
+            Until(Settled),
+        ],
+        pause: Pause::All,
+        leave: &[Step::ReleaseVictim, Until(NodesReady)],
+        refuses: &[("upgrade_fleet", 1)],
+        ..CONDITION
+    },
+];
+
+pub(super) const KNOWN_FAILURES: &[KnownFailure] = &[
+    // A frontend of an internal service is stopped while it handles calls.
+    KnownFailure {
+        case: "internal-service-not-drained",
+        fault: Fault::FailedRequest,
+        symptom: "502 no response from api",
+        rows: &[
+            "deploy",
+            "failing_deploy",
+            "rollback",
+            "change_variables",
+            "scale",
+            "retire_node",
+            "rollout",
+            "paused_canary",
+            "drained_node",
+        ],
+        when_refused: false,
+        provoked_by: &[
+            "deploy",
+            "rollback",
+            "change_variables",
+            "rollout",
+            "paused_canary",
+        ],
+    },
+    // The release is created before its promotion is refused, and goes live with the next one.
+    KnownFailure {
+        case: "refused-deploy-stays-pending",
+        fault: Fault::RefusalChangedState,
+        symptom: "newest release",
+        rows: &["deploy", "failing_deploy", "change_variables"],
+        when_refused: true,
+        provoked_by: &["deploy", "failing_deploy", "change_variables"],
+    },
+];

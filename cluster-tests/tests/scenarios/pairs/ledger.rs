@@ -12,8 +12,8 @@ use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, JoinSet};
 
-/// An order takes a second, so five are always in flight.
-const INTERVAL: Duration = Duration::from_millis(200);
+/// An order takes a second, so three are always in flight.
+const INTERVAL: Duration = Duration::from_millis(333);
 
 /// Longer than the 60 s for which an ingress holds a request.
 const TIMEOUT: Duration = Duration::from_secs(90);

@@ -14,7 +14,7 @@ use super::world::{Form, World};
 const ORDERS_OF_A_ROUND: usize = 6;
 
 /// An operation that may wait for the end of its condition has this many orders to get that far.
-const ORDERS_OF_A_DELAY: usize = 40;
+const ORDERS_OF_A_DELAY: usize = 24;
 
 const DROP_PENDING: &str =
     "releases create-from --use-active-release-build --use-active-release-env";
@@ -147,7 +147,7 @@ impl Pair {
 /// Places a round of orders with the release that must serve now, and stops the load.
 pub(super) async fn collect_evidence(world: &mut World, began: Instant) -> Result<Evidence> {
     let settled = Instant::now();
-    world.ledger.until_ended(1).await?;
+    world.ledger.until_ended(ORDERS_OF_A_ROUND).await?;
     world.ledger.stop().await?;
     Ok(Evidence {
         entries: world.ledger.entries(),

@@ -16,9 +16,11 @@ quick_lints() {
     local typed=(scripts/*.py cluster-tests/compat/*.py cluster-tests/compat/v3/*.py cluster-tests/src/data_bench/app.py
         cluster-tests/tests/scenarios/moves/ledger.py
         cluster-tests/fixtures/{cloudflare_api,mail_server,peer,routes/server,versions/versions}.py)
+    local orders=(examples/orders/*.py cluster-tests/tests/scenarios/pairs/*.py) # apart, because both have an api.py
     if has_python_module pyflakes mypy; then
-        step "pyflakes" /usr/bin/python3 -m pyflakes cluster-tests/fixtures/compose "${typed[@]}" || true
+        step "pyflakes" /usr/bin/python3 -m pyflakes cluster-tests/fixtures/compose "${typed[@]}" "${orders[@]}" || true
         step "mypy" /usr/bin/python3 -m mypy --cache-dir=/dev/null "${typed[@]}" || true
+        step "mypy: orders" /usr/bin/python3 -m mypy --cache-dir=/dev/null "${orders[@]}" || true
     else
         skip "pyflakes and mypy" "they are not installed"
     fi

@@ -28,7 +28,8 @@ quick_lints() {
 
 slow_lints() {
     # `--all-targets` omits the scenarios, because they are excluded from a plain `cargo test`.
-    step "clippy" quiet_cargo clippy --workspace --lib --bins --tests --examples --test scenarios -- -D warnings || true
+    step "clippy" quiet_cargo clippy --workspace --all-targets -- -D warnings || true
+    step "clippy: scenarios" quiet_cargo clippy --workspace --test scenarios -- -D warnings || true
     deny
 }
 

@@ -45,7 +45,7 @@ quiet_cargo() {
 
 filter_cargo_status() {
     local line bar='Building \[.*\] ([0-9]+)/([0-9]+)'
-    local routine='^ +(Blocking|Checking|Compiling|Downloaded|Downloading|Fetch|Finished|Updating) |^ +$'
+    local routine='^ +(Blocking|Checking|Compiling|Downloaded|Downloading|Executable|Fetch|Finished|Updating) |^ +$'
     stdbuf -oL tr '\r' '\n' | while IFS= read -r line; do
         line=${line//$'\e[K'/}
         if [[ $line =~ $bar ]]; then

@@ -2,7 +2,7 @@
 # `./dev test`. The cheap checks report first. Compiling overlaps with the downloads of a new machine.
 
 readonly LONG_PARTS=(unit processes containers pairs upgrades packages)
-readonly ALL_TESTS=(--workspace --tests --test scenarios) # `--tests` omits the scenarios
+readonly ALL_TESTS=(--workspace --lib --bins --test '*') # `--tests` would omit the scenarios
 readonly SCENARIOS='binary(scenarios)' UPGRADES='test(/^(images::)?upgrade::/)'
 readonly DEFAULT_IMAGES=(busybox nginx postgres python redis)
 
@@ -45,7 +45,7 @@ compile_for_tests() {
     if grep -q '^failed: compiling' "$RESULTS"; then summary; fi
 }
 
-compile_tests() { step "compiling" quiet_cargo build --bins "${ALL_TESTS[@]}" || true; }
+compile_tests() { step "compiling" quiet_cargo test --no-run "${ALL_TESTS[@]}" || true; }
 
 # The tests make a missing image themselves, but that would count against their time.
 base_images() { cluster-tests/base-images "$@" >/dev/null; }

@@ -56,7 +56,9 @@ fn fixed_seeds_keep_the_invariants_and_accept_every_command() {
             let mut stats = campaign::run_seeds(0..FIXED_SEEDS);
             // Any change of the planner changes the histories, and so which seed has a rare command.
             for seed in FIXED_SEEDS..5 * FIXED_SEEDS {
-                if !commands::never_accepted(&stats.accepted).is_empty() {
+                let missing = commands::never_accepted(&stats.accepted);
+                if !missing.is_empty() {
+                    eprintln!("seed {seed} runs for {missing:?}");
                     stats += campaign::run_seeds([seed]);
                 }
             }

@@ -14,7 +14,7 @@ use fleet_model::{
     app::{environment::LoadedStatus, rollout::Rollout},
     check,
     cluster::{format::FormatLevel, node::Lease},
-    command::SnapshotCommand,
+    command::{SnapshotCommand, VolumeCommand},
     data::snapshot::Trigger,
     ids::{FrontendId, LoadedKey, NodeId, RequestId, ServiceName},
     placement,
@@ -159,6 +159,8 @@ impl CheckedState {
         // The loss of a node can break the bounds of a rolling update. A lease change only records
         // that loss, so it is exempt.
         let is_lease_change = matches!(command, Command::MarkNode { .. });
+        // The users of a volume that cannot grow while it is mounted stop, also during a rollout.
+        let is_growth = matches!(command, Command::Volume(VolumeCommand::ObserveSize { .. }));
         let outcome = self.commit(now, command).ok()?;
         if let Some(moved) = moved {
             let rollout = before
@@ -172,7 +174,7 @@ impl CheckedState {
         if is_step {
             counts_are_kept(&before, &self.state, &context);
         }
-        if !is_lease_change {
+        if !is_lease_change && !is_growth {
             rolling::bounds_hold(&before, &self.state, &context);
         }
         Some(outcome)

@@ -185,7 +185,7 @@ pub fn report(seed: u64, flaw: Option<Flaw>, failure: Failure) -> String {
         "seed {seed} fails at {place}\n{message:.3000}\n\n{setup:?}\n\
          {} of its {} actions cause that, at these seconds:\n{}\n\n\
          To run it again, with WORLD_TRACE=1 for every command:\n    \
-         WORLD_SEEDS={seed} cargo test -p fleet-model --test model simulation::fixed_seeds",
+         WORLD_SEEDS={seed} ./dev check simulation::fixed_seeds",
         steps.len(),
         setup.steps().len(),
         world.journal.unwrap().lines.join("\n"),

@@ -138,7 +138,7 @@ fn invalid_values_are_refused() {
         "env limits prod --in-flight 0",
         "env limits prod --rate 5,0",
         "env limits prod --rate 5,many",
-        "env limits prod --body 10T",
+        "env limits prod --body 10X",
         "env limits prod --body 0",
         "log view prod active autoscaling-logs --start-time yesterday",
         "log view autoscaling-logs a b c",

@@ -1,5 +1,4 @@
-//! One node at its limits: variables, user ids, large reports, and with `FLEET_LONG=1` 1,000
-//! frontends.
+//! One node at its limits: variables, user ids, large reports, and 1,000 frontends.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
 //! `fleet events -f` reconnects after a restart of the control process, however long ago the last
-//! event was. Runs only with `FLEET_LONG=1`, because it must wait for half a minute.
+//! event was. It is long, because it must wait for half a minute.
 
 use std::time::Duration;
 

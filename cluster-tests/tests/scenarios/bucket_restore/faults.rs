@@ -1,4 +1,4 @@
-//! A restore is repeated after a fault at each of its steps. All of this needs the long run.
+//! A restore is repeated after a fault at each of its steps.
 
 use std::net::Ipv4Addr;
 

@@ -1,5 +1,4 @@
-//! An app with PostgreSQL and Redis is deployed, migrated, cloned and rolled back. The Laravel and
-//! Rails examples run only with `FLEET_LONG=1`.
+//! An app with PostgreSQL and Redis is deployed, migrated, cloned and rolled back.
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::cli::{Cli, REFUSED};

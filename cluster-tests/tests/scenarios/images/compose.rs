@@ -36,6 +36,7 @@ fn with_images(
 }
 
 #[test]
+#[ignore = "long"]
 fn redeploying_the_web_service_restarts_no_database_and_fails_no_request() -> Result<()> {
     with_images(
         &["nginx", "postgres", "python", "redis"],

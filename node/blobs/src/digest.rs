@@ -6,8 +6,8 @@
 
 use std::io;
 
+use fleet_images::Sha256;
 use fleet_images::layer::{self, MARKER};
-use sha2::{Digest as _, Sha256};
 use zstd::stream::raw::{Decoder, Operation as _};
 
 pub use fleet_model::ids::Digest;
@@ -39,7 +39,7 @@ impl Hasher {
             Content::Undecided(matched_bytes) => {
                 let expected = &MARKER[*matched_bytes..];
                 if let Some(rest) = bytes.strip_prefix(expected) {
-                    self.hash = Sha256::new();
+                    self.hash = Sha256::default();
                     self.content = Decompressor::new().map_or(Content::Damaged, Content::Layer);
                     return self.update(rest);
                 }
@@ -66,15 +66,14 @@ impl Hasher {
 
     #[must_use]
     pub fn finish(self) -> Digest {
-        let hex = match self.content {
+        match self.content {
             // No content has this digest, so every verification fails.
             Content::Damaged
             | Content::Layer(Decompressor {
                 complete: false, ..
-            }) => "0".repeat(64),
-            _ => format!("{:x}", self.hash.finalize()),
-        };
-        Digest::parse(&hex).expect("32 bytes are 64 digits")
+            }) => Digest::parse(&"0".repeat(64)).expect("a digest has 64 digits"),
+            _ => self.hash.digest(),
+        }
     }
 }
 
@@ -140,7 +139,7 @@ mod tests {
         assert_ne!(of(&blob[..blob.len() - 1]), of(&tar), "truncated");
         assert_ne!(of(&[&blob[..], b"x"].concat()), of(&tar), "extended");
         let short = &MARKER[..5];
-        assert_eq!(of(short).as_str(), format!("{:x}", Sha256::digest(short)));
+        assert_eq!(of(short), Sha256::of(short));
     }
 
     #[test]

@@ -7,6 +7,7 @@ mod config;
 mod error;
 pub mod layer;
 mod reference;
+mod sha256;
 pub mod space;
 mod stream;
 mod tar_entry;
@@ -17,4 +18,5 @@ pub use self::{
     config::{ConfigError, Healthcheck, ImageConfig, host_architecture},
     error::Error,
     reference::{ReferenceError, check_reference},
+    sha256::Sha256,
 };

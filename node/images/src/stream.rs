@@ -4,9 +4,8 @@ use std::io::{self, BufReader, Cursor, Read};
 
 use flate2::bufread::MultiGzDecoder;
 use fleet_storage::Digest;
-use sha2::{Digest as _, Sha256};
 
-use crate::{Error, error::invalid};
+use crate::{Error, Sha256, error::invalid};
 
 /// The size limit of an uncompressed layer.
 pub const MAX_LAYER_BYTES: u64 = 32 << 30;
@@ -79,7 +78,7 @@ impl<'a> VerifyingReader<'a> {
         Ok(Self {
             tar: Decompressor::new(input)?,
             expected,
-            hasher: Sha256::new(),
+            hasher: Sha256::default(),
             length: 0,
         })
     }
@@ -92,7 +91,7 @@ impl Read for VerifyingReader<'_> {
         self.length += count as u64;
         check_layer_size(self.length)?;
         if count == 0 && !buffer.is_empty() {
-            let (expected, actual) = (self.expected.clone(), digest(self.hasher.clone()));
+            let (expected, actual) = (self.expected.clone(), self.hasher.digest());
             if actual != expected {
                 return Err(io::Error::other(Error::DigestMismatch { expected, actual }));
             }
@@ -107,10 +106,6 @@ pub(crate) fn check_layer_size(bytes: u64) -> io::Result<()> {
         return Err(invalid(format!("a layer may contain at most {limit} GiB")));
     }
     Ok(())
-}
-
-pub(crate) fn digest(hasher: Sha256) -> Digest {
-    Digest::parse(&format!("{:x}", hasher.finalize())).expect("SHA-256 has 64 hex digits")
 }
 
 /// Reads `limit` bytes, or fewer at the end of the input.

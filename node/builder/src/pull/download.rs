@@ -5,10 +5,10 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use fleet_images::Sha256;
 use fleet_images::space;
 use oci_spec::image::Descriptor;
 use reqwest::StatusCode;
-use sha2::{Digest as _, Sha256};
 
 use super::client::{Backoff, Client};
 use crate::error::{Error, WithPath as _};
@@ -41,7 +41,7 @@ pub(super) async fn download(
         .create(true)
         .open(&path)
         .with_path(&path)?;
-    let mut hash = Sha256::new();
+    let mut hash = Sha256::default();
     let length = io::copy(&mut file, &mut hash).with_path(&path)?;
     let mut download = Download {
         client,
@@ -56,7 +56,7 @@ pub(super) async fn download(
     let attempts = if length > 0 { 2 } else { 1 };
     for _ in 0..attempts {
         download.complete().await?;
-        if format!("{:x}", download.hash.finalize_reset()) == hex {
+        if download.hash.digest().as_str() == hex {
             download.report("downloaded");
             return Ok(download.path);
         }
@@ -109,7 +109,7 @@ impl Download<'_> {
 
     fn truncate(&mut self) -> Result<(), Error> {
         self.length = 0;
-        self.hash.reset();
+        self.hash = Sha256::default();
         self.file.set_len(0).with_path(&self.path)
     }
 

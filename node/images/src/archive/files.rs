@@ -10,14 +10,14 @@ use std::{
 
 use fleet_storage::Digest;
 use serde::de::DeserializeOwned;
-use sha2::{Digest as _, Sha256};
 use tar::EntryType;
 
 use crate::{
     config::{MAX_JSON, from_json},
     error::invalid,
+    sha256::Sha256,
     space,
-    stream::{Decompressor, digest, for_each_chunk, read_up_to},
+    stream::{Decompressor, for_each_chunk, read_up_to},
     tar_entry::{Entry, normalize, padding, truncated},
 };
 
@@ -76,7 +76,7 @@ impl Files {
         }
         let stem = Path::new(name).file_stem().and_then(|stem| stem.to_str());
         if let Some(expected) = stem.and_then(Digest::parse)
-            && expected != digest(Sha256::new_with_prefix(&bytes))
+            && expected != Sha256::of(&bytes)
         {
             return Err(invalid(format!(
                 "{name:?} is corrupt; save the image again"

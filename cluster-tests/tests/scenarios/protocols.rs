@@ -40,6 +40,12 @@ async fn third_party_clients_work_through_the_ingress() -> Result<()> {
         }
         curl(ingress, &host(web)).await?;
     }
+    let slow = workload::get(ingress, &host("impatient"), "/slow").await;
+    ensure!(
+        !slow.succeeded() && format!("{:?}", slow.outcome).contains("504"),
+        "the manifest's timeout has no effect: {:?}",
+        slow.outcome
+    );
     if !h2load(ingress, &host("web")).await? {
         fleet_testing::skip("h2load is not installed (package nghttp2-client)");
     }
@@ -144,12 +150,6 @@ async fn curl(ingress: SocketAddr, host: &str) -> Result<()> {
         }
         ensure!(frontends.len() == 1, "{version}: {frontends:?}");
     }
-    let slow = workload::get(ingress, host, "/slow").await;
-    ensure!(
-        !slow.succeeded() && format!("{:?}", slow.outcome).contains("504"),
-        "the manifest's timeout has no effect: {:?}",
-        slow.outcome
-    );
     Ok(())
 }
 

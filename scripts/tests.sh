@@ -108,10 +108,7 @@ long_containers() {
     scenarios "scenarios with containers" "test(/^images::/) - $UPGRADES"
 }
 
-long_pairs() {
-    ensure_releases
-    scenarios "pairs" "test(/^pairs::/)"
-}
+long_pairs() { scenarios "pairs" "test(/^pairs::/)"; }
 
 long_upgrades() {
     ensure_releases

@@ -1,5 +1,6 @@
 //! The steps of which the rows of the table consist.
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
@@ -312,23 +313,24 @@ async fn create_clone(world: &mut World) -> Result<()> {
     ledger.stop().await
 }
 
-/// Returns the volumes whose loss no standby covers.
-fn single_copies(environment: &v1::EnvironmentDescription) -> Vec<&v1::Volume> {
-    let has_standby = |name: &str| {
-        let mut resources = environment.resources.iter();
-        resources.any(|it| it.name == name && it.replication.is_some())
-    };
-    let volumes = environment.volumes.iter();
-    volumes.filter(|it| !has_standby(&it.name)).collect()
+/// Returns the node of each volume and resource whose loss no standby covers.
+async fn single_copies(world: &World) -> Result<BTreeMap<String, String>> {
+    let it = world.describe().await?;
+    let volumes = it.volumes.into_iter().map(|it| (it.name, it.node));
+    let alone = it
+        .resources
+        .into_iter()
+        .filter(|it| it.replication.is_none());
+    Ok(volumes.chain(alone.map(|it| (it.name, it.node))).collect())
 }
 
 async fn choose_victim(world: &mut World) -> Result<()> {
     let environment = world.describe().await?;
-    let volumes = single_copies(&environment);
+    let volumes = single_copies(world).await?;
     let names = world.cluster.nodes.iter().map(|it| it.name.clone());
     let name = names.min_by_key(|name| {
         let is_primary = environment.resources.iter().any(|it| it.node == *name);
-        let count = volumes.iter().filter(|it| it.node == *name).count();
+        let count = volumes.values().filter(|node| *node == name).count();
         (count, !is_primary)
     });
     world.victim = name.map(|name| Victim {
@@ -340,9 +342,9 @@ async fn choose_victim(world: &mut World) -> Result<()> {
 
 async fn kill_victim(world: &mut World) -> Result<()> {
     let name = world.victim.take().context("no victim")?.name;
-    for volume in single_copies(&world.describe().await?) {
-        if volume.node == name {
-            world.cli().ok(&["volumes", "move", &volume.name]).await?;
+    for (volume, node) in single_copies(world).await? {
+        if node == name {
+            world.cli().ok(&["volumes", "move", &volume]).await?;
         }
     }
     // New nodes join through the first one.
@@ -360,10 +362,9 @@ async fn kill_victim(world: &mut World) -> Result<()> {
 }
 
 async fn replace_node(world: &mut World) -> Result<Command> {
-    let volumes = world.describe().await?.volumes;
-    let queue = volumes.into_iter().find(|it| it.name == "queue");
+    let queue = single_copies(world).await?.remove("queue");
     let default = Victim {
-        name: queue.context("Redis has no volume")?.node,
+        name: queue.context("Redis has no volume")?,
         is_dead: false,
     };
     let Victim { name, is_dead } = world.victim.get_or_insert(default).clone();

@@ -12,7 +12,7 @@ use fleet_cluster_tests::{durable, faults, workload};
 use fleet_proto::v1;
 
 use super::ledger::Ledger;
-use super::world::{Form, Release, Victim, World, is_moving, is_protected};
+use super::world::{Form, Release, Victim, World, is_moving, replications};
 use crate::upgrade::installed::DAEMONS;
 
 #[derive(Clone, Copy, Debug)]
@@ -61,7 +61,8 @@ pub(super) enum Step {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum State {
     Settled,
-    Protected,
+    /// Each standby has all commits.
+    InSync,
     /// A frontend of the API waits at its start.
     RolloutHeld,
     CanaryRuns,
@@ -213,7 +214,7 @@ impl State {
     async fn wait(self, world: &mut World) -> Result<()> {
         let what = format!("the state {self:?}");
         let holds: fn(&v1::EnvironmentDescription) -> bool = match self {
-            Self::Protected => is_protected,
+            Self::InSync => |it| replications(it).all(|it| it.in_sync),
             Self::Asleep => |it| it.asleep,
             Self::Awake => |it| !it.asleep,
             Self::MoveRuns => |it| it.volumes.iter().any(is_moving),
@@ -367,9 +368,10 @@ async fn replace_node(world: &mut World) -> Result<Command> {
         name: queue.context("Redis has no volume")?,
         is_dead: false,
     };
+    let are_all_in_service = world.victim.is_none();
     let Victim { name, is_dead } = world.victim.get_or_insert(default).clone();
     world.cluster.join_one().await?;
-    if !is_dead {
+    if are_all_in_service {
         world.cluster.wait_until_ready().await?;
     }
     let new = world.cluster.nodes.last().context("no node")?;

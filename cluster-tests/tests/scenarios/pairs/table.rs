@@ -6,7 +6,7 @@ use fleet_cluster_tests::cli::REFUSED;
 
 use super::checker::{Fault, Pause};
 use super::step::State::{
-    Asleep, Awake, CanaryRuns, JobRuns, MoveRuns, NodesReady, Protected, RolloutHeld, Settled,
+    Asleep, Awake, CanaryRuns, InSync, JobRuns, MoveRuns, NodesReady, RolloutHeld, Settled,
     SnapshotVerified, VictimLost,
 };
 use super::step::Step::{self, Fleet, Until};
@@ -115,7 +115,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     // docs/reference/postgres.md and moves.md: the connections to the server are closed.
     Operation {
         name: "switch_over",
-        steps: &[Until(Protected), Step::SwitchOver],
+        steps: &[Until(InSync), Step::SwitchOver],
         pause: Pause::Stores,
         ..OPERATION
     },

@@ -225,7 +225,7 @@ impl World {
                 && !it.volumes.iter().any(is_moving)
                 && services.all(|it| it.healthy >= it.desired)
                 && resources.all(|it| it.status() == v1::ResourceStatus::Running)
-                && (self.has_dead_node() || is_protected(it))
+                && (self.has_dead_node() || replications(it).all(|it| it.protected))
         };
         let what = "all operations to end";
         self.until_described(what, is_settled).await.map(drop)
@@ -308,8 +308,8 @@ pub(super) fn is_moving(volume: &v1::Volume) -> bool {
     matches!(phase, Some(Waiting | Copying | Paused | Starting))
 }
 
-/// Whether each database with a standby would survive the loss of a node.
-pub(super) fn is_protected(environment: &v1::EnvironmentDescription) -> bool {
-    let mut replications = environment.resources.iter().flat_map(|it| &it.replication);
-    replications.all(|it| it.protected)
+pub(super) fn replications(
+    environment: &v1::EnvironmentDescription,
+) -> impl Iterator<Item = &v1::Replication> {
+    environment.resources.iter().flat_map(|it| &it.replication)
 }

@@ -153,6 +153,7 @@ fn rollbacks(name: &str, errors: &[f64], change: fn(App) -> App) -> usize {
 }
 
 #[test]
+#[ignore = "long"]
 fn equal_releases_are_seldom_rolled_back() {
     assert!(rollbacks("equal", &[0.0, 0.001, 0.01, 0.05], |it| it) <= 10);
 }

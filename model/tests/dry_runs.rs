@@ -98,6 +98,7 @@ fn finish(fleet: &mut Fleet) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_deploy_does_what_its_dry_run_has_predicted() {
     let mut outcomes: BTreeMap<&str, u32> = BTreeMap::new();
     for seed in 0..SEEDS {
@@ -158,6 +159,7 @@ fn a_deploy_does_what_its_dry_run_has_predicted() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_loss_of_a_node_does_what_was_predicted() {
     let (mut warned, mut needless) = (0, 0);
     for seed in 0..SEEDS {

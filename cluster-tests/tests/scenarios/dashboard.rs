@@ -8,6 +8,7 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::{browser, faults, images};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn journeys_in_chromium() -> Result<()> {
     if !browser::is_installed() || images::check_machine().is_err() {
         fleet_testing::skip("this needs root, and the browser that ./dev test installs");

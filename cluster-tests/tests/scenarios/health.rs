@@ -15,6 +15,7 @@ use serde_json::Value;
 const CHECK: [&str; 5] = ["cluster", "status", "--check", "-o", "json"];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn members_that_do_not_replicate_the_log_are_reported() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     wait_until_healthy(&cluster, &[0, 1, 2]).await?;

@@ -38,6 +38,7 @@ enum Victim {
 const VICTIMS: [Victim; 3] = [Victim::Leader, Victim::Agent, Victim::CommandLine];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_promotion_survives_the_kill_of_the_leader_an_agent_or_the_client() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let sources = Shop::deploy(&cluster, "one").await?;

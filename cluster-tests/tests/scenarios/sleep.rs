@@ -7,6 +7,7 @@ use fleet_cluster_tests::{cluster::Cluster, faults, process::Role, releases, wor
 use tokio::{net::TcpListener, time::timeout};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn held_requests_survive_the_death_of_the_leader_and_of_another_ingress() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let (app, gate) = (

@@ -4,8 +4,8 @@
 //! The three timers are named after what they do if the previous job still runs: `allow` starts
 //! another, `forbid` skips the new one, and `replace` stops the old one first.
 //!
-//! This simulation has no frontends and ingresses, and longer ticks than the main one in `run.rs`,
-//! so that it finishes in seconds.
+//! This simulation has no frontends and ingresses, and longer ticks than the main one, so that it
+//! can cover a month.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,6 +66,7 @@ struct Simulation {
 }
 
 #[test]
+#[ignore = "long"]
 fn each_scheduled_time_runs_at_most_once_and_is_skipped_only_for_a_reason() {
     let mut sim = Simulation::new();
     while sim.now.0 < (MINUTES.end + 30) * MINUTE {

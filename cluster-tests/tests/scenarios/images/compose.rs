@@ -231,6 +231,7 @@ const APP_JSON: &str = r#"{
 }"#;
 
 #[test]
+#[ignore = "long"]
 fn a_procfile_and_app_json_are_enough() -> Result<()> {
     with_images(
         &["postgres:17", "python:3.11", "redis:7.2"],

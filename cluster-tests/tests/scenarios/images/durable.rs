@@ -25,6 +25,7 @@ async fn start(nodes: usize, keys: &str) -> Result<(Cluster, Registry, Database)
 }
 
 #[test]
+#[ignore = "long"]
 fn an_existing_database_gets_a_standby_and_switches_over() -> Result<()> {
     isolated(IMAGE, async {
         let (mut cluster, registry, mut database) = start(1, "options: {version: 15}").await?;

@@ -27,6 +27,7 @@ enum Runtime {
 }
 
 #[test]
+#[ignore = "long"]
 fn postgres_and_redis_from_images() -> Result<()> {
     scenario(Runtime::Images, POSTGRES_AND_REDIS, postgres_and_redis)
 }

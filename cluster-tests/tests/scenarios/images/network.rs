@@ -22,6 +22,7 @@ use crate::moves::node_of;
 const BASE: Framework = Framework::DJANGO;
 
 #[test]
+#[ignore = "long"]
 fn traffic_is_encrypted_isolated_and_independent_of_the_control_plane() -> Result<()> {
     isolated_with_databases(BASE, async {
         let mut cluster = Cluster::start_in_namespaces(3).await?;

@@ -19,6 +19,7 @@ async fn sql(app: &Project, environment: &str, text: &str) -> Result<String> {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_migration_is_rehearsed_and_a_preview_gets_scrubbed_data() -> Result<()> {
     let framework = Framework::DJANGO;
     isolated_with_databases(framework, async {

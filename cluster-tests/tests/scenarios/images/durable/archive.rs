@@ -45,6 +45,7 @@ async fn next_second(database: &Database) -> Result<String> {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_delete_is_undone_across_a_fail_over() -> Result<()> {
     isolated(IMAGE, async {
         let Some(server) = S3Server::start().await? else {

@@ -98,6 +98,19 @@ impl Ledger {
         Ok(task.await?)
     }
 
+    /// Waits until the orders that are in flight now have ended.
+    pub(super) async fn drain(&self) -> Result<()> {
+        let placed = lock(&self.book).placed;
+        let began = Instant::now();
+        wait::until_within("the orders in flight", DEADLINE, async || {
+            let book = lock(&self.book);
+            let ended = book.entries.iter().filter(|it| it.sent <= began).count();
+            ensure!(ended >= placed, "{ended} of {placed} have ended");
+            Ok(())
+        })
+        .await
+    }
+
     /// Waits until `count` orders that are sent from now on have ended.
     pub(super) async fn until_ended(&self, count: usize) -> Result<()> {
         self.until_in_a_row(count, |_| true).await
@@ -127,13 +140,12 @@ fn lock(book: &Mutex<Book>) -> MutexGuard<'_, Book> {
 }
 
 async fn place(book: Arc<Mutex<Book>>, host: String, prefix: &str) {
-    let (id, ingress) = {
+    let (id, ingress, sent) = {
         let mut book = lock(&book);
         book.placed += 1;
         let ingress = book.ingresses[book.placed % book.ingresses.len()];
-        (format!("{prefix}{}", book.placed), ingress)
+        (format!("{prefix}{}", book.placed), ingress, Instant::now())
     };
-    let sent = Instant::now();
     let (outcome, response) = match TcpStream::connect(ingress).await {
         Err(error) => (Outcome::Refused, format!("connecting: {error}")),
         Ok(stream) => match post(stream, &host, &id).await {

@@ -377,6 +377,8 @@ async fn replace_node(world: &mut World) -> Result<Command> {
     let new = world.cluster.nodes.last().context("no node")?;
     workload::wait_until_served(new.http(), &world.host(), "/up").await?;
     world.use_nodes_except(&name)?;
+    // A node that has left no longer reaches the frontends, not even for requests in flight.
+    world.ledger.drain().await?;
     let node = &world.cluster.nodes[world.cluster.index_of(&name)?];
     Ok(match is_dead {
         true => Command {

@@ -110,8 +110,10 @@ fn is_free(port: u16) -> bool {
     TcpListener::bind(local(port)).is_ok()
 }
 
+/// Each user has one, because the files of a run as root stay, and others cannot open them.
 fn lock_dir() -> Result<PathBuf> {
-    let dir = std::env::temp_dir().join("fleet-test-ports");
+    let user = rustix::process::geteuid().as_raw();
+    let dir = std::env::temp_dir().join(format!("fleet-test-ports-{user}"));
     std::fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
     Ok(dir)
 }

@@ -40,12 +40,14 @@ async fn third_party_clients_work_through_the_ingress() -> Result<()> {
         }
         curl(ingress, &host(web)).await?;
     }
-    let slow = workload::get(ingress, &host("impatient"), "/slow").await;
-    ensure!(
-        !slow.succeeded() && format!("{:?}", slow.outcome).contains("504"),
-        "the manifest's timeout has no effect: {:?}",
-        slow.outcome
-    );
+    for service in ["impatient", "secure-impatient"] {
+        let slow = workload::get(ingress, &host(service), "/slow").await;
+        ensure!(
+            !slow.succeeded() && format!("{:?}", slow.outcome).contains("504"),
+            "the timeout of {service} has no effect: {:?}",
+            slow.outcome
+        );
+    }
     if !h2load(ingress, &host("web")).await? {
         fleet_testing::skip("h2load is not installed (package nghttp2-client)");
     }

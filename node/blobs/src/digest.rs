@@ -139,7 +139,8 @@ mod tests {
         assert_ne!(of(&blob[..blob.len() - 1]), of(&tar), "truncated");
         assert_ne!(of(&[&blob[..], b"x"].concat()), of(&tar), "extended");
         let short = &MARKER[..5];
-        assert_eq!(of(short), Sha256::of(short));
+        let expected = <sha2::Sha256 as sha2::Digest>::digest(short);
+        assert_eq!(of(short).as_str(), format!("{expected:x}"));
     }
 
     #[test]

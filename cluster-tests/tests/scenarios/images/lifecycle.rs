@@ -1,4 +1,4 @@
-//! Health checks, init containers and automatic rollback with containers.
+//! Health checks, init containers, automatic rollback and draining with containers.
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::images::DEADLINE;
@@ -73,6 +73,26 @@ fn the_healthcheck_of_the_image_decides_health() -> Result<()> {
             Ok(())
         })
         .await?;
+        cluster.end()
+    })
+}
+
+#[test]
+#[ignore = "long"]
+fn draining_a_node_moves_its_containers() -> Result<()> {
+    isolated(BUSYBOX, async {
+        let (cluster, _registry, app) = start_with_hello(2).await?;
+        app.append("fleet.yml", "    scale: 1\n")?;
+        app.deploy().await?;
+        let drained_node = app.wait_for_healthy(1).await?.remove(0).node;
+        let load = app.load(50);
+        cluster
+            .cli
+            .ok(&["node", "drain", &drained_node, "--wait"])
+            .await?;
+        let frontends = app.wait_for_healthy(1).await?;
+        ensure!(frontends[0].node != drained_node, "{frontends:?}");
+        expect_no_failures(load).await?;
         cluster.end()
     })
 }

@@ -12,7 +12,9 @@ use fleet_model::{
     process::frontend::Phase,
 };
 
-use crate::common::{CheckedState, app, build_of, digest, environment, registration, removal};
+use crate::common::{
+    CheckedState, Fleet, app, build_of, count, digest, environment, prod, registration, removal,
+};
 
 /// One node, `shop/prod`, and a release whose two frontends are placed.
 fn loaded() -> (CheckedState, Observations) {
@@ -328,4 +330,21 @@ fn only_the_steps_of_a_first_start_are_left_out_of_the_log() {
         checked.state.frontends_per_phase(),
         [(Phase::Assigned, 1), (Healthy, 1)].into()
     );
+}
+
+#[test]
+fn a_release_that_is_promoted_while_it_is_unloaded_keeps_its_count() {
+    let mut fleet = Fleet::latest(2, &[("web", count(2, |_| {}))]);
+    let (environment, name) = (prod(), "aaaa111".to_owned());
+    fleet.commit(Command::Unload {
+        environment: environment.clone(),
+        reference: name.clone(),
+    });
+    fleet.commit(Command::Promote {
+        environment,
+        reference: Some(name),
+        force: false,
+    });
+    fleet.advance(120);
+    assert_eq!((fleet.active(), fleet.healthy("web").len()), ("aaaa111", 2));
 }

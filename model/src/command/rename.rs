@@ -12,10 +12,11 @@ use super::{
 };
 use crate::{
     State,
-    cluster::event,
+    cluster::{event, format::FormatLevel},
+    data::cloning::ClonePhase,
     data::kept::Reason,
     data::resource::ResourceKey,
-    data::restore::Purpose,
+    data::restore::{Item, Purpose},
     data::snapshot::{SourceKind, SourceName},
     data::volume::{Kind, SHARED_DIRECTORY},
     ids::{EnvironmentKey, ResourceName},
@@ -134,28 +135,32 @@ fn check_names(
     }
 }
 
-/// A move or restore finds its target, and the parts of its snapshots, by their names.
+/// A move, restore or clone finds its target, and the parts of its snapshots, by their names.
 fn refuse_if_copying(state: &State, key: &EnvironmentKey) -> Result<(), Rejection> {
     if state.running_moves_in(key).next().is_some() {
         let message = format!("data of environment {} is being moved", key.name);
         return Err(Rejection::new(Code::InUse, message).hint("try again when the move has ended"));
     }
+    let reads_own = |items: &[Item]| {
+        let mut snapshots = items
+            .iter()
+            .filter_map(|item| state.snapshots.get(&item.snapshot()?));
+        snapshots.any(|it| it.environment == *key)
+    };
     let running = state.restores.values().filter(|it| it.is_running());
-    let mut running = running.filter(|it| it.purpose != Purpose::Verify);
-    let restore = running.find(|restore| {
-        let mut snapshots = restore.items.iter().filter_map(|item| item.snapshot());
-        let is_own = |id| {
-            state
-                .snapshots
-                .get(&id)
-                .is_some_and(|s| s.environment == *key)
+    let restores = running
+        .filter(|it| it.purpose != Purpose::Verify)
+        .filter(|it| it.environment == *key || reads_own(&it.items))
+        .map(|it| &it.environment);
+    let waiting_clones = state.environments.values().filter_map(|it| {
+        let ClonePhase::Waiting { items, .. } = &it.cloning.as_ref()?.phase else {
+            return None;
         };
-        restore.environment == *key || snapshots.any(is_own)
+        (state.format_level() >= FormatLevel::V4 && reads_own(items)).then_some(&it.key)
     });
-    let Some(restore) = restore else {
+    let Some(EnvironmentKey { name, .. }) = restores.chain(waiting_clones).next() else {
         return Ok(());
     };
-    let name = &restore.environment.name;
     let message = format!("a restore is in progress in environment {name}");
     Err(Rejection::new(Code::InUse, message).hint("try again when it has ended"))
 }

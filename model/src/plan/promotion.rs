@@ -120,6 +120,9 @@ fn plan_rolling_update(
             false => Some(Advance::RollingStep),
         };
     }
+    if rolling::counts_surplus(state, rollout) {
+        return (!rolling::step(state, rollout).is_empty()).then_some(Advance::RollingStep);
+    }
     // A rollback to a release that ran well (`known_good`) does not wait until the frontends of the
     // bad release have ended.
     let known_good = rollout

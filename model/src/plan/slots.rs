@@ -12,6 +12,7 @@ use super::{Draft, Observations, mass_failure::Throttle, resources};
 use crate::{
     State, Time,
     app::environment::{Environment, Loaded, LoadedStatus},
+    app::rollout::Rollout,
     command::{Action, Command, Placement},
     ids::{LoadedKey, ServiceName},
     placement::{self, Placer},
@@ -54,6 +55,13 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
             .filter(|it| it.running_canary().is_none())
             .and_then(|rollout| rollout.shrinking_release())
             == Some(&key.release);
+        // The next step of the rollout raises the count, so the frontends above it can stay.
+        let is_regaining = |it: &Rollout| {
+            rolling::counts_surplus(state, it) && !rolling::step(state, it).is_empty()
+        };
+        if !shrinking && rollout.is_some_and(is_regaining) {
+            continue;
+        }
         let reconciler = Reconciler {
             state,
             environment,
@@ -232,6 +240,7 @@ impl Reconciler<'_> {
             let rollout = self.state.rollouts.get(&self.key.environment);
             rollout
                 .filter(|rollout| rollout.is_promoting(&self.key.release))
+                .filter(|rollout| !rolling::is_ending(self.state, rollout, now))
                 .is_none_or(|rollout| rolling::capacity(self.state, rollout, service) > 0)
                 && Placer::of(self.state, now).place(self.key, service).is_ok()
         });

@@ -22,7 +22,7 @@ use imbl::OrdMap;
 
 pub use self::bounds::{Bounds, bounds};
 use crate::{
-    State,
+    State, Time,
     app::environment::Loaded,
     app::rollout::{Phase, Rollout},
     ids::{LoadedKey, ServiceName},
@@ -109,6 +109,30 @@ pub fn replaced(state: &State, rollout: &Rollout) -> bool {
         counts.desired <= standby_count && counts.should_run <= standby_count
     };
     direction.target_is_healthy(state) && direction.services().iter().all(is_scaled_down)
+}
+
+/// Whether [`replaced`] holds only because of frontends above the count, which are about to stop. A
+/// release that is promoted while it is being unloaded has those.
+#[must_use]
+pub fn counts_surplus(state: &State, rollout: &Rollout) -> bool {
+    let is_short = |Direction { to, .. }: Direction<'_>| {
+        let mut required = to.required_counts.iter();
+        required.any(|(service, count)| to.counts(state, service).desired < *count)
+    };
+    rollout.phase == Phase::Rolling
+        && rollout.running_canary().is_none()
+        && Direction::of(state, rollout).is_some_and(is_short)
+        && replaced(state, rollout)
+}
+
+/// Whether the rollout is due to end, and with it the limit of [`capacity`].
+#[must_use]
+pub fn is_ending(state: &State, rollout: &Rollout, now: Time) -> bool {
+    match rollout.phase {
+        Phase::Guarding { until, .. } => until <= now,
+        Phase::Reverting { .. } => replaced(state, rollout),
+        _ => false,
+    }
 }
 
 /// Returns how many more frontends of a service the maximum allows, over both releases. Placement

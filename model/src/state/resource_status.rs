@@ -119,6 +119,11 @@ impl Resource {
             self.replication.standby.node_name(state),
         );
         match self.replication.mode {
+            Mode::Comparing if self.instances().all(|it| it.outage(state).is_some()) => {
+                Some(format!(
+                    "waits for its servers on nodes {primary} and {standby}, of which neither responds"
+                ))
+            }
             Mode::Comparing => Some(format!(
                 "waits for its servers on nodes {primary} and {standby}, to find the newer copy; \
                  to continue with the one that runs: {}",

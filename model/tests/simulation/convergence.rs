@@ -9,7 +9,11 @@ use fleet_model::{
         CanaryStep, MoveCommand, NodeChange, Promotion, ResourceCommand, Setting, SnapshotCommand,
         VolumeCommand,
     },
-    data::{moves::Space, resource::Instance, volume::Kind},
+    data::{
+        moves::Space,
+        resource::{Instance, Resource},
+        volume::Kind,
+    },
     plan::{balance, clock::TOLERANCE},
     process::{frontend, replication::Mode},
     rules::{copies, restores::Selection},
@@ -65,7 +69,24 @@ impl World {
             for command in self.repairs(round) {
                 self.submit(command);
             }
+            if round >= 7 {
+                self.redeploy_broken_databases();
+            }
             self.skip(Millis(waited.0 / 2));
+        }
+    }
+
+    /// A resource without data has no definition to return to, and follows only a newer build.
+    fn redeploy_broken_databases(&mut self) {
+        let broken = self
+            .state()
+            .resources
+            .values()
+            .filter(|it| never_starts(it));
+        for key in Vec::from_iter(broken.map(|it| it.key.environment.clone())) {
+            if let Some((name, _)) = self.build(&key, GOOD_BUILD, POSTGRES) {
+                self.promote(key, name, None);
+            }
         }
     }
 
@@ -277,6 +298,10 @@ impl World {
     }
 }
 
+fn never_starts(resource: &Resource) -> bool {
+    resource.definition.version.as_deref() == Some(BAD_POSTGRES) && resource.fallback.is_none()
+}
+
 /// Restores the data whose node is gone, or gives it up.
 fn data_repairs(state: &State, gives_up: bool) -> Vec<Command> {
     let mut all = Vec::new();
@@ -308,14 +333,13 @@ fn data_repairs(state: &State, gives_up: bool) -> Vec<Command> {
             it.data(state)
                 .is_some_and(|it| state.volume_outage(it).is_some())
         };
-        if it.replication.mode == Mode::Comparing && it.instances().any(is_lost) {
+        let lost = it.instances().filter(|it| is_lost(it)).count();
+        if it.replication.mode == Mode::Comparing && lost == 1 {
             all.push(Command::Resource(
                 key.clone(),
                 ResourceCommand::SwitchOver { force: true },
             ));
-        } else if is_lost(&it.primary)
-            || it.definition.version.as_deref() == Some(BAD_POSTGRES) && it.fallback.is_none()
-        {
+        } else if is_lost(&it.primary) || never_starts(it) {
             all.push(Command::Resource(
                 key.clone(),
                 ResourceCommand::Destroy { force: true },

@@ -171,7 +171,10 @@ impl World {
         self.reset_removed();
         for machine in 0..self.machines.len() {
             if self.machines[machine].recovers_at <= self.now {
-                self.machines[machine].health = Health::Good;
+                let was = std::mem::replace(&mut self.machines[machine].health, Health::Good);
+                if was == Health::Paused {
+                    self.enforce_leases(machine);
+                }
                 if self.machines[machine].node.is_none() && self.leads() {
                     self.join(machine);
                 }

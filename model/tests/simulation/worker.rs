@@ -68,7 +68,11 @@ impl Process {
         match self.phase {
             Phase::Assigned => self.end(Phase::Stopped, None),
             Phase::Stopping | Phase::Stopped | Phase::Failed => {}
-            _ => (self.phase, self.transition_at) = (Phase::Stopping, at),
+            _ => {
+                // No client has the address of a process that was never ready.
+                self.program.admits_clients &= self.phase != Phase::Starting;
+                (self.phase, self.transition_at) = (Phase::Stopping, at);
+            }
         }
     }
 
@@ -191,6 +195,18 @@ impl World {
     fn has_lease(&self, machine: usize, span: Millis) -> bool {
         let from = self.machines[machine].worker.lease_from;
         from.is_some_and(|it| self.now < it.plus(span))
+    }
+
+    /// The supervisor of a machine that continues after a pause first kills what is overdue.
+    pub fn enforce_leases(&mut self, machine: usize) {
+        let mut processes = std::mem::take(&mut self.machines[machine].worker.processes);
+        for process in processes.values_mut().filter(|it| it.program.needs_lease) {
+            self.enforce_lease(machine, process);
+            if process.phase == Phase::Stopping && process.transition_at <= self.now {
+                process.end(Phase::Stopped, None);
+            }
+        }
+        self.machines[machine].worker.processes = processes;
     }
 
     fn enforce_lease(&mut self, machine: usize, process: &mut Process) {

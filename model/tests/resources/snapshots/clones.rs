@@ -385,3 +385,20 @@ fn a_clone_finds_its_data_by_a_former_name() {
         .filter(|it| it.environment == qa());
     assert_eq!(Vec::from_iter(cloned.map(|it| it.name.as_str())), ["db"]);
 }
+
+#[test]
+fn data_is_not_renamed_while_a_clone_waits_for_its_snapshot() {
+    let mut shop = shop();
+    let rename = Command::Rename(Rename {
+        environment: prod(),
+        from: SourceName::new(SourceKind::Resource, "main"),
+        to: "db".into(),
+        replace: false,
+    });
+    shop.clone_with(from_prod(), None).unwrap();
+    assert_eq!(shop.try_command(rename.clone()), Err(Code::InUse));
+    shop.run_all_transfers();
+    shop.fleet.settle();
+    assert_eq!(shop.state().snapshot_sources(&qa()).len(), 2);
+    shop.try_command(rename).unwrap();
+}

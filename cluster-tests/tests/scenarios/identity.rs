@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::cli::Cli;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::faults::print_recovery;
+use fleet_cluster_tests::history::Exchange;
 use fleet_cluster_tests::node::Node;
 use fleet_cluster_tests::version_app::{APP, host};
 use fleet_cluster_tests::wait;
@@ -60,8 +61,14 @@ impl Traffic {
 
     /// Checks that no request failed, and returns the acknowledged writes.
     async fn stop(self) -> Result<Vec<String>> {
+        self.stop_excusing(|_| false).await
+    }
+
+    async fn stop_excusing(self, is_excused: impl Fn(&Exchange) -> bool) -> Result<Vec<String>> {
         self.wait_for_progress().await?;
-        self.load.stop_without_failures().await?;
+        let mut history = self.load.stop().await?;
+        history.exchanges.retain(|it| !is_excused(it));
+        ensure!(history.failed() == 0, "{history}");
         Ok(self.acknowledged.borrow().clone())
     }
 }

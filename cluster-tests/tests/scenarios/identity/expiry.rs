@@ -5,10 +5,11 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::history::Outcome;
 use fleet_cluster_tests::node::Node;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::version_app;
-use fleet_cluster_tests::{clocks, faults, wait};
+use fleet_cluster_tests::{clocks, faults, wait, workload};
 
 use super::{Traffic, activate, check_writes, print_recovery, status, wait_for_recorded_addresses};
 
@@ -21,21 +22,29 @@ async fn certificates_that_expire_under_load_or_while_nodes_are_off_are_renewed(
     let releases = version_app::deploy(&cluster, &["one", "two"]).await?;
     let traffic = Traffic::start(&cluster, cluster.cli.clone()).await?;
 
-    let before = expiry_dates(&cluster).await?;
+    // A renewal in time costs no request.
+    set_clocks_and_await_renewal(&cluster, 80).await?;
+
     let began = Instant::now();
-    for node in &cluster.nodes {
-        clocks::set(node, 100 * clocks::DAY)?;
-    }
-    wait_until_renewed(&cluster, &before).await?;
+    set_clocks_and_await_renewal(&cluster, 200).await?;
     print_recovery("certificates expired while running", began);
+    wait_until_ingresses_connect(&cluster).await?;
+    let expired = began..Instant::now();
     // Open connections outlive a certificate. Killing the leader forces new connections, which use
     // the renewed certificates.
     faults::kill(&cluster.nodes[cluster.leader().await?], Role::Control).await?;
     activate(&cluster, &releases[1]).await?;
-    let writes = traffic.stop().await?;
+    // With expired certificates, an ingress cannot open a further connection to another node.
+    let writes = traffic
+        .stop_excusing(|it| {
+            matches!(it.outcome, Outcome::Response { status: 503, .. })
+                && it.sent < expired.end
+                && it.ended() > expired.start
+        })
+        .await?;
 
     let before = expiry_dates(&cluster).await?;
-    power_off_and_set_clocks(&cluster, 200).await?;
+    power_off_and_set_clocks(&cluster, 300).await?;
     let began = Instant::now();
     for node in &mut cluster.nodes {
         node.start().await?;
@@ -48,7 +57,7 @@ async fn certificates_that_expire_under_load_or_while_nodes_are_off_are_renewed(
     // Two nodes are lost permanently. The third returns with an expired certificate and a new
     // address.
     let before = expiry_dates(&cluster).await?;
-    power_off_and_set_clocks(&cluster, 300).await?;
+    power_off_and_set_clocks(&cluster, 400).await?;
     // To 127.0.0.2.
     cluster.nodes[0].move_api(2);
     cluster.kill_permanently(2)?;
@@ -78,11 +87,7 @@ async fn only_a_member_with_its_newest_key_renews_an_expired_certificate() -> Re
     let first = [fs::read(&interrupted)?, fs::read(&outdated)?];
 
     // A regular renewal replaces the keys.
-    let before = expiry_dates(&cluster).await?;
-    for node in &cluster.nodes {
-        clocks::set(node, 80 * clocks::DAY)?;
-    }
-    wait_until_renewed(&cluster, &before).await?;
+    set_clocks_and_await_renewal(&cluster, 80).await?;
     let before = expiry_dates(&cluster).await?;
     faults::power_off(&cluster.nodes[3]).await?;
     cluster
@@ -114,6 +119,28 @@ async fn only_a_member_with_its_newest_key_renews_an_expired_certificate() -> Re
         ensure!(expires <= before[index], "{} has renewed", node.name);
     }
     cluster.end()
+}
+
+async fn set_clocks_and_await_renewal(cluster: &Cluster, day: i64) -> Result<()> {
+    let before = expiry_dates(cluster).await?;
+    for node in &cluster.nodes {
+        clocks::set(node, day * clocks::DAY)?;
+    }
+    wait_until_renewed(cluster, &before).await
+}
+
+/// The processes of a node load a certificate later than its agent. So many slow requests at once
+/// need new connections.
+async fn wait_until_ingresses_connect(cluster: &Cluster) -> Result<()> {
+    for ingress in cluster.ingresses() {
+        wait::until("new connections to the frontends", async || {
+            let history = workload::burst(ingress, &version_app::host(), "/slow", 100, 100).await;
+            ensure!(history.failed() == 0, "{history}");
+            Ok(())
+        })
+        .await?;
+    }
+    Ok(())
 }
 
 async fn power_off_and_set_clocks(cluster: &Cluster, day: i64) -> Result<()> {

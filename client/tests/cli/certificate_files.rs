@@ -2,7 +2,6 @@
 //! fixtures were made with OpenSSL 3 (`pkcs12 -export`, with `-legacy` for all but `aes.pfx`).
 
 use std::fs;
-use std::path::Path;
 
 use base64::Engine as _;
 use fleet_client::Exit;
@@ -26,8 +25,8 @@ fn section(label: &str) -> String {
 fn files() -> tempfile::TempDir {
     let work_dir = tempfile::tempdir().unwrap();
     fs::create_dir(work_dir.path().join("live")).unwrap();
-    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cli/certificate_files");
-    for entry in fs::read_dir(fixtures).unwrap().map(Result::unwrap) {
+    let fixtures = fs::read_dir("tests/cli/certificate_files").unwrap();
+    for entry in fixtures.map(Result::unwrap) {
         fs::copy(entry.path(), work_dir.path().join(entry.file_name())).unwrap();
     }
     let (intermediate, root) = CHAIN.split_at(CHAIN.rfind("-----BEGIN").unwrap());

@@ -3,7 +3,7 @@
 use clap::{Arg, Command};
 use fleet_client::args;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/cli.md");
+const PAGE: &str = "../docs/reference/cli.md";
 const BEGIN: &str = "<!-- begin generated: UPDATE_DOCS=1 cargo test --workspace reference -->\n";
 const END: &str = "<!-- end generated -->\n";
 

@@ -16,7 +16,6 @@
 //! The last four kinds are checks. A check after a change starts a build.
 
 use std::fs::{self, File};
-use std::path::Path;
 use std::process::Command;
 
 use fleet_builder::BuiltImage;
@@ -71,8 +70,7 @@ fn run_cases(topic: &str) {
     let Some(mut node) = Node::new() else { return };
     serve_images(&mut node);
     let version = node.sh("PATH=bin:$PATH buildah --version | cut -d' ' -f3");
-    let file =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/builder/reference/{topic}.txt"));
+    let file = format!("tests/builder/reference/{topic}.txt");
     let text = format!("\n{}", fs::read_to_string(file).unwrap());
     let mut failures = Vec::new();
     for case in text.split("\n== ").skip(1) {

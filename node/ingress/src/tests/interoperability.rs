@@ -30,9 +30,7 @@ fn installed(names: &[&str]) -> bool {
 }
 
 fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("fixtures")
-        .join(name)
+    std::path::absolute(Path::new("fixtures").join(name)).unwrap()
 }
 
 fn command(program: impl AsRef<OsStr>) -> Command {

@@ -32,10 +32,7 @@ fn every_method_has_a_row_and_every_change_a_request_id() {
 #[test]
 fn the_reference_lists_every_rule() {
     const HEADER: &str = "| Method | Role | Scope | Also |\n|---|---|---|---|\n";
-    let path = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../../docs/reference/permissions.md"
-    );
+    let path = "../../docs/reference/permissions.md";
     let page = std::fs::read_to_string(path).unwrap();
     let rows: String = METHODS.iter().map(row).collect();
     let expected = [page.split_once(HEADER).unwrap().0, HEADER, &rows].concat();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 pub(crate) fn client(timeout: Duration) -> reqwest::ClientBuilder {
     // This fails only if a provider is installed already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = rustls::crypto::CryptoProvider::clone(&fleet_trust::provider()).install_default();
     reqwest::Client::builder()
         .user_agent(concat!("fleet/", env!("CARGO_PKG_VERSION")))
         .timeout(timeout)

@@ -25,7 +25,7 @@ fn client_config(
 ) -> ClientConfig {
     let mut roots = RootCertStore::empty();
     roots.add(authority.certificate().clone()).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = fleet_trust::provider();
     let builder = ClientConfig::builder_with_provider(provider);
     let mut config = builder
         .with_protocol_versions(versions)
@@ -73,7 +73,7 @@ async fn clients_of_a_node_use_only_tls_1_3() {
     let credentials = node(&authority);
     // A server with a valid certificate that supports only TLS 1.2.
     let certified = CertificateWithKey::issued_by(&authority);
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = fleet_trust::provider();
     let mut server = rustls::ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&version::TLS12])
         .unwrap()

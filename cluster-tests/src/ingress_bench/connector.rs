@@ -44,7 +44,7 @@ impl Certificate {
     fn client(&self, resumption: Resumption) -> Result<TlsConnector> {
         let mut roots = RootCertStore::empty();
         roots.add(self.certificate.clone())?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = fleet_trust::provider();
         let mut config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_root_certificates(roots)

@@ -210,7 +210,7 @@ async fn tls_config(cluster: &Cluster) -> Result<Arc<ClientConfig>> {
     for der in fleet_trust::certificates_from_pem(&pem)? {
         store.add(der)?;
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = fleet_trust::provider();
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_root_certificates(store)

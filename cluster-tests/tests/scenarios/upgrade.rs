@@ -2,6 +2,7 @@
 //! process and the ingress. Frontends keep running.
 
 pub(crate) mod installed;
+mod mixed;
 
 use std::fs;
 use std::path::Path;

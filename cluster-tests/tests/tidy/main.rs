@@ -36,7 +36,7 @@ const RULES: &[(Rule, &str)] = &[
     ),
     (
         dependencies::openraft,
-        "openraft is a pre-release whose API changes often",
+        "the API of openraft changes often",
     ),
     (
         cycles::between_files,

@@ -17,7 +17,6 @@ use fleet_cluster_tests::{
 use fleet_offsite::{Backup, Blob, Contents, Error, Listed, RecoveryKey, Repository};
 use fleet_proto::v1::{BackupSource, BucketKeys, BucketLocation};
 use fleet_trust::{ClusterKey, NodeKey, certificates_to_pem, key_to_pem};
-use rand::RngCore as _;
 
 const CLUSTER: &str = "cluster1";
 /// Three parts.
@@ -42,7 +41,7 @@ fn source(server: &S3Server, endpoint: String) -> BackupSource {
 
 fn random(size: usize) -> Vec<u8> {
     let mut bytes = vec![0; size];
-    rand::rng().fill_bytes(&mut bytes);
+    rand::fill(&mut bytes[..]);
     bytes
 }
 

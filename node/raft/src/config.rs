@@ -11,8 +11,8 @@ use super::{OpenError, Options};
 ///
 /// Choices that are not options, and why:
 /// - pre-vote on: a node that cannot win must not inflate its term and disturb the leader;
-/// - leader restore off: a restarted leader could serve reads from a state that is older than what
-///   it acknowledged;
+/// - leader restore off: a restarted leader would stand for election at once, before its log is known
+///   to be complete;
 /// - log reversion (a follower's log shrinks within a term) off: it is not needed, because a
 ///   follower that lost entries starts a new term when it repairs its log;
 /// - elections off until the log is known to be complete (see [`super::monitor`]);

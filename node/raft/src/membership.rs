@@ -119,9 +119,7 @@ impl Handle {
             RaftError::APIError(InitializeError::NotAllowed(_)) => {
                 MembershipError::AlreadyBootstrapped
             }
-            RaftError::APIError(InitializeError::NotInMembers(error)) => {
-                MembershipError::Stopped(error.to_string())
-            }
+            RaftError::APIError(error) => MembershipError::Stopped(error.to_string()),
             RaftError::Fatal(fatal) => stopped(&fatal),
         })
     }

@@ -1,5 +1,5 @@
-//! Stops Raft's timer on a leader without other members. It has no heartbeats to send, and the
-//! timer would wake its thread 50 times per second.
+//! Stops the timer for heartbeats on a leader without other members. It has none to send, but
+//! openraft would still wake its thread for each.
 
 use openraft::{ServerState, async_runtime::watch::WatchReceiver};
 

@@ -6,26 +6,18 @@ use std::fmt;
 use bytes::Bytes;
 use openraft::impls::BasicNode;
 
-// Deprecations are allowed because openraft's macro uses a re-export that this pre-release of
-// openraft deprecates. Its replacement would be one more dependency to pin.
-#[allow(deprecated)]
-mod declared {
-    use super::{Bytes, Proposal};
-
-    openraft::declare_raft_types!(
-        /// Configures openraft with opaque proposals, opaque responses and `u64` node ids.
-        pub(crate) TypeConfig:
-            D = Proposal,
-            R = Bytes,
-    );
-}
-pub(crate) use declared::TypeConfig;
+openraft::declare_raft_types!(
+    /// Configures openraft with opaque proposals, opaque responses and `u64` node ids.
+    pub(crate) TypeConfig:
+        D = Proposal,
+        R = Bytes,
+);
 
 pub(crate) type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
 pub(crate) type LeaderId = openraft::type_config::alias::LeaderIdOf<TypeConfig>;
 pub(crate) type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
 pub(crate) type Membership = openraft::Membership<u64, BasicNode>;
-pub(crate) type Payload = openraft::EntryPayload<Proposal, u64, BasicNode>;
+pub(crate) type Payload = openraft::EntryPayload<Proposal, Membership>;
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;

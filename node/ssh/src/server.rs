@@ -119,19 +119,17 @@ pub struct Server {
 
 impl Server {
     pub fn new(host_key: KeyPair) -> Self {
-        let config = Config {
-            server_id: SshId::Standard("SSH-2.0-fleet".into()),
-            methods: [MethodKind::PublicKey][..].into(),
-            keys: vec![host_key.0],
-            // Reject quickly: there are no passwords to guess, and clients try their keys one after
-            // another.
-            auth_rejection_time: Duration::from_millis(20),
-            auth_rejection_time_initial: Some(Duration::ZERO),
-            window_size: input::WINDOW,
-            event_buffer_size: 64,
-            keepalive_interval: Some(LOGIN_TIMEOUT),
-            ..Config::default()
-        };
+        let mut config = Config::default();
+        config.server_id = SshId::Standard("SSH-2.0-fleet".into());
+        config.methods = [MethodKind::PublicKey][..].into();
+        config.keys = vec![host_key.0];
+        // Reject quickly: there are no passwords to guess, and clients try their keys one after
+        // another.
+        config.auth_rejection_time = Duration::from_millis(20);
+        config.auth_rejection_time_initial = Some(Duration::ZERO);
+        config.window_size = input::WINDOW;
+        config.event_buffer_size = 64;
+        config.keepalive_interval = Some(LOGIN_TIMEOUT);
         Self {
             config: Arc::new(config),
             pending: admission::PendingLogins::default(),

@@ -32,7 +32,7 @@ impl Client {
                 store.add(der)?;
             }
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = fleet_trust::provider();
         let mut config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_root_certificates(store)

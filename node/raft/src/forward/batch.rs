@@ -12,6 +12,7 @@ use futures::TryStreamExt as _;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, Fatal};
+use openraft::raft::WriteOption;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tonic::{Code, Status};
@@ -106,7 +107,8 @@ impl Handle {
         let proposals: Vec<_> = proposals.collect();
         let mut attempts = Vec::with_capacity(count);
         let write = async {
-            let mut results = core.raft.client_write_many(proposals).await?;
+            let options = WriteOption::default();
+            let mut results = core.raft.client_write_many(proposals, options).await?;
             while let Some(result) = results.try_next().await? {
                 attempts.push(match result {
                     Ok(written) => Attempt::Applied(Applied {

@@ -92,6 +92,9 @@ async fn grants_vote(voter: &Node, candidate: &Node) -> bool {
         }),
         last_log_id: Some(codec::log_id_to_proto(&last)),
         leadership_transfer: true,
+        transfer_from: Some(codec::vote_to_proto(
+            &core.raft.metrics().borrow_watched().vote,
+        )),
         voters: candidate.handle.members().voters.into_iter().collect(),
     };
     let request = || core.call_metadata.request(voter.id, message.clone());

@@ -11,7 +11,7 @@ use futures::{Stream, StreamExt};
 use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::network::{NetStreamAppend, RPCOption};
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 use tonic::Streaming;
@@ -30,14 +30,14 @@ const FIRST_BACKOFF: Duration = Duration::from_millis(30);
 const COMMIT_DELAY: Duration = Duration::from_millis(5);
 
 type Request = AppendEntriesRequest<TypeConfig>;
-type AppendResult = Result<StreamAppendResult<TypeConfig>, RpcError>;
+type Answer = Result<AppendResult<TypeConfig>, RpcError>;
 
 impl NetStreamAppend<TypeConfig> for Network {
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, AppendResult>, RpcError>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Answer>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -68,7 +68,7 @@ impl NetStreamAppend<TypeConfig> for Network {
                 last_permit: None,
                 ended: false,
             };
-            let stream: BoxStream<'s, AppendResult> =
+            let stream: BoxStream<'s, Answer> =
                 Box::pin(futures::stream::unfold(answers, |mut answers| async move {
                     answers.next().await.map(|answer| (answer, answers))
                 }));
@@ -140,7 +140,7 @@ struct Responses<'s> {
 }
 
 impl Responses<'_> {
-    async fn next(&mut self) -> Option<AppendResult> {
+    async fn next(&mut self) -> Option<Answer> {
         if self.ended {
             return None;
         }
@@ -154,7 +154,9 @@ impl Responses<'_> {
         answer.map(|answer| answer.map_err(|error| self.network.unreachable(error)))
     }
 
-    async fn receive(&mut self) -> Result<Option<StreamAppendResult<TypeConfig>>, String> {
+    /// Fails after a timeout, because openraft never cancels a request: it polls even a stream that
+    /// it has stopped to its end, and keeps the log entries that the stream may need.
+    async fn receive(&mut self) -> Result<Option<AppendResult<TypeConfig>>, String> {
         let append_timeout = self.network.common.append_timeout;
         // A stream without a pending request may be idle for any time.
         let overdue = async {

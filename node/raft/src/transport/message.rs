@@ -6,8 +6,8 @@ use fleet_proto::internal::{
     RaftVote, RaftVoteRequest, RaftVoteResponse, raft_append_response, raft_transfer_response,
 };
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use tonic::Status;
 
@@ -15,7 +15,7 @@ use crate::codec::{
     DecodeError, entry_from_proto, entry_to_proto, log_id_from_proto, log_id_to_proto,
     vote_from_proto, vote_required, vote_to_proto,
 };
-use crate::types::{LogId, TypeConfig};
+use crate::types::{LogId, TypeConfig, Vote};
 
 type Decoded<T> = Result<T, DecodeError>;
 
@@ -42,16 +42,17 @@ pub(super) fn append_from_proto(
     })
 }
 
-pub(super) fn append_response_to_proto(
-    result: StreamAppendResult<TypeConfig>,
-) -> RaftAppendResponse {
+pub(super) fn append_response_to_proto(result: AppendResult<TypeConfig>) -> RaftAppendResponse {
     use raft_append_response::Outcome;
     let outcome = match result {
         Ok(matched) => Outcome::Matched(RaftMatched {
             log_id: id_to_proto(matched.as_ref()),
         }),
-        Err(StreamAppendError::Conflict(id)) => Outcome::Conflict(log_id_to_proto(&id)),
-        Err(StreamAppendError::HigherVote(vote)) => Outcome::HigherVote(vote_to_proto(&vote)),
+        // The hint would only shorten the leader's binary search for the last common entry.
+        Err(AppendError::Conflict { log_id, hint: _ }) => {
+            Outcome::Conflict(log_id_to_proto(&log_id))
+        }
+        Err(AppendError::HigherVote(vote)) => Outcome::HigherVote(vote_to_proto(&vote)),
     };
     RaftAppendResponse {
         outcome: Some(outcome),
@@ -60,7 +61,7 @@ pub(super) fn append_response_to_proto(
 
 pub(super) fn append_response_from_proto(
     response: RaftAppendResponse,
-) -> Decoded<StreamAppendResult<TypeConfig>> {
+) -> Decoded<AppendResult<TypeConfig>> {
     use raft_append_response::Outcome;
     match response.outcome {
         None => Err(DecodeError::Missing {
@@ -68,10 +69,11 @@ pub(super) fn append_response_from_proto(
             field: "outcome",
         }),
         Some(Outcome::Matched(matched)) => Ok(Ok(id_from_proto(matched.log_id.as_ref()))),
-        Some(Outcome::Conflict(id)) => Ok(Err(StreamAppendError::Conflict(log_id_from_proto(&id)))),
-        Some(Outcome::HigherVote(vote)) => {
-            Ok(Err(StreamAppendError::HigherVote(vote_from_proto(&vote))))
-        }
+        Some(Outcome::Conflict(id)) => Ok(Err(AppendError::Conflict {
+            log_id: log_id_from_proto(&id),
+            hint: None,
+        })),
+        Some(Outcome::HigherVote(vote)) => Ok(Err(AppendError::HigherVote(vote_from_proto(&vote)))),
     }
 }
 
@@ -81,17 +83,24 @@ pub(super) fn vote_request_to_proto(request: &VoteRequest<TypeConfig>) -> RaftVo
     RaftVoteRequest {
         vote: Some(vote_to_proto(&request.vote)),
         last_log_id: id_to_proto(request.last_log_id.as_ref()),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
+        transfer_from: request.leadership_transfer_from.as_ref().map(vote_to_proto),
         ..RaftVoteRequest::default()
     }
 }
 
+/// `own` is the vote of this node. A candidate of version 0.3.0 does not say which leader has asked
+/// for its election. It can only be the leader of the term before the candidate's.
 pub(super) fn vote_request_from_proto(
     request: &RaftVoteRequest,
+    own: Vote,
 ) -> Decoded<VoteRequest<TypeConfig>> {
     let vote = vote_required(request.vote.as_ref(), "RaftVoteRequest")?;
     let mut decoded = VoteRequest::new(vote, id_from_proto(request.last_log_id.as_ref()));
-    decoded.leadership_transfer = request.leadership_transfer;
+    let follows_own = own.leader_id.term.checked_add(1) == Some(vote.leader_id.term);
+    let implied = (request.leadership_transfer && follows_own).then_some(own);
+    let named = request.transfer_from.as_ref().map(vote_from_proto);
+    decoded.leadership_transfer_from = named.or(implied);
     Ok(decoded)
 }
 
@@ -192,4 +201,33 @@ fn id_from_proto(id: Option<&RaftLogId>) -> Option<LogId> {
 
 pub(super) fn malformed(error: DecodeError) -> Status {
     Status::invalid_argument(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    #[test]
+    fn a_transfer_is_understood_by_and_from_nodes_that_only_have_the_flag() {
+        let (leader, later_leader) = (Vote::new_committed(4, 1), Vote::new_committed(5, 3));
+        let authorised_by = |message: &RaftVoteRequest, own| {
+            let request = vote_request_from_proto(message, own).unwrap();
+            request.leadership_transfer_from
+        };
+        let mut request = VoteRequest::new(Vote::new(5, 2), None);
+        let ordinary = vote_request_to_proto(&request);
+        assert!(!ordinary.leadership_transfer);
+        assert_eq!(authorised_by(&ordinary, leader), None);
+
+        request.leadership_transfer_from = Some(leader);
+        let mut message = vote_request_to_proto(&request);
+        assert!(message.leadership_transfer);
+        assert_eq!(authorised_by(&message, later_leader), Some(leader));
+
+        message.transfer_from = None;
+        assert_eq!(authorised_by(&message, leader), Some(leader));
+        assert_eq!(authorised_by(&message, later_leader), None);
+    }
 }

@@ -9,7 +9,7 @@ use fleet_cluster_tests::{
     netns,
     process::Role,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
 use super::{DURABLE, IMAGE, isolated};
 

@@ -33,7 +33,7 @@ impl TestCertificate {
 
     /// Returns a server with this certificate that refuses other protocols than `alpn`.
     pub(crate) fn acceptor(self, alpn: &str) -> TlsAcceptor {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = fleet_trust::provider();
         let mut config = rustls::ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()

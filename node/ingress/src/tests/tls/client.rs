@@ -34,7 +34,7 @@ impl Client {
         for root in roots {
             store.add(CertificateDer::from(root.to_vec())).unwrap();
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = fleet_trust::provider();
         let builder = ClientConfig::builder_with_provider(provider);
         let mut config = builder
             .with_protocol_versions(versions)

@@ -11,7 +11,6 @@ use std::{
     thread,
 };
 
-use rand::RngCore as _;
 use tempfile::TempDir;
 
 use crate::{
@@ -164,7 +163,7 @@ pub(super) fn next_change_time(directory: &Path) -> i64 {
 /// Returns incompressible bytes.
 pub(super) fn noise(length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
-    rand::rng().fill_bytes(&mut bytes);
+    rand::fill(&mut bytes[..]);
     bytes
 }
 

@@ -34,10 +34,7 @@ const RULES: &[(Rule, &str)] = &[
         "the model does no I/O, the client contains no server code, and the control, worker and \
          ingress processes communicate only through messages (docs/architecture.md)",
     ),
-    (
-        dependencies::openraft,
-        "the API of openraft changes often",
-    ),
+    (dependencies::openraft, "the API of openraft changes often"),
     (
         cycles::between_files,
         "files in a cycle cannot be understood one at a time; move what they share to another file",

@@ -147,6 +147,8 @@ fn schedules_give_the_next_time_in_utc() {
         ("0 0 */2 * +sat", "2026-04-11T00:00"),
         ("0 0 L * *", "2026-03-31T00:00"),
         ("0 0 * * MON#2", "2026-04-13T00:00"),
+        // fleet 0.3.0 ignores the text before the L, and may have stored such a schedule.
+        ("0 0 * * 5#2L", "2026-04-24T00:00"),
         ("0 0 29 feb *", "2028-02-29T00:00"),
         ("@monthly", "2026-04-01T00:00"),
     ] {

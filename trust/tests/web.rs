@@ -19,7 +19,7 @@ struct TestCertificate {
 
 impl TestCertificate {
     fn signed(params: CertificateParams, issuer: Option<&TestCertificate>) -> Self {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate = match issuer {
             Some(issuer) => {
                 params.signed_by(&key, &Issuer::from_params(&issuer.params, &issuer.key))

@@ -74,7 +74,7 @@ pub(super) async fn measure(cluster: &mut Cluster, registry: &Registry) -> Resul
 
 /// Starts a pair that leads from `ports.http()` to the loopback port `receiver`.
 fn start_proxies(dir: &Path, ports: &PortBlock, receiver: &str) -> Result<[KillOnDrop; 2]> {
-    let key = rcgen::KeyPair::generate()?;
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let certificate =
         rcgen::CertificateParams::new(["bench.test".to_owned()])?.self_signed(&key)?;
     let key = key_to_pem(&NodeKey::from_pkcs8(&key.serialize_der())?);

@@ -16,7 +16,7 @@ use fleet_cluster_tests::{
 };
 use fleet_offsite::{Backup, Blob, Contents, Error, Listed, RecoveryKey, Repository};
 use fleet_proto::v1::{BackupSource, BucketKeys, BucketLocation};
-use fleet_trust::{ClusterKey, NodeKey, certificates_to_pem, key_to_pem};
+use fleet_trust::{ClusterKey, certificates_to_pem, pem_section};
 
 const CLUSTER: &str = "cluster1";
 /// Three parts.
@@ -265,7 +265,7 @@ async fn a_private_ca_must_be_named() -> Result<()> {
     fs::write(&certificate, &pem)?;
     fs::write(
         &key,
-        key_to_pem(&NodeKey::from_pkcs8(&made.signing_key.serialize_der())?),
+        pem_section("PRIVATE KEY", &made.signing_key.serialize_der()),
     )?;
     let Some(server) = S3Server::start_tls(&certificate, &key).await? else {
         return Ok(());

@@ -188,7 +188,10 @@ fn generate_server_certificate() -> Result<(String, String, String)> {
     let mut ca = params_for("test CA", Vec::new())?;
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     ca.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-    let (ca_key, key) = (KeyPair::generate()?, KeyPair::generate()?);
+    let (ca_key, key) = (
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+    );
     let hosts = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
     let server = params_for("test server", hosts)?;
     let server = server.signed_by(&key, &Issuer::from_params(&ca, &ca_key))?;

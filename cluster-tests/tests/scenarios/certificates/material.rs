@@ -44,13 +44,16 @@ impl KeyedCertificate {
 
     pub(crate) fn with_chain(hosts: &[&str]) -> Result<CertificateChain> {
         let (root, intermediate) = (ca_params("root")?, ca_params("intermediate")?);
-        let (root_key, intermediate_key) = (KeyPair::generate()?, KeyPair::generate()?);
+        let (root_key, intermediate_key) = (
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+        );
         let root_pem = certificates_to_pem([root.self_signed(&root_key)?.der()]);
         let root_issuer = Issuer::from_params(&root, &root_key);
         let intermediate_pem = certificates_to_pem([intermediate
             .signed_by(&intermediate_key, &root_issuer)?
             .der()]);
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let signed = leaf_params("server", hosts)?
             .signed_by(&key, &Issuer::from_params(&intermediate, &intermediate_key))?;
         Ok(CertificateChain {
@@ -61,7 +64,7 @@ impl KeyedCertificate {
     }
 
     fn self_signed_from(params: CertificateParams) -> Result<Self> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         Self::new(certificates_to_pem([params.self_signed(&key)?.der()]), &key)
     }
 

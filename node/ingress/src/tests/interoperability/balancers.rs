@@ -23,7 +23,7 @@ async fn x_forwarded_proto_shows_whether_haproxy_terminated_tls() {
     let mut setup = Setup::new(&[&control]);
     setup.proxy_protocol_sources = vec!["127.0.0.1".parse().unwrap()];
     let ingress = setup.serve(&control, table(1, &[&upstream])).await;
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let params = rcgen::CertificateParams::new([HOST.to_owned()]).unwrap();
     let certificate = params.self_signed(&key).unwrap();
     let key = fleet_trust::NodeKey::from_pkcs8(&key.serialize_der()).unwrap();

@@ -24,7 +24,7 @@ impl TestCertificate {
         params.distinguished_name = DistinguishedName::new();
         let name = format!("{:032x}", rand::random::<u128>());
         params.distinguished_name.push(DnType::CommonName, name);
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         Self {
             der: params.self_signed(&key).unwrap().der().to_vec(),
             key: key.serialize_der(),

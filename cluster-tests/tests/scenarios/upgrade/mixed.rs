@@ -14,7 +14,7 @@ use fleet_cluster_tests::wait;
 use fleet_cluster_tests::writes::Writes;
 use rustix::process::Signal;
 
-use super::installed::{DAEMONS, InstalledDaemon, LAST_RELEASE, released};
+use super::installed::{InstalledDaemon, LAST_RELEASE, released};
 use super::restart_agent;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,6 +91,7 @@ impl Mixed {
 
         // The two followers can elect a leader only together.
         let (leader, followers) = self.arrange(leading, [leading, other]).await?;
+        self.make_available(leading)?;
         let began = Instant::now();
         faults::kill(&self.cluster.nodes[leader], Role::Control).await?;
         self.write_through(&followers).await?;
@@ -147,6 +148,7 @@ impl Mixed {
     /// A control process that is asked to stop transfers the leadership first.
     async fn hand_over(&mut self, leader: usize, followers: [usize; 2]) -> Result<()> {
         let from = self.version(leader).await?;
+        self.make_available(from)?;
         let control = self.cluster.nodes[leader].process(Role::Control)?;
         let began = Instant::now();
         control.signal(Signal::TERM)?;
@@ -161,14 +163,17 @@ impl Mixed {
             return Ok(());
         }
         self.make_available(version)?;
-        let node = &mut self.cluster.nodes[index];
-        restart_agent(node).await?;
-        self.installed.wait_until_running(node, &DAEMONS).await?;
+        restart_agent(&mut self.cluster.nodes[index]).await?;
+        wait::until("the installed version", async || {
+            ensure!(self.version(index).await? == version, "it runs the other");
+            Ok(())
+        })
+        .await?;
         self.cluster.wait_until_ready().await?;
         self.write_through(&[index]).await
     }
 
-    /// Sets the version of the agents that start from now on.
+    /// Sets the version of the processes that start from now on.
     fn make_available(&self, version: Version) -> Result<()> {
         match version {
             Version::Released => self.installed.replace(&self.released),

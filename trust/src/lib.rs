@@ -55,7 +55,12 @@ const HTTP_1_1: &[u8] = b"http/1.1";
     reason = "ring has no post-quantum key exchange, but aws-lc would be a second large C library"
 )]
 pub fn provider() -> std::sync::Arc<rustls::crypto::CryptoProvider> {
-    std::sync::Arc::new(rustls::crypto::ring::default_provider())
+    use rustls::crypto::ring::{default_provider, kx_group};
+    std::sync::Arc::new(rustls::crypto::CryptoProvider {
+        // The default prefers P-384, which costs several times the rest of a handshake.
+        kx_groups: vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1],
+        ..default_provider()
+    })
 }
 
 /// Returns the SHA-256 of `bytes`.

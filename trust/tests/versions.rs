@@ -1,4 +1,5 @@
-//! Nodes use only TLS 1.3, although the library supports 1.2 for clients of the ingress.
+//! What nodes negotiate. They use only TLS 1.3, although the library supports 1.2 for clients of the
+//! ingress.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -105,6 +106,20 @@ async fn clients_of_a_node_use_only_tls_1_3() {
         .connect(host(), tcp)
         .await
         .unwrap();
+}
+
+/// With P-384, a burst of new connections overloads a gateway.
+#[tokio::test]
+async fn nodes_exchange_keys_with_x25519() {
+    let authority = Authority::generate("c1", SystemTime::now()).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let tcp = TcpStream::connect(listener.local_addr().unwrap()).await;
+    let credentials = Arc::new(node(&authority));
+    let connector = TlsConnector::from(credentials.client_config());
+    let _incoming = Incoming::new(listener, move || credentials.clone());
+    let stream = connector.connect(host(), tcp.unwrap()).await.unwrap();
+    let group = stream.get_ref().1.negotiated_key_exchange_group().unwrap();
+    assert_eq!(group.name(), rustls::NamedGroup::X25519);
 }
 
 /// A node's certificate and key, for a custom server.

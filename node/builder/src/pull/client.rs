@@ -45,8 +45,7 @@ enum Authorization {
 impl Client {
     pub(super) async fn connect(registry: Registry, repository: &str) -> Result<Self, Error> {
         // This fails only if a provider is installed already.
-        #[expect(deprecated, reason = "see fleet_trust::provider")]
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = rustls::crypto::CryptoProvider::clone(&fleet_trust::provider()).install_default();
         let host = match registry.server.as_str() {
             "docker.io" => "registry-1.docker.io",
             other => other,

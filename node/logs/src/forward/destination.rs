@@ -1,7 +1,7 @@
 //! The client of a collector, an external syslog or OTLP server to which logs are forwarded.
 //! Creating the client validates its settings.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use reqwest::Url;
 use rustls::{
@@ -91,13 +91,8 @@ fn tls_config(ca_pem: &str, encrypted: bool) -> Result<ClientConfig, InvalidDest
     } else if encrypted {
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     }
-    let builder = ClientConfig::builder_with_provider(provider())
+    let builder = ClientConfig::builder_with_provider(fleet_trust::provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| InvalidDestination::Client(error.to_string()))?;
     Ok(builder.with_root_certificates(roots).with_no_client_auth())
-}
-
-#[expect(deprecated, reason = "see fleet_trust::provider")]
-pub(super) fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -80,7 +80,7 @@ async fn syslog_over_tls_verifies_the_server() {
         format!("\u{feff}-----BEGIN CERTIFICATE-----\r\n{text}\r\n-----END CERTIFICATE-----\r\n")
     };
     let key = PrivatePkcs8KeyDer::from(server.signing_key.serialize_der());
-    let config = ServerConfig::builder_with_provider(super::destination::provider())
+    let config = ServerConfig::builder_with_provider(fleet_trust::provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

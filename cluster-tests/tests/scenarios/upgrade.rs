@@ -51,7 +51,7 @@ async fn cluster_upgrade_restarts_one_node_after_the_other_under_load() -> Resul
     let upgraded = String::from_utf8_lossy(&output.stdout)
         .matches("OK")
         .count();
-    ensure!(upgraded == 3, "{output:?}");
+    ensure!(upgraded == 3, "{}", String::from_utf8_lossy(&output.stderr));
     for node in &cluster.nodes {
         installed.wait_until_running(node, &DAEMONS).await?;
     }

@@ -175,9 +175,8 @@ fn a_full_disk_deletes_the_oldest_kept_data_until_it_has_room() -> Result<()> {
 
         // Leaves 10 of the 20 MiB that must stay free. One volume makes up for that.
         let node = &cluster.nodes[0];
-        let free_bytes = || rustix::fs::statvfs(&node.dir).map(|it| it.f_bavail * it.f_frsize);
         let mut filler = tempfile::tempfile_in(&node.dir)?;
-        let bytes = free_bytes()? - (10 << 20);
+        let bytes = free_bytes(node)? - (10 << 20);
         io::copy(&mut File::open("/dev/zero")?.take(bytes), &mut filler)?;
         wait::until("the event", async || {
             let events = cli.ok(&["events"]).await?.stdout;
@@ -186,7 +185,7 @@ fn a_full_disk_deletes_the_oldest_kept_data_until_it_has_room() -> Result<()> {
         })
         .await?;
         wait::until_true("free space", async || {
-            free_bytes().is_ok_and(|it| it > 30 << 20)
+            free_bytes(node).is_ok_and(|it| it > 30 << 20)
         })
         .await?;
         let after = cli.json(&["kept"]).await?;
@@ -254,12 +253,23 @@ fn has_ballast(node: &Node) -> bool {
 /// stops there, so it never takes the space that the agent frees.
 async fn fill_until_ballast_is_released(node: &Node) -> Result<File> {
     ensure!(has_ballast(node), "{} has no ballast", node.name);
-    let space = rustix::fs::statvfs(&node.dir)?;
     let mut file = tempfile::tempfile_in(&node.dir)?;
-    let bytes = space.f_bavail * space.f_frsize - (1 << 20);
-    io::copy(&mut File::open("/dev/zero")?.take(bytes), &mut file)?;
-    wait::until_true("the release of the ballast", async || !has_ballast(node)).await?;
+    // The node writes and deletes files meanwhile, so the free space is measured for each step.
+    let step = vec![0; 1 << 18];
+    wait::until("the release of the ballast", async || {
+        while free_bytes(node)? > 1 << 20 && has_ballast(node) {
+            file.write_all(&step)?;
+        }
+        ensure!(!has_ballast(node), "{} bytes are free", free_bytes(node)?);
+        Ok(())
+    })
+    .await?;
     Ok(file)
+}
+
+fn free_bytes(node: &Node) -> Result<u64> {
+    let space = rustix::fs::statvfs(&node.dir)?;
+    Ok(space.f_bavail * space.f_frsize)
 }
 
 /// Uses all free space until the file is dropped.

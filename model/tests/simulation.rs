@@ -67,6 +67,12 @@ fn fixed_seeds_keep_the_invariants_and_accept_every_command() {
     }
 }
 
+/// The first snapshot after the restore of a cluster begins before the node has taken the volume over.
+#[test]
+fn a_found_volume_is_never_saved_as_empty() {
+    campaign::run_seeds([5_000_000_244, 5_000_000_876]);
+}
+
 #[test]
 #[ignore = "long"]
 fn new_seeds_keep_the_invariants_and_accept_every_command() {

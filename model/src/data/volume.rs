@@ -108,6 +108,13 @@ impl Volume {
         }
     }
 
+    /// Whether a node without its directory means that no process has used it, so that it is empty.
+    /// The directory of a found volume is absent only until its node has taken it over.
+    #[must_use]
+    pub fn is_empty_if_absent(&self) -> bool {
+        self.attachment.is_none()
+    }
+
     /// Returns the log index at which its data was last found, or 0. Of two copies of a disk, only
     /// the one that was attached has the new value in its label.
     pub(crate) fn attached_at(&self) -> u64 {

@@ -108,13 +108,23 @@ impl World {
         self.machine_of(node).filter(|it| self.reaches_leader(*it))
     }
 
+    /// Returns the files of a volume, if its node responds and has it.
+    fn read(&self, node: NodeId, volume: VolumeId) -> Option<Files> {
+        let (state, machine) = (self.state(), &self.machines[self.reach(node)?]);
+        let stored = machine.worker.disk.files.get(&directory(state, volume));
+        let is_empty = state.volumes.get(&volume)?.is_empty_if_absent();
+        let empty = || is_empty.then(|| Files::with(Vec::new()));
+        stored.cloned().or_else(empty)
+    }
+
     fn begin_pass(&mut self, id: MoveId) -> Option<Output> {
         let it = self.state().moves[&id].clone();
-        let source = self.reach(it.from.node)?;
-        let mut volumes = Vec::from_iter(it.items.iter().map(|item| {
-            let files = self.files(source, item.source).clone();
-            (it.to.node, item.copy, files, Vec::new())
-        }));
+        self.reach(it.from.node)?;
+        let mut volumes = Vec::new();
+        for item in &it.items {
+            let files = self.read(it.from.node, item.source)?;
+            volumes.push((it.to.node, item.copy, files, Vec::new()));
+        }
         let took = Millis(self.random.between(0, 4_000));
         let is_final = it.phase == Phase::Finishing;
         if is_final && self.flaw == Some(Flaw::MoveLacksFinalPass) {
@@ -189,7 +199,7 @@ impl World {
 
     /// Stores a copy of a volume under a name. It owes every write that the volume owes now.
     pub(super) fn save(&mut self, node: NodeId, volume: VolumeId, name: String) -> Option<()> {
-        let content = self.files(self.reach(node)?, volume).wal.clone();
+        let content = self.read(node, volume)?.wal;
         let owed = self.ledger.owed.get(&directory(self.state(), volume));
         let owed = owed.cloned().unwrap_or_default();
         self.ledger.copies.insert(name, (content, owed));

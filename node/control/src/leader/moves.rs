@@ -157,8 +157,8 @@ async fn copy(context: &Context, it: &Move, pass: Pass) -> Result<(), Status> {
             context.observations.record_copied(it.id, percent);
         };
         match volumes::copy(context, transfer, pass, progress).await {
-            // No process has used the volume yet, so the copy starts empty too.
-            Err(status) if status.code() == Code::NotFound => {}
+            // The copy starts empty too.
+            Err(status) if volumes::means_empty(context, item.source, &status) => {}
             result => drop(result?),
         }
     }

@@ -16,18 +16,25 @@ use fleet_proto::internal::{
 use futures::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
+use tonic::{Code, Status};
 
 pub(crate) use self::copy::{Pass, PassReport, Transfer, copy};
 use crate::Context;
 
 const CHUNK_BYTES: usize = 256 << 10;
 
+/// Whether the error of an export or a copy only means that the volume is empty.
+pub(crate) fn means_empty(context: &Context, volume: VolumeId, status: &Status) -> bool {
+    let state = context.local_state();
+    let volume = state.volumes.get(&volume);
+    status.code() == Code::NotFound && volume.is_some_and(Volume::is_empty_if_absent)
+}
+
 /// Returns the files of a volume as they were at one moment. The archive is complete only if the
 /// stream ends without an error.
 ///
 /// # Errors
-/// `NOT_FOUND` if no process has used the volume yet, `DATA_LOSS` if its directory is missing, and
+/// `NOT_FOUND` if the node does not have the volume yet, `DATA_LOSS` if its directory is missing, and
 /// `ABORTED` or `UNAVAILABLE` if another attempt may succeed.
 pub(crate) async fn export(
     context: &Context,

@@ -112,7 +112,7 @@ fn spawn(
 
 fn status(error: VolumeError) -> Status {
     match error {
-        // The caller takes `NOT_FOUND` for an empty volume.
+        // The caller may take `NOT_FOUND` for an empty volume.
         VolumeError::Deleted(_) => Status::data_loss(error.to_string()),
         VolumeError::InUse { .. } => Status::failed_precondition(error.to_string()),
         _ => super::status::status(error),

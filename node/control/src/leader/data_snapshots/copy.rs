@@ -136,8 +136,7 @@ async fn save(context: &Arc<Context>, from: Endpoint) -> Result<compressed::Writ
         }
         Endpoint::Volume { node, volume } => match volumes::export(context, node, volume).await {
             Ok(chunks) => compress(context, chunks.map_err(Error::Worker)).await,
-            // No process has used the volume yet.
-            Err(status) if status.code() == Code::NotFound => {
+            Err(status) if volumes::means_empty(context, volume, &status) => {
                 compress(context, stream::iter([Ok(EMPTY_ARCHIVE)])).await
             }
             Err(status) => Err(status.into()),

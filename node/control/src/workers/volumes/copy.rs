@@ -67,7 +67,7 @@ pub(crate) struct PassReport {
 /// repeated as long as the source does not change.
 ///
 /// # Errors
-/// `NOT_FOUND` if no process has used the source yet. After `FAILED_PRECONDITION` (the source is in
+/// `NOT_FOUND` if the source node lacks the volume. After `FAILED_PRECONDITION` (the source is in
 /// use), `ABORTED` or `UNAVAILABLE`, another attempt may succeed. volumes.proto has the others.
 pub(crate) async fn copy(
     context: &Context,

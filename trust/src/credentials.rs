@@ -10,7 +10,9 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
-use crate::{Fingerprint, H2, NodeKey, NodeName, pinned_client_config, provider};
+use crate::{
+    Fingerprint, H2, NodeKey, NodeName, pinned_client_config, provider, provider_without_p384,
+};
 
 /// A node's certificate, its key and its trusted authorities. It is immutable, so a renewal creates
 /// a new value.
@@ -132,7 +134,7 @@ fn server(
     key: &NodeKey,
     roots: Arc<RootCertStore>,
 ) -> Result<ServerConfig, CredentialsError> {
-    let provider = provider();
+    let provider = provider_without_p384();
     let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
         .allow_unauthenticated()
         .build()?;

@@ -63,6 +63,15 @@ pub fn provider() -> std::sync::Arc<rustls::crypto::CryptoProvider> {
     })
 }
 
+/// For servers. With P-384, rustls would choose it for every client that supports it, at the cost of
+/// another round trip.
+fn provider_without_p384() -> std::sync::Arc<rustls::crypto::CryptoProvider> {
+    let mut provider = provider();
+    let groups = &mut std::sync::Arc::make_mut(&mut provider).kx_groups;
+    groups.retain(|it| it.name() != rustls::NamedGroup::secp384r1);
+    provider
+}
+
 /// Returns the SHA-256 of `bytes`.
 #[must_use]
 pub fn sha256(bytes: &[u8]) -> [u8; 32] {

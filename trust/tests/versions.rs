@@ -1,11 +1,15 @@
-//! What nodes negotiate. They use only TLS 1.3, although the library supports 1.2 for clients of the
-//! ingress.
+//! What a handshake negotiates. Nodes use only TLS 1.3, although the library supports 1.2 for clients
+//! of the ingress.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use fleet_trust::{Authority, Credentials, Incoming, NodeKey, pinned_client_config};
+use fleet_trust::{
+    Authority, CertResolver, Credentials, Identity, Incoming, NodeKey, TicketKeys, WebAcceptor,
+    pinned_client_config,
+};
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion, version};
 use tokio::net::{TcpListener, TcpStream};
@@ -122,6 +126,37 @@ async fn nodes_exchange_keys_with_x25519() {
     assert_eq!(group.name(), rustls::NamedGroup::X25519);
 }
 
+#[tokio::test]
+async fn an_ingress_uses_p384_only_if_the_client_has_nothing_else() {
+    let authority = Authority::generate("c1", SystemTime::now()).unwrap();
+    let acceptor = WebAcceptor::new(Arc::new(CertificateWithKey::issued_by(&authority))).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut roots = RootCertStore::empty();
+    roots.add(authority.certificate().clone()).unwrap();
+    for groups in [
+        vec![X25519, SECP256R1, SECP384R1],
+        vec![SECP256R1, SECP384R1],
+        vec![SECP384R1],
+    ] {
+        let (expected, mut provider) = (groups[0].name(), fleet_trust::provider());
+        Arc::make_mut(&mut provider).kx_groups = groups;
+        let config = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots.clone())
+            .with_no_client_auth();
+        let tcp = TcpStream::connect(listener.local_addr().unwrap()).await;
+        let client = TlsConnector::from(Arc::new(config)).connect(host(), tcp.unwrap());
+        let server = acceptor.accept(listener.accept().await.unwrap().0);
+        let (client, _server) = tokio::try_join!(client, server).unwrap();
+        let session = client.get_ref().1;
+        let group = session.negotiated_key_exchange_group().unwrap();
+        assert_eq!(group.name(), expected);
+        // Otherwise the server has asked for another key share.
+        assert_eq!(session.handshake_kind(), Some(rustls::HandshakeKind::Full));
+    }
+}
+
 /// A node's certificate and key, for a custom server.
 struct CertificateWithKey {
     chain: Vec<rustls::pki_types::CertificateDer<'static>>,
@@ -138,5 +173,15 @@ impl CertificateWithKey {
             chain: vec![signed.certificate, authority.certificate().clone()],
             key: rustls::pki_types::PrivatePkcs8KeyDer::from(key.to_pkcs8()).into(),
         }
+    }
+}
+
+impl CertResolver for CertificateWithKey {
+    fn identity(&self, _: Option<&str>) -> Option<Identity> {
+        Identity::new(&self.chain, self.key.secret_der()).ok()
+    }
+
+    fn tickets(&self) -> Arc<TicketKeys> {
+        Arc::new(TicketKeys::new([], 0, 0))
     }
 }

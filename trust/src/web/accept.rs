@@ -6,18 +6,21 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use rustls::server::{ClientHello, NoServerSessionStorage, ProducesTickets, ResolvesServerCert};
+use rustls::crypto::CryptoProvider;
+use rustls::server::{
+    Acceptor, ClientHello, NoServerSessionStorage, ProducesTickets, ResolvesServerCert,
+};
 use rustls::sign::CertifiedKey;
 use rustls::{HandshakeKind, ProtocolVersion, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
+use tokio_rustls::{Accept, LazyConfigAcceptor, StartHandshake};
 
 use super::acme::ACME_TLS_1;
 use super::identity::Identity;
 use super::tickets::TicketKeys;
-use crate::{H2, HTTP_1_1, provider};
+use crate::{H2, HTTP_1_1, provider, provider_without_p384};
 
 /// Selects the certificate for each handshake. It is called on the serving threads and must not
 /// block.
@@ -39,27 +42,53 @@ pub trait CertResolver: Send + Sync + 'static {
 /// Accepts TLS 1.2 and 1.3 with HTTP/2 and HTTP/1.1. 0-RTT is disabled, because early data can be
 /// replayed.
 #[derive(Clone)]
-pub struct WebAcceptor(TlsAcceptor);
+pub struct WebAcceptor {
+    usual: Arc<ServerConfig>,
+    /// For clients that support no other key exchange.
+    with_p384: Arc<ServerConfig>,
+}
 
 impl WebAcceptor {
     pub fn new(resolver: Arc<dyn CertResolver>) -> Result<Self, rustls::Error> {
-        let versions = [&rustls::version::TLS13, &rustls::version::TLS12];
-        let mut config = ServerConfig::builder_with_provider(provider())
-            .with_protocol_versions(&versions)?
-            .with_no_client_auth()
-            .with_cert_resolver(Arc::new(RustlsResolver(resolver.clone())));
-        config.alpn_protocols = vec![H2.to_vec(), HTTP_1_1.to_vec(), ACME_TLS_1.to_vec()];
-        // Sessions are stored only in tickets, so that any ingress can resume them.
-        config.session_storage = Arc::new(NoServerSessionStorage {});
-        config.ticketer = Arc::new(Ticketer(resolver));
-        config.max_early_data_size = 0;
-        Ok(Self(TlsAcceptor::from(Arc::new(config))))
+        Ok(Self {
+            usual: config(provider_without_p384(), resolver.clone())?,
+            with_p384: config(provider(), resolver)?,
+        })
     }
 
     /// Performs the handshake. The caller must apply a timeout.
     pub async fn accept(&self, tcp: TcpStream) -> io::Result<WebStream> {
-        self.0.accept(tcp).await.map(WebStream)
+        let start = LazyConfigAcceptor::new(Acceptor::default(), tcp);
+        let handshake = self.proceed(start.await?);
+        handshake.await.map(WebStream)
     }
+
+    fn proceed(&self, start: StartHandshake<TcpStream>) -> Accept<TcpStream> {
+        let usual = &self.usual.crypto_provider().kx_groups;
+        let is_usual = |offered: &[_]| usual.iter().any(|it| offered.contains(&it.name()));
+        let config = match start.client_hello().named_groups().is_none_or(is_usual) {
+            true => &self.usual,
+            false => &self.with_p384,
+        };
+        start.into_stream(config.clone())
+    }
+}
+
+fn config(
+    provider: Arc<CryptoProvider>,
+    resolver: Arc<dyn CertResolver>,
+) -> Result<Arc<ServerConfig>, rustls::Error> {
+    let versions = [&rustls::version::TLS13, &rustls::version::TLS12];
+    let mut config = ServerConfig::builder_with_provider(provider)
+        .with_protocol_versions(&versions)?
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::new(RustlsResolver(resolver.clone())));
+    config.alpn_protocols = vec![H2.to_vec(), HTTP_1_1.to_vec(), ACME_TLS_1.to_vec()];
+    // Sessions are stored only in tickets, so that any ingress can resume them.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.ticketer = Arc::new(Ticketer(resolver));
+    config.max_early_data_size = 0;
+    Ok(Arc::new(config))
 }
 
 impl fmt::Debug for WebAcceptor {

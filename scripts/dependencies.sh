@@ -61,6 +61,7 @@ ensure_lint_tools() {
     command -v shellcheck >/dev/null || missing+=(shellcheck)
     has_python_module pyflakes || missing+=(python3-pyflakes)
     has_python_module mypy || missing+=(python3-mypy)
+    has_python_module aiosmtpd || missing+=(python3-aiosmtpd) # mypy reads its types
     install_packages ${missing[@]+"${missing[@]}"}
     ensure_page_tools
 }

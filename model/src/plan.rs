@@ -55,7 +55,7 @@ use std::{
 
 use fleet_storage::Disk;
 
-pub use self::guard::{ResponseCounts, Responses};
+pub use self::guard::{Responses, ServiceResponses};
 use crate::{
     State, Time,
     command::{Action, Command, Placement, Step},

@@ -5,7 +5,6 @@ use fleet_model::{
     app::rollout::Phase,
     command::{CanaryStep, Promotion},
     manifest::Service,
-    plan::ResponseCounts,
     rollout::comparison::Sample,
     route,
     scaling::{FrontendTraffic, Signals, latency_bound},
@@ -20,12 +19,15 @@ const RUNS: u64 = 1_000;
 #[derive(Clone, Copy)]
 struct App {
     errors: f64,
+    /// The share of statuses from 400 to 499.
+    refusals: f64,
     median_ms: f64,
     sigma: f64,
 }
 
 const USUAL: App = App {
     errors: 0.001,
+    refusals: 0.0,
     median_ms: 40.0,
     sigma: 0.5,
 };
@@ -71,8 +73,18 @@ fn counts(fleet: &Fleet, service: &str) -> [usize; 2] {
     })
 }
 
+fn serve(fleet: &mut Fleet, random: &mut Random, requests: u64, apps: [App; 2]) -> u64 {
+    serve_in(fleet, "web", random, requests, apps)
+}
+
 /// Reports `requests` responses, and returns how many of them failed in the new release.
-fn serve(fleet: &mut Fleet, random: &mut Random, requests: u64, [new, old]: [App; 2]) -> u64 {
+fn serve_in(
+    fleet: &mut Fleet,
+    service: &str,
+    random: &mut Random,
+    requests: u64,
+    [new, old]: [App; 2],
+) -> u64 {
     let (state, mut samples) = (&fleet.checked.state, [Sample::default(), Sample::default()]);
     let rollout = &state.rollouts[&prod()];
     let share = f64::from(rollout.running_canary().unwrap().percent) / 100.0;
@@ -89,14 +101,16 @@ fn serve(fleet: &mut Fleet, random: &mut Random, requests: u64, [new, old]: [App
         let normal =
             (-2.0 * (1.0 - uniform()).ln()).sqrt() * (std::f64::consts::TAU * uniform()).cos();
         let micros = (1_000.0 * app.median_ms * (app.sigma * normal).exp()) as u64;
-        sample.all += 1;
-        sample.failed += u64::from(uniform() < app.errors);
+        let status = uniform();
+        sample.counts.all += 1;
+        sample.counts.failed += u64::from(status < app.errors);
+        sample.counts.refused += u64::from(status >= 1.0 - app.refusals);
         *sample
             .latencies
             .entry(bounds[bounds.partition_point(|it| *it < micros)])
             .or_default() += 1;
     }
-    let failed = samples[0].failed;
+    let failed = samples[0].counts.failed;
     for (key, sample) in [rollout.incoming_key(), rollout.outgoing_key()]
         .into_iter()
         .flatten()
@@ -104,17 +118,11 @@ fn serve(fleet: &mut Fleet, random: &mut Random, requests: u64, [new, old]: [App
     {
         let frontend = state
             .frontends_of(&key)
-            .find(|it| it.service.as_str() == "web")
+            .find(|it| it.service.as_str() == service)
             .unwrap();
-        fleet.observations.count_responses(
-            state,
-            key,
-            ResponseCounts {
-                all: sample.all,
-                failed: sample.failed,
-            },
-            fleet.now,
-        );
+        fleet
+            .observations
+            .count_responses(state, frontend, sample.counts, fleet.now);
         fleet
             .observations
             .count_for_canary(state, frontend, || sample);
@@ -135,6 +143,7 @@ fn rollbacks(name: &str, errors: &[f64], change: fn(App) -> App) -> usize {
         let (mut fleet, mut random) = (started.clone(), Random::new(*seed));
         let old = App {
             errors: *random.pick(errors).unwrap(),
+            refusals: 0.0,
             median_ms: random.between(15, 500) as f64,
             sigma: random.between(20, 101) as f64 / 100.0,
         };
@@ -203,6 +212,91 @@ fn a_broken_release_is_found_after_a_few_requests_even_during_a_pause() {
                 share(&fleet)
             ),
             ("aaaa111", 1, None)
+        );
+    }
+}
+
+/// The first service gets 1 % of the requests.
+const TEN: [&str; 10] = ["pay", "a", "b", "c", "d", "e", "f", "g", "h", "web"];
+
+/// Runs a canary of ten services to its end. Returns how many requests failed in the new `pay`.
+fn serve_ten(fleet: &mut Fleet, random: &mut Random, pay: App, others: App) -> u64 {
+    let mut failed = 0;
+    while is_running(fleet) {
+        failed += serve_in(fleet, TEN[0], random, 2, [pay, others]);
+        for service in &TEN[1..] {
+            serve_in(fleet, service, random, 22, [others; 2]);
+        }
+        fleet.advance(1);
+    }
+    failed
+}
+
+#[test]
+#[ignore = "long"]
+fn equal_releases_of_ten_services_are_seldom_rolled_back() {
+    let started = start(&TEN.map(|name| (name, count(1, |_| {}))));
+    let is_rolled_back = |seed: &u64| {
+        let (mut fleet, mut random) = (started.clone(), Random::new(*seed));
+        let errors = *random.pick(&[0.0, 0.001, 0.01, 0.05]).unwrap();
+        let app = App { errors, ..USUAL };
+        serve_ten(&mut fleet, &mut random, app, app);
+        matches!(
+            fleet.phase(),
+            Phase::Reverting { .. } | Phase::Failed { .. }
+        )
+    };
+    let count = (0..RUNS).filter(is_rolled_back).count();
+    eprintln!("ten equal services: {count} of {RUNS} were rolled back");
+    assert!(count <= 10);
+}
+
+#[test]
+fn a_broken_service_is_found_among_busy_ones() {
+    let started = start(&TEN.map(|name| (name, count(1, |_| {}))));
+    for seed in 0..10 {
+        let (mut fleet, broken) = (
+            started.clone(),
+            App {
+                errors: 1.0,
+                ..USUAL
+            },
+        );
+        let failed = serve_ten(&mut fleet, &mut Random::new(seed), broken, USUAL);
+        assert!(failed <= 20, "seed {seed}: {failed}");
+        assert_eq!(fleet.events_with(" % in pay: "), 1, "seed {seed}");
+    }
+}
+
+#[test]
+fn fast_errors_are_not_better_than_real_work() {
+    let failing = App {
+        errors: 1.0,
+        median_ms: 1.0,
+        ..USUAL
+    };
+    let refusing = App {
+        errors: 0.0,
+        refusals: 1.0,
+        ..failing
+    };
+    let started = start(&[("web", count(2, |_| {}))]);
+    for (name, apps, active) in [
+        ("lost routes", [refusing, USUAL], "aaaa111"),
+        ("a scanner", [refusing, refusing], "bbbb222"),
+        ("restored routes", [USUAL, refusing], "bbbb222"),
+        ("a repaired outage", [USUAL, failing], "bbbb222"),
+    ] {
+        let (mut fleet, mut random) = (started.clone(), Random::new(1));
+        while is_running(&fleet) {
+            serve(&mut fleet, &mut random, RATE, apps);
+            fleet.advance(1);
+        }
+        fleet.settle();
+        assert_eq!(
+            (fleet.active(), fleet.events_with("without a verdict")),
+            (active, 0),
+            "{name}"
         );
     }
 }

@@ -4,13 +4,13 @@ use fleet_model::{
     Command,
     app::rollout::Phase,
     cluster::node::Facts,
-    ids::{FrontendId, LoadedKey, NodeId, ReleaseId},
+    ids::{FrontendId, NodeId, ReleaseId},
     manifest::Service,
-    plan::ResponseCounts,
+    rollout::comparison::ResponseCounts,
     route,
 };
 
-use crate::common::{Fleet, count, prod};
+use crate::common::{Fleet, Random, count, prod, singleton};
 
 fn ids(fleet: &Fleet, service: &str) -> Vec<FrontendId> {
     fleet.healthy(service).iter().map(|f| f.id).collect()
@@ -57,17 +57,37 @@ fn guarding() -> (Fleet, Vec<FrontendId>) {
 /// whether the guard period has ended, as it does on a rollback.
 fn report_second(fleet: &mut Fleet, release: &ReleaseId, failed: u64, all: u64) -> bool {
     fleet.advance(1);
-    let key = LoadedKey {
-        environment: prod(),
-        release: release.clone(),
-    };
-    let (state, counts) = (&fleet.checked.state, ResponseCounts { all, failed });
-    let wakes_planner = fleet
-        .observations
-        .count_responses(state, key, counts, fleet.now);
+    let wakes_planner = report(fleet, release, "web", failing(failed, all));
     assert_eq!(wakes_planner, failed > 0);
     fleet.plan();
     !matches!(fleet.phase(), Phase::Guarding { .. })
+}
+
+fn failing(failed: u64, all: u64) -> ResponseCounts {
+    ResponseCounts {
+        all,
+        failed,
+        refused: 0,
+    }
+}
+
+/// Returns whether the report wakes the planner.
+fn report(fleet: &mut Fleet, release: &ReleaseId, service: &str, counts: ResponseCounts) -> bool {
+    let frontends = fleet.healthy(service);
+    let frontend = frontends
+        .iter()
+        .find(|it| it.loaded.release == *release)
+        .unwrap();
+    fleet
+        .observations
+        .count_responses(&fleet.checked.state, frontend, counts, fleet.now)
+}
+
+fn outgoing(fleet: &Fleet) -> ReleaseId {
+    fleet.checked.state.rollouts[&prod()]
+        .outgoing
+        .clone()
+        .unwrap()
 }
 
 #[test]
@@ -215,10 +235,7 @@ fn errors_are_compared_with_those_of_the_old_release() {
         ((0, 0), (10, 10), true),
     ] {
         let (mut fleet, _) = guarding();
-        let outgoing = fleet.checked.state.rollouts[&prod()]
-            .outgoing
-            .clone()
-            .unwrap();
+        let outgoing = outgoing(&fleet);
         assert!(!report_second(&mut fleet, &outgoing, old.0, old.1));
         let release = incoming(&fleet);
         assert_eq!(
@@ -232,13 +249,121 @@ fn errors_are_compared_with_those_of_the_old_release() {
 #[test]
 fn an_outage_that_also_affects_the_old_release_causes_no_rollback() {
     let (mut fleet, _) = guarding();
-    let outgoing = fleet.checked.state.rollouts[&prod()]
-        .outgoing
-        .clone()
-        .unwrap();
+    let outgoing = outgoing(&fleet);
     for (failed, all) in [(0, 1_000_000), (100, 100), (100, 100)] {
         report_second(&mut fleet, &outgoing, failed, all);
     }
     let release = incoming(&fleet);
     assert!(!report_second(&mut fleet, &release, 100, 100));
+}
+
+const TEN: [&str; 10] = ["pay", "a", "b", "c", "d", "e", "f", "g", "h", "web"];
+
+fn guarding_ten() -> Fleet {
+    let services = TEN.map(|name| (name, count(1, |_| ())));
+    let mut fleet = Fleet::latest(2, &services);
+    promote_until_guarding(&mut fleet, &services);
+    fleet
+}
+
+#[test]
+fn a_quiet_service_that_fails_is_found_among_busy_ones() {
+    // The second case is a service that had no requests in the old release.
+    for earlier_requests in [20, 0] {
+        let mut fleet = guarding_ten();
+        let (old, new) = (outgoing(&fleet), incoming(&fleet));
+        report(&mut fleet, &old, "pay", failing(0, earlier_requests));
+        report(&mut fleet, &old, "web", failing(0, 2_000));
+        for _ in 0..10 {
+            report(&mut fleet, &new, "pay", failing(2, 2));
+            for service in &TEN[1..] {
+                report(&mut fleet, &new, service, failing(0, 22));
+            }
+            fleet.advance(1);
+        }
+        assert_eq!(
+            fleet.events_with("in pay, 20 of 20 responses were server errors"),
+            1
+        );
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn equal_releases_of_ten_services_seldom_fail_the_guard_period() {
+    let started = guarding_ten();
+    let is_rolled_back = |seed: &u64| {
+        let (mut fleet, mut random) = (started.clone(), Random::new(*seed));
+        let (old, new) = (outgoing(&fleet), incoming(&fleet));
+        let one_in = *random.pick(&[1_000, 100, 20]).unwrap();
+        let mut draw = |all| {
+            failing(
+                (0..all).filter(|_| random.one_in(one_in)).count() as u64,
+                all,
+            )
+        };
+        let rates = [2, 1, 2, 5, 10, 20, 20, 40, 50, 50];
+        for (service, rate) in TEN.iter().zip(rates) {
+            report(&mut fleet, &old, service, draw(60 * rate));
+        }
+        // The old release's history must not count as its recent responses.
+        fleet.advance(2);
+        for service in TEN {
+            report(&mut fleet, &old, service, draw(1));
+        }
+        while matches!(fleet.phase(), Phase::Guarding { .. }) {
+            for (service, rate) in TEN.iter().zip(rates) {
+                report(&mut fleet, &new, service, draw(rate));
+            }
+            fleet.advance(1);
+        }
+        fleet.active() != "bbbb222"
+    };
+    let count = (0..1_000).filter(is_rolled_back).count();
+    eprintln!("guard period, ten equal services: {count} of 1000 were rolled back");
+    assert!(count <= 10);
+}
+
+#[test]
+fn a_release_that_refuses_nearly_all_requests_is_rolled_back() {
+    let refusing = |refused, all| ResponseCounts {
+        all,
+        failed: 0,
+        refused,
+    };
+    // The columns are the history of the old release, its last second, and the new release.
+    for (history, last, new, expected) in [
+        ((100, 1_000), (1, 10), (20, 20), true),
+        ((100, 1_000), (1, 10), (19, 19), false),
+        ((100, 1_000), (1, 10), (90, 100), false),
+        ((600, 1_000), (6, 10), (100, 100), false),
+        ((100, 1_000), (50, 50), (100, 100), false),
+        ((0, 0), (0, 0), (100, 100), false),
+    ] {
+        let (mut fleet, _) = guarding();
+        let (old, release) = (outgoing(&fleet), incoming(&fleet));
+        for (release, (refused, all)) in [(&old, history), (&old, last), (&release, new)] {
+            report(&mut fleet, release, "web", refusing(refused, all));
+            fleet.advance(2);
+        }
+        let rollbacks = fleet.events_with("had a status from 400 to 499");
+        assert_eq!(rollbacks == 1, expected, "{history:?} {last:?} {new:?}");
+    }
+}
+
+#[test]
+fn errors_during_the_replacement_of_a_singleton_are_no_evidence() {
+    let services = [("web", count(2, |_| ())), ("store", singleton())];
+    let mut fleet = Fleet::latest(2, &services);
+    fleet.slow_stops = true;
+    fleet.promote("bbbb222", &services);
+    fleet.settle();
+    let release = incoming(&fleet);
+    report(&mut fleet, &release, "web", failing(100, 100));
+    fleet.slow_stops = false;
+    fleet.settle();
+    report(&mut fleet, &release, "web", failing(50, 100));
+    fleet.advance(3);
+    assert!(!report_second(&mut fleet, &release, 0, 100));
+    assert!(report_second(&mut fleet, &release, 100, 100));
 }

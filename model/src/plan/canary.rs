@@ -1,13 +1,15 @@
 //! Plans the steps of a canary from the responses that ingresses report.
 
+use std::collections::BTreeMap;
+
 use super::{Draft, Observations, waits::wait};
 use crate::{
     State,
     app::rollout::{Canary, Rollout},
     command::{Advance, CanaryStep},
-    ids::RolloutId,
+    ids::{RolloutId, ServiceName},
     process::frontend::Frontend,
-    rollout::comparison::{Comparison, Sample, Verdict},
+    rollout::comparison::{Comparison, Sample, Verdict, describe_refusals},
     rules::report::Reason,
     time::Millis,
 };
@@ -20,7 +22,10 @@ const CHECK_INTERVAL: Millis = Millis::seconds(1);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CanaryCounts {
     step: (RolloutId, u32),
-    comparison: Comparison,
+    /// A step passes on the sum, so that a quiet service does not hold it up.
+    sum: Comparison,
+    /// Any service can fail it.
+    services: BTreeMap<ServiceName, Comparison>,
 }
 
 impl Observations {
@@ -44,41 +49,48 @@ impl Observations {
         {
             let empty = CanaryCounts {
                 step: (rollout.id, canary.percent),
-                comparison: Comparison::default(),
+                sum: Comparison::default(),
+                services: BTreeMap::new(),
             };
             let mut counts = self
                 .canaries
                 .remove(key)
                 .filter(|it| it.step == empty.step)
                 .unwrap_or(empty);
-            counts
-                .comparison
-                .add(rollout.incoming.as_ref() == Some(release), &sample());
+            let (is_new, sample) = (rollout.incoming.as_ref() == Some(release), sample());
+            counts.sum.add(is_new, &sample);
+            let of_service = counts.services.entry(frontend.service.clone()).or_default();
+            of_service.add(is_new, &sample);
             self.canaries.insert(key.clone(), counts);
         }
     }
 
-    fn comparison(&self, rollout: &Rollout, canary: &Canary) -> Comparison {
-        let counts = self
-            .canaries
+    fn of_step(&self, rollout: &Rollout, canary: &Canary) -> Option<&CanaryCounts> {
+        self.canaries
             .get(&rollout.environment)
-            .filter(|it| it.step == (rollout.id, canary.percent) && canary.percent > 0);
-        counts.map(|it| it.comparison.clone()).unwrap_or_default()
+            .filter(|it| it.step == (rollout.id, canary.percent) && canary.percent > 0)
     }
 }
 
 pub(super) fn rollback_reason(observations: &Observations, rollout: &Rollout) -> Option<String> {
     let canary = rollout.running_canary()?;
-    let comparison = observations.comparison(rollout, canary);
-    let problem = match comparison.verdict() {
-        Verdict::MoreErrors => "had more errors",
-        Verdict::Slower => "was slower",
-        Verdict::Passed | Verdict::Undecided => return None,
-    };
-    Some(format!(
-        "the canary {problem} at {} %: {comparison}",
-        canary.percent
-    ))
+    let counts = observations.of_step(rollout, canary)?;
+    let services = counts.services.iter().map(|(name, it)| (name.as_str(), it));
+    // A small rise in many services shows in their sum first.
+    let mut all = services.chain([("all services", &counts.sum)]);
+    all.find_map(|(name, comparison)| {
+        let (new, old) = comparison.counts();
+        let (problem, numbers) = match comparison.verdict(counts.services.len()) {
+            Verdict::MoreErrors => ("had more errors", comparison.to_string()),
+            Verdict::RefusesRequests => ("refused requests", describe_refusals(new, old)),
+            Verdict::Slower => ("was slower", comparison.to_string()),
+            Verdict::Passed | Verdict::Undecided => return None,
+        };
+        let percent = canary.percent;
+        Some(format!(
+            "the canary {problem} at {percent} % in {name}: {numbers}"
+        ))
+    })
 }
 
 /// Ends the current step when it has lasted one guard period and the test has passed.
@@ -89,11 +101,13 @@ pub(super) fn measure(
     canary: &Canary,
     draft: &mut Draft,
 ) -> Option<Advance> {
-    let comparison = observations.comparison(rollout, canary);
-    let (numbers, is_proven) = (
-        comparison.to_string(),
-        comparison.verdict() == Verdict::Passed,
-    );
+    let (numbers, is_proven) = match observations.of_step(rollout, canary) {
+        Some(CanaryCounts { sum, services, .. }) => (
+            sum.to_string(),
+            sum.verdict(services.len()) == Verdict::Passed,
+        ),
+        None => (Comparison::default().to_string(), false),
+    };
     let earliest = canary.since.plus(state.guard_period(rollout));
     // A new leader counts from zero.
     let end = if is_proven {

@@ -2,8 +2,10 @@
 //! guard period.
 //!
 //! The new release is rolled back if more of its frontends fail than the old release had failures
-//! in one guard period before the deploy, or if its share of failed responses is clearly higher.
+//! in one guard period before the deploy, or if the responses of any one service are clearly worse.
 //! Only responses that were reported to the current leader count.
+
+use std::collections::BTreeMap;
 
 use super::{Observations, loading};
 use crate::{
@@ -11,14 +13,10 @@ use crate::{
     app::environment::{Loaded, Slot},
     app::rollout::Rollout,
     ids::{LoadedKey, ServiceName},
+    process::frontend::Frontend,
+    rollout::comparison::{MIN_RESPONSES, ResponseCounts, TOLERANCE, describe_refusals},
     time::Millis,
 };
-
-/// The minimum number of responses for a comparison. With fewer, a single failure would already
-/// exceed [`TOLERANCE`].
-const MIN_RESPONSES: u64 = 20;
-/// Percentage points by which the share of failed responses may exceed the old release's.
-const TOLERANCE: u64 = 5;
 
 /// The time window for detecting a sudden rise in failures. Ingresses report every second, so the
 /// window has up to two reports of each ingress, and a release that starts to fail all requests is
@@ -30,17 +28,15 @@ const WINDOW_FAILURES: u64 = 10;
 /// the share varies much more in a short time.
 const WINDOW_TOLERANCE: u64 = 25;
 
-/// A count of responses.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ResponseCounts {
-    pub all: u64,
-    /// The responses with a status from 500 to 599, or aborted before the status.
-    pub failed: u64,
-}
+/// How long callers may need to find a service again that was down for its replacement.
+const RECONNECT_TIME: Millis = Millis::seconds(3);
 
-/// The responses of the frontends of one loaded release.
+/// The responses of one loaded release.
+pub type Responses = BTreeMap<ServiceName, ServiceResponses>;
+
+/// The responses of one service of one loaded release.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Responses {
+pub struct ServiceResponses {
     total: ResponseCounts,
     /// The reports within one [`WINDOW`] before the latest report that had responses. Kept only
     /// while the release is the old or the new one of a deploy.
@@ -48,55 +44,69 @@ pub struct Responses {
 }
 
 impl Observations {
-    /// Adds what an ingress counted for a release. Returns whether the planner must run now to
+    /// Adds what an ingress counted for a frontend. Returns whether the planner must run now to
     /// check for a rollback.
     pub fn count_responses(
         &mut self,
         state: &State,
-        key: LoadedKey,
+        frontend: &Frontend,
         counts: ResponseCounts,
         now: Time,
     ) -> bool {
+        let key = &frontend.loaded;
         let rollout = state.rollouts.get(&key.environment);
-        let promoting = rollout.is_some_and(|rollout| rollout.is_promoting(&key.release));
-        let responses = self.responses.entry(key).or_default();
-        responses.total = responses.total.plus(counts);
-        if !promoting {
-            responses.recent = Vec::new();
-        } else if counts.all > 0 {
-            let recent = &mut responses.recent;
-            recent.retain(|(at, _)| at.distance(now) < WINDOW);
-            match recent.last_mut() {
-                Some((at, sum)) if *at == now => *sum = sum.plus(counts),
-                _ => recent.push((now, counts)),
-            }
+        let rollout = rollout.filter(|it| it.is_promoting(&key.release));
+        if counts.all == 0 || rollout.is_some_and(|it| causes_outage(state, it, now)) {
+            return false;
         }
-        promoting && counts.failed > 0
+        let of_release = self.responses.entry(key.clone()).or_default();
+        let ServiceResponses { total, recent } =
+            of_release.entry(frontend.service.clone()).or_default();
+        *total = total.plus(counts);
+        if rollout.is_none() {
+            *recent = Vec::new();
+            return false;
+        }
+        recent.retain(|(at, _)| at.distance(now) < WINDOW);
+        match recent.last_mut() {
+            Some((at, sum)) if *at == now => *sum = sum.plus(counts),
+            _ => recent.push((now, counts)),
+        }
+        counts.failed > 0 || counts.refused > 0
     }
 }
 
-impl ResponseCounts {
-    fn plus(self, other: Self) -> Self {
-        Self {
-            all: self.all.saturating_add(other.all),
-            failed: self.failed.saturating_add(other.failed),
-        }
-    }
-
-    /// Whether the share of failures is more than `points` percentage points above that of `other`.
-    /// Without responses, a share counts as 0.
-    fn exceeds(self, other: Self, points: u64) -> bool {
-        let share = |a: Self| u128::from(a.failed) * 1_000_000 / u128::from(a.all.max(1));
-        share(self) > share(other) + u128::from(points) * 10_000
-    }
+/// Whether a singleton or stateful service is down for its replacement, or has just returned. The
+/// failures of its callers are then no evidence against the release.
+fn causes_outage(state: &State, rollout: &Rollout, now: Time) -> bool {
+    let keys = [rollout.incoming_key(), rollout.outgoing_key()];
+    let incoming = keys[0].as_ref().and_then(|key| state.loaded.get(key));
+    let Some((incoming, update)) = incoming.zip(rollout.rolling_update()) else {
+        return false;
+    };
+    let is_replaced = |name: &ServiceName| {
+        [&update.targets, &update.outgoing]
+            .iter()
+            .all(|counts| counts.get(name).is_some_and(|count| *count > 0))
+    };
+    let is_up = |name: &ServiceName| {
+        let groups = keys
+            .iter()
+            .flatten()
+            .filter_map(|key| state.group(key, name));
+        groups
+            .flat_map(|group| group.ready())
+            .filter_map(|id| state.frontends.get(&id))
+            .any(|it| now.since(it.observed.since) >= RECONNECT_TIME)
+    };
+    let mut services = incoming.manifest.services.iter();
+    services.any(|(name, it)| it.runs_alone() && is_replaced(name) && !is_up(name))
 }
 
-impl Responses {
+impl ServiceResponses {
     fn since(&self, start: Time) -> ResponseCounts {
         let reports = self.recent.iter().filter(|(at, _)| *at >= start);
-        reports.fold(ResponseCounts::default(), |sum, (_, counts)| {
-            sum.plus(*counts)
-        })
+        sum(reports.map(|(_, counts)| *counts))
     }
 
     /// Returns the counts that a successor is compared with: the recent ones since `start`, the
@@ -110,6 +120,10 @@ impl Responses {
             false => self.total,
         }
     }
+}
+
+fn sum(counts: impl Iterator<Item = ResponseCounts>) -> ResponseCounts {
+    counts.fold(ResponseCounts::default(), ResponseCounts::plus)
 }
 
 /// Why the release must be rolled back during the guard period, if it must.
@@ -127,34 +141,77 @@ pub(super) fn rollback_reason(
         let what = loading::failure(service, slot);
         return Some(format!("after the switch to the new release, {what}"));
     }
-    sudden_errors(observations, rollout).or_else(|| {
-        let (new, old) = responses(observations, rollout)?;
-        let enough_responses = new.total.all >= MIN_RESPONSES && old.all >= MIN_RESPONSES;
-        (enough_responses && new.total.exceeds(old, TOLERANCE)).then(|| describe(new.total, old))
+    find_problem(observations, rollout, |it| {
+        it.sudden_errors()
+            .or_else(|| it.lasting_errors())
+            .or_else(|| it.refusals())
     })
 }
 
-/// Detects a release that fails a large share of its requests, however long it ran well before.
+/// Detects a service that fails a large share of its requests, however long it ran well before.
 pub(super) fn sudden_errors(observations: &Observations, rollout: &Rollout) -> Option<String> {
-    let (new, old) = responses(observations, rollout)?;
-    let new = new.since(rollout.started);
-    (new.failed >= WINDOW_FAILURES && new.exceeds(old, WINDOW_TOLERANCE))
-        .then(|| describe(new, old))
+    find_problem(observations, rollout, |it| it.sudden_errors())
 }
 
-/// Returns the responses of the new release, and the counts of the old release to compare them
-/// with.
-fn responses<'a>(
-    observations: &'a Observations,
+fn find_problem(
+    observations: &Observations,
     rollout: &Rollout,
-) -> Option<(&'a Responses, ResponseCounts)> {
-    let new = observations.responses.get(&rollout.incoming_key()?)?;
-    let old = observations.responses.get(&rollout.outgoing_key()?);
-    let old = old.map(|old| old.baseline(rollout.started));
-    Some((new, old.unwrap_or_default()))
+    test: impl Fn(&Pair<'_>) -> Option<String>,
+) -> Option<String> {
+    let of = |key: Option<LoadedKey>| observations.responses.get(&key?);
+    let (all_new, all_old) = (of(rollout.incoming_key())?, of(rollout.outgoing_key()));
+    let (start, none) = (rollout.started, ServiceResponses::default());
+    let old_services = all_old.into_iter().flat_map(BTreeMap::values);
+    let whole_release = sum(old_services.map(|it| it.baseline(start)));
+    all_new.iter().find_map(|(service, new)| {
+        let old = all_old.and_then(|it| it.get(service)).unwrap_or(&none);
+        let own = old.baseline(start);
+        let is_unknown = own.all < MIN_RESPONSES && own.failed == 0;
+        let problem = test(&Pair {
+            new,
+            old,
+            baseline: if is_unknown { whole_release } else { own },
+            start,
+            services: all_new.len(),
+        })?;
+        Some(format!("in {service}, {problem}"))
+    })
 }
 
-fn describe(new: ResponseCounts, old: ResponseCounts) -> String {
+/// The responses of one service in both releases.
+struct Pair<'a> {
+    new: &'a ServiceResponses,
+    old: &'a ServiceResponses,
+    /// The usual failures: those of `old`, or of its whole release if the service is new or quiet.
+    baseline: ResponseCounts,
+    start: Time,
+    /// The number of services that are compared.
+    services: usize,
+}
+
+impl Pair<'_> {
+    fn sudden_errors(&self) -> Option<String> {
+        let new = self.new.since(self.start);
+        (new.failed >= WINDOW_FAILURES && new.exceeds(self.baseline, WINDOW_TOLERANCE))
+            .then(|| describe_errors(new, self.baseline))
+    }
+
+    fn lasting_errors(&self) -> Option<String> {
+        let (new, old) = (self.new.total, self.baseline);
+        let is_worse = new.all.min(old.all) >= MIN_RESPONSES
+            && new.exceeds(old, TOLERANCE)
+            && new.fails_more_than(old, self.services);
+        is_worse.then(|| describe_errors(new, old))
+    }
+
+    fn refusals(&self) -> Option<String> {
+        let (new, old, last) = (self.new.total, self.old.total, self.old.since(self.start));
+        let affects_both = last.refused >= WINDOW_FAILURES && last.refuses_half();
+        (new.refuses_unlike(old) && !affects_both).then(|| describe_refusals(new, old))
+    }
+}
+
+fn describe_errors(new: ResponseCounts, old: ResponseCounts) -> String {
     format!(
         "{} of {} responses were server errors (previous release: {} of {})",
         new.failed, new.all, old.failed, old.all

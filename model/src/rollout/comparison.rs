@@ -1,5 +1,5 @@
-//! The sequential test of a canary (docs/adr/0029-canaries.md). It may be evaluated after every
-//! response without raising the rate of false alarms.
+//! Compares the responses of two releases. The sequential test (docs/adr/0029-canaries.md) may be
+//! evaluated after every response without raising the rate of false alarms.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -17,11 +17,25 @@ const WARM_UP: u64 = 50;
 const LATENCY_TOLERANCE_MICROS: u64 = 5_000;
 const PERCENTILES: [u64; 2] = [50, 90];
 
+/// The minimum number of responses of each release for a comparison of their shares.
+pub(crate) const MIN_RESPONSES: u64 = 20;
+/// Percentage points by which two shares of bad responses may differ and still count as equal.
+pub(crate) const TOLERANCE: u64 = 5;
+
+/// A count of responses.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ResponseCounts {
+    pub all: u64,
+    /// The responses with a status from 500 to 599, or aborted before the status.
+    pub failed: u64,
+    /// The responses with a status from 400 to 499.
+    pub refused: u64,
+}
+
 /// The responses of one release.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sample {
-    pub all: u64,
-    pub failed: u64,
+    pub counts: ResponseCounts,
     /// The counts by the upper bound of their bucket, in microseconds.
     pub latencies: BTreeMap<u64, u64>,
 }
@@ -39,6 +53,7 @@ pub enum Verdict {
     Passed,
     Undecided,
     Slower,
+    RefusesRequests,
     MoreErrors,
 }
 
@@ -49,14 +64,70 @@ struct Rate {
     all: f64,
 }
 
-impl Sample {
-    fn errors(&self) -> Rate {
+impl ResponseCounts {
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self {
+            all: self.all.saturating_add(other.all),
+            failed: self.failed.saturating_add(other.failed),
+            refused: self.refused.saturating_add(other.refused),
+        }
+    }
+
+    /// Whether the share of failures is more than `points` percentage points above that of `other`.
+    pub(crate) fn exceeds(self, other: Self, points: u64) -> bool {
+        self.share(self.failed) > other.share(other.failed) + percent(points)
+    }
+
+    /// Whether chance does not explain its failures, if `tests` such comparisons are made.
+    pub(crate) fn fails_more_than(self, old: Self, tests: usize) -> bool {
+        compare(self.errors(), old.errors(), Verdict::MoreErrors, tests) == Verdict::MoreErrors
+    }
+
+    /// Whether it refuses nearly all requests, and `old` did not. The test is coarse, because
+    /// scanners and expired sessions cause these statuses too.
+    pub(crate) fn refuses_unlike(self, old: Self) -> bool {
+        self.all.min(old.all) >= MIN_RESPONSES
+            && self.share(self.refused) > percent(90)
+            && !old.refuses_half()
+    }
+
+    pub(crate) fn refuses_half(self) -> bool {
+        self.share(self.refused) >= percent(50)
+    }
+
+    /// Whether more of its requests get a useful response than those of `old`.
+    fn serves_more_than(self, old: Self) -> bool {
+        let unserved = |it: Self| it.share(it.failed.saturating_add(it.refused));
+        unserved(old) > unserved(self) + percent(TOLERANCE)
+    }
+
+    /// In millionths. Without responses, a share counts as 0.
+    fn share(self, part: u64) -> u128 {
+        u128::from(part) * percent(100) / u128::from(self.all.max(1))
+    }
+
+    fn errors(self) -> Rate {
         Rate {
             bad: self.failed.min(self.all) as f64,
             all: self.all as f64,
         }
     }
+}
 
+fn percent(points: u64) -> u128 {
+    u128::from(points) * 10_000
+}
+
+/// Describes the result of [`ResponseCounts::refuses_unlike`].
+pub(crate) fn describe_refusals(new: ResponseCounts, old: ResponseCounts) -> String {
+    format!(
+        "{} of {} responses had a status from 400 to 499 (previous release: {} of {}); \
+         if that is intended, turn the check off with `fleet env guard` and deploy with --no-canary",
+        new.refused, new.all, old.refused, old.all
+    )
+}
+
+impl Sample {
     fn slower_than(&self, micros: u64) -> Rate {
         let above = |micros| {
             self.latencies
@@ -82,17 +153,31 @@ impl Sample {
 
 impl Comparison {
     pub fn add(&mut self, is_new: bool, more: &Sample) {
-        let is_warm = self.new.all >= WARM_UP;
+        let is_warm = self.new.counts.all >= WARM_UP;
         let sample = if is_new { &mut self.new } else { &mut self.old };
-        sample.all = sample.all.saturating_add(more.all);
-        sample.failed = sample.failed.saturating_add(more.failed);
+        sample.counts = sample.counts.plus(more.counts);
         for (micros, count) in more.latencies.iter().filter(|_| is_warm) {
             *sample.latencies.entry(*micros).or_default() += count;
         }
     }
 
+    /// Returns the counts of the new and of the old release.
+    pub(crate) fn counts(&self) -> (ResponseCounts, ResponseCounts) {
+        (self.new.counts, self.old.counts)
+    }
+
+    /// `tests` is the number of comparisons that can raise an alarm for the same release.
     #[must_use]
-    pub fn verdict(&self) -> Verdict {
+    pub fn verdict(&self, tests: usize) -> Verdict {
+        let (new, old) = self.counts();
+        let errors = compare(new.errors(), old.errors(), Verdict::MoreErrors, tests);
+        if new.refuses_unlike(old) {
+            return errors.max(Verdict::RefusesRequests);
+        }
+        // An error is faster than real work, so the release that repairs an outage would be slower.
+        if new.serves_more_than(old) {
+            return errors;
+        }
         let latencies = PERCENTILES.map(|percent| {
             let usual = self.old.percentile(percent);
             let tolerated = usual + LATENCY_TOLERANCE_MICROS.max(usual / 4 + 1);
@@ -100,17 +185,14 @@ impl Comparison {
             // Concurrent requests are slow together, so a few are no evidence.
             match new.all < WARM_UP as f64 {
                 true => Verdict::Undecided,
-                false => compare(new, self.old.slower_than(usual), Verdict::Slower),
+                false => compare(new, self.old.slower_than(usual), Verdict::Slower, tests),
             }
         });
-        latencies.into_iter().fold(
-            compare(self.new.errors(), self.old.errors(), Verdict::MoreErrors),
-            Verdict::max,
-        )
+        latencies.into_iter().fold(errors, Verdict::max)
     }
 }
 
-fn compare(new: Rate, old: Rate, worse: Verdict) -> Verdict {
+fn compare(new: Rate, old: Rate, worse: Verdict, tests: usize) -> Verdict {
     if new.all == 0.0 || old.all == 0.0 {
         return Verdict::Undecided;
     }
@@ -120,7 +202,7 @@ fn compare(new: Rate, old: Rate, worse: Verdict) -> Verdict {
     let ratios = RISK_RATIOS.map(|risk| {
         (new.bad * risk.ln() - (new.bad + old.bad) * (risk * share + 1.0 - share).ln()).exp()
     });
-    if ratios.iter().sum::<f64>() / ratios.len() as f64 >= ALARM_RATIO {
+    if ratios.iter().sum::<f64>() / ratios.len() as f64 >= ALARM_RATIO * tests as f64 {
         return worse;
     }
     let usual = (old.bad + 0.5) / (old.all + 1.0);
@@ -140,7 +222,7 @@ impl fmt::Display for Comparison {
         write!(
             f,
             "{} of {} requests failed (old: {} of {})",
-            new.failed, new.all, old.failed, old.all
+            new.counts.failed, new.counts.all, old.counts.failed, old.counts.all
         )?;
         for percent in PERCENTILES
             .into_iter()

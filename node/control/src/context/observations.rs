@@ -18,9 +18,9 @@ use fleet_model::{
     },
     history::Collector,
     ids::{BuildId, FrontendId, MoveId, NodeId},
-    plan::{IngressObservation, Observations, ResponseCounts},
+    plan::{IngressObservation, Observations},
     process::replication,
-    rollout::comparison::Sample,
+    rollout::comparison::{ResponseCounts, Sample},
     scaling::Signals,
     scaling::latency_bound,
 };
@@ -356,10 +356,11 @@ impl ObservationStore {
             let Some(frontend) = state.frontends.get(&FrontendId(load.frontend_id)) else {
                 continue;
             };
-            let (all, failed) = (
-                load.requests + load.connection_errors,
-                load.server_errors + load.connection_errors,
-            );
+            let counts = ResponseCounts {
+                all: load.requests + load.connection_errors,
+                failed: load.server_errors + load.connection_errors,
+                refused: load.client_errors,
+            };
             let latencies =
                 load.latency_bucket
                     .iter()
@@ -369,16 +370,10 @@ impl ObservationStore {
                     });
             data.note_request(state, frontend, now);
             data.count_for_canary(state, frontend, || Sample {
-                all,
-                failed,
+                counts,
                 latencies: latencies.collect(),
             });
-            if data.count_responses(
-                state,
-                frontend.loaded.clone(),
-                ResponseCounts { all, failed },
-                now,
-            ) {
+            if data.count_responses(state, frontend, counts, now) {
                 self.changed.notify_one();
             }
         }

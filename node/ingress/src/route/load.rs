@@ -34,6 +34,7 @@ struct Counters {
     sent: AtomicU64,
     /// Requests that got a response, plus `Outcome::Connected` attempts.
     requests: AtomicU64,
+    client_errors: AtomicU64,
     server_errors: AtomicU64,
     connection_errors: AtomicU64,
     histogram: [AtomicU32; BUCKETS],
@@ -55,6 +56,8 @@ impl Load {
                 counters.requests.fetch_add(1, Ordering::Relaxed);
                 if (500..600).contains(&status) {
                     counters.server_errors.fetch_add(1, Ordering::Relaxed);
+                } else if (400..500).contains(&status) {
+                    counters.client_errors.fetch_add(1, Ordering::Relaxed);
                 }
                 counters.histogram[bucket(latency)].fetch_add(1, Ordering::Relaxed);
             }
@@ -81,6 +84,7 @@ impl Load {
                 continue;
             }
             report.requests += requests;
+            report.client_errors += take(&counters.client_errors);
             report.server_errors += take(&counters.server_errors);
             for (sum, count) in histogram.iter_mut().zip(&counters.histogram) {
                 if count.load(Ordering::Relaxed) != 0 {
@@ -104,6 +108,7 @@ impl Default for Counters {
         Self {
             sent: AtomicU64::new(0),
             requests: AtomicU64::new(0),
+            client_errors: AtomicU64::new(0),
             server_errors: AtomicU64::new(0),
             connection_errors: AtomicU64::new(0),
             histogram: [const { AtomicU32::new(0) }; BUCKETS],
@@ -153,22 +158,19 @@ mod tests {
     fn take_resets_the_counters() {
         let load = Load::new();
         load.count_sent();
-        load.count(Outcome::Responded {
-            status: 200,
-            latency: Duration::from_micros(4),
-        });
-        load.count(Outcome::Responded {
-            status: 503,
-            latency: Duration::from_micros(4),
-        });
+        for status in [200, 404, 503] {
+            let latency = Duration::from_micros(4);
+            load.count(Outcome::Responded { status, latency });
+        }
         load.count(Outcome::Failed);
         let expected = FrontendLoad {
             sent: 1,
-            requests: 2,
+            requests: 3,
+            client_errors: 1,
             server_errors: 1,
             connection_errors: 1,
             latency_bucket: vec![4],
-            latency_count: vec![2],
+            latency_count: vec![3],
             ..FrontendLoad::default()
         };
         assert_eq!(load.take(), expected);

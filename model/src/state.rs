@@ -22,6 +22,7 @@ pub mod resource_status;
 mod resources;
 mod rollouts;
 mod sealed;
+mod servers;
 mod sleep;
 mod snapshots;
 mod ssh;

@@ -87,6 +87,7 @@ fn finish(fleet: &mut Fleet) {
                 phase: frontend::Phase::Failed,
                 address: None,
                 ports: Default::default(),
+                listens: None,
                 pid: None,
                 reason: String::new(),
                 exit: Some(exit),

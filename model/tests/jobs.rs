@@ -80,6 +80,7 @@ fn observe(node: NodeId, frontend: FrontendId, phase: Phase, code: Option<i32>) 
         phase,
         address: None,
         ports: [].into(),
+        listens: None,
         pid: (phase == Phase::Healthy).then_some(7),
         reason: String::new(),
         exit: code.map(|_| Exit {

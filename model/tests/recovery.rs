@@ -217,6 +217,7 @@ fn a_recovery_keeps_the_frontends_of_the_survivor_and_of_worker_only_nodes() {
             phase: Phase::Healthy,
             address: None,
             ports: [].into(),
+            listens: None,
             pid: None,
             reason: String::new(),
             exit: None,

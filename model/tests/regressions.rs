@@ -48,6 +48,7 @@ fn report(frontend: u64, phase: Phase, address: Option<&str>) -> Command {
             phase,
             address: address.map(str::to_owned),
             ports: [].into(),
+            listens: None,
             pid: None,
             reason: String::new(),
             exit: None,

@@ -236,6 +236,7 @@ impl Shop {
             phase,
             address: Some(format!("10.0.0.{node}:29000")),
             ports: [].into(),
+            listens: None,
             pid: Some(7),
             reason: if failed {
                 exit.to_string()
@@ -450,6 +451,7 @@ fn a_job_starts_its_resources_before_the_first_deploy() {
         phase: Phase::Healthy,
         address: Some("10.0.0.1:29001".to_owned()),
         ports: [].into(),
+        listens: None,
         pid: Some(7),
         reason: String::new(),
         exit: None,

@@ -105,6 +105,7 @@ fn observed(frontend: &Frontend, phase: Phase) -> Command {
             phase,
             address: Some("10.0.0.1:20001".to_owned()),
             ports: [].into(),
+            listens: None,
             pid: None,
             reason: String::new(),
             exit: None,

@@ -110,6 +110,24 @@ fn old_frontends_run_without_traffic_until_the_guard_ends() {
 }
 
 #[test]
+fn internal_servers_stay_on_standby_for_the_old_frontends_that_call_them() {
+    let api = count(1, |it| it.internal = true);
+    let services = [("web", count(2, |_| ())), ("api", api)];
+    let mut fleet = Fleet::latest(2, &services);
+    let (old, next) = (ids(&fleet, "api"), fleet.checked.state.next_id);
+    promote_until_guarding(&mut fleet, &services);
+    assert_eq!(ids(&fleet, "api").len(), 2);
+    fleet.commit(Command::CancelRollout {
+        environment: prod(),
+    });
+    fleet.settle();
+    assert_eq!(
+        (ids(&fleet, "api"), fleet.checked.state.next_id),
+        (old, next + 3)
+    );
+}
+
+#[test]
 fn a_crash_routes_back_without_starting_a_frontend() {
     let (mut fleet, old) = guarding();
     let next = fleet.checked.state.next_id;

@@ -34,6 +34,7 @@ impl Command {
         const V2: FormatLevel = FormatLevel::V2;
         match self {
             Self::RaiseFormatLevel { level, .. } => *level,
+            Self::Observe { reports, .. } if reports.iter().any(|r| r.listens.is_some()) => FormatLevel::V4,
             Self::PromoteWith(..) | Self::Canary(..) | Self::Sleep(..) | Self::Wake(_) | Self::Preview(..)
             | Self::AdvanceRollout { step: super::Advance::Canary(_), .. }
             | Self::Resource(_, R::Sleep) => FormatLevel::V3,

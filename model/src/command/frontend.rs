@@ -82,6 +82,9 @@ pub struct Report {
     pub exit: Option<Exit>,
     #[wire(2200)]
     pub ports: NodePorts,
+    /// See [`Observed::listens`].
+    #[wire(7)]
+    pub listens: Option<bool>,
 }
 
 pub(super) fn place(state: &mut State, placements: Vec<Placement>) -> Result<Detail, Rejection> {

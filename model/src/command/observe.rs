@@ -120,6 +120,7 @@ fn observed(state: &State, current: &Frontend, report: Report) -> Option<Fronten
             false => report.ports,
         },
         pid: report.pid.or(before.pid),
+        listens: report.listens.max(before.listens),
         reason: report.reason,
         exit: report.exit.or_else(|| before.exit.clone()),
         served: match report.phase {

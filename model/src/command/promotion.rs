@@ -238,7 +238,7 @@ fn start(
         tolerated_failures: outgoing.map_or(0, |o| recent_failures(state, o, environment)),
         standby: outgoing
             .filter(|_| state.has_format_level_2())
-            .map(|outgoing| standby::services(outgoing, &targets))
+            .map(|outgoing| standby::services(state, key, outgoing, &targets))
             .unwrap_or_default(),
         known_good: is_known_good(state, release),
         targets,

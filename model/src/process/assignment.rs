@@ -253,8 +253,12 @@ impl Assignment {
     /// Returns the port on which a container listens in its own network namespace.
     #[must_use]
     pub fn container_port(&self) -> Option<u16> {
-        self.manifest_port
-            .filter(|_| self.image.is_some() && !self.agent)
+        self.manifest_port.filter(|_| self.has_own_network())
+    }
+
+    #[must_use]
+    pub fn has_own_network(&self) -> bool {
+        self.image.is_some() && !self.agent
     }
 }
 
@@ -458,6 +462,9 @@ pub struct FrontendStatus {
     /// The Raft log index of the leader's last message that mentioned the frontend.
     #[wire(9)]
     pub based_on_index: u64,
+    /// See [`Observed::listens`](crate::process::frontend::Observed::listens).
+    #[wire(10)]
+    pub listens: Option<bool>,
 }
 
 impl FrontendStatus {
@@ -475,6 +482,7 @@ impl FrontendStatus {
             exit: None,
             reason: String::new(),
             based_on_index: 0,
+            listens: None,
         }
     }
 }

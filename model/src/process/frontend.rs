@@ -87,6 +87,10 @@ pub struct Observed {
     /// When its worker last started it again in place, as after a reboot. From format level 3.
     #[wire(8)]
     pub restarted_at: Option<Time>,
+    /// For a container without declared ports: whether it has ever listened on a TCP port that others
+    /// can reach. `None` if that is not known. From format level 4.
+    #[wire(9)]
+    pub listens: Option<bool>,
 }
 
 impl Observed {
@@ -103,6 +107,7 @@ impl Observed {
             exit: None,
             served: false,
             restarted_at: None,
+            listens: None,
         }
     }
 

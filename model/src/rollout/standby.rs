@@ -11,24 +11,37 @@ use crate::{
     State,
     app::environment::Loaded,
     app::rollout::{Phase, RollingUpdate, Rollout},
-    ids::{LoadedKey, ServiceName},
+    cluster::format::FormatLevel,
+    ids::{EnvironmentKey, LoadedKey, ServiceName},
     placement,
     state::Group,
 };
 
 /// Returns [`RollingUpdate::standby`] for a new promotion: the services whose old frontends stay on
-/// standby, each with its count of new frontends in `targets`. Services without a public port or a
-/// balancer are left out: a queue worker cannot be cut off from its work, and would keep running
-/// the old code.
+/// standby, each with its count of new frontends in `targets`. Queue workers are left out: they cannot
+/// be cut off from their work, and would keep running the old code.
 pub(crate) fn services(
+    state: &State,
+    environment: &EnvironmentKey,
     outgoing: &Loaded,
     targets: &OrdMap<ServiceName, u32>,
 ) -> OrdMap<ServiceName, u32> {
-    let public = outgoing.manifest.services.iter();
-    public
-        .filter(|(name, it)| outgoing.manifest.is_routed(name) && !it.is_stateful())
-        .map(|(name, _)| (name.clone(), targets.get(name).copied().unwrap_or(0)))
-        .collect()
+    let key = LoadedKey {
+        environment: environment.clone(),
+        release: outgoing.release.clone(),
+    };
+    // The old frontends of the public services need them after a rollback.
+    let is_internal_server = |name| {
+        state.format_level() >= FormatLevel::V4
+            && !placement::stops_first(state, &key, name)
+            && state.accepts_connections(&key, name) == Some(true)
+    };
+    let all = outgoing.manifest.services.iter();
+    all.filter(|(name, it)| {
+        outgoing.manifest.is_routed(name) && !it.is_stateful() || is_internal_server(name)
+    })
+    .map(|(name, _)| (name.clone(), targets.get(name).copied().unwrap_or(0)))
+    .collect()
 }
 
 /// The frontend counts that the outgoing release keeps on standby, if `deployment.maximum` and the

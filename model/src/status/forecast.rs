@@ -258,6 +258,7 @@ fn work(state: &mut State, key: &EnvironmentKey) -> bool {
             phase,
             address: resource.or_else(|| Some(format!("dry-run:{frontend}"))),
             ports: Default::default(),
+            listens: None,
             pid: None,
             reason: exit
                 .iter()

@@ -308,6 +308,7 @@ pub fn report(frontend: &Frontend, phase: Phase) -> Command {
             frontend: frontend.id,
             phase,
             ports: [].into(),
+            listens: None,
             address: Some(format!(
                 "10.0.0.{}:{}",
                 frontend.node,

@@ -280,6 +280,7 @@ impl Run {
             phase,
             address: (port > 0).then(|| format!("10.0.0.{}:2000{port}", frontend.node)),
             ports: [].into(),
+            listens: None,
             pid: None,
             reason: String::new(),
             exit,

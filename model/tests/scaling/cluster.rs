@@ -199,6 +199,7 @@ impl Cluster {
                         phase,
                         address: Some(format!("10.0.0.{}:{}", frontend.node, frontend.id)),
                         ports: [].into(),
+                        listens: None,
                         pid: None,
                         reason: String::new(),
                         exit: None,

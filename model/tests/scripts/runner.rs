@@ -240,6 +240,7 @@ impl Runner {
                 frontend: frontend.id,
                 phase,
                 ports: [].into(),
+                listens: None,
                 address: Some(format!(
                     "10.0.0.{}:{}",
                     frontend.node,

@@ -230,6 +230,7 @@ impl Simulation {
                 phase,
                 address: None,
                 ports: [].into(),
+                listens: None,
                 pid: None,
                 reason: String::new(),
                 exit: phase.has_ended().then(|| Exit {

@@ -93,6 +93,7 @@ impl Process {
             phase: self.phase.max(Phase::Starting),
             address: Some(format!("10.0.0.{}:{port}", node.0 % 250)),
             ports: [].into(),
+            listens: None,
             pid: None,
             reason: exit.iter().map(Exit::to_string).collect(),
             exit,

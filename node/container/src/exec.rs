@@ -180,18 +180,3 @@ pub(crate) fn reply(mut client: &UnixStream, reply: &Reply) {
     let _ = client.write_all(&serde_json::to_vec(reply).unwrap_or_default());
     let _ = client.shutdown(Shutdown::Both);
 }
-
-/// Whether a started container listens on a TCP port that other services can reach.
-pub async fn is_listening(directory: &Path) -> io::Result<bool> {
-    let directory = directory.to_owned();
-    tokio::task::spawn_blocking(move || {
-        let pid = std::fs::read_to_string(directory.join(keeper::PID_FILE))?
-            .parse()
-            .map_err(io::Error::other)?;
-        let all = crate::network::namespace::run_in(pid, || {
-            crate::network::listeners::Listeners::open()?.list(fleet_model::port::Protocol::Tcp)
-        })??;
-        Ok(all.iter().any(|it| !it.ip().is_loopback()))
-    })
-    .await?
-}

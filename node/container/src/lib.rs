@@ -11,6 +11,7 @@ pub mod network;
 mod probe;
 pub mod proxy;
 mod signal;
+pub mod sockets;
 mod spec;
 
 use std::{

@@ -44,6 +44,9 @@ pub(crate) trait Executor: Send + Sync + 'static {
         address: &str,
     ) -> impl Future<Output = Result<(), String>> + Send;
 
+    /// Succeeds if the container listens on a TCP port that other services can reach.
+    fn check_listener(&self, id: FrontendId) -> impl Future<Output = Result<(), String>> + Send;
+
     /// Stops the main process and all steps. `pre_stop` runs first, within `grace`.
     fn stop(
         &self,

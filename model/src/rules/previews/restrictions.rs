@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use crate::{
     Rejection, State,
     app::environment::Environment,
+    cluster::format::FormatLevel,
+    ids::{EnvironmentKey, LoadedKey, ServiceName},
     manifest::{Completion, Manifest, Scale, Storage, Variables, is_main_service},
     rejection::Code,
     rules::{cloning::DATA_SCHEMES, network::received},
@@ -68,7 +70,15 @@ pub(crate) fn restrict(
             || it.is_stateful()
             || it.runtime.lifetime.completion == Completion::Required
     });
-    let running = manifest.with_dependencies(checked.map(|(name, _)| name));
+    let mut running = manifest.with_dependencies(checked.map(|(name, _)| name));
+    for (name, service) in &manifest.services {
+        if service.declared_ports().next().is_none()
+            && service.runtime.lifetime.completion != Completion::Required
+            && is_worker_in_source(state, environment, name)
+        {
+            running.remove(name);
+        }
+    }
     for (name, service) in &mut manifest.services {
         let count = u32::from(running.contains(name) && service.scale.is_none_or(|it| it.max > 0));
         service.scale = Some(Scale {
@@ -103,6 +113,22 @@ pub(crate) fn restrict(
         }
     }
     Ok(())
+}
+
+/// Whether `environment` is a rehearsal, and the service listens on nothing in its source.
+fn is_worker_in_source(state: &State, environment: &Environment, service: &ServiceName) -> bool {
+    let source = environment.rehearsed().and_then(|name| {
+        let key = EnvironmentKey {
+            app: environment.key.app.clone(),
+            name: name.clone(),
+        };
+        Some(LoadedKey {
+            release: state.environments.get(&key)?.active.clone()?,
+            environment: key,
+        })
+    });
+    state.format_level() >= FormatLevel::V4
+        && source.is_some_and(|key| state.accepts_connections(&key, service) == Some(false))
 }
 
 fn refuse_access_to_nodes(manifest: &Manifest) -> Result<(), Rejection> {

@@ -211,6 +211,7 @@ impl World {
             phase,
             address: Some(format!("10.0.0.{node}:29000")),
             ports: [].into(),
+            listens: None,
             pid: None,
             reason: String::new(),
             exit: None,

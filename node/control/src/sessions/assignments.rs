@@ -188,7 +188,8 @@ fn service_assignment(
         wants_port: service.port.is_some(),
         health: command_check(service, program.health_command, image).unwrap_or_else(|| {
             HealthCheck {
-                awaits_listener: manifest.is_server(name),
+                awaits_listener: manifest.is_server(name)
+                    || service.port.is_none() && state.is_undeclared_server(&key.environment, name),
                 ..health_check(service)
             }
         }),

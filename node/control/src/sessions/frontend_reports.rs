@@ -8,6 +8,7 @@ use std::{
 use bytes::Bytes;
 use fleet_model::{
     Command, State,
+    cluster::format::FormatLevel,
     command::Report,
     ids::NodeId,
     process::assignment::FrontendStatus,
@@ -41,8 +42,11 @@ pub(super) async fn record(
             observed.extend(more);
         }
         let statuses = observed.iter().filter_map(|bytes| decode(node, bytes));
-        let mut pending =
-            Report::without_passed_steps(&context.local_state(), statuses.map(report));
+        let mut pending = {
+            let state = context.local_state();
+            let reports = statuses.map(|it| report(it, state.format_level()));
+            Report::without_passed_steps(&state, reports)
+        };
         while let Some(reports) = next_batch(&context.local_state(), node, &mut pending) {
             commit(context, node, reports).await;
         }
@@ -99,12 +103,13 @@ fn decode(node: NodeId, bytes: &[u8]) -> Option<FrontendStatus> {
         .filter(|status| status.phase != Phase::Lost)
 }
 
-fn report(status: FrontendStatus) -> Report {
+fn report(status: FrontendStatus, level: FormatLevel) -> Report {
     Report {
         frontend: status.id,
         phase: status.phase,
         address: Some(status.address).filter(|address| !address.is_empty()),
         ports: status.ports,
+        listens: status.listens.filter(|_| level >= FormatLevel::V4),
         pid: status.pid,
         reason: truncated(status.reason),
         exit: status.exit.map(|exit| Exit {

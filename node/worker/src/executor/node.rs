@@ -162,6 +162,10 @@ impl Executor for NodeExecutor {
         result
     }
 
+    async fn check_listener(&self, id: FrontendId) -> Result<(), String> {
+        self.runtime.check_listener(id).await
+    }
+
     async fn stop(
         &self,
         id: FrontendId,

@@ -44,6 +44,8 @@ pub(crate) enum ProbeKind {
     Startup,
     Health,
     Liveness,
+    /// Whether a container without declared ports listens. The result is only reported.
+    Listener,
 }
 
 /// Why a running frontend was stopped.

@@ -120,6 +120,9 @@ impl<E: Executor> EventLoop<E> {
                     }
                 });
             }
+            Action::Probe(ProbeKind::Listener) => self.spawn(id, async move |executor| {
+                Outcome::Probed(ProbeKind::Listener, executor.check_listener(id).await)
+            }),
             Action::Probe(kind) => {
                 let Some(mut check) = check(assignment, kind) else {
                     return;
@@ -294,5 +297,6 @@ fn check(assignment: &Assignment, kind: ProbeKind) -> Option<HealthCheck> {
         ProbeKind::Health => Some(assignment.health.clone()),
         ProbeKind::Startup => assignment.startup.as_ref().map(repeated),
         ProbeKind::Liveness => assignment.liveness.as_ref().map(repeated),
+        ProbeKind::Listener => None,
     }
 }

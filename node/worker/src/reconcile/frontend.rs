@@ -212,6 +212,10 @@ impl Frontend {
             exit: self.stage.end().and_then(|end| end.exit.clone()),
             reason: self.reason(),
             based_on_index: self.based_on_index,
+            listens: match &self.stage {
+                Stage::Running(running) => running.listens,
+                _ => None,
+            },
         }
     }
 

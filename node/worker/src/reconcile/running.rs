@@ -2,7 +2,8 @@
 //!
 //! There are up to three checks, each with one call at a time. The startup check runs first and
 //! alone. After it has passed, or if there is none, the health check decides whether the frontend
-//! gets requests, and the liveness check whether it keeps running.
+//! gets requests, and the liveness check whether it keeps running. A healthy container without
+//! declared ports is also checked until it listens.
 
 use std::time::Duration;
 
@@ -30,6 +31,9 @@ pub(crate) struct Running {
     /// The state of the startup check. `None` once it has passed, or if there is none.
     pub(crate) startup: Option<RepeatedCheckState>,
     pub(crate) liveness: Option<RepeatedCheckState>,
+    /// Whether it has listened on a port. `None` before the first check of that.
+    pub(crate) listens: Option<bool>,
+    pub(crate) listener_probe: ProbeState,
     /// The postStart hook has not been started yet.
     pub(crate) post_start_pending: bool,
     /// Set if the frontend must be stopped, with the reason.
@@ -95,6 +99,8 @@ impl Running {
             checks_since: now,
             startup: assignment.startup.as_ref().map(begin),
             liveness: assignment.liveness.as_ref().map(begin),
+            listens: None,
+            listener_probe: ProbeState::Finished,
             post_start_pending: assignment.post_start.is_some(),
             failure: None,
         }
@@ -121,6 +127,7 @@ impl Running {
         let checks = [
             (ProbeKind::Health, self.probe),
             (ProbeKind::Liveness, liveness),
+            (ProbeKind::Listener, self.listener_probe),
         ];
         earliest(checks, deadline, now)
     }
@@ -131,6 +138,7 @@ impl Running {
             ProbeKind::Health => Some(&mut self.probe),
             ProbeKind::Startup => self.startup.as_mut().map(|startup| &mut startup.probe),
             ProbeKind::Liveness => self.liveness.as_mut().map(|liveness| &mut liveness.probe),
+            ProbeKind::Listener => Some(&mut self.listener_probe),
         };
         if let Some(probe) = probe {
             *probe = ProbeState::InFlight;
@@ -154,9 +162,26 @@ impl Running {
                     ),
                     None => ProbeState::Finished,
                 };
+                let is_first = (self.listens, self.listener_probe) == (None, ProbeState::Finished);
+                if is_first
+                    && self.health.verdict() == Verdict::Healthy
+                    && has_unknown_ports(assignment)
+                {
+                    self.listener_probe = ProbeState::DueAt(now.instant);
+                }
             }
             ProbeKind::Startup => self.startup_probed(result, assignment, now.instant),
             ProbeKind::Liveness => self.liveness_probed(result, assignment, now.instant),
+            ProbeKind::Listener => {
+                // A queue worker never listens, so the checks become rare.
+                let age = now.instant - self.checks_since;
+                let pause = (age / 16).clamp(Duration::from_millis(250), Duration::from_secs(10));
+                self.listens = Some(result.is_ok());
+                self.listener_probe = match result {
+                    Ok(()) => ProbeState::Finished,
+                    Err(_) => ProbeState::DueAt(now.instant + pause),
+                };
+            }
         }
         self
     }
@@ -255,6 +280,13 @@ impl RepeatedCheckState {
         self.probe = ProbeState::DueAt(now + check.interval);
         self.streak.observe(result, check)
     }
+}
+
+fn has_unknown_ports(assignment: &Assignment) -> bool {
+    assignment.has_own_network()
+        && assignment.job.is_none()
+        && !assignment.wants_port
+        && assignment.ports.is_empty()
 }
 
 /// Returns the first check that is due, or the time of the next check or deadline.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use fleet_container::exec;
+use fleet_container::{exec, sockets};
 use fleet_model::{ids::FrontendId, process::assignment::HealthCheck};
 use fleet_supervisor::ProcessSpec;
 
@@ -68,13 +68,25 @@ impl Runtime {
         }
     }
 
+    /// Succeeds if a container listens on any port.
+    pub(crate) async fn check_listener(&self, id: FrontendId) -> Result<(), String> {
+        match sockets::listening_ports(&self.containers.main_keeper_dir(id)).await {
+            Ok(ports) if !ports.is_empty() => Ok(()),
+            Ok(_) => Err("it listens on no port".to_owned()),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
     /// Waits until a container listens on any port. It may never do so, so the wait is limited.
     pub(crate) async fn wait_for_listener(&self, id: FrontendId) {
         const LIMIT: Duration = Duration::from_secs(30);
         const INTERVAL: Duration = Duration::from_millis(200);
         let directory = self.containers.main_keeper_dir(id);
         let listening = async {
-            while let Ok(false) = exec::is_listening(&directory).await {
+            while sockets::listening_ports(&directory)
+                .await
+                .is_ok_and(|it| it.is_empty())
+            {
                 tokio::time::sleep(INTERVAL).await;
             }
         };

@@ -203,6 +203,10 @@ impl Executor for FakeExecutor {
         }
     }
 
+    async fn check_listener(&self, _: FrontendId) -> Result<(), String> {
+        Ok(())
+    }
+
     async fn stop(
         &self,
         id: FrontendId,

@@ -364,6 +364,7 @@ fn report() -> impl Strategy<Value = Report> {
             phase,
             address,
             ports: [].into(),
+            listens: None,
             pid,
             reason,
             exit,

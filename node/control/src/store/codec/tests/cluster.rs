@@ -177,6 +177,7 @@ pub(super) fn worker_reports(state: &State) -> Vec<Command> {
             phase,
             address: Some(format!("10.0.0.{}:{}", frontend.node, frontend.id)),
             ports: [].into(),
+            listens: None,
             pid: Some(4),
             reason: String::new(),
             exit: None,

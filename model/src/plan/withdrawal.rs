@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Draft, ingress::Ingresses};
 use crate::{
     State, Time,
-    app::environment::DEFAULT_DRAIN,
     command::Action,
     ids::EnvironmentKey,
     placement,
@@ -82,7 +81,7 @@ fn stop_or_wait(
     }
     let drained_at = frontend
         .desired_since
-        .plus(drain_time(state, frontend))
+        .plus(state.drain_time(&frontend.loaded, &frontend.service))
         .plus(CLOSE_TIME);
     let busy = ingresses.busy(frontend.id);
     let idle_from = if busy {
@@ -131,15 +130,6 @@ fn may_have_been_routed(state: &State, frontend: &Frontend) -> bool {
     let loaded = state.loaded.get(&frontend.loaded);
     frontend.has_address()
         && loaded.is_none_or(|loaded| loaded.manifest.is_routed(&frontend.service))
-}
-
-fn drain_time(state: &State, frontend: &Frontend) -> Millis {
-    let service = placement::service_spec(state, &frontend.loaded, &frontend.service);
-    let environment = state.environments.get(&frontend.loaded.environment);
-    service
-        .and_then(|service| service.drain)
-        .or(environment.map(|environment| environment.settings.drain))
-        .unwrap_or(DEFAULT_DRAIN)
 }
 
 /// Aggregates the waits of an environment into one reason of each kind.

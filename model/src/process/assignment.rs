@@ -137,6 +137,9 @@ pub struct Assignment {
     /// The time between SIGTERM and SIGKILL.
     #[wire(15)]
     pub termination_grace: Duration,
+    /// How long a requested stop first waits for the connections of other services to end.
+    #[wire(5100)]
+    pub drain: Duration,
     #[wire(16, with = with::or_default)]
     pub limits: Limits,
     /// Runs to completion before the command starts.
@@ -226,6 +229,7 @@ impl Assignment {
             health: HealthCheck::default(),
             check_host: String::new(),
             termination_grace: Duration::ZERO,
+            drain: Duration::ZERO,
             limits: Limits::default(),
             init_step: None,
             post_start: None,

@@ -1,10 +1,12 @@
-//! Tells servers from queue workers. A Compose file usually declares no ports for internal
-//! services, so the manifest alone cannot.
+//! Which services accept connections, and how long those may take to end. A Compose file usually
+//! declares no ports for internal services, so the manifest alone does not show that.
 
 use super::State;
 use crate::{
+    app::environment::DEFAULT_DRAIN,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
-    placement::service_spec,
+    placement::{service_spec, stops_first},
+    time::Millis,
 };
 
 impl State {
@@ -27,6 +29,32 @@ impl State {
     pub fn is_undeclared_server(&self, key: &EnvironmentKey, service: &ServiceName) -> bool {
         self.loaded_in(key)
             .any(|(key, _)| self.listens(key, service) == Some(true))
+    }
+
+    /// Returns how long a frontend that is told to stop may wait for the calls of other services.
+    #[must_use]
+    pub fn drain_time_for_calls(&self, key: &LoadedKey, service: &ServiceName) -> Millis {
+        let has_callers = self.loaded.get(key).is_some_and(|loaded| {
+            let manifest = &loaded.manifest;
+            let mut services = manifest.services.iter();
+            !manifest.timers.is_empty()
+                || services.any(|(name, it)| {
+                    name != service || !it.allow.is_empty() || !it.links.is_empty()
+                })
+        });
+        // If the replacement cannot start yet, waiting would only lengthen the outage.
+        match has_callers && !stops_first(self, key, service) {
+            true => self.drain_time(key, service),
+            false => Millis(0),
+        }
+    }
+
+    pub(crate) fn drain_time(&self, key: &LoadedKey, service: &ServiceName) -> Millis {
+        let environment = self.environments.get(&key.environment);
+        service_spec(self, key, service)
+            .and_then(|service| service.drain)
+            .or(environment.map(|environment| environment.settings.drain))
+            .unwrap_or(DEFAULT_DRAIN)
     }
 
     fn listens(&self, key: &LoadedKey, service: &ServiceName) -> Option<bool> {

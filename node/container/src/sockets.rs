@@ -21,6 +21,12 @@ pub async fn listening_ports(directory: &Path) -> io::Result<BTreeSet<u16>> {
     Ok(reachable.map(|it| it.port()).collect())
 }
 
+/// Whether one of `ports` has an open connection, in a container or else on the node.
+pub async fn has_connections(directory: Option<&Path>, ports: &BTreeSet<u16>) -> io::Result<bool> {
+    let all = query(directory.map(Path::to_owned), Listeners::connections).await?;
+    Ok(all.iter().any(|it| ports.contains(&it.port())))
+}
+
 /// Runs `list` in the network namespace of a container, or else in that of the node.
 async fn query<T: Send + 'static>(
     directory: Option<PathBuf>,
@@ -35,4 +41,28 @@ async fn query<T: Send + 'static>(
         namespace::run_in(pid.parse().map_err(io::Error::other)?, run)?
     })
     .await?
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        io::Read as _,
+        net::{Ipv4Addr, TcpListener, TcpStream},
+    };
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_connection_counts_until_its_client_closes_it() -> io::Result<()> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let ports = BTreeSet::from([listener.local_addr()?.port()]);
+        assert!(!has_connections(None, &ports).await?);
+        let client = TcpStream::connect(listener.local_addr()?)?;
+        let (mut server, _) = listener.accept()?;
+        assert!(has_connections(None, &ports).await?);
+        client.shutdown(std::net::Shutdown::Both)?;
+        assert_eq!(server.read(&mut [0])?, 0);
+        assert!(!has_connections(None, &ports).await?);
+        Ok(())
+    }
 }

@@ -47,6 +47,9 @@ pub(crate) trait Executor: Send + Sync + 'static {
     /// Succeeds if the container listens on a TCP port that other services can reach.
     fn check_listener(&self, id: FrontendId) -> impl Future<Output = Result<(), String>> + Send;
 
+    /// Waits until other services have closed their connections, for at most [`Assignment::drain`].
+    fn drain(&self, frontend: &Launch) -> impl Future<Output = ()> + Send;
+
     /// Stops the main process and all steps. `pre_stop` runs first, within `grace`.
     fn stop(
         &self,

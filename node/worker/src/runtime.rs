@@ -19,6 +19,7 @@ mod checks;
 mod command;
 mod containers;
 mod directories;
+mod drain;
 mod gpus;
 mod inventory;
 mod isolation;

@@ -256,31 +256,6 @@ pub(super) const CONDITIONS: &[Condition] = &[
 ];
 
 pub(super) const KNOWN_FAILURES: &[KnownFailure] = &[
-    // A frontend of an internal service is stopped while it handles calls.
-    KnownFailure {
-        case: "internal-service-not-drained",
-        fault: Fault::FailedRequest,
-        symptom: "502 no response from api",
-        rows: &[
-            "deploy",
-            "failing_deploy",
-            "rollback",
-            "change_variables",
-            "scale",
-            "retire_node",
-            "rollout",
-            "paused_canary",
-            "drained_node",
-        ],
-        when_refused: false,
-        provoked_by: &[
-            "deploy",
-            "rollback",
-            "change_variables",
-            "rollout",
-            "paused_canary",
-        ],
-    },
     // The release is created before its promotion is refused, and goes live with the next one.
     KnownFailure {
         case: "refused-deploy-stays-pending",

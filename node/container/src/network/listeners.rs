@@ -1,4 +1,4 @@
-//! Lists the listening sockets of a network namespace. See sock_diag(7).
+//! Lists the listening and the connected sockets of a network namespace. See sock_diag(7).
 //!
 //! The alternatives are worse: test connections would appear in the program's log, and reading
 //! `/proc/net/tcp` takes milliseconds because it walks the connection table of the whole machine.
@@ -11,6 +11,7 @@ use fleet_model::port::Protocol;
 use super::netlink::{Socket, attribute, field};
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const TCPF_ESTABLISHED: u32 = 1 << 1;
 /// The mask for the state `TCP_CLOSE`, which an unconnected UDP socket also has.
 const TCPF_CLOSE: u32 = 1 << 7;
 const TCPF_LISTEN: u32 = 1 << 10;
@@ -33,10 +34,18 @@ impl Listeners {
     /// Returns the local addresses of the sockets. An IPv6 socket on `::` that also accepts IPv4 is
     /// listed as `0.0.0.0`, and an IPv4-mapped address as IPv4.
     pub fn list(&self, protocol: Protocol) -> io::Result<Vec<SocketAddr>> {
-        let (protocol, state) = match protocol {
-            Protocol::Tcp => (libc::IPPROTO_TCP, TCPF_LISTEN),
-            Protocol::Udp => (libc::IPPROTO_UDP, TCPF_CLOSE),
-        };
+        match protocol {
+            Protocol::Tcp => self.in_state(libc::IPPROTO_TCP, TCPF_LISTEN),
+            Protocol::Udp => self.in_state(libc::IPPROTO_UDP, TCPF_CLOSE),
+        }
+    }
+
+    /// Returns the local addresses of the open TCP connections, including those not accepted yet.
+    pub(crate) fn connections(&self) -> io::Result<Vec<SocketAddr>> {
+        self.in_state(libc::IPPROTO_TCP, TCPF_ESTABLISHED)
+    }
+
+    fn in_state(&self, protocol: i32, state: u32) -> io::Result<Vec<SocketAddr>> {
         let mut addresses = Vec::new();
         for family in [libc::AF_INET, libc::AF_INET6] {
             let mut request = [0; REQUEST_SIZE];

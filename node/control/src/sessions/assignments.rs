@@ -194,6 +194,7 @@ fn service_assignment(
             }
         }),
         termination_grace: service.termination_grace.into(),
+        drain: state.drain_time_for_calls(key, name).into(),
         limits: Limits {
             pids: options.max_processes,
             open_files: options.max_open_files,

@@ -166,6 +166,10 @@ impl Executor for NodeExecutor {
         self.runtime.check_listener(id).await
     }
 
+    async fn drain(&self, frontend: &Launch) {
+        self.runtime.drain(frontend).await;
+    }
+
     async fn stop(
         &self,
         id: FrontendId,

@@ -15,7 +15,7 @@ use tokio::{sync::oneshot, time::Instant};
 
 use super::{
     EventLoop,
-    action::{Action, ProbeKind},
+    action::{Action, ProbeKind, StopReason},
     frontend::Frontend,
     ports::{ChosenPorts, PortError},
     shutdown::Tier,
@@ -140,10 +140,15 @@ impl<E: Executor> EventLoop<E> {
                     Outcome::Probed(kind, result)
                 });
             }
-            Action::Stop(_) => {
+            Action::Stop(reason) => {
                 let grace = assignment.termination_grace;
                 let pre_stop = self.pre_stop(frontend);
+                let drains = reason == StopReason::Requested && !assignment.drain.is_zero();
+                let called = drains.then(|| self.running(id)).flatten();
                 self.spawn(id, async move |executor| {
+                    if let Some(frontend) = called {
+                        executor.drain(&frontend).await;
+                    }
                     match executor.stop(id, grace, pre_stop).await {
                         Ok(exit) => Outcome::Stopped(exit),
                         Err(reason) => Outcome::StopFailed { reason },

@@ -207,6 +207,10 @@ impl Executor for FakeExecutor {
         Ok(())
     }
 
+    async fn drain(&self, frontend: &Launch) {
+        tokio::time::sleep(frontend.assignment.drain).await;
+    }
+
     async fn stop(
         &self,
         id: FrontendId,

@@ -182,6 +182,40 @@ fn a_rollback_after_the_guard_period_is_complete_when_traffic_has_switched() {
     assert_eq!(fleet.active(), "bbbb222");
 }
 
+#[test]
+fn workers_in_long_jobs_delay_no_rollback_and_no_later_deploy() {
+    let worker = count(1, |service| service.port = None);
+    let services = [("web", count(1, |_| ())), ("worker", worker)];
+    let mut fleet = Fleet::latest(2, &services);
+    let first = ids(&fleet, "worker")[0];
+    fleet.slow_stops = true;
+    fleet.promote("bbbb222", &services);
+    fleet.advance(10);
+    assert!(matches!(fleet.phase(), Phase::Guarding { .. }));
+    let (good, bad) = (outgoing(&fleet), ids(&fleet, "worker")[0]);
+    fleet.commit(Command::Rollback {
+        environment: prod(),
+        reference: None,
+    });
+    fleet.plan();
+    assert!(
+        ids(&fleet, "worker").is_empty(),
+        "the bad worker stops at once"
+    );
+    fleet.advance(10);
+    assert!(matches!(fleet.phase(), Phase::Failed { .. }));
+    assert_eq!(fleet.healthy("worker")[0].loaded.release, good);
+    fleet.promote("cccc333", &services);
+    fleet.advance(50);
+    assert!(matches!(fleet.phase(), Phase::Complete { .. }));
+    assert_eq!(fleet.active(), "cccc333");
+    assert!(
+        [first, bad]
+            .iter()
+            .all(|id| fleet.checked.state.frontends[id].is_live())
+    );
+}
+
 /// `deployment.maximum` limits the frontends of both releases together, in percent of the count.
 #[test]
 fn the_maximum_limits_the_standby() {

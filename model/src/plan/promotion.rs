@@ -46,8 +46,8 @@ pub(super) fn next(
 }
 
 /// Whether the replacement is complete: live ingresses have confirmed it and requests have drained.
-/// Frontends that keep running only because an unresponsive ingress may still use them are not
-/// waited for.
+/// Frontends that are slow to stop, or keep running only because an unresponsive ingress may still
+/// use them, are not waited for.
 fn is_replacement_done(state: &State, rollout: &Rollout, ingresses: &Ingresses<'_>) -> bool {
     let may_keep_running = |frontend: &Frontend| match frontend.desired {
         Desired::Run => true,
@@ -56,7 +56,7 @@ fn is_replacement_done(state: &State, rollout: &Rollout, ingresses: &Ingresses<'
                 && !withdrawal::blocking_silent_ingresses(state, ingresses, frontend, route_version)
                     .is_empty()
         }
-        Desired::Stop => false,
+        Desired::Stop => frontend.is_slow_to_stop(state.now),
     };
     let shrinking = rollout.shrinking_release();
     rolling::replaced(state, rollout)

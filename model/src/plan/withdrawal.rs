@@ -12,7 +12,7 @@ use crate::{
     command::Action,
     ids::EnvironmentKey,
     placement,
-    process::frontend::{Desired, Frontend},
+    process::frontend::{Desired, Frontend, SLOW_STOP},
     rules::report::{NodeName, Reason, Waiting},
     time::Millis,
 };
@@ -20,6 +20,9 @@ use crate::{
 /// Extra time after the drain time, in which ingresses close open-ended connections such as
 /// WebSockets. An ingress counts the drain time only from when it receives the withdrawal.
 const CLOSE_TIME: Millis = Millis::seconds(3);
+
+/// A frontend that takes longer to stop is reported, and a deploy returns without waiting for it.
+const REPORTED_STOP: Millis = Millis::seconds(15);
 
 pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) {
     let mut summaries: BTreeMap<EnvironmentKey, WaitSummary> = BTreeMap::new();
@@ -38,12 +41,29 @@ pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) 
             Desired::Stop if frontend.observed.phase.has_ended() => {
                 draft.step(frontend, Action::Forget);
             }
+            Desired::Stop if frontend.is_live() => watch_stop(state, frontend, draft),
             Desired::Stop => {}
         }
     }
     for (environment, summary) in summaries {
         summary.report(&environment, draft);
     }
+}
+
+fn watch_stop(state: &State, frontend: &Frontend, draft: &mut Draft) {
+    let (key, since) = (&frontend.loaded, frontend.desired_since);
+    let mut times = [SLOW_STOP, REPORTED_STOP]
+        .map(|it| since.plus(it))
+        .into_iter();
+    if let Some(at) = times.find(|at| *at > draft.now) {
+        return draft.wake(at);
+    }
+    let spec = placement::service_spec(state, key, &frontend.service);
+    let reason = Reason::SlowStop {
+        frontend: frontend.name(),
+        grace: spec.map(|it| it.termination_grace).unwrap_or_default(),
+    };
+    draft.wait(key, since, reason);
 }
 
 /// Plans the stop of a withdrawn frontend, or returns why it must wait.

@@ -13,7 +13,11 @@ use crate::{
     ids::{FrontendId, LoadedKey, NodeId, ServiceName},
     manifest::Service,
     port::{NodePorts, TransportPort},
+    time::Millis,
 };
+
+/// A frontend that takes longer to stop is probably finishing a long job. Rollouts continue without it.
+pub const SLOW_STOP: Millis = Millis::seconds(5);
 
 /// One running instance of a service, in one slot, on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -252,6 +256,14 @@ impl Frontend {
     #[must_use]
     pub fn is_live(&self) -> bool {
         !self.observed.phase.has_ended() && self.observed.phase != Phase::Lost
+    }
+
+    /// Whether it still runs, although it was told to stop at least [`SLOW_STOP`] ago.
+    #[must_use]
+    pub fn is_slow_to_stop(&self, now: Time) -> bool {
+        self.desired == Desired::Stop
+            && self.is_live()
+            && now.since(self.desired_since) >= SLOW_STOP
     }
 
     /// Whether it is healthy and should run.

@@ -6,6 +6,9 @@
 //! - At most `maximum` percent of `count`, rounded down, exist, including those that are starting
 //!   or stopping.
 //!
+//! There are two exceptions, so that queue workers do not hold up a rollback. It stops the bad
+//! workers at once, and with the default maximum, frontends that are slow to stop do not count.
+//!
 //! [`step`] returns the next changes and runs again after each one. New frontends start while the
 //! maximum allows it. Old ones stop as new ones become healthy, except those that fit on
 //! [`standby`]: they keep running without traffic, for a fast rollback. The healthy count falls
@@ -25,7 +28,9 @@ use crate::{
     State, Time,
     app::environment::Loaded,
     app::rollout::{Phase, Rollout},
+    cluster::format::FormatLevel,
     ids::{LoadedKey, ServiceName},
+    manifest::Deployment,
     placement,
     rollout::standby,
     state::Group,
@@ -73,13 +78,16 @@ pub fn step(state: &State, rollout: &Rollout) -> Vec<Change> {
             // The remaining old frontends must fit within the maximum.
             standby_count = standby_count.min(maximum.saturating_sub(target));
         }
-        let free = maximum.saturating_sub(from.live_or_pending() + to.live_or_pending());
+        let existing = from.live_or_pending() + to.live_or_pending();
+        let free = (maximum + direction.slow_to_stop(state, &service)).saturating_sub(existing);
         let count = target.min(to.desired.saturating_add(free));
         if count > to.desired {
             changes.extend(direction.to.change(&service, count));
         }
         let needed_for_traffic = if direction.blocks_successor(state, &service) {
             standby_count = 0;
+            0
+        } else if direction.stops_at_once(state, &service) {
             0
         } else if target == 0 {
             // The service exists only in the old release. It stops once the new release is
@@ -147,7 +155,7 @@ pub fn capacity(state: &State, rollout: &Rollout, service: &ServiceName) -> u32 
     let maximum = match direction.to.target(service) {
         // The service exists only in the old release, so no maximum applies.
         0 => return u32::MAX,
-        _ => direction.maximum(service),
+        _ => direction.maximum(service) + direction.slow_to_stop(state, service),
     };
     maximum.saturating_sub(live(&direction.from) + live(&direction.to))
 }
@@ -233,17 +241,19 @@ impl<'a> Direction<'a> {
         self.bounds_of(service, self.to.target(service)).maximum
     }
 
-    fn bounds_of(&self, service: &ServiceName, count: u32) -> Bounds {
+    fn deployment(&self, service: &ServiceName) -> Deployment {
         let spec = |loaded: &Loaded| {
             let service = loaded.manifest.services.get(service);
             service.map(|service| service.deployment)
         };
-        let deployment = self
-            .incoming_release
+        self.incoming_release
             .and_then(spec)
             .or_else(|| self.from.loaded.and_then(spec))
-            .unwrap_or_default();
-        let bounds = bounds(deployment, count);
+            .unwrap_or_default()
+    }
+
+    fn bounds_of(&self, service: &ServiceName, count: u32) -> Bounds {
+        let bounds = bounds(self.deployment(service), count);
         // The bounds were validated only for the promotion's count. With a smaller count they can
         // round to no surge, which would block the rollback.
         if self.reverting && !bounds.allow_replacement() {
@@ -253,6 +263,33 @@ impl<'a> Direction<'a> {
             };
         }
         bounds
+    }
+
+    /// Returns how many frontends do not count against the maximum. A user who has lowered that
+    /// has a reason, such as a limit of database connections.
+    fn slow_to_stop(&self, state: &State, service: &ServiceName) -> u32 {
+        if state.format_level() < FormatLevel::V4
+            || self.deployment(service).maximum < Deployment::default().maximum
+        {
+            return 0;
+        }
+        let keys = self.from.key.iter().chain(&self.to.key).filter(|key| {
+            let group = state.group(key, service);
+            group.is_some_and(|it| it.live() > it.live_wanted())
+                && !placement::stops_first(state, key, service)
+        });
+        keys.flat_map(|key| state.frontends_of(key))
+            .filter(|it| it.service == *service && it.is_slow_to_stop(state.now))
+            .count() as u32
+    }
+
+    /// Whether it is a queue worker of a release that is rolled back. Jobs can wait for a good one.
+    fn stops_at_once(&self, state: &State, service: &ServiceName) -> bool {
+        let is_worker = |key| state.accepts_connections(key, service) == Some(false);
+        self.reverting
+            && self.to.loaded.is_some()
+            && state.format_level() >= FormatLevel::V4
+            && self.from.key.as_ref().is_some_and(is_worker)
     }
 
     fn awaits_dependency(&self, state: &State, service: &ServiceName) -> bool {

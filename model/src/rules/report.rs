@@ -114,6 +114,8 @@ pub enum Reason {
     SilentIngress { nodes: Vec<NodeName>, held: u32 },
     /// Requests in flight are draining.
     InFlight { frontends: u32, remaining: Millis },
+    /// A frontend was told to stop, and is still finishing its work.
+    SlowStop { frontend: String, grace: Millis },
     /// A new leader has no report from these ingresses yet.
     AwaitingReports { nodes: Vec<NodeName> },
     /// A worker runs the build step: it builds or pulls a build's images and runs its build
@@ -250,6 +252,12 @@ impl fmt::Display for Reason {
                 f,
                 "requests in flight on {frontends} frontends may take {remaining} more"
             ),
+            Self::SlowStop { frontend, grace } => {
+                write!(
+                    f,
+                    "{frontend} is still stopping; its grace period is {grace}"
+                )
+            }
             Self::AwaitingReports { nodes } => {
                 write!(
                     f,

@@ -248,8 +248,8 @@ fn superseded(state: &State, later: &Rollout, release: Option<&ReleaseId>) -> Pr
 
 /// Returns the progress of stopping the old frontends, which a promotion keeps running for a fast
 /// rollback. The client waits for them, so that its next command finds the old release unloaded. It
-/// does not wait after a rollback to a release that was healthy before, or for a node or ingress
-/// that does not respond.
+/// does not wait after a rollback to a release that was healthy before, for a node or ingress
+/// that does not respond, or for frontends that are slow to stop.
 fn stopping(state: &State, rollout: &Rollout, waiting: &[Waiting]) -> Option<Progress> {
     let key = rollout.outgoing_key()?;
     let unloading = state.loaded.get(&key)?.status == LoadedStatus::Unloading;
@@ -259,11 +259,15 @@ fn stopping(state: &State, rollout: &Rollout, waiting: &[Waiting]) -> Option<Pro
             && waiting.environment.as_ref() == Some(&key.environment)
     });
     let total = state.frontends_of(&key).filter(|f| f.is_live()).count() as u32;
+    let slow = waiting.iter().filter(|waiting| {
+        matches!(waiting.reason, Reason::SlowStop { .. })
+            && waiting.release.as_ref() == Some(&key.release)
+    });
     (complete
         && unloading
         && !rollout.rolling_update()?.known_good
         && !blocked_by_ingress
-        && total > 0)
+        && total > slow.count() as u32)
         .then_some(Progress::pending("stopping", 0, total))
 }
 

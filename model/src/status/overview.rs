@@ -173,6 +173,7 @@ fn is_problem(reason: &Reason) -> bool {
             | Reason::Canary { .. }
             | Reason::Unconfirmed { .. }
             | Reason::InFlight { .. }
+            | Reason::SlowStop { .. }
             | Reason::AwaitingReports { .. }
             | Reason::Building { .. }
             | Reason::ReleaseCommand { .. }

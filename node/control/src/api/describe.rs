@@ -337,6 +337,7 @@ fn waiting_to_api(waiting: &Waiting) -> v1::Waiting {
         Reason::Unconfirmed { .. } => "INGRESS_NOT_ACKNOWLEDGED",
         Reason::SilentIngress { .. } => "INGRESS_SILENT",
         Reason::InFlight { .. } => "REQUESTS_IN_FLIGHT",
+        Reason::SlowStop { .. } => "SLOW_STOP",
         Reason::AwaitingReports { .. } => "LEADER_LISTENING",
         Reason::Dependency { .. } => "DEPENDENCY",
         Reason::ReleaseCommand { .. } => "RELEASE_COMMAND_RUNNING",

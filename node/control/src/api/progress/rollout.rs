@@ -60,6 +60,7 @@ pub(super) fn progress(api: &Api, state: &State, rollout: &Rollout) -> Option<Ro
             .map(|_| UNPROVEN.to_owned())
             .into_iter()
             .chain(fleet_model::rules::sleep::warnings(state, environment))
+            .chain(still_stopping(api, state, rollout))
             .collect(),
         release_command_ms: release_command_ms(state, rollout),
         release: state.release_label(&key.release),
@@ -82,6 +83,20 @@ pub(super) fn progress(api: &Api, state: &State, rollout: &Rollout) -> Option<Ro
             .map(|loaded| sizes::warnings(state, &key.environment, loaded))
             .unwrap_or_default(),
     })
+}
+
+/// Names the frontends that the rollout has left to finish their work.
+fn still_stopping(api: &Api, state: &State, rollout: &Rollout) -> Option<String> {
+    let (key, now) = (rollout.outgoing_key()?, api.now());
+    let mut slow = state
+        .frontends_of(&key)
+        .filter(|it| it.is_slow_to_stop(now));
+    let (first, release) = (slow.next()?.name(), state.release_label(&key.release));
+    let subject = match slow.count() {
+        0 => format!("{first} of {release} is"),
+        more => format!("{first} and {more} more of {release} are"),
+    };
+    Some(format!("{subject} still stopping; see fleet ps"))
 }
 
 /// Returns a message for each ingress that does not respond. A promotion succeeds without them, so

@@ -225,8 +225,7 @@ fn agent_nodes<'a>(
 
 /// Whether a frontend of this service must stop before its replacement starts.
 pub(crate) fn stops_first(state: &State, loaded: &LoadedKey, service: &ServiceName) -> bool {
-    service_spec(state, loaded, service)
-        .is_some_and(|service| service.runs_alone() || service.agent)
+    service_spec(state, loaded, service).is_some_and(Service::stops_first)
 }
 
 /// Whether a node accepts another frontend of a service. The Raft state machine uses this to repeat

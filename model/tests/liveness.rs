@@ -64,11 +64,15 @@ fn old_frontends_that_stop_slowly_cause_no_rollback() {
     let mut fleet = Fleet::at_format_level_1(2, &[("web", count(2, |_| {}))]);
     fleet.slow_stops = true;
     fleet.promote("bbbb222", &[("web", count(2, |_| {}))]);
-    fleet.advance(DEADLINE.0 / 1_000 - 10);
+    fleet.advance(4);
     assert_eq!(*fleet.phase(), Phase::Rolling);
     fleet.advance(60);
-    assert_eq!(fleet.active(), "bbbb222");
     assert!(matches!(fleet.phase(), Phase::Complete { .. }));
+    fleet.advance(DEADLINE.0 / 1_000);
+    assert_eq!(
+        (fleet.active(), fleet.checked.state.loaded.len()),
+        ("bbbb222", 2)
+    );
     fleet.slow_stops = false;
     fleet.settle();
     assert_eq!(fleet.checked.state.loaded.len(), 1);

@@ -2,6 +2,7 @@
 
 mod bucket_restore;
 mod builds;
+mod calls;
 mod clones;
 mod commands;
 mod compose;

@@ -391,6 +391,11 @@ impl Service {
         self.singleton || self.is_stateful()
     }
 
+    /// Whether a frontend stops before its replacement starts.
+    pub(crate) fn stops_first(&self) -> bool {
+        self.runs_alone() || self.agent
+    }
+
     /// Whether it uses an option that only workers of format level 3 implement.
     pub(crate) fn has_container_options(&self) -> bool {
         self.runtime.container != ContainerOptions::default()

@@ -82,7 +82,10 @@ pub(super) fn rollback_reason(observations: &Observations, rollout: &Rollout) ->
         let (new, old) = comparison.counts();
         let (problem, numbers) = match comparison.verdict(counts.services.len()) {
             Verdict::MoreErrors => ("had more errors", comparison.to_string()),
-            Verdict::RefusesRequests => ("refused requests", describe_refusals(new, old)),
+            Verdict::RefusesRequests => (
+                "refused requests",
+                describe_refusals(&rollout.environment, new, old),
+            ),
             Verdict::Slower => ("was slower", comparison.to_string()),
             Verdict::Passed | Verdict::Undecided => return None,
         };

@@ -12,7 +12,7 @@ use crate::{
     State, Time,
     app::environment::{Loaded, Slot},
     app::rollout::Rollout,
-    ids::{LoadedKey, ServiceName},
+    ids::{EnvironmentKey, LoadedKey, ServiceName},
     process::frontend::Frontend,
     rollout::comparison::{MIN_RESPONSES, ResponseCounts, TOLERANCE, describe_refusals},
     time::Millis,
@@ -144,7 +144,7 @@ pub(super) fn rollback_reason(
     find_problem(observations, rollout, |it| {
         it.sudden_errors()
             .or_else(|| it.lasting_errors())
-            .or_else(|| it.refusals())
+            .or_else(|| it.refusals(&rollout.environment))
     })
 }
 
@@ -204,10 +204,10 @@ impl Pair<'_> {
         is_worse.then(|| describe_errors(new, old))
     }
 
-    fn refusals(&self) -> Option<String> {
+    fn refusals(&self, key: &EnvironmentKey) -> Option<String> {
         let (new, old, last) = (self.new.total, self.old.total, self.old.since(self.start));
         let affects_both = last.refused >= WINDOW_FAILURES && last.refuses_half();
-        (new.refuses_unlike(old) && !affects_both).then(|| describe_refusals(new, old))
+        (new.refuses_unlike(old) && !affects_both).then(|| describe_refusals(key, new, old))
     }
 }
 

@@ -3,6 +3,8 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use crate::ids::EnvironmentKey;
+
 /// The factors by which a bad release may raise a rate. The test averages over them.
 const RISK_RATIOS: [f64; 4] = [1.5, 3.0, 10.0, 100.0];
 /// An equal release ever reaches this likelihood ratio with a probability of at most its inverse.
@@ -119,10 +121,15 @@ fn percent(points: u64) -> u128 {
 }
 
 /// Describes the result of [`ResponseCounts::refuses_unlike`].
-pub(crate) fn describe_refusals(new: ResponseCounts, old: ResponseCounts) -> String {
+pub(crate) fn describe_refusals(
+    key: &EnvironmentKey,
+    new: ResponseCounts,
+    old: ResponseCounts,
+) -> String {
+    let EnvironmentKey { app, name } = key;
     format!(
         "{} of {} responses had a status from 400 to 499 (previous release: {} of {}); \
-         if that is intended, turn the check off with `fleet env guard` and deploy with --no-canary",
+         if that is intended, deploy once with --no-canary and without a guard period (fleet env guard {name} 0 -a {app})",
         new.refused, new.all, old.refused, old.all
     )
 }

@@ -5,7 +5,7 @@ use super::State;
 use crate::{
     app::environment::DEFAULT_DRAIN,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
-    placement::{service_spec, stops_first},
+    manifest::Service,
     time::Millis,
 };
 
@@ -13,7 +13,7 @@ impl State {
     /// Whether other processes can connect to a service. `None` if that is not known.
     #[must_use]
     pub fn accepts_connections(&self, key: &LoadedKey, service: &ServiceName) -> Option<bool> {
-        let spec = service_spec(self, key, service)?;
+        let spec = self.spec(key, service)?;
         if spec.declared_ports().next().is_some() {
             Some(true)
         } else if spec.agent || self.has_own_network(key, service) {
@@ -43,7 +43,7 @@ impl State {
                 })
         });
         // If the replacement cannot start yet, waiting would only lengthen the outage.
-        match has_callers && !stops_first(self, key, service) {
+        match has_callers && !self.spec(key, service).is_some_and(Service::stops_first) {
             true => self.drain_time(key, service),
             false => Millis(0),
         }
@@ -51,10 +51,14 @@ impl State {
 
     pub(crate) fn drain_time(&self, key: &LoadedKey, service: &ServiceName) -> Millis {
         let environment = self.environments.get(&key.environment);
-        service_spec(self, key, service)
+        self.spec(key, service)
             .and_then(|service| service.drain)
             .or(environment.map(|environment| environment.settings.drain))
             .unwrap_or(DEFAULT_DRAIN)
+    }
+
+    fn spec(&self, key: &LoadedKey, service: &ServiceName) -> Option<&Service> {
+        self.loaded.get(key)?.manifest.services.get(service)
     }
 
     fn listens(&self, key: &LoadedKey, service: &ServiceName) -> Option<bool> {

@@ -164,7 +164,10 @@ mod tests {
                 }),
                 ..status(Phase::Failed)
             };
-            let mut pending = (1..=count).map(failed).map(report).collect();
+            let mut pending = (1..=count)
+                .map(failed)
+                .map(|it| report(it, FormatLevel::LATEST))
+                .collect();
             let mut pids = Vec::new();
             while let Some(reports) = next_batch(&state, NODE, &mut pending) {
                 pids.extend(reports.iter().filter_map(|report| report.pid));
@@ -187,7 +190,8 @@ mod tests {
         frontend.observed.phase = Phase::Healthy;
         frontend.observed.served = true;
         state.put_frontend(frontend);
-        let reports = [Healthy, Unhealthy, Healthy].map(|phase| report(status(phase)));
+        let reports =
+            [Healthy, Unhealthy, Healthy].map(|phase| report(status(phase), FormatLevel::LATEST));
         let batch = next_batch(&state, NODE, &mut reports.clone().into());
         assert_eq!(batch.unwrap(), reports[1..]);
     }

@@ -133,6 +133,7 @@ fn an_assignment_has_a_stable_encoding() {
 #[test]
 fn a_status_has_a_stable_encoding() {
     let status = FrontendStatus {
+        listens: None,
         id: FrontendId(7),
         incarnation: 2,
         phase: Phase::Failed,

@@ -207,9 +207,7 @@ impl Executor for FakeExecutor {
         Ok(())
     }
 
-    async fn drain(&self, frontend: &Launch) {
-        tokio::time::sleep(frontend.assignment.drain).await;
-    }
+    async fn drain(&self, _: &Launch) {}
 
     async fn stop(
         &self,

@@ -318,6 +318,8 @@ pub enum AppVerb {
     Info { name: Option<String> },
     /// Cancel the current rollout and roll back
     Cancel { name: Option<String> },
+    /// Follow the current rollout, or show how the last one ended
+    Wait { name: Option<String> },
     /// Protect an app from deletion
     Lock { name: Option<String> },
     /// Allow deleting an app

@@ -15,6 +15,16 @@ pub(crate) type Result<T = (), E = Failure> = std::result::Result<T, E>;
 /// The maximum number of problems that one failure lists.
 const MAX_PROBLEMS: usize = 50;
 
+/// Returns the flags with which a suggested command acts on the same environment. An empty name
+/// stands for the default.
+pub(crate) fn target_flags(environment: &str, app: &str) -> String {
+    let flags = [("-e", environment), ("-a", app)].into_iter();
+    let named = flags.filter(|(_, name)| !name.is_empty());
+    named
+        .map(|(flag, name)| format!(" {flag} {name}"))
+        .collect()
+}
+
 /// An error with its message, hint and exit code.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]

@@ -15,7 +15,7 @@ use indicatif::ProgressBar;
 use self::summary::Summary;
 use crate::connection::Next;
 use crate::exit::Exit;
-use crate::failure::{Failure, Result};
+use crate::failure::{Failure, Result, target_flags};
 use crate::output::{Time, escape, spinner};
 use crate::session::Session;
 use crate::view::BalancerList;
@@ -33,13 +33,14 @@ pub(crate) async fn wait(session: &mut Session, target: WaitTarget) -> Result<Pr
 ///
 /// # Errors
 /// As for [`wait`]. Ctrl-C, a lost connection and `--timeout` end the wait with exit code 6, and
-/// the hint shows `reattach_command`, the command that resumes waiting. The rollout continues.
+/// the hint shows the command that resumes waiting. The rollout continues.
 pub(crate) async fn rollout(
     session: &mut Session,
     target: WaitTarget,
-    reattach_command: &str,
     verbose: bool,
 ) -> Result<ProgressLine> {
+    // Not `releases promote`, which would start the release again if it has been rolled back since.
+    let flags = target_flags(&target.environment, &target.app);
     let style = if verbose {
         Style::Steps
     } else {
@@ -54,7 +55,7 @@ pub(crate) async fn rollout(
         )),
     };
     result.map_err(|failure| match failure.exit {
-        Exit::TimedOut => failure.hint(format!("to follow it: {reattach_command}")),
+        Exit::TimedOut => failure.hint(format!("to follow it: fleet apps wait{flags}")),
         _ => failure,
     })
 }

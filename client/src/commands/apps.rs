@@ -27,6 +27,10 @@ pub(super) async fn run(session: &mut Session, verb: AppVerb) -> Result {
         AppVerb::Rename { name, new_name } => rename(session, name, new_name).await,
         AppVerb::Info { name } => info(session, name).await,
         AppVerb::Cancel { name } => cancel(session, name).await,
+        AppVerb::Wait { name } => {
+            let app = name_or_default(session, name).await?;
+            super::promotion::wait(session, app).await
+        }
         AppVerb::Lock { name } => set_locked(session, name, true).await,
         AppVerb::Unlock { name } => set_locked(session, name, false).await,
     }

@@ -54,7 +54,7 @@ pub(super) async fn deploy(session: &mut Session, options: DeployArgs) -> Result
         options: options.promote,
         checks: options.checks,
     };
-    let Some(promotion) = trial::run(session, args, verbose).await? else {
+    let Some(promotion) = trial::run(session, args, true, verbose).await? else {
         return Ok(());
     };
     if rehearse {

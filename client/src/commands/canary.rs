@@ -7,23 +7,25 @@ use super::{promotion, receipt};
 use crate::{
     args::CanaryVerb,
     connection::request_id,
-    failure::{Failure, Result},
+    failure::{Failure, Result, target_flags},
     session::Session,
 };
 
 pub(super) async fn run(session: &mut Session, verb: CanaryVerb) -> Result {
+    let app = session.app().await?;
+    let flags = target_flags(&session.environment(), &app);
+    let paused = format!(
+        "The canary is paused; to go on: fleet canary resume{flags}; to roll back: fleet apps cancel{flags}"
+    );
     let (action, message) = match verb {
         CanaryVerb::Status => return status(session).await,
-        CanaryVerb::Pause => (
-            "pause",
-            "The canary is paused; to go on: fleet canary resume; to roll back: fleet apps cancel",
-        ),
+        CanaryVerb::Pause => ("pause", paused.as_str()),
         CanaryVerb::Resume => ("resume", "The canary continues"),
         CanaryVerb::Complete => ("complete", "The new release is taking over all traffic"),
     };
     let request = SetCanaryRequest {
         request_id: request_id(),
-        app: session.app().await?,
+        app,
         environment: session.environment(),
         action: action.to_owned(),
     };

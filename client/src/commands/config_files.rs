@@ -7,7 +7,7 @@ use fleet_proto::v1::{GetConfigFileRequest, ListConfigFilesRequest, SetConfigFil
 use super::{receipt, services};
 use crate::args::{ConfigFileVerb, SetConfigFile};
 use crate::connection::request_id;
-use crate::failure::{Failure, Result};
+use crate::failure::{Failure, Result, target_flags};
 use crate::local_file::read_limited;
 use crate::session::Session;
 use crate::view::ConfigFileList;
@@ -66,8 +66,9 @@ async fn set(session: &mut Session, id: String, content: Option<String>, restart
     if restart {
         return services::restart(session, None).await;
     }
-    let notice = "running frontends keep their file until: fleet restart";
-    receipt.notices.push(notice.to_owned());
+    let flags = target_flags(&receipt.environment, &receipt.app);
+    let notice = format!("running frontends keep their file until: fleet restart{flags}");
+    receipt.notices.push(notice);
     receipt::report_step(session, Some(receipt), &step).await
 }
 

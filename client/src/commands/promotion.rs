@@ -2,7 +2,7 @@
 //! `deploy` and `env set --promote`.
 
 use fleet_proto::v1::releases_client::ReleasesClient;
-use fleet_proto::v1::{Environment, PromoteRequest, Receipt};
+use fleet_proto::v1::{Environment, PromoteRequest, Receipt, WaitGoal, WaitTarget};
 
 use super::environment::description;
 use super::receipt::print_notices;
@@ -10,16 +10,17 @@ use super::rename::{self, Answer};
 use crate::args::PromoteOptions;
 use crate::connection::request_id;
 use crate::exit::Exit;
-use crate::failure::Result;
+use crate::failure::{Result, target_flags};
 use crate::progress;
 use crate::session::Session;
 use crate::view::{PromotionView, release_label};
 
 /// Promotes a release and, unless `--no-wait` applies, waits for the result. An empty `release`
-/// means the active release with the pending changes. `verbose` prints every step.
+/// means the active release with the pending changes. `is_new` is set if the command has created the
+/// release. `verbose` prints every step.
 pub(super) async fn promote(
     session: &mut Session,
-    release: String,
+    (release, is_new): (String, bool),
     options: PromoteOptions,
     canary: Option<fleet_proto::v1::CanarySteps>,
     verbose: bool,
@@ -38,16 +39,15 @@ pub(super) async fn promote(
         .await;
     if let Some(answer) = rename::offer(session, &request.environment, &result).await? {
         (request.request_id, request.start_empty) = (request_id(), answer == Answer::StartEmpty);
-        result = session.write(ReleasesClient::promote, request).await;
+        result = session
+            .write(ReleasesClient::promote, request.clone())
+            .await;
     }
     let response = result.map_err(|mut failure| {
-        // `deploy` and `--promote` have already created the release, so the hint tells the user to
-        // repeat only the promotion. `releases promote`, which needs no such hint, always sets
-        // `verbose`.
-        if let (Some(hint), false) = (&mut failure.hint, verbose)
+        if let (Some(hint), true) = (&mut failure.hint, is_new)
             && failure.reason == "ROLLOUT_IN_PROGRESS"
         {
-            *hint += &format!("; afterwards: fleet releases promote {release}");
+            *hint += &format!("; afterwards: {}", promote_pending(&request));
         }
         failure
     })?;
@@ -59,6 +59,33 @@ pub(super) async fn promote(
     // `attached` means that this promotion was already in progress.
     let view = PromotionView::started(&receipt, response.attached);
     follow(session, receipt, view, options, verbose).await
+}
+
+/// Returns the command that promotes the changes of a release that had to wait. It does not name the
+/// release, which also has the changes of the current rollout, and those may yet be rolled back.
+fn promote_pending(request: &PromoteRequest) -> String {
+    let canary = match request.canary.as_ref().map(|it| &it.percent) {
+        None => String::new(),
+        Some(steps) if steps.is_empty() => " --no-canary".to_owned(),
+        Some(steps) => {
+            let steps = Vec::from_iter(steps.iter().map(u32::to_string));
+            format!(" --canary {}", steps.join(","))
+        }
+    };
+    let target = target_flags(&request.environment, &request.app);
+    format!("fleet releases promote{canary}{target}")
+}
+
+/// Follows the latest rollout, and starts none.
+pub(super) async fn wait(session: &mut Session, app: String) -> Result {
+    let target = WaitTarget {
+        goal: WaitGoal::Promoted.into(),
+        app,
+        environment: session.environment(),
+        ..WaitTarget::default()
+    };
+    let last = progress::rollout(session, target, false).await?;
+    session.console.print_field("outcome", &last.text, "OK")
 }
 
 fn should_wait(session: &Session, options: PromoteOptions) -> bool {
@@ -116,11 +143,7 @@ pub(super) async fn follow(
     print_notices(session, &receipt);
     let wait = should_wait(session, options);
     if let Some(target) = receipt.wait.clone().filter(|_| wait) {
-        let reattach_command = format!(
-            "fleet releases promote {} --wait -e {} -a {}",
-            receipt.release_id, receipt.environment, receipt.app
-        );
-        let last = progress::rollout(session, target, &reattach_command, verbose).await;
+        let last = progress::rollout(session, target, verbose).await;
         view.finish(with_live_release_hint(session, last).await?);
     }
     session.console.line("OK")?;
@@ -135,7 +158,7 @@ pub(super) async fn promote_new(
 ) -> Result<PromotionView> {
     promote(
         session,
-        id.to_owned(),
+        (id.to_owned(), true),
         PromoteOptions::default(),
         None,
         verbose,

@@ -19,7 +19,7 @@ use crate::{
 
 pub(super) async fn promote(session: &mut Session, args: PromoteArgs, verbose: bool) -> Result {
     require_support(session, &args.checks).await?;
-    run(session, args, verbose)
+    run(session, args, false, verbose)
         .await?
         .map_or(Ok(()), |view| session.console.print_json(&view))
 }
@@ -36,6 +36,7 @@ pub(super) async fn plan(session: &mut Session, source: PromoteSource) -> Result
             options: PromoteOptions::default(),
             checks,
         },
+        false,
         false,
     )
     .await
@@ -64,9 +65,11 @@ pub(super) async fn require_support(session: &mut Session, checks: &CheckOptions
 }
 
 /// Returns `None` after a dry run, and if there is nothing to promote. The result is printed then.
+/// `is_new` is set if the command has created the release.
 pub(super) async fn run(
     session: &mut Session,
     args: PromoteArgs,
+    is_new: bool,
     verbose: bool,
 ) -> Result<Option<PromotionView>> {
     let PromoteArgs {
@@ -76,7 +79,7 @@ pub(super) async fn run(
     } = args;
     let release = source.release.unwrap_or_default();
     if source.from.is_none() && !checks.dry_run && !checks.rehearse {
-        return promotion::promote(session, release, options, checks.steps(), verbose)
+        return promotion::promote(session, (release, is_new), options, checks.steps(), verbose)
             .await
             .map(Some);
     }
@@ -117,7 +120,8 @@ pub(super) async fn run(
     if checks.dry_run || !plan.changed {
         return session.console.print_json(&plan).map(|()| None);
     }
-    let mut view = promotion::promote(session, release, options, checks.steps(), verbose).await?;
+    let mut view =
+        promotion::promote(session, (release, false), options, checks.steps(), verbose).await?;
     view.plan = Some(plan);
     Ok(Some(view))
 }
@@ -139,6 +143,7 @@ async fn rehearse(
         .await?
         .receipt
         .unwrap_or_default();
+    super::receipt::always_print_notices(session, &copy);
     let result = tokio::select! {
         result = deploy_in(session, &copy, options) => result,
         Ok(()) = tokio::signal::ctrl_c() => Err(Failure::new(Exit::Failed, "INTERRUPTED", "it was interrupted")),

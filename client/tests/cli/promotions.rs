@@ -114,9 +114,9 @@ async fn a_timeout_detaches_and_shows_how_to_reattach() {
     assert_eq!(outcome.exit, Exit::TimedOut);
     assert_eq!(outcome.output, "Promoting RCDEFGHIJK...\n");
     assert!(
-        outcome.errors.ends_with(
-            "hint: to follow it: fleet releases promote RCDEFGHIJK --wait -e prod -a shop\n"
-        ),
+        outcome
+            .errors
+            .ends_with("hint: to follow it: fleet apps wait -e prod -a shop\n"),
         "{}",
         outcome.errors
     );

@@ -28,6 +28,7 @@ mod domain;
 mod domains;
 mod entry;
 mod environment;
+mod fallback;
 pub mod format;
 mod found;
 mod frontend;

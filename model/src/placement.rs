@@ -225,7 +225,9 @@ fn agent_nodes<'a>(
 
 /// Whether a frontend of this service must stop before its replacement starts.
 pub(crate) fn stops_first(state: &State, loaded: &LoadedKey, service: &ServiceName) -> bool {
-    service_spec(state, loaded, service).is_some_and(Service::stops_first)
+    state
+        .spec(loaded, service)
+        .is_some_and(Service::stops_first)
 }
 
 /// Whether a node accepts another frontend of a service. The Raft state machine uses this to repeat
@@ -235,7 +237,7 @@ pub fn admits(state: &State, loaded: &LoadedKey, service: &ServiceName, node: No
     let Some(node) = state.nodes.get(&node) else {
         return false;
     };
-    let spec = service_spec(state, loaded, service);
+    let spec = state.spec(loaded, service);
     let is_same_agent =
         |f: &Frontend| f.service == *service && f.node == node.id && !f.observed.phase.has_ended();
     let candidate = Candidate {
@@ -282,14 +284,6 @@ pub(crate) fn lacks_capacity(state: &State, loaded: &LoadedKey, service: &Servic
     let full = |refusal: &Refusal| matches!(&*refusal.why, NO_CPU | NO_MEMORY | NO_GPUS);
     capacity::request(state, loaded, service) != Compute::default()
         && refusals(state, loaded, service).iter().any(full)
-}
-
-pub(crate) fn service_spec<'a>(
-    state: &'a State,
-    loaded: &LoadedKey,
-    service: &ServiceName,
-) -> Option<&'a Service> {
-    state.loaded.get(loaded)?.manifest.services.get(service)
 }
 
 fn volume_needs<'a>(state: &'a State, key: &LoadedKey, service: &ServiceName) -> VolumeNeeds<'a> {

@@ -24,6 +24,7 @@ mod control_nodes;
 mod disks;
 mod dry_runs;
 mod events;
+mod fallbacks;
 mod format;
 mod git;
 mod jobs;

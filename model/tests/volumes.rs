@@ -28,7 +28,7 @@ use crate::common::{
 };
 
 /// Three nodes that support volumes and run nothing.
-fn cluster() -> Fleet {
+pub fn cluster() -> Fleet {
     let mut fleet = Fleet::latest(3, &[("web", count(0, |_| {}))]);
     (1..=3).for_each(|number| set_capabilities(&mut fleet, number, &[]));
     fleet
@@ -51,7 +51,7 @@ fn set_capabilities(fleet: &mut Fleet, number: usize, capabilities: &[&str]) {
     fleet.commit(Command::RecordFacts { node, facts });
 }
 
-fn with_mounts(mut service: Service, storage: &[Storage]) -> Service {
+pub fn with_mounts(mut service: Service, storage: &[Storage]) -> Service {
     let mount = |(index, storage): (usize, &Storage)| ServiceMount {
         storage: storage.clone(),
         path: format!("/mnt/{index}"),
@@ -110,7 +110,13 @@ fn volume(fleet: &Fleet, name: &str) -> Volume {
 fn sources(fleet: &Fleet, frontend: &Frontend) -> Vec<MountSource> {
     let state = &fleet.checked.state;
     let manifest = &state.loaded[&frontend.loaded].manifest;
-    let mounts = mounts::resolve(state, &prod(), manifest, &frontend.service, frontend.node);
+    let mounts = mounts::resolve(
+        state,
+        &frontend.loaded,
+        manifest,
+        &frontend.service,
+        frontend.node,
+    );
     mounts.into_iter().map(|mount| mount.source).collect()
 }
 

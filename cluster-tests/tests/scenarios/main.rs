@@ -7,6 +7,7 @@
 mod access;
 mod acme;
 mod activations;
+mod advice;
 mod agent_frozen;
 mod agent_killed;
 mod api;

@@ -1,5 +1,6 @@
 //! Environments and the releases loaded into them.
 
+mod fallback;
 mod loaded;
 mod name;
 mod sleep;
@@ -10,6 +11,7 @@ use fleet_wire::{Wire, with};
 use imbl::{OrdMap, OrdSet};
 
 pub use self::{
+    fallback::Fallback,
     loaded::{Loaded, LoadedStatus, ReleaseStep, Slot},
     name::check_name,
     sleep::{Sleep, WAKE_TIMEOUT},

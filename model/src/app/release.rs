@@ -52,6 +52,10 @@ pub struct Release {
     /// The release that it is a copy of, if a rollback created it.
     #[wire(11)]
     pub rollback_of: Option<ReleaseId>,
+    /// The `Host` with which each public service passed its health checks. The app may refuse others,
+    /// so a change of domains does not affect it. From format level 4, once it is known to be good.
+    #[wire(12)]
+    pub check_hosts: imbl::OrdMap<crate::ids::ServiceName, String>,
 }
 
 /// How a release went wrong. Such a release is not a default rollback target, and the next release

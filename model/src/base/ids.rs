@@ -249,6 +249,14 @@ pub struct EnvironmentKey {
     pub name: EnvironmentName,
 }
 
+impl EnvironmentKey {
+    /// Returns the flags with which a suggested command acts on this environment.
+    #[must_use]
+    pub fn flags(&self) -> String {
+        format!("-e {} -a {}", self.name, self.app)
+    }
+}
+
 impl fmt::Display for EnvironmentKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.app, self.name)

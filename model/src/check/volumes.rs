@@ -82,7 +82,7 @@ pub(crate) fn violations(state: &State, problems: &mut Vec<String>) {
         let (Some(manifest), Some(service)) = (manifest, service) else {
             continue;
         };
-        let key = &frontend.loaded.environment;
+        let key = &frontend.loaded;
         let mounts = mounts::resolve(state, key, manifest, &frontend.service, frontend.node);
         if frontend.desired != Desired::Stop && mounts.len() != service.runtime.mounts.len() {
             problems.push(format!("{} lacks a volume", frontend.name()));

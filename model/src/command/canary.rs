@@ -83,8 +83,10 @@ pub(super) fn apply(
 ) -> Result<Detail, Rejection> {
     let found = |it: &Rollout| Some((it.id, it.incoming.clone()?, it.running_canary()?.clone()));
     let (id, release, mut canary) = state.rollouts.get(key).and_then(found).ok_or_else(|| {
-        Rejection::new(Code::NoRollout, format!("no canary is running in {key}"))
-            .hint("start one: fleet deploy --canary 5,25,50")
+        Rejection::new(Code::NoRollout, format!("no canary is running in {key}")).hint(format!(
+            "start one: fleet deploy --canary 5,25,50 {}",
+            key.flags()
+        ))
     })?;
     let percent = canary.percent;
     let event = match step {

@@ -115,6 +115,9 @@ pub(super) fn raise_format_level(
     if before == FormatLevel::V1 {
         super::base::discard_known_failures(state);
     }
+    for key in state.loaded.clone().keys() {
+        super::release::keep_check_hosts(state, key);
+    }
     // Record no upgrade event for a new cluster, whose level is set before its first node
     // registers.
     if !state.nodes.is_empty() {

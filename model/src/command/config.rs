@@ -50,6 +50,7 @@ pub(super) fn set(
         let hint = "remove one: fleet config unset ID";
         return Err(Rejection::new(Code::LimitReached, message).hint(hint));
     }
+    super::fallback::keep_config(state, key, id);
     settings::change(state, key, |settings| settings.configs = configs)?;
     let event = event::environment::config_changed(id, message);
     settings::record(state, key, event, actor);

@@ -82,9 +82,8 @@ pub struct Report {
     pub exit: Option<Exit>,
     #[wire(2200)]
     pub ports: NodePorts,
-    /// See [`Observed::listens`].
     #[wire(7)]
-    pub listens: Option<bool>,
+    pub listens: Option<crate::process::frontend::ListeningPorts>,
 }
 
 pub(super) fn place(state: &mut State, placements: Vec<Placement>) -> Result<Detail, Rejection> {

@@ -103,8 +103,8 @@ fn reload(state: &State, loaded: &Loaded, key: &EnvironmentKey) -> Result<Loaded
         .hint("load it when it is gone: fleet env describe shows it")),
         LoadedStatus::Active => Err(already_loaded),
         _ => Err(already_loaded.hint(format!(
-            "activate it: fleet env {} activate {}",
-            key.name, loaded.release
+            "activate it: fleet env {} activate {} -a {}",
+            key.name, loaded.release, key.app
         ))),
     }
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 use super::{
     Detail, Rejection,
     checks::find_node,
+    fallback,
     frontend::{Report, record},
     job, resource,
 };
@@ -17,7 +18,7 @@ use crate::{
     cluster::event,
     ids::{EnvironmentKey, NodeId},
     process::frontend::{Desired, Frontend, Observed, Phase},
-    process::health::{Failure, STABLE_AFTER},
+    process::health::Failure,
 };
 
 impl Report {
@@ -90,6 +91,9 @@ pub(super) fn observe(
         {
             rerouted.insert(current.loaded.environment.clone());
         }
+        if current.is_stable(state.now) {
+            fallback::remove_if_proved(state, &current.loaded, &current.service);
+        }
         record_phase_change(state, &current, &next);
         state.put_frontend(next);
     }
@@ -120,7 +124,7 @@ fn observed(state: &State, current: &Frontend, report: Report) -> Option<Fronten
             false => report.ports,
         },
         pid: report.pid.or(before.pid),
-        listens: report.listens.max(before.listens),
+        listens: report.listens.or_else(|| before.listens.clone()),
         reason: report.reason,
         exit: report.exit.or_else(|| before.exit.clone()),
         served: match report.phase {
@@ -187,6 +191,7 @@ fn record_phase_change(state: &mut State, before: &Frontend, after: &Frontend) {
         after.observed.phase == Phase::Unhealthy && is_being_promoted(state, after);
     if after.observed.phase == Phase::Failed || became_unhealthy {
         record_failure(state, before, after);
+        fallback::record_failure(state, after);
     }
 }
 
@@ -203,8 +208,7 @@ fn is_being_promoted(state: &State, frontend: &Frontend) -> bool {
 
 fn record_failure(state: &mut State, before: &Frontend, after: &Frontend) {
     let now = state.now;
-    let was_stable =
-        before.observed.phase == Phase::Healthy && now.since(before.observed.since) >= STABLE_AFTER;
+    let was_stable = before.is_stable(now);
     let Some(loaded) = state.loaded.get_mut(&after.loaded) else {
         return;
     };

@@ -106,6 +106,7 @@ pub(super) fn prepare(
         release_step: None,
         completed: imbl::OrdSet::new(),
         kept_images: imbl::OrdMap::new(),
+        fallbacks: imbl::OrdMap::new(),
         restarts: imbl::OrdMap::new(),
         scaling: imbl::OrdMap::new(),
         revision: state.index,

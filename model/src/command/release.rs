@@ -8,8 +8,9 @@ use crate::{
     app::environment::{Environment, Previous},
     app::release::Release,
     cluster::{event, format::FormatLevel},
-    ids::{BuildId, EnvironmentKey, ReleaseId},
+    ids::{BuildId, EnvironmentKey, LoadedKey, ReleaseId},
     manifest::Variables,
+    route,
     rules::reference,
 };
 
@@ -54,6 +55,7 @@ fn insert(
         deactivated: None,
         outcome: None,
         rollback_of: None,
+        check_hosts: imbl::OrdMap::new(),
     };
     state.releases.insert(id.clone(), release);
     id
@@ -146,6 +148,7 @@ pub(super) fn copy(
         // Later releases start from the copy only once it is active. Changes of the build or the
         // variables that have not been deployed yet are then applied on top of it.
         copy.rollback_of = Some(source.clone());
+        copy.check_hosts = original.check_hosts;
     }
     delete_old(state, key);
     let message = format!("release {copy} is a copy of {label}");
@@ -164,6 +167,35 @@ pub(super) fn mark_known_good(state: &mut State, release: Option<&ReleaseId>) {
     let now = state.now;
     if let Some(release) = release.and_then(|id| state.releases.get_mut(id)) {
         release.known_good_at = Some(now);
+        let key = LoadedKey {
+            environment: release.environment.clone(),
+            release: release.id.clone(),
+        };
+        keep_check_hosts(state, &key);
+    }
+}
+
+/// Sets [`Release::check_hosts`], unless the release has them or is not known to be good.
+pub(super) fn keep_check_hosts(state: &mut State, key: &LoadedKey) {
+    let environment = state.environments.get(&key.environment);
+    let Some((environment, loaded)) = environment.zip(state.loaded.get(key)) else {
+        return;
+    };
+    let public = loaded.manifest.services.iter().filter(|it| it.1.public());
+    let hosts = public
+        .map(|(name, it)| {
+            (
+                name.clone(),
+                route::public_host(state, environment, name, it),
+            )
+        })
+        .collect();
+    if state.format_level() >= FormatLevel::V4
+        && let Some(release) = state.releases.get_mut(&key.release)
+        && release.known_good_at.is_some()
+        && release.check_hosts.is_empty()
+    {
+        release.check_hosts = hosts;
     }
 }
 

@@ -65,6 +65,9 @@ pub(super) fn scale(
     }
     let resources_changed = before.map_or((None, None), |b| (b.cpu_millicores, b.memory_bytes))
         != (scaling.cpu_millicores, scaling.memory_bytes);
+    if resources_changed {
+        super::fallback::keep_size(state, &active, &service, before.unwrap_or_default());
+    }
     let (now, index) = (state.now, state.index);
     let Some(environment) = state.environments.get_mut(key) else {
         return Err(Rejection::stale("the environment"));
@@ -241,6 +244,7 @@ pub(super) fn restart(
         super::settings::clamp_desired(state, &active);
     }
     for service in services {
+        super::fallback::retry(state, &active, &service);
         let message = format!("frontends of {service} are being replaced, one at a time");
         let event = event::scaling::restarting(message);
         state.record(actor, Some(key), service.as_str(), event);

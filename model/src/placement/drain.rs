@@ -172,7 +172,7 @@ fn wait_reason(state: &State, frontend: &Frontend) -> WaitReason {
     if frontend.desired != Desired::Run {
         return WaitReason::Ending;
     }
-    let service = placement::service_spec(state, &frontend.loaded, &frontend.service);
+    let service = state.spec(&frontend.loaded, &frontend.service);
     if service.is_some_and(|service| service.agent) {
         return WaitReason::Agent;
     }

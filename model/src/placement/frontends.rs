@@ -9,7 +9,7 @@ use std::{
 use super::{
     Candidate, Placer, affinity, capacity,
     choice::{self, Demand},
-    images, service_spec, volume_needs,
+    images, volume_needs,
 };
 use crate::{
     ids::{LoadedKey, NodeId, ServiceName},
@@ -69,10 +69,7 @@ impl<'a> Placer<'a> {
         count: usize,
     ) -> (Vec<NodeId>, Vec<Refusal>) {
         let (state, key) = (self.state, (loaded.clone(), service.clone()));
-        let (spec, images) = (
-            service_spec(state, loaded, service),
-            images(state, loaded, service),
-        );
+        let (spec, images) = (state.spec(loaded, service), images(state, loaded, service));
         let needs = volume_needs(state, loaded, service);
         let demand = Demand {
             compute: capacity::request(state, loaded, service),
@@ -129,7 +126,7 @@ impl<'a> Placer<'a> {
 
     fn rank(&self, key: &(LoadedKey, ServiceName), demand: Demand) -> Zones<'a> {
         let (state, (loaded, service)) = (self.state, key);
-        let spec = service_spec(state, loaded, service);
+        let spec = state.spec(loaded, service);
         let build = state
             .loaded
             .get(loaded)

@@ -38,6 +38,7 @@ fn state(change: impl FnOnce(&mut Service)) -> State {
     let loaded = Loaded {
         completed: Default::default(),
         kept_images: Default::default(),
+        fallbacks: Default::default(),
         release: key().release,
         build: BuildId::from_index(1),
         name: "037205f".to_owned(),

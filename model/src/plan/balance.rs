@@ -90,7 +90,7 @@ fn next_of<'a>(
         }
         let services = loaded.manifest.services.iter();
         // A singleton must never run twice, and an agent service has one frontend on each node.
-        let movable = services.filter(|(_, service)| !service.runs_alone() && !service.agent);
+        let movable = services.filter(|(_, service)| !service.stops_first());
         movable
             .filter(|(name, _)| is_at_desired_count(state, key, loaded, name))
             .find_map(|(name, service)| counts.find_movable(key, name, service))

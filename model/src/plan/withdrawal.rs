@@ -58,7 +58,7 @@ fn watch_stop(state: &State, frontend: &Frontend, draft: &mut Draft) {
     if let Some(at) = times.find(|at| *at > draft.now) {
         return draft.wake(at);
     }
-    let spec = placement::service_spec(state, key, &frontend.service);
+    let spec = state.spec(key, &frontend.service);
     let reason = Reason::SlowStop {
         frontend: frontend.name(),
         grace: spec.map(|it| it.termination_grace).unwrap_or_default(),

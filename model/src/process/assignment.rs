@@ -29,7 +29,7 @@ use crate::{
     ids::{Digest, FrontendId},
     manifest::{Compute, Run, SecurityContext},
     port::{NodePorts, TransportPort},
-    process::frontend::{Exit, Phase},
+    process::frontend::{Exit, ListeningPorts, Phase},
     process::job::Terminal,
 };
 
@@ -466,9 +466,8 @@ pub struct FrontendStatus {
     /// The Raft log index of the leader's last message that mentioned the frontend.
     #[wire(9)]
     pub based_on_index: u64,
-    /// See [`Observed::listens`](crate::process::frontend::Observed::listens).
     #[wire(10)]
-    pub listens: Option<bool>,
+    pub listens: Option<ListeningPorts>,
 }
 
 impl FrontendStatus {

@@ -3,7 +3,7 @@
 //! The desired state ([`Desired`]) and the observed state ([`Observed`]) never share a field.
 //! Workers report the observed state. The planner sets the desired state.
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 use fleet_wire::Wire;
 
@@ -13,6 +13,7 @@ use crate::{
     ids::{FrontendId, LoadedKey, NodeId, ServiceName},
     manifest::Service,
     port::{NodePorts, TransportPort},
+    process::health::STABLE_AFTER,
     time::Millis,
 };
 
@@ -91,10 +92,19 @@ pub struct Observed {
     /// When its worker last started it again in place, as after a reboot. From format level 3.
     #[wire(8)]
     pub restarted_at: Option<Time>,
-    /// For a container without declared ports: whether it has ever listened on a TCP port that others
-    /// can reach. `None` if that is not known. From format level 4.
+    /// `None` unless it is a container in its own network. From format level 4.
     #[wire(9)]
-    pub listens: Option<bool>,
+    pub listens: Option<ListeningPorts>,
+}
+
+/// The TCP ports on which a container has listened since it started, and that others can reach.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
+pub struct ListeningPorts {
+    #[wire(1)]
+    pub numbers: BTreeSet<u16>,
+    /// The worker no longer looks for ports, so any other one may be open too.
+    #[wire(2)]
+    pub is_final: bool,
 }
 
 impl Observed {
@@ -224,6 +234,12 @@ impl fmt::Display for Exit {
 }
 
 impl Frontend {
+    /// Whether it has been healthy for [`STABLE_AFTER`].
+    #[must_use]
+    pub fn is_stable(&self, now: Time) -> bool {
+        self.observed.phase == Phase::Healthy && now.since(self.observed.since) >= STABLE_AFTER
+    }
+
     /// Whether it belongs in the route table.
     #[must_use]
     pub fn routable(&self) -> bool {
@@ -258,7 +274,7 @@ impl Frontend {
         !self.observed.phase.has_ended() && self.observed.phase != Phase::Lost
     }
 
-    /// Whether it still runs, although it was told to stop at least [`SLOW_STOP`] ago.
+    /// Whether it still runs, although its stop began at least [`SLOW_STOP`] ago.
     #[must_use]
     pub fn is_slow_to_stop(&self, now: Time) -> bool {
         self.desired == Desired::Stop

@@ -25,9 +25,9 @@ pub(crate) fn services(
     let specs = &new.manifest.services;
     let runs_beside = |name: &ServiceName| {
         let target = count(targets, name);
-        let has_room = specs.get(name).is_some_and(|it| {
-            !it.runs_alone() && !it.agent && bounds(it.deployment, target).maximum > target
-        });
+        let has_room = specs
+            .get(name)
+            .is_some_and(|it| !it.stops_first() && bounds(it.deployment, target).maximum > target);
         has_room || target == 0 || count(&old.desired, name) == 0
     };
     let with_port = specs

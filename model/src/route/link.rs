@@ -174,6 +174,7 @@ impl LinkGroup {
                         .declared_ports()
                         .collect(),
                     targets: self.targets(state, &pools, name),
+                    open_ports: open_ports(state, &pools, name),
                     fails_over: false,
                 }
             }
@@ -194,11 +195,12 @@ impl LinkGroup {
                 let services = import
                     .releases
                     .iter()
-                    .filter_map(|key| service_of(state, key, name));
+                    .filter_map(|key| state.spec(key, name));
                 Destination {
                     hosts,
                     ports: services.flat_map(Service::declared_ports).collect(),
                     targets: self.targets(state, &[&sharing, &import.releases], name),
+                    open_ports: open_ports(state, &[&import.releases], name),
                     fails_over: false,
                 }
             }
@@ -237,20 +239,28 @@ impl LinkGroup {
     }
 }
 
-fn service_of<'a>(state: &'a State, key: &LoadedKey, name: &ServiceName) -> Option<&'a Service> {
-    state.loaded.get(key)?.manifest.services.get(name)
-}
-
 /// Returns the frontends of a service that should run.
 fn wanted<'a>(
     state: &'a State,
     key: &LoadedKey,
     name: &ServiceName,
 ) -> impl Iterator<Item = (&'a Frontend, &'a Service)> + use<'a> {
-    let service = service_of(state, key, name);
+    let service = state.spec(key, name);
     let group = state.group(key, name).into_iter();
     let ids = group.flat_map(|group| group.ready().chain(group.not_healthy()));
     ids.filter_map(move |id| state.frontends.get(&id).zip(service))
+}
+
+/// See [`Destination::open_ports`]. All releases count, so that a rollout closes no port.
+fn open_ports(state: &State, pools: &[&[LoadedKey]], name: &ServiceName) -> Option<BTreeSet<u16>> {
+    let releases = pools.iter().copied().flatten();
+    let frontends = releases.flat_map(|key| wanted(state, key, name));
+    let mut ports = BTreeSet::new();
+    for (frontend, _) in frontends.filter(|(it, _)| TIERS.iter().any(|is_target| is_target(it))) {
+        let listens = frontend.observed.listens.as_ref();
+        ports.extend(&listens.filter(|it| !it.is_final)?.numbers);
+    }
+    Some(ports)
 }
 
 fn of_resource(resource: &Resource, hosts: Vec<String>) -> Destination {
@@ -299,6 +309,7 @@ fn of_primary(resource: &Resource, hosts: Vec<String>, is_open: bool) -> Destina
         ports: [port].into(),
         targets: Vec::from_iter(target.filter(|_| is_open)),
         fails_over: resource.is_durable(),
+        open_ports: None,
     }
 }
 

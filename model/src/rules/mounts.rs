@@ -3,7 +3,7 @@
 use crate::{
     State,
     data::volume::{Kind, Volume},
-    ids::{EnvironmentKey, NodeId, ServiceName},
+    ids::{EnvironmentKey, LoadedKey, NodeId, ServiceName},
     manifest::{Manifest, ServiceMount, Storage},
     process::assignment::{Mount, MountSource},
 };
@@ -15,11 +15,13 @@ use crate::{
 #[must_use]
 pub fn resolve(
     state: &State,
-    key: &EnvironmentKey,
+    release: &LoadedKey,
     manifest: &Manifest,
     service: &ServiceName,
     node: NodeId,
 ) -> Vec<Mount> {
+    let key = &release.environment;
+    let fallback = state.fallback(release, service).filter(|it| it.is_in_use());
     let Some(service) = manifest.services.get(service) else {
         return Vec::new();
     };
@@ -44,7 +46,10 @@ pub fn resolve(
             size_limit: *size_limit,
         }),
         Storage::Config(id) => {
-            let content = config(state, key, Some(manifest), id);
+            let content = match fallback.and_then(|it| it.configs.get(id)) {
+                Some(earlier) => earlier,
+                None => config(state, key, Some(manifest), id),
+            };
             Some(MountSource::File(content.as_bytes().into()))
         }
         Storage::Host(path) => Some(MountSource::Host(path.clone())),

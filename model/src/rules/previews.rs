@@ -3,7 +3,7 @@
 mod restrictions;
 
 pub use self::restrictions::external_databases;
-pub(crate) use self::restrictions::restrict;
+pub(crate) use self::restrictions::{restrict, started_services};
 use super::timers::active_release;
 use crate::{
     State, Time,

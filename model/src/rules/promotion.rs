@@ -31,7 +31,7 @@ pub fn build_from<'a>(
             Code::RolloutInProgress,
             format!("a deploy in {from} has not ended, and may still be rolled back"),
         )
-        .hint(format!("wait for it: fleet env describe {from} -a {app}")));
+        .hint(format!("wait for it: fleet apps wait -e {from} -a {app}")));
     }
     let found =
         active_release(state, source).and_then(|it| Some((it, state.builds.get(&it.build)?)));

@@ -98,8 +98,8 @@ pub fn loaded(
                     format!("no release is active in {}", key.name),
                 )
                 .hint(format!(
-                    "activate one: fleet env {} activate RELEASE",
-                    key.name
+                    "activate one: fleet env {} activate RELEASE -a {}",
+                    key.name, key.app
                 ))
             });
         }
@@ -288,8 +288,9 @@ fn only_release_of(
             format!("{} was never released in {}", build.name, key.name),
         )
         .hint(format!(
-            "promote it: fleet releases promote {} -a {}",
-            build.name, key.app
+            "promote it: fleet releases promote {} {}",
+            build.name,
+            key.flags()
         ))),
         [newest, others @ ..] if others.is_empty() || !state.has_format_level_2() => {
             Ok(newest.id.clone())

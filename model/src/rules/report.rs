@@ -114,7 +114,7 @@ pub enum Reason {
     SilentIngress { nodes: Vec<NodeName>, held: u32 },
     /// Requests in flight are draining.
     InFlight { frontends: u32, remaining: Millis },
-    /// A frontend was told to stop, and is still finishing its work.
+    /// A stopping frontend is still finishing its work.
     SlowStop { frontend: String, grace: Millis },
     /// A new leader has no report from these ingresses yet.
     AwaitingReports { nodes: Vec<NodeName> },

@@ -57,7 +57,8 @@ pub fn find<'a>(
 ) -> Result<ActiveTimer<'a>, Rejection> {
     if active_release(state, key).is_none() {
         let message = format!("{key} has no timers, because no release is active");
-        return Err(Rejection::new(Code::NothingActive, message).hint("deploy one: fleet deploy"));
+        return Err(Rejection::new(Code::NothingActive, message)
+            .hint(format!("deploy one: fleet deploy {}", key.flags())));
     }
     let found = active(state, key).find(|timer| timer.name.as_str() == name);
     found.ok_or_else(|| {

@@ -3,6 +3,7 @@
 use crate::{
     State,
     app::environment::Environment,
+    app::environment::Fallback,
     app::release::{Release, Status},
     ids::ServiceName,
     ids::{LoadedKey, ReleaseId},
@@ -35,6 +36,11 @@ impl State {
     pub fn next_release(&self, environment: &Environment) -> Option<&Release> {
         let newest = self.releases.get(environment.newest_release.as_ref()?)?;
         (newest.variables == environment.variables).then_some(newest)
+    }
+
+    #[must_use]
+    pub fn fallback(&self, key: &LoadedKey, service: &ServiceName) -> Option<&Fallback> {
+        self.loaded.get(key)?.fallbacks.get(service)
     }
 
     /// The git name of a release, such as `8ef9d2f`: its name in the environment while it is

@@ -6,6 +6,7 @@ use crate::{
     app::environment::DEFAULT_DRAIN,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     manifest::Service,
+    process::frontend::Phase,
     time::Millis,
 };
 
@@ -31,7 +32,7 @@ impl State {
             .any(|(key, _)| self.listens(key, service) == Some(true))
     }
 
-    /// Returns how long a frontend that is told to stop may wait for the calls of other services.
+    /// Returns how long a stopping frontend may wait for the calls of other services.
     #[must_use]
     pub fn drain_time_for_calls(&self, key: &LoadedKey, service: &ServiceName) -> Millis {
         let has_callers = self.loaded.get(key).is_some_and(|loaded| {
@@ -57,15 +58,22 @@ impl State {
             .unwrap_or(DEFAULT_DRAIN)
     }
 
-    fn spec(&self, key: &LoadedKey, service: &ServiceName) -> Option<&Service> {
+    pub(crate) fn spec(&self, key: &LoadedKey, service: &ServiceName) -> Option<&Service> {
         self.loaded.get(key)?.manifest.services.get(service)
     }
 
+    /// Returns `None` if that is not known, or the service declares its ports.
     fn listens(&self, key: &LoadedKey, service: &ServiceName) -> Option<bool> {
-        let group = self.group(key, service)?;
+        let spec = self.spec(key, service)?;
+        let group = self
+            .group(key, service)
+            .filter(|_| spec.declared_ports().next().is_none())?;
+        let listens = |id| {
+            let observed = &self.frontends.get(&id)?.observed;
+            let has_port = !observed.listens.as_ref()?.numbers.is_empty();
+            (has_port || observed.phase > Phase::Starting).then_some(has_port)
+        };
         let wanted = group.ready().chain(group.not_healthy());
-        wanted
-            .filter_map(|id| self.frontends.get(&id)?.observed.listens)
-            .max()
+        wanted.filter_map(listens).max()
     }
 }

@@ -12,7 +12,6 @@ use crate::{
     command::{Advance, CanaryStep, Promotion, Report, ResourceCommand},
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId},
     manifest::Completion,
-    placement::service_spec,
     plan::{self, IngressObservation, Observations},
     process::frontend::{Desired, Exit, Phase},
     rules::report::Reason,
@@ -198,7 +197,8 @@ fn work(state: &mut State, key: &EnvironmentKey) -> bool {
         .flat_map(|(key, _)| state.frontends_of(key))
         .filter(|it| it.is_live())
     {
-        let runs_once = service_spec(state, &it.loaded, &it.service)
+        let runs_once = state
+            .spec(&it.loaded, &it.service)
             .is_some_and(|it| it.runtime.lifetime.completion == Completion::Required);
         match it.desired {
             Desired::Stop => changes.push((it.node, it.id, Phase::Stopped)),

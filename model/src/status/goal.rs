@@ -93,6 +93,9 @@ impl Goal {
             Self::BuildAvailable(id) => build(state, id),
             Self::Loaded(key) => loaded(state, key),
             Self::RolloutComplete(key, id, release) => match state.rollouts.get(key) {
+                None if state.environments.contains_key(key) => {
+                    Progress::Failed(format!("nothing was deployed in {}", key.name))
+                }
                 None => Progress::Failed(format!("environment {} is gone", key.name)),
                 Some(later) if later.id > *id => superseded(state, later, release.as_ref()),
                 Some(found) => {

@@ -205,7 +205,9 @@ impl<'a> Aftermath<'a> {
         let state = self.state;
         let is_active =
             state.environments.get(&key.environment)?.active.as_ref() == Some(&key.release);
-        placement::service_spec(state, key, service).filter(|it| is_active && !it.agent)?;
+        state
+            .spec(key, service)
+            .filter(|it| is_active && !it.agent)?;
         let replaced = match (
             self.has_quorum,
             capacity::request(state, key, service) == Compute::default(),

@@ -12,6 +12,7 @@ use crate::{
     data::volume::Kind,
     ids::{EnvironmentKey, LoadedKey, NodeId, ReleaseId, ServiceName},
     manifest::Service,
+    rules::previews,
 };
 
 /// The maximum number of names in one note. A `.env` file can have hundreds.
@@ -44,10 +45,6 @@ fn list<T: Display + Ord>(names: impl IntoIterator<Item = T>) -> Option<String> 
     }
 }
 
-fn flags(key: &EnvironmentKey) -> String {
-    format!("-e {} -a {}", key.name, key.app)
-}
-
 /// Whether the environment has a live release, and `release` has another build or other variables.
 #[must_use]
 pub fn needs_promotion(state: &State, release: &ReleaseId) -> bool {
@@ -74,7 +71,7 @@ pub fn pending_variables(state: &State, release: &ReleaseId) -> Option<String> {
     Some(format!(
         "changes of {names} are pending, so this command does not use them; to apply \
          them{with_build}: fleet releases promote {}",
-        flags(key)
+        key.flags()
     ))
 }
 
@@ -109,7 +106,7 @@ pub fn omitted_variables(before: &State, to: &ReleaseId) -> Option<String> {
          afterwards: fleet releases promote {}",
         list(names)?,
         to.id,
-        flags(&to.environment)
+        to.environment.flags()
     ))
 }
 
@@ -136,6 +133,38 @@ pub fn dropped_variables(
     ))
 }
 
+/// For a switch to the release `to`: that its build has been rolled back since it last ran well.
+/// `before` is the state before the command.
+#[must_use]
+pub fn rejected_build(before: &State, to: &Release) -> Option<String> {
+    let live = live(before, before.environments.get(&to.environment)?)?;
+    let releases = before.releases.values();
+    let last = releases
+        .filter(|it| it.environment == to.environment && it.build == to.build)
+        .filter(|it| it.outcome.is_some() || it.known_good_at.is_some())
+        .max_by_key(|it| it.id.index())?;
+    (last.outcome.is_some() && live.build != to.build).then(|| {
+        format!(
+            "this is the code of {}, which was rolled back; to stop it: fleet apps cancel {}",
+            before.release_label(&last.id),
+            to.environment.flags()
+        )
+    })
+}
+
+/// For a new rehearsal of `release`: the services that can reach the outside with real keys.
+#[must_use]
+pub fn rehearsed_services(state: &State, release: &ReleaseId) -> Option<String> {
+    let release = state.releases.get(release)?;
+    let environment = state.environments.get(&release.environment)?;
+    let manifest = &state.builds.get(release.build.as_ref()?)?.manifest;
+    Some(format!(
+        "the rehearsal runs {} with the variables of {}, so what they send is real",
+        list(previews::started_services(state, environment, manifest))?,
+        environment.rehearsed()?
+    ))
+}
+
 /// For a release that has failed or was cancelled: its changes that the next release will not have.
 #[must_use]
 pub fn discarded_variables(state: &State, release: &ReleaseId) -> Option<String> {
@@ -152,7 +181,7 @@ pub fn discarded_variables(state: &State, release: &ReleaseId) -> Option<String>
 }
 
 fn how_to_restore(from: &Release) -> String {
-    let (id, flags) = (&from.id, flags(&from.environment));
+    let (id, flags) = (&from.id, from.environment.flags());
     format!("set it again; to read it: fleet env get NAME --release {id} {flags}")
 }
 
@@ -217,7 +246,7 @@ pub fn autoscaled_count(state: &State, key: &EnvironmentKey, service: &str) -> O
         format!(
             "autoscaling will change this count, between {min} and {max}; to keep it: fleet scale \
              {name} --min {count} --max {count} {}",
-            flags(key)
+            key.flags()
         )
     })
 }
@@ -237,7 +266,7 @@ pub fn own_limits(state: &State, key: &EnvironmentKey) -> Option<String> {
         "the limits of {} come from the manifest or from fleet scale, and still apply; to change \
          them: fleet scale SERVICE --min N --max N {}",
         list(services.map(|(name, _)| name))?,
-        flags(key)
+        key.flags()
     ))
 }
 
@@ -312,7 +341,7 @@ fn overridden(
         "the scale of {name} in this manifest does not apply, because fleet scale overrides \
          it; to apply it afterwards: fleet scale {name}{} {}",
         masked().filter_map(flag).collect::<String>(),
-        flags(key)
+        key.flags()
     ))
 }
 

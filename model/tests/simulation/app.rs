@@ -149,7 +149,13 @@ fn services(dice: &mut Dice<'_>, parts: &[Part]) -> Vec<(&'static str, Service)>
             }
             Part::SharedVolume => {
                 let storage = Storage::Shared("media".to_owned());
-                all.push(("media", mounting(count(2, |_| {}), storage)));
+                let mut media = mounting(count(2, |_| {}), storage);
+                media.runtime.mounts.push(ServiceMount {
+                    storage: Storage::Config("settings".to_owned()),
+                    path: "/etc/settings".to_owned(),
+                    read_only: true,
+                });
+                all.push(("media", media));
             }
             _ => {}
         }

@@ -28,7 +28,7 @@ use tokio::task::JoinSet;
 use self::handoff::Handoff;
 use self::link::LinkProxy;
 pub use self::link::Links;
-pub use self::link_file::{GatewayLinks, LinkFile};
+pub use self::link_file::{ClosedHost, GatewayLinks, LinkFile};
 use self::node_port::NodePort;
 use self::readiness::Readiness;
 use self::server::Server;

@@ -10,14 +10,19 @@ use fleet_model::port::Protocol;
 
 use crate::{
     keeper,
-    network::{listeners::Listeners, namespace},
+    network::{links, listeners::Listeners, namespace},
 };
 
 /// Returns the ports that other services can reach in the started container of this
-/// [directory](crate::Spec::directory).
-pub async fn listening_ports(directory: &Path) -> io::Result<BTreeSet<u16>> {
+/// [directory](crate::Spec::directory). The `declared` ones are also reached on loopback.
+pub async fn listening_ports(
+    directory: &Path,
+    declared: &BTreeSet<u16>,
+) -> io::Result<BTreeSet<u16>> {
     let all = query(Some(directory.to_owned()), |it| it.list(Protocol::Tcp)).await?;
-    let reachable = all.iter().filter(|it| !it.ip().is_loopback());
+    let reachable = all.iter().filter(|it| {
+        !it.ip().is_loopback() || declared.contains(&it.port()) && !links::is_listener(it)
+    });
     Ok(reachable.map(|it| it.port()).collect())
 }
 

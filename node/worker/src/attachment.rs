@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, net::Ipv4Addr, path::Path};
 
-use fleet_container::proxy::{GatewayLinks, LinkFile};
+use fleet_container::proxy::{ClosedHost, GatewayLinks, LinkFile};
 use fleet_model::{ids::FrontendId, port::TransportPort, process::assignment::Link};
 use fleet_network::files::Frontend;
 use fleet_wire::Wire;
@@ -51,7 +51,7 @@ impl Attachment {
             let links = direct.clone();
             return Some(LinkFile {
                 links,
-                gateway: None,
+                ..LinkFile::default()
             });
         }
         let links = self.frontend.loopback_ports.iter().filter_map(|port| {
@@ -69,8 +69,17 @@ impl Attachment {
                 .iter()
                 .map(|host| (host.clone(), it.name().to_owned()))
         });
+        let closed = destinations.iter().flat_map(|it| {
+            it.hosts.iter().filter_map(|name| {
+                Some(ClosedHost {
+                    name: name.clone(),
+                    open_ports: it.open_ports.clone()?,
+                })
+            })
+        });
         Some(LinkFile {
             links: links.collect(),
+            closed: closed.collect(),
             gateway: Some(GatewayLinks {
                 socket: socket.to_owned(),
                 caller,

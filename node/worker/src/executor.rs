@@ -44,8 +44,8 @@ pub(crate) trait Executor: Send + Sync + 'static {
         address: &str,
     ) -> impl Future<Output = Result<(), String>> + Send;
 
-    /// Succeeds if the container listens on a TCP port that other services can reach.
-    fn check_listener(&self, id: FrontendId) -> impl Future<Output = Result<(), String>> + Send;
+    /// Returns the TCP ports on which a container listens, and that other services can reach.
+    fn listening_ports(&self, frontend: &Launch) -> impl Future<Output = BTreeSet<u16>> + Send;
 
     /// Waits until other services have closed their connections, for at most [`Assignment::drain`].
     fn drain(&self, frontend: &Launch) -> impl Future<Output = ()> + Send;

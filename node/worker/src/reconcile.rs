@@ -21,6 +21,7 @@ mod action;
 mod end;
 mod execute;
 mod frontend;
+mod listeners;
 mod next;
 mod ports;
 mod resume;

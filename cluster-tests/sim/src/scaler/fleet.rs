@@ -219,6 +219,7 @@ fn initial_state(key: &LoadedKey, service: &ServiceName) -> State {
     let loaded = Loaded {
         completed: Default::default(),
         kept_images: Default::default(),
+        fallbacks: Default::default(),
         release: key.release.clone(),
         build: BuildId::from_index(1),
         name: "1".to_owned(),

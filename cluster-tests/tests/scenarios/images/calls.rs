@@ -7,11 +7,18 @@ use fleet_cluster_tests::workload::Load;
 
 use super::{BUSYBOX, expect_no_failures, isolated};
 
-/// `api` declares no port and is slow to start. All services exit at once on SIGTERM.
+/// `api` declares no port and is slow to start, and `seed` waits for its port. All services exit at once on SIGTERM.
 const COMPOSE: &str = r#"
 x-app: &app {build: ., init: true, restart: always}
 services:
-  web: {<<: *app, command: httpd -f -p 8000 -h /www, ports: ["8000"]}
+  web:
+    <<: *app
+    command: httpd -f -p 8000 -h /www
+    ports: ["8000"]
+    depends_on: {seed: {condition: service_completed_successfully}}
+  seed:
+    build: .
+    command: sh -c 'until nc -w 1 api 8000 -e true; do sleep 0.1; done; wget -qO- api:8000/cgi-bin/work'
   api: {<<: *app, command: sh -c 'sleep 3; exec httpd -f -p 8000 -h /www'}
   worker: {<<: *app, command: sleep 3600, volumes: ["mail:/mail"]}
 volumes: {mail: {}}
@@ -63,7 +70,13 @@ fn replacing_an_internal_service_fails_no_call_and_a_rehearsal_starts_no_worker(
         app.cli.line("restart api --wait").await?;
         expect_no_failures(load).await?;
 
-        let plan = app.cli.json(&["deploy", "--rehearse", "--dry-run"]).await?;
+        let rehearse = ["deploy", "--rehearse", "--dry-run", "-o", "json"];
+        let output = app.cli.ok(&rehearse).await?;
+        ensure!(
+            output.stderr.contains("runs api, seed, web with"),
+            "{output}"
+        );
+        let plan = output.json()?;
         let started = plan["rehearsal"]["healthy"].to_string();
         ensure!(
             started.contains("web") && !started.contains("worker"),

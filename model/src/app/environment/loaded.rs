@@ -5,7 +5,7 @@ use std::sync::Arc;
 use fleet_wire::Wire;
 use imbl::OrdMap;
 
-use super::{MAX_FRONTENDS, Settings};
+use super::{Fallback, MAX_FRONTENDS, Settings};
 use crate::{
     Time,
     app::autoscaling::{Limits, ScalingHistory},
@@ -68,6 +68,8 @@ pub struct Loaded {
     /// The newer builds whose images stateful services kept when a promotion failed.
     #[wire(3601)]
     pub kept_images: OrdMap<ServiceName, BuildId>,
+    #[wire(3602)]
+    pub fallbacks: OrdMap<ServiceName, Fallback>,
 }
 
 /// The state of a release command that has not succeeded.

@@ -110,7 +110,7 @@ types! {
     frontend: Frontend {
         placed(node, slot, incarnation), healthy(), unhealthy(reason), restarted(reason), moving(),
         withdrawn(reason), stopping(reason), stopped(), evicted(reason), failed(reason),
-        session_opened(action),
+        session_opened(action), fell_back(reason),
     }
     job: Frontend { created(release), succeeded(), failed(reason, timer) }
     resource: Resource {

@@ -103,8 +103,8 @@ fn last_good(state: &State, environment: &Environment) -> Result<ReleaseId, Reje
         .ok_or_else(|| {
             let message = format!("{key} has no earlier release that ran well");
             Rejection::new(Code::UnknownRelease, message).hint(format!(
-                "choose one: fleet releases -a {} lists them",
-                key.app
+                "choose one: fleet releases {} lists them",
+                key.flags()
             ))
         })
 }

@@ -56,7 +56,7 @@ pub(super) fn stop_agents(
 ) -> u32 {
     let state = reconciler.state;
     let is_agent = |frontend: &Frontend| {
-        let spec = placement::service_spec(state, &frontend.loaded, &frontend.service);
+        let spec = state.spec(&frontend.loaded, &frontend.service);
         spec.is_some_and(|spec| spec.agent)
     };
     let mut healthy = 0;

@@ -34,6 +34,10 @@ pub struct Destination {
     /// wait for a target.
     #[wire(4)]
     pub fails_over: bool,
+    /// Set until its containers have started to listen. Connections to other TCP ports than these
+    /// are refused, so that a program can wait for a port.
+    #[wire(5, with = fleet_wire::with::wrapped)]
+    pub open_ports: Option<BTreeSet<u16>>,
 }
 
 /// A process that serves a [`Destination`].

@@ -7,7 +7,7 @@ use crate::{
     app::environment::Environment,
     cluster::format::FormatLevel,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
-    manifest::{Completion, Manifest, Scale, Storage, Variables, is_main_service},
+    manifest::{Completion, Manifest, Scale, Service, Storage, Variables, is_main_service},
     rejection::Code,
     rules::{cloning::DATA_SCHEMES, network::received},
 };
@@ -63,24 +63,9 @@ pub(crate) fn restrict(
     let main = public
         .min_by_key(|(name, it)| (!is_main_service(name.as_str()), it.domains.is_empty()))
         .map(|(name, _)| name.clone());
-    // A queue worker would repeat the real jobs in the copied data, such as sending mail.
-    let checked = manifest.services.iter().filter(|(_, it)| {
-        !is_rehearsal
-            || it.declared_ports().next().is_some()
-            || it.is_stateful()
-            || it.runtime.lifetime.completion == Completion::Required
-    });
-    let mut running = manifest.with_dependencies(checked.map(|(name, _)| name));
-    for (name, service) in &manifest.services {
-        if service.declared_ports().next().is_none()
-            && service.runtime.lifetime.completion != Completion::Required
-            && is_worker_in_source(state, environment, name)
-        {
-            running.remove(name);
-        }
-    }
+    let running = started_services(state, environment, manifest);
     for (name, service) in &mut manifest.services {
-        let count = u32::from(running.contains(name) && service.scale.is_none_or(|it| it.max > 0));
+        let count = u32::from(running.contains(name));
         service.scale = Some(Scale {
             count,
             min: if is_rehearsal { count } else { 0 },
@@ -115,20 +100,55 @@ pub(crate) fn restrict(
     Ok(())
 }
 
-/// Whether `environment` is a rehearsal, and the service listens on nothing in its source.
-fn is_worker_in_source(state: &State, environment: &Environment, service: &ServiceName) -> bool {
-    let source = environment.rehearsed().and_then(|name| {
-        let key = EnvironmentKey {
-            app: environment.key.app.clone(),
-            name: name.clone(),
-        };
-        Some(LoadedKey {
-            release: state.environments.get(&key)?.active.clone()?,
-            environment: key,
-        })
+/// Returns the services that run in a preview or rehearsal.
+pub(crate) fn started_services(
+    state: &State,
+    environment: &Environment,
+    manifest: &Manifest,
+) -> BTreeSet<ServiceName> {
+    // In a rehearsal, a queue worker would repeat the real jobs in the copied data, such as sending mail.
+    let is_needed = |it: &Service| {
+        it.declared_ports().next().is_some()
+            || it.runtime.lifetime.completion == Completion::Required
+    };
+    let is_server = |name| is_server_in_source(state, environment, name);
+    let services = manifest.services.iter();
+    let checked = services.clone().filter(|(name, it)| {
+        environment.rehearsed().is_none()
+            || is_needed(it)
+            || it.is_stateful()
+            || is_server(name) == Some(true)
     });
-    state.format_level() >= FormatLevel::V4
-        && source.is_some_and(|key| state.accepts_connections(&key, service) == Some(false))
+    let wanted = manifest.with_dependencies(checked.map(|(name, _)| name));
+    services
+        .filter(|(name, it)| wanted.contains(*name) && it.scale.is_none_or(|it| it.max > 0))
+        .filter(|(name, it)| is_needed(it) || is_server(name) != Some(false))
+        .map(|(name, _)| name.clone())
+        .collect()
+}
+
+/// Whether a service accepts connections in the source of a rehearsal. One that is off does not.
+fn is_server_in_source(
+    state: &State,
+    environment: &Environment,
+    service: &ServiceName,
+) -> Option<bool> {
+    let name = environment.rehearsed();
+    let source = state.environments.get(&EnvironmentKey {
+        app: environment.key.app.clone(),
+        name: name
+            .filter(|_| state.format_level() >= FormatLevel::V4)?
+            .clone(),
+    })?;
+    let key = LoadedKey {
+        environment: source.key.clone(),
+        release: source.active.clone()?,
+    };
+    let loaded = state.loaded.get(&key)?;
+    if !loaded.completed.contains(service) && loaded.bounds(service, &source.settings).max == 0 {
+        return Some(false);
+    }
+    state.accepts_connections(&key, service)
 }
 
 fn refuse_access_to_nodes(manifest: &Manifest) -> Result<(), Rejection> {

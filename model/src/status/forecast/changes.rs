@@ -3,10 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Forecast;
-use crate::{
-    State, ids::ServiceName, manifest::Manifest, placement::service_spec,
-    rules::timers::active_release,
-};
+use crate::{State, ids::ServiceName, manifest::Manifest, rules::timers::active_release};
 
 /// The frontends of a service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,7 +49,10 @@ impl Forecast {
 
     /// A rollout can end while an agent still lacks room on a node.
     fn unplaced_agents(&self, name: &ServiceName) -> u32 {
-        let is_agent = service_spec(&self.ended, &self.release, name).is_some_and(|it| it.agent);
+        let is_agent = self
+            .ended
+            .spec(&self.release, name)
+            .is_some_and(|it| it.agent);
         let loaded = self
             .ended
             .loaded

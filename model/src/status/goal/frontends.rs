@@ -87,6 +87,14 @@ pub(super) fn count(state: &State, key: &LoadedKey, waiting: &[Waiting]) -> Prog
     ))
 }
 
+/// Returns a failure if a service has returned to its earlier settings after the log index `since`.
+#[must_use]
+pub fn fell_back(state: &State, key: &LoadedKey, since: u64) -> Option<Progress> {
+    let mut fallbacks = state.loaded.get(key)?.fallbacks.values();
+    let found = fallbacks.find(|it| it.is_in_use() && it.revision > since)?;
+    Some(Progress::Failed(found.reason.clone()))
+}
+
 /// Returns the progress while frontends from before a restart still exist.
 #[must_use]
 pub fn restarting(state: &State, key: &LoadedKey, waiting: &[Waiting]) -> Option<Progress> {

@@ -168,8 +168,8 @@ impl World {
 
     fn orders(&self) -> Vec<Order> {
         let state = self.state();
-        let mounted = |manifest: &Manifest, service, node| {
-            let all = mounts::resolve(state, &prod(), manifest, service, node);
+        let mounted = |key: &_, manifest: &Manifest, service, node| {
+            let all = mounts::resolve(state, key, manifest, service, node);
             let volumes = all.into_iter().filter_map(|mount| match mount.source {
                 MountSource::Volume(volume) | MountSource::Nfs { volume, .. } => Some(volume),
                 _ => None,
@@ -183,7 +183,12 @@ impl World {
             node: it.node,
             stop: it.desired == Desired::Stop,
             is_healthy: it.observed.phase == Phase::Healthy,
-            volumes: mounted(&state.loaded[&it.loaded].manifest, &it.service, it.node),
+            volumes: mounted(
+                &it.loaded,
+                &state.loaded[&it.loaded].manifest,
+                &it.service,
+                it.node,
+            ),
         });
         let jobs = state.jobs.active().filter_map(|it| {
             Some(Order {
@@ -191,7 +196,12 @@ impl World {
                 node: it.node?,
                 stop: it.stop_reason.is_some(),
                 is_healthy: it.started.is_some(),
-                volumes: mounted(&*it.manifest(state)?, &it.spec.service, it.node?),
+                volumes: mounted(
+                    &it.release_key(),
+                    &*it.manifest(state)?,
+                    &it.spec.service,
+                    it.node?,
+                ),
             })
         });
         let resources = state.resource_processes().map(|(resource, it)| Order {

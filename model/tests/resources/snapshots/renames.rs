@@ -183,7 +183,7 @@ impl Shop {
         let frontend = &self.fleet.healthy(service)[0];
         let manifest = &self.state().loaded[&frontend.loaded].manifest;
         let (service, node) = (&frontend.service, frontend.node);
-        match mounts::resolve(self.state(), &prod(), manifest, service, node)[0].source {
+        match mounts::resolve(self.state(), &frontend.loaded, manifest, service, node)[0].source {
             MountSource::Volume(id) => id,
             ref other => panic!("{other:?}"),
         }

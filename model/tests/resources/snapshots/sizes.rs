@@ -245,7 +245,7 @@ fn all_frontends_of_a_volume_stop_for_its_growth_but_only_after_its_jobs() {
     let frontends = shop.fleet.healthy("web");
     let manifest = &shop.state().loaded[&frontends[0].loaded].manifest;
     let (web, node) = (service("web"), frontends[0].node);
-    let mounts = mounts::resolve(shop.state(), &prod(), manifest, &web, node);
+    let mounts = mounts::resolve(shop.state(), &frontends[0].loaded, manifest, &web, node);
     assert_eq!(mounts[0].size_bytes, Some(GIB));
     shop.observe("uploads", Some(1), None, 0);
 

@@ -91,7 +91,7 @@ pub fn scale(dice: &mut Dice<'_>) -> Option<Command> {
             min: Some(min),
             max: Some(max),
             cpu_millicores: None,
-            memory_bytes: None,
+            memory_bytes: (max == 5).then_some(u64::from(min) << 26),
         }),
     })
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use fleet_model::{
     State, Time,
     data::resource::Resource,
-    ids::{EnvironmentKey, FrontendId, NodeId, ReleaseId, ServiceName, VolumeId},
+    ids::{FrontendId, LoadedKey, NodeId, ReleaseId, ServiceName, VolumeId},
     manifest::{Completion, Manifest},
     process::{
         assignment::MountSource,
@@ -74,7 +74,13 @@ fn of_frontend(state: &State, frontend: &Frontend) -> Program {
         exit_code: app::is_bad(&loaded.name)
             .then_some(1)
             .or(runs_once.then_some(0)),
-        volumes: volumes(state, key, &loaded.manifest, name, frontend.node),
+        volumes: volumes(
+            state,
+            &frontend.loaded,
+            &loaded.manifest,
+            name,
+            frontend.node,
+        ),
         admits_clients: true,
         needs_lease: service.singleton,
         ..Program::default()
@@ -107,7 +113,13 @@ fn of_job(state: &State, job: &Job, node: NodeId) -> Program {
     let mut program = Program {
         role: Role::Job,
         exit_code: Some(app::is_bad(&job.release_name).into()),
-        volumes: volumes(state, key, &manifest, &job.spec.service, node),
+        volumes: volumes(
+            state,
+            &job.release_key(),
+            &manifest,
+            &job.spec.service,
+            node,
+        ),
         admits_clients: true,
         needs_lease: job.spec.options.singleton,
         ..Program::default()
@@ -141,7 +153,7 @@ fn of_resource(resource: &Resource, node: NodeId, id: FrontendId) -> Program {
 
 fn volumes(
     state: &State,
-    key: &EnvironmentKey,
+    key: &LoadedKey,
     manifest: &Manifest,
     service: &ServiceName,
     node: NodeId,

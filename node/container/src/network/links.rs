@@ -5,6 +5,7 @@
 //! often share a port number. So the keeper listens on a port that programs do not use, and NAT
 //! rules in the container's namespace redirect the link's ports to it.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::Error;
@@ -51,8 +52,11 @@ pub(crate) fn table() -> String {
     // instead. `notrack` keeps the cost of connection tracking away from all other traffic.
     format!(
         "table ip fleet_links {{
+            chain closed_links {{
+            }}
             chain redirect_links {{
                 type nat hook output priority -100;
+                jump closed_links
                 ip daddr {HOSTS_NETWORK}/16 meta l4proto tcp dnat to {TCP_LISTENER}
                 ip daddr {HOSTS_NETWORK}/16 reject
                 ip daddr {RESOLVER} udp dport 53 dnat to {TCP_LISTENER}
@@ -77,6 +81,24 @@ pub(crate) fn udp_rule(index: usize, port: u16, listener: SocketAddr) -> String 
         nth_address(HOSTS_NETWORK, index)
     );
     format!("insert rule ip fleet_links redirect_links {matches} dnat to {listener}\n")
+}
+
+/// Returns the rules that refuse new TCP connections to the host name at each index, except to the
+/// ports beside it. They replace the earlier ones.
+pub(crate) fn closed_rules<'a>(hosts: impl Iterator<Item = (usize, &'a BTreeSet<u16>)>) -> String {
+    let mut rules = "flush chain ip fleet_links closed_links\n".to_owned();
+    for (index, open) in hosts {
+        let others: String = open
+            .iter()
+            .map(|it| format!("tcp dport != {it} "))
+            .collect();
+        rules += &format!(
+            "add rule ip fleet_links closed_links ip daddr {} meta l4proto tcp {others}\
+             reject with tcp reset\n",
+            address(index)
+        );
+    }
+    rules
 }
 
 /// Adds rules to the network namespace of this thread. The kernel removes them with the namespace.

@@ -7,7 +7,7 @@ use std::io::{self, Write as _};
 use std::net::SocketAddrV4;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use fleet_model::port::{Protocol, TransportPort};
 use fleet_network::files::Watched;
@@ -19,12 +19,14 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::link_file::LinkFile;
+use super::link_file::{ClosedHost, LinkFile};
 use super::relay::{FLUSH_TIMEOUT, relay};
 use crate::network::{links, namespace};
 
 /// How often the file is checked for new host names.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest interval while a host is closed. Its callers fail until it is opened.
+const CLOSED_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The links of a container that has not started yet.
 pub struct Links {
@@ -55,6 +57,7 @@ pub(super) struct LinkProxy {
     hosts_file: PathBuf,
     /// The host index and the port of each UDP listener. `None` until the container has a link.
     udp_ports: Option<BTreeSet<(usize, u16)>>,
+    closed: Vec<ClosedHost>,
     tasks: JoinSet<()>,
     stop: watch::Receiver<()>,
 }
@@ -71,6 +74,7 @@ impl LinkProxy {
             pid,
             hosts_file,
             udp_ports: None,
+            closed: Vec::new(),
             tasks: JoinSet::new(),
             stop,
         };
@@ -78,22 +82,34 @@ impl LinkProxy {
     }
 
     pub(super) async fn run(mut self) {
-        let mut last = Arc::default();
-        while timeout(POLL_INTERVAL, self.stop.changed()).await.is_err() {
+        let (mut last, mut changed_at) = (Arc::default(), Instant::now());
+        while timeout(self.interval(changed_at), self.stop.changed())
+            .await
+            .is_err()
+        {
             let file = self.links.file.get();
-            if !Arc::ptr_eq(&file, &last)
-                && let Err(error) = self.add_links(&file)
-            {
+            if Arc::ptr_eq(&file, &last) {
+                continue;
+            }
+            if let Err(error) = self.add_links(&file) {
                 crate::log(format!(
-                    "warning: cannot add a link; restart the service: {error}"
+                    "warning: cannot update the links; restart the service: {error}"
                 ));
             }
-            last = file;
+            (last, changed_at) = (file, Instant::now());
         }
         self.tasks.join_all().await;
     }
 
-    /// Sets up the host names and UDP ports that are new.
+    /// The host of a queue worker stays closed, so the checks become rare.
+    fn interval(&self, changed_at: Instant) -> Duration {
+        match self.closed.is_empty() {
+            true => POLL_INTERVAL,
+            false => (changed_at.elapsed() / 256).clamp(CLOSED_POLL_INTERVAL, POLL_INTERVAL),
+        }
+    }
+
+    /// Sets up the host names and UDP ports that are new, and opens or closes hosts.
     fn add_links(&mut self, file: &LinkFile) -> io::Result<()> {
         let (mut hosts, mut new_hosts) = (self.links.hosts(), file.hosts());
         let known = hosts.len();
@@ -142,9 +158,17 @@ impl LinkProxy {
                 rules += &self.add_udp_port(index, host.clone(), link.port)?;
             }
         }
+        if file.closed != self.closed {
+            let indexes: BTreeMap<_, _> = hosts.iter().zip(0..).collect();
+            let closed = file.closed.iter();
+            rules += &links::closed_rules(
+                closed.filter_map(|it| Some((*indexes.get(&it.name)?, &it.open_ports))),
+            );
+        }
         if !rules.is_empty() {
             self.inside(|| links::apply(&rules).map_err(io::Error::other))?;
         }
+        self.closed.clone_from(&file.closed);
         let lines = links::hosts(&hosts, known);
         self.links.hosts.send_replace(hosts);
         if lines.is_empty() {

@@ -14,6 +14,17 @@ pub struct LinkFile {
     /// If set, the gateway takes all TCP connections.
     #[wire(2)]
     pub gateway: Option<GatewayLinks>,
+    /// The host names that refuse TCP connections, except on some ports.
+    #[wire(3)]
+    pub closed: Vec<ClosedHost>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct ClosedHost {
+    #[wire(1)]
+    pub name: String,
+    #[wire(2)]
+    pub open_ports: BTreeSet<u16>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]

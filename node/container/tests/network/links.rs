@@ -160,8 +160,11 @@ fn write_links(port: TransportPort, targets: &[SocketAddr]) {
         link("api", TransportPort::tcp(80), &[]),
         link("api", port, targets),
     ];
-    let gateway = None;
-    fleet_network::files::write(Path::new(FILE), &LinkFile { links, gateway }).unwrap();
+    let file = LinkFile {
+        links,
+        ..LinkFile::default()
+    };
+    fleet_network::files::write(Path::new(FILE), &file).unwrap();
 }
 
 /// Returns the proxy, and the address of the link in the container.

@@ -60,26 +60,21 @@ impl progress_server::Progress for Api {
             .build()
             .filter(|_| self.shows_output())
             .map(|build| self.build_log(build.clone(), target.log_offset));
-        let since = match target.since_index {
-            0 => state.index,
-            since => since,
-        };
         let (lines, receiver) = mpsc::channel(QUEUE_CAPACITY);
-        tokio::spawn(send_progress(self.clone(), goal, log, since, lines));
+        tokio::spawn(send_progress(self.clone(), goal, log, lines));
         reply(Box::pin(ReceiverStream::new(receiver)))
     }
 }
 
-/// Sends lines until the goal is reached or has failed, or this node loses leadership. Events and
-/// start steps (a frontend fetches its files, or starts) are sent if they come after the Raft log
-/// index `since`. `log` reads the output of the awaited build, if any.
+/// Sends lines until the goal is reached or has failed, or this node loses leadership. `log` reads
+/// the output of the awaited build, if any.
 async fn send_progress(
     api: Api,
     goal: Target,
     mut log: Option<Reader>,
-    mut since: u64,
     lines: mpsc::Sender<Result<ProgressLine, Status>>,
 ) {
+    let mut since = goal.since_index;
     let mut states = api.states();
     let mut reports = api.waiting().subscribe();
     let mut output_changes = api.observations().output_changes();

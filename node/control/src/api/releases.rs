@@ -163,6 +163,8 @@ impl Releases for Api {
                     .filter_map(|it| notes::former_names(&after, it));
                 receipt.notices.extend(renamed);
                 let incoming = release.as_ref().and_then(|it| after.releases.get(it));
+                let rejected = incoming.and_then(|it| notes::rejected_build(&state, it));
+                receipt::warn(&mut receipt, rejected);
                 receipt::warn(
                     &mut receipt,
                     incoming.and_then(|it| notes::restarted_services(&after, it)),

@@ -58,6 +58,10 @@ impl Rollouts for Api {
         let copy = resolve::environment(&state, key.app.as_str(), name)?;
         let receipt = v1::Receipt {
             release_id: release.to_string(),
+            notices: Vec::from_iter(fleet_model::status::notes::rehearsed_services(
+                &self.read_after_commit().await,
+                release,
+            )),
             ..receipt::with_goal(&outcome, &copy, WaitGoal::EnvironmentRunning)
         };
         reply(v1::RolloutResponse {

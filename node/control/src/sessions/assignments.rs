@@ -108,7 +108,7 @@ fn assignment(
         .or_insert_with(derive)
         .clone()?;
     let (manifest, node) = (&loaded.manifest, frontend.node);
-    base.mounts = mounts::resolve(state, &key.environment, manifest, service, node);
+    base.mounts = mounts::resolve(state, key, manifest, service, node);
     if let Some(environment) = state.environments.get(&key.environment) {
         base.limits = Limits {
             pids: base.limits.pids,
@@ -233,7 +233,11 @@ fn service_assignment(
         init: service.init,
         check_host: environment
             .filter(|_| service.public())
-            .map(|environment| route::public_host(state, environment, name, service))
+            .map(|environment| {
+                let release = state.releases.get(&key.release);
+                let proved = release.and_then(|it| it.check_hosts.get(name).cloned());
+                proved.unwrap_or_else(|| route::public_host(state, environment, name, service))
+            })
             .unwrap_or_default(),
         security: service.runtime.security.clone(),
         privileged: service.runtime.privileged,

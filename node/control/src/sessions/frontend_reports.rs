@@ -109,7 +109,7 @@ fn report(status: FrontendStatus, level: FormatLevel) -> Report {
         phase: status.phase,
         address: Some(status.address).filter(|address| !address.is_empty()),
         ports: status.ports,
-        listens: status.listens.filter(|_| level >= FormatLevel::V4),
+        listens: status.listens.clone().filter(|_| level >= FormatLevel::V4),
         pid: status.pid,
         reason: truncated(status.reason),
         exit: status.exit.map(|exit| Exit {

@@ -77,7 +77,7 @@ pub(crate) const SERVICE: &[Key] = &[
         "drain",
         Kind::Integer(0, HOUR),
         "30",
-        "seconds between removal from the routes and SIGTERM, so that requests can finish",
+        "seconds for which requests, and then connections from other services, may delay SIGTERM",
     ),
     key(
         "entrypoint",

@@ -143,6 +143,7 @@ fn a_process_reaches_its_destinations_until_they_are_withdrawn() {
         };
         let destinations = vec![Destination {
             fails_over: false,
+            open_ports: None,
             hosts: vec!["api".into()],
             ports: [TransportPort::tcp(80)].into(),
             targets: vec![target(super::harness::CLOSED), target(&address.to_string())],

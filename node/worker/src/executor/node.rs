@@ -146,7 +146,7 @@ impl Executor for NodeExecutor {
                     self.runtime.wait_for_program(id).await?;
                     sleep(probe::MIN_UPTIME_WITHOUT_CHECK).await;
                     if check.awaits_listener {
-                        self.runtime.wait_for_listener(id).await;
+                        self.runtime.wait_for_listener(frontend).await;
                     }
                     Ok(())
                 }
@@ -162,8 +162,9 @@ impl Executor for NodeExecutor {
         result
     }
 
-    async fn check_listener(&self, id: FrontendId) -> Result<(), String> {
-        self.runtime.check_listener(id).await
+    async fn listening_ports(&self, frontend: &Launch) -> std::collections::BTreeSet<u16> {
+        let ports = self.runtime.listening_ports(frontend).await;
+        ports.unwrap_or_default()
     }
 
     async fn drain(&self, frontend: &Launch) {

@@ -44,7 +44,7 @@ pub(crate) enum ProbeKind {
     Startup,
     Health,
     Liveness,
-    /// Whether a container without declared ports listens. The result is only reported.
+    /// On which ports a container listens. The result is only reported.
     Listener,
 }
 

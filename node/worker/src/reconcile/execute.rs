@@ -120,9 +120,12 @@ impl<E: Executor> EventLoop<E> {
                     }
                 });
             }
-            Action::Probe(ProbeKind::Listener) => self.spawn(id, async move |executor| {
-                Outcome::Probed(ProbeKind::Listener, executor.check_listener(id).await)
-            }),
+            Action::Probe(ProbeKind::Listener) => {
+                let launch = self.launch(frontend, None);
+                self.spawn(id, async move |executor| {
+                    Outcome::Listed(executor.listening_ports(&launch).await)
+                });
+            }
             Action::Probe(kind) => {
                 let Some(mut check) = check(assignment, kind) else {
                     return;

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::{
     action::{Action, Next, StopReason},
     end::End,
+    listeners::ListenerSearch,
     next::{DesiredState, begin, next, waits_for_lease},
     ports::ChosenPorts,
     stage::{Outcome, Stage, StopAttempt},
@@ -213,7 +214,9 @@ impl Frontend {
             reason: self.reason(),
             based_on_index: self.based_on_index,
             listens: match &self.stage {
-                Stage::Running(running) => running.listens,
+                Stage::Running(running) => {
+                    running.listeners.as_ref().and_then(ListenerSearch::report)
+                }
                 _ => None,
             },
         }

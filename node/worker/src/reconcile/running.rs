@@ -2,10 +2,9 @@
 //!
 //! There are up to three checks, each with one call at a time. The startup check runs first and
 //! alone. After it has passed, or if there is none, the health check decides whether the frontend
-//! gets requests, and the liveness check whether it keeps running. A healthy container without
-//! declared ports is also checked until it listens.
+//! gets requests, and the liveness check whether it keeps running.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use fleet_local::clock::Now;
 use fleet_model::process::assignment::{Assignment, CheckKind, HealthCheck, RepeatedCheck};
@@ -13,6 +12,7 @@ use fleet_supervisor::ProcessExit;
 use tokio::time::Instant;
 
 use super::action::{Action, Next, ProbeKind, StopReason};
+use super::listeners::ListenerSearch;
 use crate::{
     launch::Step,
     probe::{Health, Streak, Threshold, Verdict},
@@ -31,9 +31,7 @@ pub(crate) struct Running {
     /// The state of the startup check. `None` once it has passed, or if there is none.
     pub(crate) startup: Option<RepeatedCheckState>,
     pub(crate) liveness: Option<RepeatedCheckState>,
-    /// Whether it has listened on a port. `None` before the first check of that.
-    pub(crate) listens: Option<bool>,
-    pub(crate) listener_probe: ProbeState,
+    pub(crate) listeners: Option<ListenerSearch>,
     /// The postStart hook has not been started yet.
     pub(crate) post_start_pending: bool,
     /// Set if the frontend must be stopped, with the reason.
@@ -94,13 +92,12 @@ impl Running {
         Self {
             pid,
             since,
-            health,
             probe: ProbeState::DueAt(first),
             checks_since: now,
             startup: assignment.startup.as_ref().map(begin),
             liveness: assignment.liveness.as_ref().map(begin),
-            listens: None,
-            listener_probe: ProbeState::Finished,
+            listeners: ListenerSearch::begin(assignment, health.verdict(), now),
+            health,
             post_start_pending: assignment.post_start.is_some(),
             failure: None,
         }
@@ -114,8 +111,13 @@ impl Running {
         if self.post_start_pending {
             return Next::Do(Action::PostStart);
         }
+        let search = self.listeners.as_ref();
+        let search = (
+            ProbeKind::Listener,
+            search.map_or(ProbeState::Finished, |it| it.probe),
+        );
         if let Some(startup) = &self.startup {
-            return earliest([(ProbeKind::Startup, startup.probe)], None, now);
+            return earliest([(ProbeKind::Startup, startup.probe), search], None, now);
         }
         let deadline = self.deadline(&assignment.health);
         if deadline.is_some_and(|deadline| deadline <= now) {
@@ -127,7 +129,7 @@ impl Running {
         let checks = [
             (ProbeKind::Health, self.probe),
             (ProbeKind::Liveness, liveness),
-            (ProbeKind::Listener, self.listener_probe),
+            search,
         ];
         earliest(checks, deadline, now)
     }
@@ -138,7 +140,7 @@ impl Running {
             ProbeKind::Health => Some(&mut self.probe),
             ProbeKind::Startup => self.startup.as_mut().map(|startup| &mut startup.probe),
             ProbeKind::Liveness => self.liveness.as_mut().map(|liveness| &mut liveness.probe),
-            ProbeKind::Listener => Some(&mut self.listener_probe),
+            ProbeKind::Listener => self.listeners.as_mut().map(|search| &mut search.probe),
         };
         if let Some(probe) = probe {
             *probe = ProbeState::InFlight;
@@ -155,6 +157,7 @@ impl Running {
     ) -> Self {
         match kind {
             ProbeKind::Health => {
+                let was_starting = self.health.verdict() == Verdict::Starting;
                 self.health.observe(result, &assignment.health);
                 self.probe = match self.health.next_check_delay(&assignment.health) {
                     Some(pause) => ProbeState::DueAt(
@@ -162,26 +165,28 @@ impl Running {
                     ),
                     None => ProbeState::Finished,
                 };
-                let is_first = (self.listens, self.listener_probe) == (None, ProbeState::Finished);
-                if is_first
+                if was_starting
                     && self.health.verdict() == Verdict::Healthy
-                    && has_unknown_ports(assignment)
+                    && let Some(search) = &mut self.listeners
                 {
-                    self.listener_probe = ProbeState::DueAt(now.instant);
+                    search.became_healthy(assignment, now.instant);
                 }
             }
             ProbeKind::Startup => self.startup_probed(result, assignment, now.instant),
             ProbeKind::Liveness => self.liveness_probed(result, assignment, now.instant),
-            ProbeKind::Listener => {
-                // A queue worker never listens, so the checks become rare.
-                let age = now.instant - self.checks_since;
-                let pause = (age / 16).clamp(Duration::from_millis(250), Duration::from_secs(10));
-                self.listens = Some(result.is_ok());
-                self.listener_probe = match result {
-                    Ok(()) => ProbeState::Finished,
-                    Err(_) => ProbeState::DueAt(now.instant + pause),
-                };
-            }
+            ProbeKind::Listener => {}
+        }
+        self
+    }
+
+    pub(super) fn listed(
+        mut self,
+        ports: &BTreeSet<u16>,
+        assignment: &Assignment,
+        now: Now,
+    ) -> Self {
+        if let Some(search) = &mut self.listeners {
+            search.observe(ports, assignment, self.health.verdict(), now.instant);
         }
         self
     }
@@ -280,13 +285,6 @@ impl RepeatedCheckState {
         self.probe = ProbeState::DueAt(now + check.interval);
         self.streak.observe(result, check)
     }
-}
-
-fn has_unknown_ports(assignment: &Assignment) -> bool {
-    assignment.has_own_network()
-        && assignment.job.is_none()
-        && !assignment.wants_port
-        && assignment.ports.is_empty()
 }
 
 /// Returns the first check that is due, or the time of the next check or deadline.

@@ -101,6 +101,8 @@ pub(crate) enum Outcome {
     /// The postStart hook has exited. `Err` if it could not be started.
     PostStarted(Result<ProcessExit, String>),
     Probed(ProbeKind, Result<(), String>),
+    /// The result of [`ProbeKind::Listener`].
+    Listed(std::collections::BTreeSet<u16>),
     /// The process exited, for any reason.
     Exited(ProcessExit),
     /// A stop has completed.
@@ -165,6 +167,9 @@ impl Stage {
             }
             (Stage::Running(running), Outcome::Probed(kind, result)) => {
                 Stage::Running(running.probed(kind, result, assignment, now))
+            }
+            (Stage::Running(running), Outcome::Listed(ports)) => {
+                Stage::Running(running.listed(&ports, assignment, now))
             }
             (Stage::Running(running), Outcome::PostStarted(ended)) => {
                 Stage::Running(running.post_started(ended))

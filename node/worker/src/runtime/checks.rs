@@ -1,7 +1,7 @@
 //! Runs the command of a health check and kills it after a timeout. An error describes why the check
 //! failed.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, io, time::Duration};
 
 use fleet_container::{exec, sockets};
 use fleet_model::{ids::FrontendId, process::assignment::HealthCheck};
@@ -68,22 +68,22 @@ impl Runtime {
         }
     }
 
-    /// Succeeds if a container listens on any port.
-    pub(crate) async fn check_listener(&self, id: FrontendId) -> Result<(), String> {
-        match sockets::listening_ports(&self.containers.main_keeper_dir(id)).await {
-            Ok(ports) if !ports.is_empty() => Ok(()),
-            Ok(_) => Err("it listens on no port".to_owned()),
-            Err(error) => Err(error.to_string()),
-        }
+    /// Returns the TCP ports on which a container listens, and that other services can reach.
+    pub(crate) async fn listening_ports(&self, frontend: &Launch) -> io::Result<BTreeSet<u16>> {
+        let assignment = &frontend.assignment;
+        let directory = self.containers.main_keeper_dir(assignment.id);
+        let extra = frontend.extra_ports.iter().map(|(port, _)| port.number);
+        let declared = extra.chain(assignment.manifest_port).collect();
+        sockets::listening_ports(&directory, &declared).await
     }
 
     /// Waits until a container listens on any port. It may never do so, so the wait is limited.
-    pub(crate) async fn wait_for_listener(&self, id: FrontendId) {
+    pub(crate) async fn wait_for_listener(&self, frontend: &Launch) {
         const LIMIT: Duration = Duration::from_secs(30);
         const INTERVAL: Duration = Duration::from_millis(200);
-        let directory = self.containers.main_keeper_dir(id);
         let listening = async {
-            while sockets::listening_ports(&directory)
+            while self
+                .listening_ports(frontend)
                 .await
                 .is_ok_and(|it| it.is_empty())
             {

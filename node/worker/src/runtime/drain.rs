@@ -21,17 +21,12 @@ impl Runtime {
         let directory = assignment
             .has_own_network()
             .then(|| self.containers.main_keeper_dir(assignment.id));
-        let extra = frontend.extra_ports.iter();
-        let extra = extra.filter(|(port, _)| port.protocol == Protocol::Tcp);
         let ports: BTreeSet<u16> = match &directory {
-            Some(directory) => {
-                let listening = sockets::listening_ports(directory).await;
-                let declared = extra
-                    .map(|(port, _)| port.number)
-                    .chain(assignment.manifest_port);
-                declared.chain(listening.unwrap_or_default()).collect()
-            }
-            None => extra
+            Some(_) => self.listening_ports(frontend).await.unwrap_or_default(),
+            None => frontend
+                .extra_ports
+                .iter()
+                .filter(|(port, _)| port.protocol == Protocol::Tcp)
                 .map(|(_, on_node)| *on_node)
                 .chain(frontend.port)
                 .collect(),

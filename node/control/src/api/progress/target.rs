@@ -24,6 +24,8 @@ use crate::{
 pub(super) struct Target {
     pub(super) goal: Goal,
     mode: Mode,
+    /// Only what happens after this log index is reported.
+    pub(super) since_index: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,6 +51,10 @@ impl Target {
         Ok(Self {
             goal: goal(state, target)?,
             mode,
+            since_index: match target.since_index {
+                0 => state.index,
+                since => since,
+            },
         })
     }
 
@@ -97,6 +103,11 @@ impl Target {
 
     /// `waiting` lists the conditions that the planner is waiting for.
     pub(super) fn progress(&self, state: &State, waiting: &[Waiting]) -> Progress {
+        if let (Mode::Restart, Goal::CountReached(key)) = (self.mode, &self.goal)
+            && let Some(failure) = frontends::fell_back(state, key, self.since_index)
+        {
+            return failure;
+        }
         let progress = self.goal.progress(state, waiting);
         match (self.mode, &self.goal, progress) {
             (Mode::AnyEnd, _, Progress::Failed(reason)) => Progress::Reached(reason),

@@ -16,13 +16,7 @@ pub(super) fn assignment(state: &State, job: &Job) -> Option<Assignment> {
     let (build, manifest) = (job.build(state)?, job.manifest(state)?);
     let variables = &state.releases.get(&job.release)?.variables;
     let mut base = service_assignment(state, &key, build, &manifest, variables, &spec.service)?;
-    base.mounts = mounts::resolve(
-        state,
-        &spec.environment,
-        &manifest,
-        &spec.service,
-        job.node?,
-    );
+    base.mounts = mounts::resolve(state, &key, &manifest, &spec.service, job.node?);
     // A variable that the command refers to is passed even if the manifest does not declare
     // it. The command of a service follows the same rule.
     for name in spec.command.names() {

@@ -203,8 +203,8 @@ impl Executor for FakeExecutor {
         }
     }
 
-    async fn check_listener(&self, _: FrontendId) -> Result<(), String> {
-        Ok(())
+    async fn listening_ports(&self, _: &Launch) -> std::collections::BTreeSet<u16> {
+        [].into()
     }
 
     async fn drain(&self, _: &Launch) {}

@@ -27,6 +27,7 @@ pub mod idle_bench;
 pub mod images;
 pub mod images_bench;
 pub mod ingress_bench;
+pub mod ledger;
 pub mod lifetimes;
 pub mod live_output;
 pub mod load_chart;

@@ -1,6 +1,6 @@
 //! The app `examples/orders` goes through each operation during each condition, in both its forms.
 //!
-//! [`table`] has the rows, [`ledger`] records every order, and [`checker`] judges the result. The
+//! [`table`] has the rows, a ledger records every order, and [`checker`] judges the result. The
 //! pairs of one test share a cluster. A long test runs one condition, and `FLEET_OPERATIONS`
 //! selects some of its operations, as in `deploy,scale`.
 
@@ -8,7 +8,6 @@
 
 mod checker;
 mod flaws;
-mod ledger;
 mod pair;
 mod results;
 mod step;

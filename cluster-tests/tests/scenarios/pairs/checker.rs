@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
+use fleet_cluster_tests::ledger::{Entry, Outcome};
 use serde::Deserialize;
-
-use super::ledger::{Entry, Outcome};
 
 /// What an environment has stored, as `dump.py` prints it.
 #[derive(Clone, Debug, Deserialize)]

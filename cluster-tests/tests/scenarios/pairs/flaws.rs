@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
+use fleet_cluster_tests::ledger::Outcome;
 
 use super::checker::{self, Comparison, Fault};
-use super::ledger::Outcome;
 use super::pair::{collect_evidence, perform};
 use super::step::Step;
 use super::world::World;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use fleet_cluster_tests::ledger::Outcome;
 
 use super::checker::{self, Finding};
-use super::ledger::Outcome;
 use super::pair::{Ended, Pair};
 use super::table::{KNOWN_FAILURES, KnownFailure};
 

@@ -7,11 +7,11 @@ use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::binaries::{binaries, source_root};
 use fleet_cluster_tests::cli::{Cli, Output};
 use fleet_cluster_tests::cluster::DOMAIN;
+use fleet_cluster_tests::ledger::Ledger;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::{durable, faults, workload};
 use fleet_proto::v1;
 
-use super::ledger::Ledger;
 use super::world::{Form, Release, Victim, World, is_moving, replications};
 use crate::upgrade::installed::DAEMONS;
 

@@ -9,11 +9,11 @@ use fleet_cluster_tests::binaries::binaries;
 use fleet_cluster_tests::cli::Cli;
 use fleet_cluster_tests::cluster::{Cluster, DOMAIN};
 use fleet_cluster_tests::images::{DEADLINE, Project, Registry};
+use fleet_cluster_tests::ledger::Ledger;
 use fleet_cluster_tests::wait;
 use fleet_proto::v1;
 
 use super::checker::{Data, Window};
-use super::ledger::Ledger;
 use crate::upgrade::installed::InstalledDaemon;
 
 /// The base image of the app, and the images of its stores.

@@ -1,16 +1,18 @@
-//! Places orders at a constant rate, and records outside the cluster what became of each.
+//! Places orders in `examples/orders` at a constant rate, and records outside the cluster what
+//! became of each.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use fleet_cluster_tests::images::DEADLINE;
-use fleet_cluster_tests::wait;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, JoinSet};
+
+use crate::images::DEADLINE;
+use crate::wait;
 
 /// An order takes a second, so three are always in flight.
 const INTERVAL: Duration = Duration::from_millis(333);
@@ -20,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// One order.
 #[derive(Clone, Debug)]
-pub(super) struct Entry {
+pub struct Entry {
     pub id: String,
     pub sent: Instant,
     pub ended: Instant,
@@ -30,7 +32,7 @@ pub(super) struct Entry {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub enum Outcome {
     Acknowledged,
     /// It has not reached the app, so it must not be stored.
     Refused,
@@ -39,13 +41,16 @@ pub(super) enum Outcome {
 }
 
 /// The orders of one environment.
-pub(super) struct Ledger {
+#[derive(Debug)]
+pub struct Ledger {
+    /// The time between two orders, from the next start of the load.
+    pub interval: Duration,
     environment: &'static str,
     book: Arc<Mutex<Book>>,
     load: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Book {
     placed: usize,
     ingresses: Vec<SocketAddr>,
@@ -53,8 +58,9 @@ struct Book {
 }
 
 impl Ledger {
-    pub(super) fn new(environment: &'static str) -> Self {
+    pub fn new(environment: &'static str) -> Self {
         Self {
+            interval: INTERVAL,
             environment,
             book: Arc::default(),
             load: None,
@@ -62,24 +68,24 @@ impl Ledger {
     }
 
     /// Sends further orders to these ingresses in turn, as a load balancer would.
-    pub(super) fn route_to(&self, ingresses: Vec<SocketAddr>) {
+    pub fn route_to(&self, ingresses: Vec<SocketAddr>) {
         lock(&self.book).ingresses = ingresses;
     }
 
     /// Returns the orders that have ended.
-    pub(super) fn entries(&self) -> Vec<Entry> {
+    pub fn entries(&self) -> Vec<Entry> {
         lock(&self.book).entries.clone()
     }
 
-    pub(super) fn is_running(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         self.load.is_some()
     }
 
-    pub(super) fn start(&mut self, host: String) {
+    pub fn start(&mut self, host: String) {
         let (stop, mut stopped) = oneshot::channel();
-        let (book, prefix) = (Arc::clone(&self.book), self.environment);
+        let (book, prefix, interval) = (Arc::clone(&self.book), self.environment, self.interval);
         let task = tokio::spawn(async move {
-            let (mut clock, mut in_flight) = (tokio::time::interval(INTERVAL), JoinSet::new());
+            let (mut clock, mut in_flight) = (tokio::time::interval(interval), JoinSet::new());
             loop {
                 tokio::select! {
                     _ = clock.tick() => in_flight.spawn(place(Arc::clone(&book), host.clone(), prefix)),
@@ -92,14 +98,14 @@ impl Ledger {
     }
 
     /// Stops the load, and waits for the orders in flight.
-    pub(super) async fn stop(&mut self) -> Result<()> {
+    pub async fn stop(&mut self) -> Result<()> {
         let (stop, task) = self.load.take().context("the load does not run")?;
         drop(stop);
         Ok(task.await?)
     }
 
     /// Waits until the orders that are in flight now have ended.
-    pub(super) async fn drain(&self) -> Result<()> {
+    pub async fn drain(&self) -> Result<()> {
         let placed = lock(&self.book).placed;
         let began = Instant::now();
         wait::until_within("the orders in flight", DEADLINE, async || {
@@ -112,12 +118,12 @@ impl Ledger {
     }
 
     /// Waits until `count` orders that are sent from now on have ended.
-    pub(super) async fn until_ended(&self, count: usize) -> Result<()> {
+    pub async fn until_ended(&self, count: usize) -> Result<()> {
         self.until_in_a_row(count, |_| true).await
     }
 
     /// Waits until `count` orders in a row that are sent from now on are acknowledged.
-    pub(super) async fn until_acknowledged(&self, count: usize) -> Result<()> {
+    pub async fn until_acknowledged(&self, count: usize) -> Result<()> {
         self.until_in_a_row(count, |it| it.outcome == Outcome::Acknowledged)
             .await
     }

@@ -9,6 +9,7 @@
 mod checker;
 mod flaws;
 mod pair;
+mod releases;
 mod results;
 mod step;
 mod table;

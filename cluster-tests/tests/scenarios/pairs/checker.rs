@@ -13,6 +13,8 @@ pub(super) struct Data {
     pub rows: Vec<Row>,
     /// The stamp in the receipt of each order.
     pub files: BTreeMap<String, String>,
+    /// When each receipt was written, in seconds since 1970.
+    pub file_times: BTreeMap<String, f64>,
     /// The job of each row that the timer has written.
     pub tallies: Vec<String>,
 }
@@ -21,8 +23,8 @@ pub(super) struct Data {
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 pub(super) struct Row {
     pub id: String,
-    web: String,
-    api: String,
+    pub web: String,
+    pub api: String,
     worker: Option<String>,
 }
 

@@ -11,7 +11,7 @@ use super::table::{CONDITIONS, Condition, OPERATIONS, Operation};
 use super::world::{Form, World};
 
 /// So many orders in a row pass through each ingress and each frontend.
-const ORDERS_OF_A_ROUND: usize = 6;
+pub(super) const ORDERS_OF_A_ROUND: usize = 6;
 
 /// An operation that may wait for the end of its condition has this many orders to get that far.
 const ORDERS_OF_A_DELAY: usize = 24;

@@ -1,6 +1,7 @@
 //! `./dev demo` starts three nodes on this machine and releases an app three times under constant
-//! load. Meanwhile it kills processes and doubles the load to show autoscaling. Then it deploys an
-//! app with a Dockerfile. It prints the result of each step, and fails if any request failed.
+//! load. Meanwhile it kills processes and doubles the load to show autoscaling. Then it kills the
+//! node of a database, and deploys `examples/orders` under load. It prints the result of each step,
+//! and fails if a request failed or a job was lost.
 //!
 //! *The load* is the demo's requests, and is unrelated to loading a release.
 
@@ -126,8 +127,8 @@ async fn demo(arguments: &Arguments) -> Result<()> {
         "stop the load",
         &format!("{} requests sent", history.sent()),
     );
-    containers::dockerfile(&cluster, &mut table).await?;
     containers::database(&mut cluster, &mut table).await?;
+    containers::orders(&cluster, &mut table).await?;
     table.end();
     summary(&history, &rollback);
     let result = check_history(&history);

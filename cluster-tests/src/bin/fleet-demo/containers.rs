@@ -7,9 +7,10 @@ use fleet_cluster_tests::{
     cluster::Cluster,
     durable::{self, Database},
     images::{self, Project, Registry},
+    ledger::{Ledger, Outcome},
 };
 
-use super::{RATE, table::Table};
+use super::table::Table;
 
 /// Kills the node of a durable database while each node writes to it.
 pub(super) async fn database(cluster: &mut Cluster, table: &mut Table) -> Result<()> {
@@ -55,34 +56,51 @@ pub(super) async fn database(cluster: &mut Cluster, table: &mut Table) -> Result
     Ok(())
 }
 
-/// Deploys `examples/hello`, then a change of one line under load.
-pub(super) async fn dockerfile(cluster: &Cluster, table: &mut Table) -> Result<()> {
+/// Prints the orders whose job is done. Fails while jobs are queued.
+const DONE_ORDERS: &str = "import store
+assert store.queue.llen('jobs') == 0
+for order, in store.sql('SELECT id FROM orders WHERE worker IS NOT NULL'): print(order)";
+
+/// Deploys `examples/orders`, then a change of one line under load.
+pub(super) async fn orders(cluster: &Cluster, table: &mut Table) -> Result<()> {
     const STEP: &str = "deploy an app with a Dockerfile";
     if let Err(reason) = images::check_machine() {
         table.row(STEP, &format!("skipped: {reason}"));
         return Ok(());
     }
     let registry = Registry::start().await?;
-    let hello = Project::example(cluster, "hello").await?;
-    // The Dockerfile names the local registry directly. A mirror could fall back to Docker Hub, and
-    // the demo must not use the network.
-    hello.replace("Dockerfile", "busybox", &registry.add_base("busybox")?)?;
-    hello.deploy().await?;
-    table.row(STEP, &format!("GET /: {}", hello.get("web", "/").await?));
+    let app = Project::example(cluster, "orders").await?;
+    // The app names the local registry directly. A mirror could fall back to Docker Hub, and the
+    // demo must not use the network.
+    let python = "python:3.11";
+    app.replace("Dockerfile", python, &registry.add_base(python)?)?;
+    for (engine, tag) in [("postgres", "15"), ("redis", "7.2")] {
+        let image = registry.add_base(&format!("{engine}:{tag}"))?;
+        let key = format!("type: {engine}");
+        app.replace("fleet.yml", &key, &format!("{key}\n    image: '{image}'"))?;
+    }
+    app.deploy().await?;
+    table.row(STEP, "web, internal API, queue worker, PostgreSQL, Redis");
 
-    let before = images::layer_blobs(&cluster.nodes)?;
-    let load = hello.load(RATE);
-    hello.replace("index.html", "Hello", "Hello again")?;
-    hello.deploy().await?;
-    hello.expect_page("Hello again").await?;
-    let history = load.stop_without_failures().await?;
-    let mut new = images::layer_blobs(&cluster.nodes)?;
-    new.retain(|name, _| !before.contains_key(name));
-    let (bytes, sent) = (new.values().sum::<u64>(), history.sent());
-    let observed = format!(
-        "{} new layer of {bytes} bytes; 0 of {sent} requests failed",
-        new.len()
-    );
-    table.row("change one line and deploy again", &observed);
+    let mut ledger = Ledger::new("prod");
+    ledger.route_to(cluster.ingresses());
+    ledger.start(app.host("web"));
+    ledger.until_ended(3).await?;
+    app.write("VERSION", "2")?;
+    app.deploy().await?;
+    ledger.until_ended(3).await?;
+    ledger.stop().await?;
+
+    let exec = ["exec", "worker", "--", "python3", "-c", DONE_ORDERS];
+    let done = app.cli.retry(&exec).await?.stdout;
+    let mut orders = ledger.entries();
+    let sent = orders.len();
+    orders.retain(|it| it.outcome == Outcome::Acknowledged);
+    let (jobs, failed) = (orders.len(), sent - orders.len());
+    orders.retain(|it| !done.lines().any(|id| id == it.id));
+    let lost = orders.len();
+    let result = format!("{failed} of {sent} requests failed; {lost} of {jobs} jobs lost");
+    table.row("change one line and deploy under load", &result);
+    ensure!(failed == 0 && lost == 0, "{result}");
     Ok(())
 }

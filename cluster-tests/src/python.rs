@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use tokio::process::Command;
 
 use crate::programs::cache_dir;
@@ -46,9 +46,6 @@ pub const WEBSOCKETS: Environment = Environment {
 };
 
 impl Environment {
-    /// The name of bytecode directories. Python regenerates them, so they need not be copied.
-    pub const BYTECODE_DIR: &str = "__pycache__";
-
     /// Returns the interpreter. The first call creates the environment and downloads the packages.
     pub async fn python(&self) -> Result<PathBuf> {
         let dir = cache_dir()?.join(self.name);
@@ -91,5 +88,33 @@ async fn run(command: &mut Command) -> Result<()> {
         "{command:?} ended with {}: {errors}",
         output.status
     );
+    Ok(())
+}
+
+/// Returns the package directory of a virtual environment.
+pub fn packages(python: &Path) -> Result<PathBuf> {
+    let root = python.parent().and_then(Path::parent).context("no root")?;
+    let lib = fs::read_dir(root.join("lib"))?;
+    let version = lib
+        .into_iter()
+        .next()
+        .context("the virtual environment has no Python directory")??;
+    Ok(version.path().join("site-packages"))
+}
+
+/// Copies a directory. Python regenerates the bytecode.
+pub fn copy_without_bytecode(from: &Path, to: &Path) -> Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let target = to.join(entry.file_name());
+        if entry.file_name() == "__pycache__" {
+            continue;
+        }
+        match entry.file_type()?.is_dir() {
+            true => copy_without_bytecode(&entry.path(), &target)?,
+            false => drop(fs::copy(entry.path(), target)?),
+        }
+    }
     Ok(())
 }

@@ -158,6 +158,7 @@ impl Cluster {
                 placed_at: Time(0),
                 desired: Desired::Run,
                 desired_since: Time(0),
+                has_long_grace: false,
                 observed: Observed {
                     phase: Phase::Healthy,
                     address: Some(format!("10.0.0.1:{id}")),

@@ -45,6 +45,7 @@ mod observe;
 mod offsite;
 mod pause;
 mod pending_data;
+mod planned_exit;
 mod prepare;
 mod preview;
 mod promotion;

@@ -5,6 +5,7 @@
 //! release is loaded.
 
 mod allow;
+mod autoscaling;
 mod balancer;
 mod binding;
 mod canary;
@@ -15,6 +16,7 @@ mod external;
 mod health;
 mod interpolate;
 mod lifetime;
+mod minimum;
 mod mount;
 mod number_template;
 mod numbers;
@@ -49,6 +51,7 @@ pub use self::{
     health::{Health, Liveness, Startup, Timings},
     interpolate::{interpolated, variable_names_in},
     lifetime::{Completion, Condition, Lifetime},
+    minimum::ScheduledMinimum,
     mount::{MAX_CONFIG_BYTES, MAX_MOUNTS, ServiceMount, Storage, is_storage_id},
     number_template::{NumberTemplate, NumberTemplates},
     ports::MAX_PORTS,
@@ -60,8 +63,8 @@ pub use self::{
     scheme::{Port, Scheme},
     security::SecurityContext,
     service::{
-        Affinity, Build, DEFAULT_TERMINATION_GRACE, Deployment, Lifecycle, RuntimeOptions, Service,
-        SourceStep,
+        Affinity, Build, DEFAULT_TERMINATION_GRACE, DOCKER_TERMINATION_GRACE, Deployment,
+        Lifecycle, RuntimeOptions, Service, SourceStep,
     },
     timer::{Concurrency, MAX_TIMERS, Parallelism, Timer},
 };

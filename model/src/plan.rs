@@ -100,6 +100,8 @@ pub struct Observations {
     pub canaries: BTreeMap<EnvironmentKey, canary::CanaryCounts>,
     /// When a service with the minimum 0 last had a request.
     pub last_requests: BTreeMap<EnvironmentKey, Time>,
+    /// The CPU use of the frontends that have the minimum 0 and are not public.
+    pub activity: BTreeMap<FrontendId, sleep::Activity>,
 }
 
 impl Observations {

@@ -15,15 +15,19 @@
 mod decide;
 mod external;
 mod external_samples;
+mod latency;
+mod normal;
 mod signals;
 mod window;
 
-pub(crate) use self::window::{LATENCY_BUCKETS, latency_percentile};
+pub(crate) use self::decide::RECENT;
+pub(crate) use self::latency::{LATENCY_BUCKETS, latency_percentile};
 pub use self::{
-    decide::{Blockers, Coverage, DecisionInput, ScaleDownBlocker, decide},
+    decide::{Blockers, Coverage, DecisionInput, Mode, ScaleDownBlocker, decide},
     external::{external_metrics, metric_frontend},
+    latency::latency_bound,
     signals::{
         FrontendTraffic, FrontendUsage, MAX_SAMPLE_AGE, SWEEP_INTERVAL, ServiceKey, Signals,
     },
-    window::{ServiceSignals, Totals, latency_bound},
+    window::{ServiceSignals, Totals},
 };

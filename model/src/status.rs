@@ -14,6 +14,7 @@ pub mod offsite;
 pub mod overview;
 mod replication;
 pub mod restored;
+mod scaling;
 pub mod sizes;
 pub mod supported;
 #[cfg(test)]

@@ -261,15 +261,21 @@ fn a_release_that_failed_at_format_level_1_is_not_the_base_after_an_upgrade() {
 }
 
 #[test]
-fn raising_the_level_from_2_to_3_changes_no_release() {
+fn raising_the_level_from_2_records_no_outcome_and_keeps_the_hosts_of_checks() {
     let mut shop = Shop(Fleet::at_format_level_1(2, &[("web", web())]));
     shop.deploy("bbbb222");
     shop.fail_rollout();
     // Only the step from level 1 may record this failure.
     shop.0.checked.state.format = FormatLevel::V2;
-    let before = shop.0.checked.state.releases.clone();
+    let outcomes = |shop: &Shop| {
+        let releases = shop.0.checked.state.releases.values();
+        Vec::from_iter(releases.map(|it| it.outcome))
+    };
+    let before = outcomes(&shop);
     shop.0.checked.raise_format_level(shop.0.now);
-    assert_eq!(shop.0.checked.state.releases, before);
+    assert_eq!(outcomes(&shop), before);
+    let mut releases = shop.0.checked.state.releases.values();
+    assert!(releases.all(|it| it.check_hosts.is_empty() == it.known_good_at.is_none()));
 }
 
 #[test]

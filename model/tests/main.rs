@@ -31,6 +31,7 @@ mod jobs;
 mod liveness;
 mod nodes;
 mod notes;
+mod planned_exits;
 mod previews;
 mod properties;
 mod recovery;

@@ -8,5 +8,6 @@ mod following;
 mod implausible_samples;
 mod manual;
 mod memory;
+mod queues;
 mod rollouts;
 mod samples;

@@ -4,11 +4,14 @@ use fleet_model::{
     Command,
     command::{Scale, Setting},
     manifest::{self, Service},
+    process::frontend::Phase,
+    route,
     rules::sleep,
+    scaling::FrontendUsage,
     time::Millis,
 };
 
-use crate::common::{Fleet, count, prod, service};
+use crate::common::{Fleet, count, prod, report, service};
 
 fn sleeper(change: fn(&mut Service)) -> Service {
     Service {
@@ -146,4 +149,97 @@ fn what_a_running_service_needs_stays_awake_with_a_warning() {
         sleep::warnings(state, &state.environments[&prod()]).len(),
         2
     );
+}
+
+#[test]
+fn a_worker_that_uses_the_cpu_keeps_its_environment_awake() {
+    let mut fleet = deploy(&services());
+    let frontend = fleet.healthy("jobs")[0].id;
+    let mut run = |usec_per_second: u64| {
+        for _ in 0..100 {
+            fleet.advance(1);
+            let usage = FrontendUsage {
+                frontend,
+                sampled: fleet.now,
+                cpu_usec: fleet.now.0 / 1000 * usec_per_second,
+                memory_bytes: 0,
+                processes: 1,
+            };
+            fleet
+                .observations
+                .note_usage(&fleet.checked.state, &usage, fleet.now);
+        }
+        running(&fleet)
+    };
+    assert_eq!(run(100_000), [1, 1]);
+    assert_eq!(run(10_000), [0, 0]);
+}
+
+#[test]
+fn a_worker_has_a_long_grace_period_until_its_node_is_drained() {
+    let mut fleet = deploy(&services());
+    fleet.slow_stops = true;
+    fleet.advance(70);
+    let patient = |fleet: &Fleet| {
+        let all = fleet.checked.state.frontends.values();
+        Vec::from_iter(
+            all.filter(|it| it.has_long_grace)
+                .map(|it| (it.service.clone(), it.node)),
+        )
+    };
+    let [(name, node)] = &patient(&fleet)[..] else {
+        panic!("{:?}", patient(&fleet));
+    };
+    assert_eq!(*name, service("jobs"));
+    request(&mut fleet);
+    assert_eq!((running(&fleet), patient(&fleet).len()), ([1, 1], 1));
+    fleet.commit(crate::common::drain(*node, true));
+    fleet.plan();
+    assert_eq!(patient(&fleet), []);
+}
+
+#[test]
+fn requests_wait_until_the_other_servers_have_woken_or_45_seconds_have_passed() {
+    let api = sleeper(|it| it.internal = true);
+    for is_broken in [false, true] {
+        let mut fleet = deploy(&[("api", api.clone()), ("web", sleeper(|_| {}))]);
+        fleet.advance(70);
+        fleet.commit(Command::Wake(prod()));
+        fleet.plan();
+        let start = |fleet: &mut Fleet, name| {
+            let mut all = fleet.checked.state.frontends.values();
+            let found = all.find(|it| it.service == service(name)).unwrap();
+            fleet.commit(report(found, Phase::Healthy));
+        };
+        let is_routed_after = |fleet: &mut Fleet, seconds| {
+            fleet.now = fleet.now.plus(Millis::seconds(seconds));
+            fleet.plan();
+            let routes = route::environment(&fleet.checked.state, &prod()).unwrap();
+            routes.backends.values().any(|it| !it.is_empty())
+        };
+        start(&mut fleet, "web");
+        assert!(!is_routed_after(&mut fleet, 10));
+        if !is_broken {
+            start(&mut fleet, "api");
+        }
+        assert_eq!(is_routed_after(&mut fleet, 2), !is_broken);
+        assert!(is_routed_after(&mut fleet, 35));
+    }
+}
+
+#[test]
+fn a_scheduled_minimum_wakes_the_environment_and_keeps_it_awake() {
+    let at = |text| manifest::Schedule::parse(text).unwrap();
+    let mut web = sleeper(|_| {});
+    web.minimums.push(manifest::ScheduledMinimum {
+        start: at("10 0 * * *"),
+        end: at("20 0 * * *"),
+        min: 1,
+    });
+    let mut fleet = deploy(&[("web", web)]);
+    let mut count_at = |minute: u64| {
+        fleet.advance(minute * 60 - fleet.now.0 / 1000);
+        fleet.healthy("web").len()
+    };
+    assert_eq!([9, 11, 19, 22].map(&mut count_at), [0, 1, 1, 0]);
 }

@@ -280,7 +280,8 @@ fn errors_are_compared_with_those_of_the_old_release() {
     // whether it is rolled back.
     for (old, new, expected) in [
         ((0, 1000), (60, 1000), true),
-        ((0, 1000), (50, 1000), false),
+        ((0, 1000), (19, 1000), false),
+        ((10, 1000), (60, 1000), false),
         ((480, 1000), (500, 1000), false),
         ((0, 1000), (9, 9), false),
         ((0, 0), (60, 1000), false),
@@ -418,4 +419,15 @@ fn errors_during_the_replacement_of_a_singleton_are_no_evidence() {
     fleet.advance(3);
     assert!(!report_second(&mut fleet, &release, 0, 100));
     assert!(report_second(&mut fleet, &release, 100, 100));
+}
+
+#[test]
+fn new_errors_in_two_percent_of_the_responses_cause_a_rollback() {
+    for (old_errors, is_rolled_back) in [(0, true), (10, false)] {
+        let (mut fleet, _) = guarding();
+        let (old, new) = (outgoing(&fleet), incoming(&fleet));
+        report(&mut fleet, &old, "web", failing(old_errors, 2_000));
+        let has_ended = (0..12).any(|_| report_second(&mut fleet, &new, 2, 100));
+        assert_eq!(has_ended, is_rolled_back);
+    }
 }

@@ -147,6 +147,10 @@ fn a_rename_leaves_the_old_name_only_where_it_is_meant_to_stay() {
     let mut state = fleet.checked.state.clone();
     assert!(state.frontends.keys().eq(&frontends));
     (state.route_changes, state.cached_responses, state.events) = Default::default();
+    for (id, mut release) in state.releases.clone() {
+        release.check_hosts.clear();
+        state.releases.insert(id, release);
+    }
     // The former name, the first name and the stored key.
     assert_eq!(format!("{state:?}").matches("shop").count(), 3);
 

@@ -40,7 +40,7 @@ const UNAVAILABLE_NOUNS: &[&str] = &[
 
 /// Verbs that this version does not implement, listed by noun.
 const UNAVAILABLE_VERBS: &[(&str, &[&str])] = &[
-    ("apps", &["params", "export", "import", "wait"]),
+    ("apps", &["params", "export", "import"]),
     ("builds", &["export", "import", "import-image"]),
     ("services", &["update", "triggers"]),
     ("database", &["deadlocks"]),

@@ -120,7 +120,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn run_one(trace: &Trace, contender: Contender) -> RunResult {
+pub fn run_one(trace: &Trace, contender: Contender) -> RunResult {
     let mut scaler = contender.scaler(trace);
     let run = world::run(trace, &mut *scaler);
     RunResult {

@@ -6,6 +6,7 @@
 //! that utilisation. [`Contender::set_points`] lists other set points.
 
 use fleet_model::app::autoscaling::{Policy, Step, Target};
+use fleet_model::scaling::Mode;
 
 use crate::load::Trace;
 use crate::scaler::Autoscaler;
@@ -14,7 +15,7 @@ use crate::scaler::fleet::Fleet;
 use crate::scaler::hpa::Hpa;
 use crate::scaler::kpa::Kpa;
 use crate::scaler::oracle::Oracle;
-use crate::world::SAFE_UTILISATION;
+use crate::world::{SAFE_UTILISATION, WORKERS};
 
 /// The CPU utilisation at which a frontend still meets the latency goal.
 pub const SAFE_PERCENT: u32 = (SAFE_UTILISATION * 100.0) as u32;
@@ -36,6 +37,11 @@ pub enum Contender {
     /// Fleet's `target` policy, which keeps each frontend at this percentage of its CPU request,
     /// with defaults otherwise.
     Target(u32),
+    /// Fleet without any setting.
+    Default,
+    /// The HPA on requests in flight, which keeps the workers of an app that waits at the safe
+    /// utilisation.
+    HpaInFlight,
 }
 
 impl Contender {
@@ -72,6 +78,8 @@ impl Contender {
             Contender::Peak => "peak".to_owned(),
             Contender::Oracle => "oracle".to_owned(),
             Contender::Hpa(percent) => format!("HPA, cpu {percent} %"),
+            Contender::HpaInFlight => "HPA, in flight".to_owned(),
+            Contender::Default => "Fleet default".to_owned(),
             Contender::Step => "Fleet step".to_owned(),
             Contender::Target(percent) => format!("Fleet target, cpu {percent} %"),
             Contender::Kpa(hundredths) => format!(
@@ -89,20 +97,27 @@ impl Contender {
             Contender::Oracle => Box::new(Oracle::new(trace)),
             Contender::Hpa(percent) => Box::new(Hpa::new(percent)),
             Contender::Kpa(hundredths) => Box::new(Kpa::new(hundredths)),
-            Contender::Step => fleet(Policy::Step(Step::default())),
-            Contender::Target(percent) => fleet(Policy::Target(Target {
-                cpu_percent: Some(percent),
-                memory_percent: None,
-                rps: None,
-                concurrency: None,
-                ..Target::default()
-            })),
+            Contender::HpaInFlight => {
+                Box::new(Hpa::in_flight(SAFE_UTILISATION * f64::from(WORKERS)))
+            }
+            Contender::Default => fleet(Policy::Target(Target::default()), Mode::Trials),
+            Contender::Step => fleet(Policy::Step(Step::default()), Mode::Plain),
+            Contender::Target(percent) => fleet(
+                Policy::Target(Target {
+                    cpu_percent: Some(percent),
+                    memory_percent: None,
+                    rps: None,
+                    concurrency: None,
+                    ..Target::default()
+                }),
+                Mode::Plain,
+            ),
         }
     }
 }
 
-fn fleet(policy: Policy) -> Box<dyn Autoscaler> {
-    Box::new(Fleet::new(policy).expect("the names in Fleet::new are valid"))
+fn fleet(policy: Policy, mode: Mode) -> Box<dyn Autoscaler> {
+    Box::new(Fleet::new(policy, mode).expect("the names in Fleet::new are valid"))
 }
 
 /// Pairs of a CPU utilisation in percent and the mean number of requests in flight per frontend, in
@@ -124,7 +139,7 @@ const fn in_flight_at(percent: u32) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::load::{QUICK_STARTUP, Trace};
+    use crate::load::Trace;
     use crate::scaler::View;
     use crate::world::{self, CORES, MEAN_WORK};
 
@@ -143,14 +158,8 @@ mod tests {
     fn steady(percent: u32) -> Trace {
         let rate = f64::from(percent) / 100.0 * CORES / MEAN_WORK * 4.0;
         Trace {
-            name: "steady",
-            title: "a constant load",
             id: 3_402_586_130,
-            seed: 1,
-            rate: vec![rate; 3600],
-            start: QUICK_STARTUP,
-            faults: Vec::new(),
-            step_at: None,
+            ..Trace::new("steady", 1, vec![rate; 3600])
         }
     }
 

@@ -6,12 +6,19 @@
 //! generalized processor sharing", Acta Informatica 12, 1979). The frontend refuses a request if
 //! `backlog` requests are in flight.
 //!
+//! With a fixed number of workers, the other requests wait for one in the order of their arrival.
+//!
 //! All requests progress at the same rate, so a virtual clock of the work done per request orders
 //! their completions: a request with work w that arrives at virtual time v ends at v + w. Only
 //! completions happen between arrivals, so a queue is advanced lazily.
 
 use std::cmp::Ordering;
-use std::collections::BinaryHeap;
+use std::collections::{BinaryHeap, VecDeque};
+
+/// The number of cores of a frontend.
+pub const CORES: f64 = 2.0;
+/// The number of workers of a frontend that waits.
+pub const WORKERS: u32 = 4;
 
 /// A completed request. Every accepted request completes.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -35,6 +42,9 @@ pub struct Queue {
     /// The virtual clock: the work done per request, in core-seconds.
     virtual_time: f64,
     requests: BinaryHeap<Request>,
+    workers: usize,
+    /// The requests without a worker. Their `virtual_end` is their work.
+    waiting: VecDeque<Request>,
     /// The core-seconds used so far.
     cpu_seconds: f64,
     /// The integral of the requests in flight over time.
@@ -50,14 +60,23 @@ impl Queue {
             now,
             virtual_time: 0.0,
             requests: BinaryHeap::new(),
+            workers: usize::MAX,
+            waiting: VecDeque::new(),
             cpu_seconds: 0.0,
             request_seconds: 0.0,
         }
     }
 
+    pub fn with_workers(workers: u32, backlog: usize, now: f64) -> Queue {
+        Queue {
+            workers: workers as usize,
+            ..Queue::new(workers.into(), backlog, now)
+        }
+    }
+
     /// Returns the number of requests in flight at the current time of the queue.
     pub fn in_flight(&self) -> usize {
-        self.requests.len()
+        self.requests.len() + self.waiting.len()
     }
 
     pub fn cpu_seconds(&self) -> f64 {
@@ -77,7 +96,7 @@ impl Queue {
             let stop = end.min(until);
             let elapsed = stop - self.now;
             self.cpu_seconds += elapsed * count.min(self.cores);
-            self.request_seconds += elapsed * count;
+            self.request_seconds += elapsed * self.in_flight() as f64;
             if end > until {
                 self.virtual_time += elapsed * rate;
                 break;
@@ -91,6 +110,7 @@ impl Queue {
                     ingress: request.ingress,
                 });
             }
+            self.admit();
         }
         self.now = until;
         if self.requests.is_empty() {
@@ -103,15 +123,25 @@ impl Queue {
     /// full.
     #[must_use]
     pub fn accept(&mut self, work: f64, ingress: u8) -> bool {
-        if self.requests.len() >= self.backlog {
+        if self.in_flight() >= self.backlog {
             return false;
         }
-        self.requests.push(Request {
-            virtual_end: self.virtual_time + work,
+        self.waiting.push_back(Request {
+            virtual_end: work,
             arrived: self.now,
             ingress,
         });
+        self.admit();
         true
+    }
+
+    fn admit(&mut self) {
+        if self.requests.len() < self.workers
+            && let Some(mut request) = self.waiting.pop_front()
+        {
+            request.virtual_end += self.virtual_time;
+            self.requests.push(request);
+        }
     }
 
     /// Uses CPU time without serving a request, as a starting frontend does.
@@ -210,6 +240,19 @@ mod tests {
         // Four requests of one core-second share two cores, so each gets half a core.
         assert_eq!(end_times, [2.0; 4]);
         assert_eq!((queue.cpu_seconds(), queue.request_seconds()), (4.0, 8.0));
+    }
+
+    #[test]
+    fn requests_wait_for_a_worker_in_order() {
+        let mut queue = Queue::with_workers(2, 10, 0.0);
+        assert!(
+            [3.0, 1.0, 1.0, 2.0]
+                .iter()
+                .all(|work| queue.accept(*work, 0))
+        );
+        let mut end_times = Vec::new();
+        queue.advance(10.0, |end| end_times.push(end.ended));
+        assert_eq!(end_times, [1.0, 2.0, 3.0, 4.0]);
     }
 
     #[test]

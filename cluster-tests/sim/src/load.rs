@@ -9,6 +9,7 @@
 
 mod shapes;
 
+use crate::frontend::{CORES, WORKERS};
 use crate::random::{Random, Stream};
 
 /// A load and the conditions under which it is served.
@@ -23,11 +24,39 @@ pub struct Trace {
     pub seed: u64,
     /// Requests per second, for each second.
     pub rate: Vec<f64>,
+    pub app: App,
     pub start: Startup,
     /// The periods in which samples are faulty.
     pub faults: Vec<FaultPeriod>,
     /// The second of the step in the load, if the trace has a single step.
     pub step_at: Option<u32>,
+}
+
+/// What limits a frontend.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum App {
+    /// Its requests share its cores.
+    Computes,
+    /// Each request occupies one of its workers, which mostly waits for a database. That serves up to
+    /// `connections` requests at full speed.
+    Waits { connections: Option<u32> },
+}
+
+impl App {
+    pub fn name(self) -> &'static str {
+        match self {
+            App::Computes => "computes",
+            App::Waits { .. } => "waits",
+        }
+    }
+
+    /// Returns how many requests a frontend serves at full speed.
+    pub fn parallelism(self) -> f64 {
+        match self {
+            App::Computes => CORES,
+            App::Waits { .. } => WORKERS.into(),
+        }
+    }
 }
 
 /// The start-up behaviour of frontends.
@@ -79,6 +108,30 @@ pub struct FaultPeriod {
 }
 
 impl Trace {
+    /// Returns a load for an app that computes and starts quickly.
+    pub fn new(name: &'static str, seed: u64, rate: Vec<f64>) -> Trace {
+        Trace {
+            name,
+            title: "the load in grey, and the numbers of frontends",
+            id: 0,
+            seed,
+            rate,
+            app: App::Computes,
+            start: QUICK_STARTUP,
+            faults: Vec::new(),
+            step_at: None,
+        }
+    }
+
+    /// Returns the load that needs as many frontends of an app that waits.
+    #[must_use]
+    pub fn for_waiting_app(mut self) -> Trace {
+        let app = App::Waits { connections: None };
+        let factor = app.parallelism() / self.app.parallelism();
+        self.rate.iter_mut().for_each(|rate| *rate *= factor);
+        Trace { app, ..self }
+    }
+
     pub fn seconds(&self) -> u32 {
         u32::try_from(self.rate.len()).unwrap_or(u32::MAX)
     }

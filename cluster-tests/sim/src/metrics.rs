@@ -26,7 +26,7 @@ pub struct Report {
 }
 
 /// The traffic to one frontend since the last report.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Traffic {
     pub frontend: u32,
     /// The number of sent requests, whether or not they have completed.
@@ -35,4 +35,6 @@ pub struct Traffic {
     pub refused: u64,
     /// The number of open requests at the time of the report.
     pub in_flight: u64,
+    /// The responses, as pairs of a bucket of fleet's latency histogram and a count.
+    pub latency: Vec<(u32, u32)>,
 }

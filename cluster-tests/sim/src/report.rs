@@ -1,6 +1,7 @@
 //! Formats the results of a campaign as Markdown. A trace is a pattern of load over time, and the
 //! oracle is an autoscaler that knows the future load.
 
+pub mod defaults;
 pub mod goals;
 pub mod plot;
 pub mod variance;

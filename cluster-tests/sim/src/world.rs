@@ -15,7 +15,8 @@ mod member;
 mod sampling;
 
 use crate::frontend::Completion;
-use crate::load::Trace;
+pub use crate::frontend::{CORES, WORKERS};
+use crate::load::{App, Trace};
 use crate::metrics::{Report, Sample};
 use crate::random::{Random, Stream};
 use crate::scaler::{Autoscaler, View};
@@ -24,9 +25,7 @@ use member::{Member, Phase};
 use sampling::Sampler;
 
 pub const INGRESSES: usize = 3;
-/// The number of cores of a frontend.
-pub const CORES: f64 = 2.0;
-/// The maximum number of requests in a frontend. A full backlog is 1.5 s of work at full speed.
+/// The maximum number of requests in a frontend that computes. A full backlog is 1.5 s of work at full speed.
 pub const BACKLOG: usize = 64;
 /// The mean work of a request in core-seconds. Nine in ten requests are light, and one is heavy.
 pub const MEAN_WORK: f64 = 0.9 * LIGHT_WORK + 0.1 * HEAVY_WORK;
@@ -43,10 +42,14 @@ pub const MAX: u32 = 40;
 /// by simulation, and a test in `contender` verifies it.
 pub const SAFE_UTILISATION: f64 = 0.60;
 
+/// Returns the requests per second that one frontend serves safely.
+pub fn safe_rate(app: App) -> f64 {
+    SAFE_UTILISATION * app.parallelism() / MEAN_WORK
+}
+
 /// Returns the number of frontends that serve `rate` requests per second safely.
-pub fn frontends_needed(rate: f64) -> u32 {
-    let rate_per_frontend = SAFE_UTILISATION * CORES / MEAN_WORK;
-    ((rate / rate_per_frontend).ceil() as u32).clamp(MIN, MAX)
+pub fn frontends_needed(app: App, rate: f64) -> u32 {
+    ((rate / safe_rate(app)).ceil() as u32).clamp(MIN, MAX)
 }
 
 /// Runs the trace from its first second to its last.
@@ -93,11 +96,11 @@ impl<'a> World<'a> {
             run: Run::new(trace.rate.len() / 60),
         };
         let first: f64 = trace.rate.iter().take(60).sum::<f64>() / 60.0;
-        world.resize(frontends_needed(first), 0);
+        world.resize(frontends_needed(trace.app, first), 0);
         for member in &mut world.members {
             member.phase = Phase::Ready { since: 0, warm: 0 };
         }
-        world.desired = frontends_needed(first);
+        world.desired = frontends_needed(trace.app, first);
         world
     }
 
@@ -107,6 +110,19 @@ impl<'a> World<'a> {
             member.begin_second(second, self.trace.start);
         }
         self.members.retain(|member| !member.has_stopped());
+        if let App::Waits {
+            connections: Some(connections),
+        } = self.trace.app
+        {
+            let busy = self
+                .members
+                .iter()
+                .map(|it| it.queue.in_flight().min(WORKERS as usize));
+            let speed = (f64::from(connections) / busy.sum::<usize>() as f64).min(1.0);
+            self.members
+                .iter_mut()
+                .for_each(|it| it.queue.speed = speed);
+        }
         self.ready.clear();
         let indices = self.members.iter().enumerate();
         self.ready.extend(
@@ -212,8 +228,12 @@ impl<'a> World<'a> {
             let mut random = Random::new(self.trace.seed, Stream::Starts, substream);
             let start = self.trace.start;
             let startup_seconds = random.between(start.min_seconds, start.max_seconds);
-            self.members
-                .push(Member::new(self.next_id, now, startup_seconds));
+            self.members.push(Member::new(
+                self.next_id,
+                now,
+                startup_seconds,
+                self.trace.app,
+            ));
             self.next_id += 1;
         }
         for starting in [true, false] {

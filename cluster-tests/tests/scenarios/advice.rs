@@ -23,7 +23,7 @@ services:
 /// Like Django, it refuses hosts that it does not know.
 const APP: &str = r#"
 import http.server, os
-assert "broken" not in open("/etc/settings").read()
+assert "broken" not in open(os.environ["FLEET_MOUNT_ETC_SETTINGS"]).read()
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         self.send_response(200 if self.headers["Host"].startswith("web.") else 400)
@@ -33,7 +33,7 @@ http.server.HTTPServer((os.environ.get("HOST", ""), int(os.environ["PORT"])), Ha
 
 /// Deploys the app to `qa`. The default environment stays empty, so a hint without `-e` fails.
 async fn deploy(cluster: &Cluster) -> Result<(Repository, Cli)> {
-    let repository = Repository::create(&cluster.path().join("shop"))?;
+    let mut repository = Repository::create(&cluster.path().join("shop"))?;
     repository.write("fleet.yml", MANIFEST)?;
     repository.write("app.py", APP)?;
     repository.commit("Good")?;
@@ -74,7 +74,7 @@ async fn detach_from_deploy(cli: &Cli) -> Result<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_hint_promotes_code_that_was_rolled_back() -> Result<()> {
     let cluster = Cluster::start(1).await?;
-    let (repository, cli) = deploy(&cluster).await?;
+    let (mut repository, cli) = deploy(&cluster).await?;
     let active = async || cli.json(&["releases", "info", "active", "-e", "qa"]).await;
     let good = active().await?;
     cli.line("env guard qa 3600").await?;

@@ -2,14 +2,14 @@
 //! and HTTP/2, and h2load. All but h2load run with and without TLS between ingress and frontend.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::binaries::source_root;
 use fleet_cluster_tests::cli::REFUSED;
 use fleet_cluster_tests::cluster::{Cluster, DOMAIN};
-use fleet_cluster_tests::python::{Environment, GRPC, WEBSOCKETS};
+use fleet_cluster_tests::python::{self, GRPC, WEBSOCKETS};
 use fleet_cluster_tests::workload;
 use tokio::process::Command;
 
@@ -60,14 +60,14 @@ async fn third_party_clients_work_through_the_ingress() -> Result<()> {
 /// a virtual environment with grpcio.
 async fn deploy(cluster: &Cluster, grpc: &Path) -> Result<()> {
     let sources = cluster.path().join(APP);
-    copy(
+    python::copy_without_bytecode(
         &source_root().join("cluster-tests/fixtures/protocols"),
         &sources,
     )?;
     // The app includes a copy of grpcio, because frontends cannot read the files of the user who
     // runs the test.
-    let packages = packages(grpc)?;
-    copy(&packages.join("grpc"), &sources.join("lib/grpc"))?;
+    let packages = python::packages(grpc)?;
+    python::copy_without_bytecode(&packages.join("grpc"), &sources.join("lib/grpc"))?;
     std::fs::copy(
         packages.join("typing_extensions.py"),
         sources.join("lib/typing_extensions.py"),
@@ -204,31 +204,4 @@ fn fixture(name: &str) -> String {
         .join("cluster-tests/fixtures/protocols")
         .join(name);
     path.to_string_lossy().into_owned()
-}
-
-/// Returns the package directory of a virtual environment.
-fn packages(python: &Path) -> Result<PathBuf> {
-    let root = python.parent().and_then(Path::parent).context("no root")?;
-    let lib = std::fs::read_dir(root.join("lib"))?;
-    let version = lib
-        .into_iter()
-        .next()
-        .context("the virtual environment has no Python directory")??;
-    Ok(version.path().join("site-packages"))
-}
-
-fn copy(from: &Path, to: &Path) -> Result<()> {
-    std::fs::create_dir_all(to)?;
-    for entry in std::fs::read_dir(from)? {
-        let entry = entry?;
-        let target = to.join(entry.file_name());
-        if entry.file_name() == Environment::BYTECODE_DIR {
-            continue;
-        }
-        match entry.file_type()?.is_dir() {
-            true => copy(&entry.path(), &target)?,
-            false => drop(std::fs::copy(entry.path(), target)?),
-        }
-    }
-    Ok(())
 }

@@ -4,6 +4,7 @@ mod decision;
 mod display;
 mod limits;
 mod policy;
+mod queueing;
 
 pub(crate) use self::display::next;
 pub use self::{
@@ -13,4 +14,5 @@ pub use self::{
         Autoscaling, COOLDOWN, MAX_COOLDOWN, MIN_GRACE, Policy, PolicyKind, Size, Step,
         TOLERANCE_PERCENT, Target,
     },
+    queueing::{Queueing, Throughput, TrialStage},
 };

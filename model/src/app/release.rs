@@ -6,6 +6,7 @@ use fleet_wire::Wire;
 
 use crate::{
     Time,
+    ids::ServiceName,
     ids::{BuildId, EnvironmentKey, ReleaseId},
     manifest::Variables,
 };
@@ -55,7 +56,10 @@ pub struct Release {
     /// The `Host` with which each public service passed its health checks. The app may refuse others,
     /// so a change of domains does not affect it. From format level 4, once it is known to be good.
     #[wire(12)]
-    pub check_hosts: imbl::OrdMap<crate::ids::ServiceName, String>,
+    pub check_hosts: imbl::OrdMap<ServiceName, String>,
+    /// The services that could have completed, but still ran when it was replaced. From format level 4.
+    #[wire(13)]
+    pub long_running: imbl::OrdSet<ServiceName>,
 }
 
 /// How a release went wrong. Such a release is not a default rollback target, and the next release

@@ -13,8 +13,9 @@ use crate::{
     app::environment::{Environment, Previous},
     app::release::{Outcome, Release, differing},
     app::rollout::Phase,
-    ids::{BuildId, EnvironmentKey, ReleaseId},
-    manifest::Variables,
+    cluster::format::FormatLevel,
+    ids::{BuildId, EnvironmentKey, LoadedKey, ReleaseId},
+    manifest::{Completion, Variables},
 };
 
 /// Records that `incoming` is about to become active, and reapplies the pending changes on top of
@@ -49,8 +50,21 @@ pub(super) fn activate(state: &mut State, incoming: &ReleaseId) {
 /// Records that the release is no longer active.
 pub(super) fn deactivate(state: &mut State, outgoing: &ReleaseId) {
     let now = state.has_format_level_2().then_some(state.now);
-    if let Some(release) = state.releases.get_mut(outgoing) {
-        release.deactivated = now;
+    let has_level_4 = state.format_level() >= FormatLevel::V4;
+    let Some(release) = state.releases.get_mut(outgoing) else {
+        return;
+    };
+    release.deactivated = now;
+    let key = LoadedKey {
+        environment: release.environment.clone(),
+        release: outgoing.clone(),
+    };
+    if let Some(loaded) = state.loaded.get(&key).filter(|_| has_level_4) {
+        let services = loaded.manifest.services.iter().filter(|(name, it)| {
+            it.runtime.lifetime.completion == Completion::Allowed
+                && !loaded.completed.contains(*name)
+        });
+        release.long_running = services.map(|(name, _)| name.clone()).collect();
     }
 }
 

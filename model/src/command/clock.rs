@@ -92,6 +92,7 @@ fn shift_timeouts(state: &mut State, shift: Shift) {
     update(&mut state.loaded, |loaded| shift_loaded(loaded, shift));
     update(&mut state.environments, |it| {
         shift.apply([&mut it.sleep.since]);
+        shift.apply(&mut it.sleep.woken_at);
         shift.apply(it.preview.as_mut().map(|it| &mut it.renewed));
     });
     update(&mut state.rollouts, |rollout| {
@@ -147,10 +148,12 @@ fn shift_loaded(loaded: &mut Loaded, shift: Shift) {
     update(&mut loaded.fallbacks, |it| shift.apply([&mut it.since]));
     update(&mut loaded.slots, |slot| {
         shift.apply(slot.last_failure.as_mut().map(|failure| &mut failure.at));
+        shift.apply(&mut slot.planned_exit_at);
     });
     update(&mut loaded.scaling, |history| {
         shift.apply(&mut history.grew);
         shift.apply(&mut history.shrank);
+        shift.apply(history.queueing.as_mut().map(|it| &mut it.since));
         shift.apply(&mut history.manually_set_at);
         shift.apply(
             history

@@ -27,7 +27,7 @@ pub(super) fn keep_config(state: &mut State, key: &EnvironmentKey, id: &str) {
     }
 }
 
-/// Keeps the CPU and memory of a service, which are about to change.
+/// Keeps the CPU and memory of a service, which are about to be lowered.
 pub(super) fn keep_size(state: &mut State, key: &LoadedKey, service: &ServiceName, size: Scaling) {
     if let Some(fallback) = begin(state, key, service) {
         fallback.size.get_or_insert(size);

@@ -35,6 +35,8 @@ impl Command {
         match self {
             Self::RaiseFormatLevel { level, .. } => *level,
             Self::Observe { reports, .. } if reports.iter().any(|r| r.listens.is_some()) => FormatLevel::V4,
+            Self::Rescale(items) if items.iter().any(|it| it.decision.concerns_queue()) => FormatLevel::V4,
+            Self::CreateBuild(build) if build.manifest.format_level() > FormatLevel::V3 => FormatLevel::V4,
             Self::PromoteWith(..) | Self::Canary(..) | Self::Sleep(..) | Self::Wake(_) | Self::Preview(..)
             | Self::AdvanceRollout { step: super::Advance::Canary(_), .. }
             | Self::Resource(_, R::Sleep) => FormatLevel::V3,
@@ -220,6 +222,10 @@ impl Manifest {
     }
 
     pub(crate) fn format_level(&self) -> FormatLevel {
+        let mut services = self.services.values();
+        if services.any(|it| !it.minimums.is_empty() || it.queue_resource().is_some()) {
+            return FormatLevel::V4;
+        }
         if self.needs_v3() {
             return FormatLevel::V3;
         }

@@ -110,7 +110,9 @@ pub(super) fn place(state: &mut State, placements: Vec<Placement>) -> Result<Det
                 frontend.incarnation
             );
             let event = event::frontend::placed(node, frontend.slot, frontend.incarnation, message);
-            record(state, &frontend, event);
+            if !state.follows_planned_exit(&frontend) {
+                record(state, &frontend, event);
+            }
             state.put_frontend(frontend);
         }
     }
@@ -165,6 +167,7 @@ fn new_frontend(state: &State, placement: &Placement) -> Option<Frontend> {
         desired: Desired::Run,
         desired_since: state.now,
         observed: Observed::assigned(state.now),
+        has_long_grace: false,
         revision: state.index,
     })
 }
@@ -228,6 +231,9 @@ pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Reject
                     rerouted.push(current.loaded.environment.clone());
                 }
                 withdrawn.push(frontend);
+                if state.stops_to_save_capacity(&current) {
+                    set_long_grace(state, &current, true);
+                }
                 let message = format!("{} no longer gets requests ({why})", current.name());
                 record(state, &current, event::frontend::withdrawn(&why, message));
                 true
@@ -239,6 +245,10 @@ pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Reject
                 let message = format!("{} is stopping ({why})", current.name());
                 record(state, &current, event::frontend::stopping(&why, message));
                 set_desired(state, frontend, Desired::Stop);
+                true
+            }
+            Action::Stop { .. } if current.has_long_grace => {
+                set_long_grace(state, &current, false);
                 true
             }
             Action::Forget if current.observed.phase.has_ended() => {
@@ -282,6 +292,14 @@ pub(super) fn record_if_drained(state: &mut State, node: NodeId) {
         };
         state.record(&system_actor(), None, name, event::node::drained(message));
     }
+}
+
+fn set_long_grace(state: &mut State, frontend: &Frontend, has_long_grace: bool) {
+    state.put_frontend(Frontend {
+        has_long_grace,
+        revision: state.index,
+        ..frontend.clone()
+    });
 }
 
 fn set_desired(state: &mut State, id: FrontendId, desired: Desired) {

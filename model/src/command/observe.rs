@@ -9,7 +9,7 @@ use super::{
     checks::find_node,
     fallback,
     frontend::{Report, record},
-    job, resource,
+    job, planned_exit, resource,
 };
 use crate::manifest::Completion;
 use crate::{
@@ -18,7 +18,7 @@ use crate::{
     cluster::event,
     ids::{EnvironmentKey, NodeId},
     process::frontend::{Desired, Frontend, Observed, Phase},
-    process::health::Failure,
+    process::health::{Failure, START_ATTEMPTS},
 };
 
 impl Report {
@@ -154,7 +154,16 @@ fn record_phase_change(state: &mut State, before: &Frontend, after: &Frontend) {
             event::frontend::stopped(format!("{name} has completed")),
         );
     }
+    let is_routine = after.healthy() && state.follows_planned_exit(before);
+    if is_routine || planned_exit::observe(state, before, after) {
+        return;
+    }
     let reason = &after.observed.reason;
+    let is_killed = after
+        .observed
+        .exit
+        .as_ref()
+        .is_some_and(|it| it.signal == Some(9) && !it.out_of_memory);
     let event = match (after.observed.phase, after.desired) {
         (Phase::Healthy, _) => event::frontend::healthy(format!("{name} is healthy")),
         (Phase::Unhealthy, _) => event::frontend::unhealthy(
@@ -179,6 +188,9 @@ fn record_phase_change(state: &mut State, before: &Frontend, after: &Frontend) {
             reason,
             format!("{name} was stopped by its worker: {reason}"),
         ),
+        (Phase::Stopped, _) if is_killed => event::frontend::stopped(format!(
+            "{name} was killed, because it did not exit within its termination.grace"
+        )),
         (Phase::Stopped, _) => event::frontend::stopped(format!("{name} stopped")),
         _ => return,
     };
@@ -209,6 +221,10 @@ fn is_being_promoted(state: &State, frontend: &Frontend) -> bool {
 fn record_failure(state: &mut State, before: &Frontend, after: &Frontend) {
     let now = state.now;
     let was_stable = before.is_stable(now);
+    // A worker that exits when its queue is empty must not wait long for the next job.
+    let is_idle =
+        planned_exit::may_be_planned(state, after) && !state.is_rolling(&after.loaded.environment);
+    let most = if is_idle { START_ATTEMPTS } else { u32::MAX };
     let Some(loaded) = state.loaded.get_mut(&after.loaded) else {
         return;
     };
@@ -220,7 +236,7 @@ fn record_failure(state: &mut State, before: &Frontend, after: &Frontend) {
     slot.failures = if was_stable {
         1
     } else {
-        before.saturating_add(1)
+        before.saturating_add(1).min(most)
     };
     loaded.failures = loaded.failures.saturating_sub(before) + slot.failures;
     let reason = &after.observed.reason;
@@ -242,12 +258,7 @@ fn record_failure(state: &mut State, before: &Frontend, after: &Frontend) {
 /// Marks a service as done if its only frontend has exited with 0 and may do so.
 fn complete(state: &mut State, frontend: &Frontend) -> bool {
     let (key, service) = (&frontend.loaded, &frontend.service);
-    let has_succeeded = frontend.desired == Desired::Run
-        && frontend.observed.phase == Phase::Failed
-        && frontend.observed.exit.as_ref().is_some_and(|it| {
-            it.code == Some(0) && frontend.observed.reason.starts_with(&it.to_string())
-        });
-    if !has_succeeded {
+    if !frontend.has_succeeded() {
         return false;
     }
     let Some(loaded) = state.loaded.get_mut(key) else {

@@ -314,6 +314,7 @@ fn inherited_history(
     for (service, history) in outgoing.into_iter().flat_map(|outgoing| &outgoing.scaling) {
         if loaded.manifest.services.contains_key(service) {
             let inherited = scaling.entry(service.clone()).or_default();
+            inherited.queueing = history.queueing.or(inherited.queueing);
             inherited.grew = inherited.grew.max(history.grew);
             inherited.shrank = inherited.shrank.max(history.shrank);
             inherited.manually_set_at = inherited.manually_set_at.max(history.manually_set_at);
@@ -413,7 +414,11 @@ fn inherit(state: &State, loaded: &mut Loaded, outgoing: Option<&Loaded>) {
     // Like the release command, an old migration would fail on the newer schema.
     let is_done = |name: &ServiceName, completion| match completion {
         Completion::Never => false,
-        Completion::Allowed => outgoing.is_some_and(|it| it.completed.contains(name)),
+        Completion::Allowed => {
+            let release = state.releases.get(&loaded.release);
+            outgoing.is_some_and(|it| it.completed.contains(name))
+                && release.is_none_or(|it| !it.long_running.contains(name))
+        }
         Completion::Required => true,
     };
     let services = loaded

@@ -56,6 +56,7 @@ fn insert(
         outcome: None,
         rollback_of: None,
         check_hosts: imbl::OrdMap::new(),
+        long_running: imbl::OrdSet::new(),
     };
     state.releases.insert(id.clone(), release);
     id
@@ -149,6 +150,7 @@ pub(super) fn copy(
         // variables that have not been deployed yet are then applied on top of it.
         copy.rollback_of = Some(source.clone());
         copy.check_hosts = original.check_hosts;
+        copy.long_running = original.long_running;
     }
     delete_old(state, key);
     let message = format!("release {copy} is a copy of {label}");

@@ -65,7 +65,15 @@ pub(super) fn scale(
     }
     let resources_changed = before.map_or((None, None), |b| (b.cpu_millicores, b.memory_bytes))
         != (scaling.cpu_millicores, scaling.memory_bytes);
-    if resources_changed {
+    let limits = loaded.limits(&service, &environment.settings);
+    let has_less_cpu = scale
+        .cpu_millicores
+        .zip(limits.cpu_millicores)
+        .is_some_and(|(new, old)| new < old);
+    let has_less_memory = scale
+        .memory_bytes
+        .is_some_and(|new| limits.memory_bytes.is_none_or(|old| new < old));
+    if has_less_cpu || has_less_memory {
         super::fallback::keep_size(state, &active, &service, before.unwrap_or_default());
     }
     let (now, index) = (state.now, state.index);

@@ -9,9 +9,9 @@ use crate::{
         environment::Sleep,
         rollout::{Phase, Strategy},
     },
-    cluster::event,
-    ids::{EnvironmentKey, LoadedKey},
-    rules::sleep::sleepers,
+    cluster::{event, format::FormatLevel},
+    ids::{EnvironmentKey, LoadedKey, ServiceName},
+    rules::sleep::{end_of_wake_up, sleepers},
 };
 
 pub(super) fn sleep(
@@ -31,11 +31,25 @@ pub(super) fn sleep(
         key.name,
         environment.settings.idle_time()
     );
+    let services = sleepers(state, environment);
+    let active = environment.active.clone().map(|release| LoadedKey {
+        environment: key.clone(),
+        release,
+    });
+    let active = active.filter(|_| state.format_level() >= FormatLevel::V4);
+    let is_server = |name: &&ServiceName| {
+        active
+            .as_ref()
+            .and_then(|it| state.accepts_connections(it, name))
+            == Some(true)
+    };
     let sleep = Sleep {
+        servers: services.iter().filter(is_server).cloned().collect(),
+        woken_at: None,
         is_asleep: true,
         since: state.now,
         release: environment.active.clone(),
-        services: sleepers(state, environment),
+        services,
     };
     set_counts(state, key, &sleep, |_| 0);
     put(state, key, sleep);
@@ -49,8 +63,13 @@ pub(super) fn wake(
     key: &EnvironmentKey,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let sleep = writable_environment(state, key)?.sleep.clone();
+    let environment = writable_environment(state, key)?;
+    let has_ended = end_of_wake_up(state, environment).is_some_and(|at| at <= state.now);
+    let mut sleep = environment.sleep.clone();
+    let was_holding = sleep.woken_at.is_some();
+    sleep.woken_at.take_if(|_| has_ended);
     if sleep.is_asleep {
+        sleep.woken_at = Some(state.now).filter(|_| !sleep.servers.is_empty());
         set_counts(state, key, &sleep, |count| count.max(1));
         let message = format!(
             "{} wakes up after {}",
@@ -64,6 +83,7 @@ pub(super) fn wake(
             event::sleep::ended(message),
         );
     }
+    let changes_routes = was_holding != sleep.woken_at.is_some();
     put(
         state,
         key,
@@ -73,6 +93,9 @@ pub(super) fn wake(
             ..sleep
         },
     );
+    if changes_routes {
+        state.reroute(key);
+    }
     Ok(Detail::Done)
 }
 

@@ -4,6 +4,7 @@
 use fleet_wire::Wire;
 
 use super::Run;
+use crate::ids::ResourceName;
 
 /// Where the number comes from. [`super::Targets::external`] is its target.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -24,6 +25,14 @@ pub enum MetricSource {
     /// An absolute URL, or a path on a frontend of the service. The response body is the number.
     #[wire(2)]
     Url(String),
+    /// Redis commands or SQL, which run in a resource. The numbers that they return are added up.
+    #[wire(4)]
+    Query {
+        #[wire(1)]
+        resource: ResourceName,
+        #[wire(2)]
+        query: String,
+    },
 }
 
 /// The largest value or target. Larger values could overflow when the autoscaler sums them over

@@ -62,6 +62,9 @@ pub struct Service {
     /// The source of a number that the app provides for autoscaling, such as a queue length.
     #[wire(2400)]
     pub external_metric: Option<ExternalMetric>,
+    /// `scale.schedule`.
+    #[wire(2402)]
+    pub minimums: Vec<super::ScheduledMinimum>,
     /// The text of numeric keys such as `scale.memory`, if any of them contains a variable. Empty
     /// after [`Manifest::interpolate`] has substituted the variables.
     #[wire(2401)]
@@ -344,6 +347,8 @@ pub struct Affinity {
 
 /// The default of `termination.grace`.
 pub const DEFAULT_TERMINATION_GRACE: Millis = Millis::seconds(30);
+/// The default in a Compose file.
+pub const DOCKER_TERMINATION_GRACE: Millis = Millis::seconds(10);
 
 impl Service {
     /// Returns a service with this command and default settings.
@@ -421,6 +426,7 @@ impl Default for Service {
             limits: Compute::default(),
             targets: Targets::default(),
             external_metric: None,
+            minimums: Vec::new(),
             numbers: NumberTemplates::new(),
             deployment: Deployment::default(),
             singleton: false,

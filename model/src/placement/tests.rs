@@ -215,6 +215,7 @@ fn a_node_runs_at_most_one_frontend_of_an_agent() {
         placed_at: Time::default(),
         desired: Desired::Stop,
         desired_since: Time::default(),
+        has_long_grace: false,
         observed: Observed::assigned(Time::default()),
         revision: 0,
     };

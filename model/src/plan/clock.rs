@@ -80,6 +80,7 @@ impl Observations {
         self.workers.clear();
         self.last_arrival = now;
         self.last_requests.clear();
+        self.activity.clear();
         for database in self.databases.values_mut().flatten() {
             database.since = now;
         }

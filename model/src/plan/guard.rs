@@ -198,8 +198,13 @@ impl Pair<'_> {
 
     fn lasting_errors(&self) -> Option<String> {
         let (new, old) = (self.new.total, self.baseline);
+        // A broken internal service or page may affect only a small part of the responses.
+        let has_new_errors = new.failed >= MIN_RESPONSES
+            && new.exceeds(old, 1)
+            && u128::from(new.failed) * u128::from(old.all)
+                > 10 * u128::from(old.failed) * u128::from(new.all);
         let is_worse = new.all.min(old.all) >= MIN_RESPONSES
-            && new.exceeds(old, TOLERANCE)
+            && (new.exceeds(old, TOLERANCE) || has_new_errors)
             && new.fails_more_than(old, self.services);
         is_worse.then(|| describe_errors(new, old))
     }

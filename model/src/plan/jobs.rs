@@ -5,7 +5,7 @@ use crate::{
     State,
     command::{Command, JobCommand},
     rules::report::{Reason, Waiting},
-    rules::timers,
+    rules::{sleep, timers},
 };
 
 pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft) {
@@ -26,6 +26,7 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
             || state.is_paused()
             || timers::waits_for_replaced(state, job)
             || state.move_blocks_job(job)
+            || sleep::delays_job(state, job)
             || job.awaited_resources(state).next().is_some()
         {
             continue;

@@ -4,23 +4,98 @@ use super::{Draft, Observations, ingress::Ingresses};
 use crate::{
     Command, State, Time,
     app::environment::Environment,
+    ids::{LoadedKey, ServiceName},
+    manifest::Service,
     process::frontend::Frontend,
-    rules::{sleep::sleepers, timers::active_release},
+    rules::{
+        sleep::{delays_job, end_of_wake_up, sleepers},
+        timers::active_release,
+    },
+    scaling::FrontendUsage,
+    time::Millis,
 };
 
+/// A frontend is busy if it uses this share of a core for [`ACTIVITY_WINDOW`].
+const BUSY_PERCENT: u64 = 5;
+/// Shorter than the interval at which workers report frontends with a fixed count.
+const ACTIVITY_WINDOW: Millis = Millis::seconds(4);
+
+/// The CPU counter of a frontend, and whether it was busy before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Activity {
+    at: Time,
+    cpu_usec: u64,
+    is_busy: bool,
+}
+
 impl Observations {
+    /// Restarts the idle time if a queue worker that could sleep is using the CPU.
+    pub fn note_usage(&mut self, state: &State, usage: &FrontendUsage, now: Time) {
+        let Some(frontend) = state
+            .frontends
+            .get(&usage.frontend)
+            .filter(|it| it.healthy())
+        else {
+            return;
+        };
+        let (key, name) = (&frontend.loaded, &frontend.service);
+        if state.spec(key, name).is_none_or(Service::public) || !has_minimum_0(state, frontend) {
+            return;
+        }
+        let mut activity = Activity {
+            at: now,
+            cpu_usec: usage.cpu_usec,
+            is_busy: false,
+        };
+        match self.activity.get(&frontend.id) {
+            Some(before) if now.since(before.at) < ACTIVITY_WINDOW => return,
+            Some(before) => {
+                let used = usage.cpu_usec.saturating_sub(before.cpu_usec);
+                activity.is_busy = used > now.since(before.at).0 * 10 * BUSY_PERCENT;
+            }
+            None => self
+                .activity
+                .retain(|id, _| state.frontends.contains_key(id)),
+        }
+        if activity.is_busy {
+            self.last_requests.insert(key.environment.clone(), now);
+        }
+        self.activity.insert(frontend.id, activity);
+    }
+
+    /// Whether a service with the minimum 0 is known to have work, apart from requests.
+    pub(super) fn is_busy(
+        &self,
+        state: &State,
+        key: &LoadedKey,
+        name: &ServiceName,
+        now: Time,
+    ) -> bool {
+        let mut ready = state
+            .group(key, name)
+            .into_iter()
+            .flat_map(|it| it.ready())
+            .peekable();
+        let frontend = ready.peek().and_then(|id| state.frontends.get(id));
+        let external = self.signals.of(key, name).map(|it| &it.external);
+        frontend.is_some_and(|it| has_minimum_0(state, it))
+            && (external.is_some_and(|it| it.is_fresh(now) && it.value > 0)
+                || ready.any(|id| self.activity.get(&id).is_some_and(|it| it.is_busy)))
+    }
+
     /// Records that a frontend had a request, or still has one in flight.
     pub fn note_request(&mut self, state: &State, frontend: &Frontend, now: Time) {
-        let key = &frontend.loaded.environment;
-        let found = state
-            .loaded
-            .get(&frontend.loaded)
-            .zip(state.environments.get(key));
-        if found.is_some_and(|(loaded, it)| loaded.bounds(&frontend.service, &it.settings).min == 0)
-        {
-            self.last_requests.insert(key.clone(), now);
+        if has_minimum_0(state, frontend) {
+            self.last_requests
+                .insert(frontend.loaded.environment.clone(), now);
         }
     }
+}
+
+fn has_minimum_0(state: &State, frontend: &Frontend) -> bool {
+    let environment = state.environments.get(&frontend.loaded.environment);
+    let found = state.loaded.get(&frontend.loaded).zip(environment);
+    found.is_some_and(|(loaded, it)| loaded.bounds(&frontend.service, &it.settings).min == 0)
 }
 
 pub(super) fn plan(
@@ -45,8 +120,17 @@ pub(super) fn plan(
         }
         let (key, sleep) = (&environment.key, &environment.sleep);
         if sleep.is_asleep {
-            if ingresses.is_holding(key) || is_outdated(state, environment) {
+            if ingresses.is_holding(key)
+                || is_outdated(state, environment)
+                || state.jobs.active_in(key).any(|it| delays_job(state, it))
+                || is_needed(state, environment, draft)
+            {
                 draft.commands.push(Command::Wake(key.clone()));
+            }
+        } else if let Some(end) = end_of_wake_up(state, environment) {
+            match end <= draft.now {
+                true => draft.commands.push(Command::Wake(key.clone())),
+                false => draft.wake(end),
             }
         } else if environment.preview.is_some()
             || has_minimum_0 && !sleepers(state, environment).is_empty()
@@ -71,6 +155,8 @@ pub(super) fn plan(
                 && !ingresses.is_holding(key)
                 && !state.is_working(key)
                 && !is_starting(state, environment, draft.now)
+                && !is_needed(state, environment, draft)
+                && !has_busy_service(state, observations, environment, draft.now)
             {
                 draft
                     .commands
@@ -78,6 +164,37 @@ pub(super) fn plan(
             }
         }
     }
+}
+
+/// Whether a schedule, or a worker that follows its queue, needs the environment to be awake.
+fn is_needed(state: &State, environment: &Environment, draft: &mut Draft) -> bool {
+    let Some(loaded) = active_release(state, &environment.key) else {
+        return false;
+    };
+    loaded.manifest.services.iter().any(|(name, service)| {
+        if loaded.manifest.follows_queue_to_zero(name) {
+            return loaded.desired.get(name) > Some(&0);
+        }
+        if service.minimums.is_empty() || !sleepers(state, environment).contains(name) {
+            return false;
+        }
+        if let Some(change) = service.next_scheduled_change(draft.now) {
+            draft.wake(change);
+        }
+        service.scheduled_minimum(draft.now) > 0
+    })
+}
+
+fn has_busy_service(
+    state: &State,
+    observations: &Observations,
+    environment: &Environment,
+    now: Time,
+) -> bool {
+    state.loaded_in(&environment.key).any(|(key, loaded)| {
+        let mut names = loaded.desired.keys();
+        names.any(|name| observations.is_busy(state, key, name, now))
+    })
 }
 
 /// A start can take longer than the idle time, and the requests that waited are reported later.

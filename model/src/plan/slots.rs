@@ -87,6 +87,7 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
                         && state.awaited_service(key, service).is_some()
                     || resources::delays_frontends(state, key, loaded, service)
                     || state.move_blocks_service(key, service)
+                    || waits_for_wake_up(environment, loaded, service)
             };
             missing.truncate(MAX_PLACEMENTS.saturating_sub(draft.placements.len()));
             if missing.is_empty() || is_delayed() {
@@ -114,6 +115,13 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
     if let Some(throttle) = throttle {
         throttle.report(draft);
     }
+}
+
+/// A worker that its queue has started waits for the servers, which its jobs may call.
+fn waits_for_wake_up(environment: &Environment, loaded: &Loaded, service: &ServiceName) -> bool {
+    let spec = loaded.manifest.services.get(service);
+    spec.is_some_and(|it| environment.sleep.delays(service, it))
+        && loaded.manifest.follows_queue_to_zero(service)
 }
 
 /// Sets the count of each service with `agent: true`, which runs one frontend per node like a

@@ -12,7 +12,7 @@ use crate::{
     command::Action,
     ids::EnvironmentKey,
     placement,
-    process::frontend::{Desired, Frontend, SLOW_STOP},
+    process::frontend::{Desired, Frontend, LONG_GRACE, SLOW_STOP},
     rules::report::{NodeName, Reason, Waiting},
     time::Millis,
 };
@@ -52,6 +52,18 @@ pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) 
 
 fn watch_stop(state: &State, frontend: &Frontend, draft: &mut Draft) {
     let (key, since) = (&frontend.loaded, frontend.desired_since);
+    let is_awaited = state
+        .nodes
+        .get(&frontend.node)
+        .is_some_and(|it| it.draining)
+        || state
+            .environments
+            .get(&key.environment)
+            .is_some_and(|it| it.destroying);
+    if frontend.has_long_grace && is_awaited {
+        let why = "it gets the usual grace period".to_owned();
+        draft.step(frontend, Action::Stop { why });
+    }
     let mut times = [SLOW_STOP, REPORTED_STOP]
         .map(|it| since.plus(it))
         .into_iter();
@@ -61,7 +73,10 @@ fn watch_stop(state: &State, frontend: &Frontend, draft: &mut Draft) {
     let spec = state.spec(key, &frontend.service);
     let reason = Reason::SlowStop {
         frontend: frontend.name(),
-        grace: spec.map(|it| it.termination_grace).unwrap_or_default(),
+        grace: match frontend.has_long_grace {
+            true => LONG_GRACE,
+            false => spec.map(|it| it.termination_grace).unwrap_or_default(),
+        },
     };
     draft.wait(key, since, reason);
 }

@@ -140,6 +140,9 @@ pub struct Assignment {
     /// How long a requested stop first waits for the connections of other services to end.
     #[wire(5100)]
     pub drain: Duration,
+    /// If longer, replaces `termination_grace` in a requested stop. It can be withdrawn during that.
+    #[wire(5101)]
+    pub long_grace: Duration,
     #[wire(16, with = with::or_default)]
     pub limits: Limits,
     /// Runs to completion before the command starts.
@@ -230,6 +233,7 @@ impl Assignment {
             check_host: String::new(),
             termination_grace: Duration::ZERO,
             drain: Duration::ZERO,
+            long_grace: Duration::ZERO,
             limits: Limits::default(),
             init_step: None,
             post_start: None,

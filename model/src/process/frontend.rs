@@ -20,6 +20,9 @@ use crate::{
 /// A frontend that takes longer to stop is probably finishing a long job. Rollouts continue without it.
 pub const SLOW_STOP: Millis = Millis::seconds(5);
 
+/// How long a queue worker may take to finish its job if nothing waits for its end.
+pub const LONG_GRACE: Millis = Millis::seconds(600);
+
 /// One running instance of a service, in one slot, on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Frontend {
@@ -48,6 +51,9 @@ pub struct Frontend {
     /// Log index of the last change. A planner command that is based on an older one is rejected.
     #[wire(11)]
     pub revision: u64,
+    /// It stops only to save capacity, so it gets [`LONG_GRACE`]. From format level 4.
+    #[wire(12)]
+    pub has_long_grace: bool,
 }
 
 /// The desired state of a frontend. It only advances, in this order.
@@ -234,6 +240,16 @@ impl fmt::Display for Exit {
 }
 
 impl Frontend {
+    /// Whether its program has exited with 0 by itself.
+    pub(crate) fn has_succeeded(&self) -> bool {
+        let Observed { exit, reason, .. } = &self.observed;
+        self.desired == Desired::Run
+            && self.observed.phase == Phase::Failed
+            && exit
+                .as_ref()
+                .is_some_and(|it| it.code == Some(0) && reason.starts_with(&it.to_string()))
+    }
+
     /// Whether it has been healthy for [`STABLE_AFTER`].
     #[must_use]
     pub fn is_stable(&self, now: Time) -> bool {

@@ -96,7 +96,14 @@ impl<'a> Search<'a> {
         let (old, new) = (self.old, self.new);
         for (_, both) in changes(&old.frontends, &new.frontends) {
             let [before, after] = both.map(|it| {
-                it.map(|it: &Frontend| (it.node, &it.loaded, it.desired == Desired::Stop))
+                it.map(|it: &Frontend| {
+                    (
+                        it.node,
+                        &it.loaded,
+                        it.desired == Desired::Stop,
+                        it.has_long_grace,
+                    )
+                })
             });
             for frontend in both.into_iter().flatten() {
                 self.add_environment(&frontend.loaded.environment, Extent::Targets);

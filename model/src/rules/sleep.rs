@@ -5,11 +5,12 @@ use imbl::{OrdMap, OrdSet};
 
 use super::timers::active_release;
 use crate::{
-    Rejection, State,
-    app::environment::{Environment, Loaded},
+    Rejection, State, Time,
+    app::environment::{Environment, Loaded, ReleaseStep},
     cluster::format::FormatLevel,
     ids::{FrontendId, ServiceName},
     manifest::Service,
+    process::job::Job,
     rejection::Code,
     time::Millis,
 };
@@ -44,8 +45,10 @@ fn classify<'a>(
 ) -> (OrdSet<ServiceName>, Vec<(&'a ServiceName, &'static str)>) {
     let bounds = |name| loaded.bounds(name, &environment.settings);
     let runs = |name| {
-        loaded.desired.get(name) > Some(&0)
-            || environment.sleep.has_stopped(&loaded.release, name) && bounds(name).max > 0
+        // Its queue stops and starts such a worker, which keeps the others awake while it runs.
+        !loaded.manifest.follows_queue_to_zero(name)
+            && (loaded.desired.get(name) > Some(&0)
+                || environment.sleep.has_stopped(&loaded.release, name) && bounds(name).max > 0)
     };
     let running = || {
         loaded
@@ -112,6 +115,7 @@ pub(crate) fn awake_counts(
                 it.desired.get(name) == Some(&0)
                     && max(it, name) > 0
                     && !environment.sleep.has_stopped(&it.release, name)
+                    && !has_empty_queue(it, name)
             })
     };
     counts
@@ -125,6 +129,59 @@ pub(crate) fn awake_counts(
             (name, count.max(lowest))
         })
         .collect()
+}
+
+/// Whether the count 0 of a service is due to its queue, and not to a user.
+fn has_empty_queue(loaded: &Loaded, name: &ServiceName) -> bool {
+    let history = loaded.scaling.get(name);
+    loaded.manifest.follows_queue_to_zero(name) && history.is_none_or(|it| !it.is_manual())
+}
+
+/// Returns when work no longer waits for the servers that are waking up, as far as that is known.
+/// `None` if no work waits.
+pub(crate) fn end_of_wake_up(state: &State, environment: &Environment) -> Option<Time> {
+    /// Less than `WAKE_TIMEOUT`, so that one broken service does not fail the requests of the others.
+    const LIMIT: Millis = Millis::seconds(45);
+    /// The time in which the callers' nodes learn of a server.
+    const PROPAGATION_TIME: Millis = Millis::seconds(1);
+    let sleep = &environment.sleep;
+    let woken_at = sleep.woken_at?;
+    let ready_at = |name: &ServiceName| {
+        let mut releases = state.loaded_in(&environment.key);
+        let frontends = state
+            .loaded_in(&environment.key)
+            .flat_map(|(key, _)| state.frontends_of(key));
+        let servers = frontends
+            .filter(|it| it.service == *name && it.healthy())
+            .filter(|it| state.accepts_connections(&it.loaded, name) != Some(false));
+        match releases.any(|(_, it)| it.desired.get(name) > Some(&0)) {
+            true => servers.map(|it| it.observed.since).min(),
+            false => Some(woken_at),
+        }
+    };
+    let times = sleep.servers.iter().map(ready_at);
+    let ready = times.map(|it| it.map_or(woken_at.plus(LIMIT), |at| at.plus(PROPAGATION_TIME)));
+    Some(ready.max().unwrap_or(woken_at).min(woken_at.plus(LIMIT)))
+}
+
+/// Whether a job must wait for servers that sleep or are waking up.
+pub(crate) fn delays_job(state: &State, job: &Job) -> bool {
+    let (name, environment) = (
+        &job.spec.service,
+        state.environments.get(&job.spec.environment),
+    );
+    let sleep = environment
+        .map(|it| &it.sleep)
+        .filter(|it| !it.servers.is_empty());
+    // The frontends of a new release wait for its release command.
+    let is_release_step =
+        |(_, it): (_, &Loaded)| it.release_step == Some(ReleaseStep::Running(job.id));
+    sleep.is_some_and(|sleep| {
+        let manifest = job.manifest(state);
+        let spec = manifest.as_ref().and_then(|it| it.services.get(name));
+        spec.is_some_and(|it| sleep.delays(name, it))
+            && !state.loaded_in(&job.spec.environment).any(is_release_step)
+    })
 }
 
 /// Whether all that has slept is ready again.

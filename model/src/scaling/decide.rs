@@ -1,8 +1,10 @@
 //! The autoscaling decision for the count of a service, a pure function of its input.
 
+mod queue;
 mod step;
 mod target;
 
+pub(crate) use self::queue::RECENT;
 use super::{ServiceSignals, window::CONNECT_TIME};
 use crate::{
     Time,
@@ -14,6 +16,7 @@ use crate::{
 #[derive(Clone, Copy, Debug)]
 pub struct DecisionInput<'a> {
     pub policy: Policy,
+    pub mode: Mode,
     pub bounds: Limits,
     /// The resources that count as 100 % of a frontend.
     pub size: Size,
@@ -21,6 +24,8 @@ pub struct DecisionInput<'a> {
     pub desired: u32,
     /// Healthy frontends.
     pub ready: u32,
+    /// When the last of them became healthy. It is needed only soon after an increase.
+    pub last_ready: Option<Time>,
     pub history: &'a ScalingHistory,
     /// The recent load measurements of the service.
     pub signals: &'a ServiceSignals,
@@ -30,6 +35,17 @@ pub struct DecisionInput<'a> {
     pub ingresses: Coverage,
     pub blockers: Blockers,
     pub now: Time,
+}
+
+/// What the policy `target` does besides following its targets.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Mode {
+    #[default]
+    Plain,
+    /// It tries more frontends when requests queue.
+    Trials,
+    /// It stops the last frontend when the external metric stays at 0, and starts it again.
+    ToZero,
 }
 
 /// How complete the reports from a group of sources are.
@@ -72,20 +88,25 @@ pub fn decide(input: &DecisionInput<'_>) -> Decision {
     if to != input.desired {
         return input.decision(to, Cause::Bounded, Vec::new());
     }
+    if let (Mode::ToZero, 0, Policy::Target(target)) = (input.mode, input.desired, &input.policy) {
+        return target::leave_zero(input, target);
+    }
     if input.ready == 0 {
         return input.hold(Hold::NothingReady, Vec::new());
     }
     match &input.policy {
         Policy::Step(step) => step::decide(input, step),
-        Policy::Target(target) => target::decide(input, target),
+        Policy::Target(target) if input.mode == Mode::Trials => queue::decide(input, target),
+        Policy::Target(target) => target::decide(input, target, None),
     }
 }
 
 impl DecisionInput<'_> {
-    /// Returns the lowest count to scale down to. It is not zero, because a service without
-    /// frontends has no metrics that could scale it up again.
+    /// Returns the lowest count to scale down to. It is zero only if a metric that needs no
+    /// frontend can scale the service up again.
     fn lowest(&self) -> u32 {
-        self.bounds.clamp(self.bounds.min.max(1))
+        self.bounds
+            .clamp(self.bounds.min.max((self.mode != Mode::ToZero).into()))
     }
 
     fn decision(&self, to: u32, cause: Cause, mut readings: Vec<Reading>) -> Decision {
@@ -100,6 +121,7 @@ impl DecisionInput<'_> {
             ready: self.ready,
             unreported: self.unreported(),
             readings,
+            queueing: None,
         }
     }
 

@@ -66,10 +66,14 @@ pub(super) fn record(
     // itself instead of its share per frontend, is therefore multiplied by the number of frontends,
     // which gives the formula of the Kubernetes autoscaler: `ready * value / target`.
     let frontends = match metric.is_some_and(|metric| metric.is_absolute) {
-        true => state.group(key, service).map_or(0, |group| group.healthy()),
+        true => state
+            .group(key, service)
+            .map_or(0, |group| group.healthy())
+            .max(1),
         false => 1,
     };
     let from = signals.external.record(at);
+    signals.external.value = value;
     let total = value.saturating_mul(frontends.into());
     let totals = Totals {
         external_ms: total.saturating_mul(at.since(from).0),

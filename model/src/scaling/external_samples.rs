@@ -13,6 +13,8 @@ pub(crate) struct ExternalSamples {
     /// The time since which no sample is missing.
     pub complete_since: Option<Time>,
     pub last: Option<Time>,
+    /// The last value, in thousandths.
+    pub value: u64,
     /// Why the last reading failed, if it did.
     pub error: Option<Arc<str>>,
 }
@@ -31,7 +33,7 @@ impl ExternalSamples {
         from.unwrap_or(at)
     }
 
-    pub(super) fn is_fresh(&self, now: Time) -> bool {
+    pub(crate) fn is_fresh(&self, now: Time) -> bool {
         self.last.is_some_and(|last| now.since(last) <= MAX_GAP)
     }
 

@@ -221,7 +221,8 @@ impl Signals {
                     .saturating_add(report.connection_errors),
                 in_flight_ms: report.in_flight.saturating_mul(elapsed),
                 ..Totals::default()
-            };
+            }
+            .with_responses(&report.latency, report.server_errors);
             let service = match self.frontends.get(&report.frontend) {
                 Some(sample) => Some(sample.service),
                 None => self.service_of(state, None, report.frontend),
@@ -248,9 +249,7 @@ impl Signals {
         at: Time,
         reading: Result<u64, String>,
     ) {
-        let Some(number) = self.numbers.get(key).copied() else {
-            return;
-        };
+        let number = self.number_of(key.clone());
         if let Some(service) = self.services.get_mut(&number) {
             let signals = Arc::make_mut(&mut service.signals);
             super::external::record(signals, state, key, at, reading);
@@ -283,9 +282,12 @@ impl Signals {
         if wrong_node || !state.is_autoscaled(&frontend.loaded, &frontend.service) {
             return None;
         }
-        let key = (frontend.loaded.clone(), frontend.service.clone());
+        Some(self.number_of((frontend.loaded.clone(), frontend.service.clone())))
+    }
+
+    fn number_of(&mut self, key: ServiceKey) -> u32 {
         if let Some(number) = self.numbers.get(&key) {
-            return Some(*number);
+            return *number;
         }
         let number = self.next_number;
         self.next_number = number.wrapping_add(1);
@@ -295,7 +297,7 @@ impl Signals {
         };
         self.services.insert(number, service);
         self.numbers.insert(key, number);
-        Some(number)
+        number
     }
 
     /// Removes frontends that no longer exist, the ingress processes of removed nodes, and services

@@ -5,8 +5,16 @@
 //! Reports of different frontends can therefore be added in any order, late reports lose nothing,
 //! and the mean of a window is a sum and a division.
 
-use super::external_samples::ExternalSamples;
-use crate::{Time, app::autoscaling::Signal, time::Millis};
+use super::{
+    external_samples::ExternalSamples,
+    latency::{Latency, latency_bound},
+    normal::{self, Normal},
+};
+use crate::{
+    Time,
+    app::autoscaling::{Signal, Throughput},
+    time::Millis,
+};
 
 /// The totals of all frontends of a service in some interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,9 +34,40 @@ pub struct Totals {
     pub in_flight_ms: u64,
     /// The external metric times time, in thousandths x ms.
     pub external_ms: u64,
+    /// Responses without server errors, in thousandths, so that they can be spread over buckets.
+    pub responses: u64,
+    /// The sum of their buckets in the latency histogram, in thousandths.
+    pub latency_buckets: u64,
 }
 
 impl Totals {
+    /// Sets the responses from a latency histogram, without the `errors` fastest ones.
+    pub(super) fn with_responses(mut self, histogram: &[(u32, u32)], mut errors: u64) -> Self {
+        for (bucket, count) in histogram {
+            let skipped = errors.min((*count).into());
+            let count = u64::from(*count) - skipped;
+            errors -= skipped;
+            self.responses += count * 1000;
+            self.latency_buckets += count * 1000 * u64::from((*bucket).min(127));
+        }
+        self
+    }
+
+    /// Returns `None` if there are fewer than `min_responses`.
+    pub(super) fn throughput(&self, window: Millis, min_responses: u64) -> Option<Throughput> {
+        if self.responses < min_responses.max(1) * 1000 {
+            return None;
+        }
+        // The buckets are logarithmic, so their mean is the geometric mean of the latency.
+        let mean = u128::from(self.latency_buckets) * 100 / u128::from(self.responses);
+        let mean = u64::try_from(mean).ok()?.clamp(100, 12_600) - 50;
+        let (low, high) = (latency_bound(mean / 100), latency_bound(mean / 100 + 1));
+        Some(Throughput {
+            rate: self.responses.saturating_mul(1000) / window.0.max(1),
+            latency_usec: low + (high - low) * (mean % 100) / 100,
+        })
+    }
+
     fn add(&mut self, other: &Self) {
         self.combine(other, u64::saturating_add);
     }
@@ -45,6 +84,8 @@ impl Totals {
         self.errors = op(self.errors, other.errors);
         self.in_flight_ms = op(self.in_flight_ms, other.in_flight_ms);
         self.external_ms = op(self.external_ms, other.external_ms);
+        self.responses = op(self.responses, other.responses);
+        self.latency_buckets = op(self.latency_buckets, other.latency_buckets);
     }
 
     /// Returns the totals multiplied by `part / whole`, rounded down.
@@ -61,6 +102,8 @@ impl Totals {
             errors: share(self.errors),
             in_flight_ms: share(self.in_flight_ms),
             external_ms: share(self.external_ms),
+            responses: share(self.responses),
+            latency_buckets: share(self.latency_buckets),
         }
     }
 }
@@ -78,6 +121,8 @@ pub struct ServiceSignals {
     usage_complete_since: Option<Time>,
     latency: Latency,
     pub(crate) external: ExternalSamples,
+    pub(super) normal: Option<Normal>,
+    normal_updated: Time,
 }
 
 const SECOND: u64 = 1000;
@@ -99,6 +144,8 @@ impl Default for ServiceSignals {
             usage_complete_since: None,
             latency: Latency::default(),
             external: ExternalSamples::default(),
+            normal: None,
+            normal_updated: Time::default(),
         }
     }
 }
@@ -172,6 +219,23 @@ impl ServiceSignals {
     /// requests.
     pub fn add_latency(&mut self, at: Time, histogram: &[(u32, u32)]) {
         self.latency.add(at, histogram);
+        if at.distance(self.normal_updated) < normal::INTERVAL {
+            return;
+        }
+        self.normal_updated = at;
+        let recent = [Millis::seconds(20), Millis::seconds(60)]
+            .into_iter()
+            .find_map(|window| {
+                let totals = self.over(window, at);
+                let frontends = u32::try_from(totals.reported_ms.div_ceil(window.0)).ok()?;
+                let all = totals.throughput(window, normal::MIN_RESPONSES)?;
+                // The rate in a window that has just begun to fill would be too low.
+                let is_full = self.first_usage?.plus(window) <= at;
+                is_full.then(|| all.per_frontend(frontends))
+            });
+        if let Some(recent) = recent {
+            self.normal = Some(Normal::update(self.normal, recent));
+        }
     }
 
     /// The p95 latency in this minute and the one before, in microseconds; `None` without requests.
@@ -228,6 +292,8 @@ impl ServiceSignals {
         sum.usage_complete_since = earliest(self.usage_complete_since, other.usage_complete_since);
         sum.latency.merge(&other.latency);
         sum.external = self.external.with(&other.external);
+        let normals = self.normal.into_iter().chain(other.normal);
+        sum.normal = normals.min_by_key(|it| (!it.is_certain, it.latency_usec));
         sum
     }
 
@@ -236,8 +302,7 @@ impl ServiceSignals {
     pub fn size(&self) -> usize {
         size_of::<Self>()
             + (self.fine.buckets.capacity() + self.coarse.buckets.capacity()) * size_of::<Totals>()
-            + (self.latency.current.capacity() + self.latency.previous.capacity())
-                * size_of::<u32>()
+            + self.latency.heap_size()
     }
 }
 
@@ -339,89 +404,6 @@ impl Ring {
 
 /// Reports can arrive out of order, but not by more than this many 1 s buckets.
 const STALE_BUCKETS: u64 = 10;
-
-/// Latencies of this minute and the one before.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Latency {
-    /// The minute of `current`: its time divided by [`MINUTE`].
-    minute: u64,
-    current: Vec<u32>,
-    previous: Vec<u32>,
-}
-
-const MINUTE: u64 = 60 * SECOND;
-pub(crate) const LATENCY_BUCKETS: u32 = 128;
-
-impl Latency {
-    fn add(&mut self, at: Time, histogram: &[(u32, u32)]) {
-        let minute = at.0 / MINUTE;
-        if minute != self.minute {
-            let current = std::mem::take(&mut self.current);
-            self.previous = if self.minute + 1 == minute {
-                current
-            } else {
-                Vec::new()
-            };
-            self.minute = minute;
-        }
-        for (bucket, count) in histogram.iter().filter(|(b, _)| *b < LATENCY_BUCKETS) {
-            let bucket = *bucket as usize;
-            if self.current.len() <= bucket {
-                self.current.resize(bucket + 1, 0);
-            }
-            self.current[bucket] = self.current[bucket].saturating_add(*count);
-        }
-    }
-
-    /// Adds `other.current`, unless it is older than `self.current`. Ignores `other.previous`.
-    fn merge(&mut self, other: &Self) {
-        let histogram =
-            |counts: &[u32]| -> Vec<(u32, u32)> { (0..).zip(counts.iter().copied()).collect() };
-        if other.minute > self.minute {
-            self.add(Time(other.minute * MINUTE), &[]);
-        }
-        if other.minute == self.minute {
-            self.add(Time(self.minute * MINUTE), &histogram(&other.current));
-        }
-    }
-
-    fn quantile(&self, now: Time, percent: u64) -> Option<u64> {
-        let minute = now.0 / MINUTE;
-        let histograms: &[&[u32]] = match minute.checked_sub(self.minute) {
-            Some(0) => &[&self.current, &self.previous],
-            Some(1) => &[&self.current],
-            _ => &[],
-        };
-        let count_in = |bucket: u32| {
-            let counts = histograms.iter().filter_map(|c| c.get(bucket as usize));
-            counts.map(|count| u64::from(*count)).sum()
-        };
-        latency_percentile(count_in, percent)
-    }
-}
-
-/// Returns the upper bound of the bucket that has the percentile, in microseconds.
-pub(crate) fn latency_percentile(count_in: impl Fn(u32) -> u64, percent: u64) -> Option<u64> {
-    let total = (0..LATENCY_BUCKETS)
-        .map(&count_in)
-        .fold(0, u64::saturating_add);
-    let mut remaining = total.saturating_mul(percent).div_ceil(100).max(1);
-    let bucket = (0..LATENCY_BUCKETS).find(|bucket| {
-        remaining = remaining.saturating_sub(count_in(*bucket));
-        remaining == 0
-    });
-    bucket.map(|bucket| latency_bound(bucket.into()))
-}
-
-/// The longest latency a bucket holds, in microseconds. ingress.proto defines the buckets.
-#[must_use]
-pub fn latency_bound(bucket: u64) -> u64 {
-    if bucket < 4 {
-        return bucket;
-    }
-    let (exponent, quarter) = (bucket / 4 + 1, bucket % 4);
-    ((4 + quarter + 1) << (exponent - 2)) - 1
-}
 
 impl Signal {
     pub(crate) fn amount(self, totals: &Totals) -> u64 {

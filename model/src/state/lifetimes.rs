@@ -2,6 +2,8 @@
 //! it is stateful.
 
 use super::State;
+use std::collections::BTreeSet;
+
 use crate::{
     app::environment::Loaded,
     build::image::Image,
@@ -67,10 +69,44 @@ impl State {
             .loaded
             .get(key)
             .and_then(|it| it.manifest.services.get(service));
-        match spec.map(|it| it.runtime.lifetime.completion) {
-            Some(Completion::Required) => 0,
-            _ => self.group(key, service).map_or(0, super::Group::healthy),
+        let healthy = self.group(key, service).map_or(0, super::Group::healthy);
+        match spec {
+            Some(it) if it.runtime.lifetime.completion == Completion::Required => 0,
+            Some(it) if !it.public() => healthy + self.recycling_count(key, service),
+            _ => healthy,
         }
+    }
+
+    /// Whether the frontend is starting after a planned exit. Such starts are no events.
+    pub(crate) fn follows_planned_exit(&self, frontend: &Frontend) -> bool {
+        let (key, slot) = (&frontend.loaded, (frontend.service.clone(), frontend.slot));
+        let slot = self.loaded.get(key).and_then(|it| it.slots.get(&slot));
+        frontend.observed.phase < Phase::Healthy && slot.is_some_and(|it| it.is_recycling(self.now))
+    }
+
+    /// Returns the number of slots that lack a healthy frontend only because of a planned exit. Many
+    /// workers that exit often might never be healthy at the same moment.
+    fn recycling_count(&self, key: &LoadedKey, service: &ServiceName) -> u32 {
+        let (Some(loaded), group) = (self.loaded.get(key), self.group(key, service)) else {
+            return 0;
+        };
+        let (desired, empty) = (
+            loaded.desired.get(service).copied().unwrap_or(0),
+            Default::default(),
+        );
+        let group = group.unwrap_or(&empty);
+        let is_recycling = |slot: &u32| {
+            let history = loaded.slots.get(&(service.clone(), *slot));
+            history.is_some_and(|it| it.is_recycling(self.now))
+                && !self.frontends_in(group, *slot).any(Frontend::healthy)
+        };
+        let starting = group.not_healthy().filter_map(|id| self.frontends.get(&id));
+        let slots = starting.map(|it| it.slot).chain(group.unsettled());
+        let slots = slots
+            .filter(|it| *it <= desired)
+            .chain(group.vacant(desired));
+        let slots: BTreeSet<u32> = slots.filter(is_recycling).collect();
+        slots.len() as u32
     }
 
     /// Whether a frontend of any release may still use the data of this stateful service.

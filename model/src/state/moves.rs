@@ -79,7 +79,7 @@ impl State {
     }
 
     /// Returns the services of a release that get no requests because of a move: those that use its
-    /// data, and those that link to them.
+    /// data, and those that link to them. In a wake-up, it is those that may call another sleeper.
     #[must_use]
     pub fn held_services<'a>(
         &self,
@@ -101,6 +101,15 @@ impl State {
             let is_starting = paused.phase == Phase::Starting;
             affected.retain(|name| !(is_starting && paused.restarts(self, key, name)));
             held.extend(affected);
+        }
+        if let Some(environment) = self.environments.get(&key.environment) {
+            let sleep = &environment.sleep;
+            let waking = services.iter().filter(|(name, it)| {
+                sleep.woken_at.is_some()
+                    && sleep.includes(&key.release, name)
+                    && sleep.delays(name, it)
+            });
+            held.extend(waking.map(|(name, _)| name));
         }
         held
     }

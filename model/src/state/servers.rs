@@ -3,10 +3,11 @@
 
 use super::State;
 use crate::{
-    app::environment::DEFAULT_DRAIN,
+    app::environment::{DEFAULT_DRAIN, LoadedStatus},
+    cluster::format::FormatLevel,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
-    manifest::Service,
-    process::frontend::Phase,
+    manifest::{DEFAULT_TERMINATION_GRACE, DOCKER_TERMINATION_GRACE, Deployment, Service},
+    process::frontend::{Frontend, Phase},
     time::Millis,
 };
 
@@ -48,6 +49,32 @@ impl State {
             true => self.drain_time(key, service),
             false => Millis(0),
         }
+    }
+
+    /// Whether a queue worker with the default grace period stops for sleep or autoscaling, and nothing
+    /// has to wait for its end.
+    pub(crate) fn stops_to_save_capacity(&self, frontend: &Frontend) -> bool {
+        let (key, name) = (&frontend.loaded, &frontend.service);
+        let Some((loaded, spec)) = self.loaded.get(key).zip(self.spec(key, name)) else {
+            return false;
+        };
+        let default_grace = match spec.runtime.container.docker_defaults {
+            true => DOCKER_TERMINATION_GRACE,
+            false => DEFAULT_TERMINATION_GRACE,
+        };
+        let history = loaded.scaling.get(name);
+        let is_autoscaled = history.is_some_and(|it| it.shrank > it.manually_set_at);
+        self.format_level() >= FormatLevel::V4
+            && loaded.status == LoadedStatus::Active
+            && !self.is_rolling(&key.environment)
+            && loaded.desired.get(name) < Some(&frontend.slot)
+            && (is_autoscaled || self.is_asleep(&key.environment))
+            && spec.termination_grace == default_grace
+            && spec.deployment == Deployment::default()
+            && spec.volumes().next().is_none()
+            && !spec.stops_first()
+            && spec.port.is_none()
+            && !self.is_undeclared_server(&key.environment, name)
     }
 
     pub(crate) fn drain_time(&self, key: &LoadedKey, service: &ServiceName) -> Millis {

@@ -8,6 +8,7 @@ use crate::{
     app::autoscaling::Limits,
     app::environment::{Environment, Loaded},
     app::release::{Release, differing},
+    app::rollout::Rollout,
     build::image::BuildImage,
     data::volume::Kind,
     ids::{EnvironmentKey, LoadedKey, NodeId, ReleaseId, ServiceName},
@@ -282,7 +283,7 @@ pub fn scale_conflicts(state: &State, key: &EnvironmentKey) -> Vec<String> {
         for (name, count) in &rollout.rolling_update()?.outgoing {
             let limits = new.bounds(name, settings);
             let history = old.scaling.get(name);
-            let is_manual = history.is_some_and(|h| h.manually_set_at > h.grew.max(h.shrank));
+            let is_manual = history.is_some_and(|it| it.is_manual());
             let target = limits.clamp(*count);
             if is_manual && target != *count && new.manifest.services.contains_key(name) {
                 notes.push(format!(
@@ -341,6 +342,31 @@ fn overridden(
         "the scale of {name} in this manifest does not apply, because fleet scale overrides \
          it; to apply it afterwards: fleet scale {name}{} {}",
         masked().filter_map(flag).collect::<String>(),
+        key.flags()
+    ))
+}
+
+/// For a promotion that has ended: the services that ran until then, and have now exited.
+#[must_use]
+pub fn ended_services(state: &State, rollout: &Rollout) -> Option<String> {
+    let before = &state.releases.get(rollout.outgoing.as_ref()?)?.long_running;
+    let completed = &state.loaded.get(&rollout.incoming_key()?)?.completed;
+    Some(format!(
+        "{} ran until this deploy, but has now exited with 0 and is not started again; if that is \
+         wrong: fleet rollback {}",
+        list(completed.iter().filter(|it| before.contains(*it)))?,
+        rollout.environment.flags()
+    ))
+}
+
+/// For a restart of all services: that it includes those with data.
+#[must_use]
+pub fn restart_of_stateful(state: &State, key: &EnvironmentKey) -> Option<String> {
+    let active = loaded(state, key, state.environments.get(key)?.active.as_ref()?)?;
+    Some(format!(
+        "stateful services are down while they restart: {}; to leave them out next time: fleet \
+         restart SERVICE {}",
+        list(active.manifest.stateful_services())?,
         key.flags()
     ))
 }

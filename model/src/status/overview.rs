@@ -137,6 +137,7 @@ pub fn problems(state: &State, waiting: &[Waiting], environment: &Environment) -
             .map(|w| w.reason.to_string()),
     );
     problems.extend(super::durability::problems(state, key));
+    problems.extend(super::scaling::problems(state, key));
     let timers = timers::active(state, key);
     problems.extend(timers.filter_map(|timer| timer_failure(state, key, timer.name.as_str())));
     problems

@@ -28,6 +28,8 @@ pub struct Cluster {
     pub start_up: Millis,
     /// The CPU demand of the environment, in millicores. Each frontend can use one core.
     pub demand: u64,
+    /// Replaces the traffic that follows from `demand`.
+    pub waiting: Option<Waiting>,
     /// The nodes whose agent sends no usage reports.
     pub muted_agents: BTreeSet<NodeId>,
     /// The nodes whose ingress sends no traffic reports.
@@ -35,6 +37,30 @@ pub struct Cluster {
     pub last_plan: Plan,
     cpu_usec: BTreeMap<FrontendId, u64>,
     in_flight: BTreeMap<FrontendId, u64>,
+}
+
+/// The load of an app whose frontends each serve 20 requests per second, in 100 ms unless they queue.
+#[derive(Clone, Copy)]
+pub struct Waiting {
+    pub rate: u64,
+    /// The requests per second that the database serves.
+    pub database: u64,
+}
+
+impl Waiting {
+    /// Returns the traffic of the whole service, as that of one frontend.
+    fn traffic(self, frontend: FrontendId, frontends: u64) -> FrontendTraffic {
+        let served = self.rate.min(self.database).min(20 * frontends);
+        let bucket = if served < self.rate { 80 } else { 62 };
+        FrontendTraffic {
+            frontend,
+            requests: self.rate,
+            server_errors: 0,
+            connection_errors: self.rate - served,
+            in_flight: 0,
+            latency: vec![(bucket, served as u32)],
+        }
+    }
 }
 
 pub const SECOND: Millis = Millis::seconds(1);
@@ -60,6 +86,7 @@ impl Cluster {
             nodes: 3,
             start_up: Millis::seconds(2),
             demand: 200,
+            waiting: None,
             muted_agents: BTreeSet::new(),
             muted_ingresses: BTreeSet::new(),
             last_plan: Plan::default(),
@@ -269,6 +296,11 @@ impl Cluster {
                     }
                 })
                 .collect();
+            let traffic = self.waiting.map_or(traffic, |it| {
+                let count = serving().count().min(self.count() as usize) as u64;
+                let last = serving().next_back().filter(|_| node == NodeId(1));
+                Vec::from_iter(last.map(|(id, ..)| it.traffic(*id, count)))
+            });
             if !self.muted_ingresses.contains(&node) {
                 self.signals
                     .record_traffic(&self.checked.state, node, 1, self.now, &traffic);

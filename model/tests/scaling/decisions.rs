@@ -37,6 +37,8 @@ impl Input {
         }
         decide(&DecisionInput {
             policy: self.policy,
+            mode: Default::default(),
+            last_ready: None,
             bounds: self.bounds,
             size: self.size,
             desired: self.desired,
@@ -93,7 +95,7 @@ fn totals() -> impl Strategy<Value = Totals> {
             requests,
             errors,
             in_flight_ms,
-            external_ms: 0,
+            ..Totals::default()
         },
     )
 }
@@ -228,8 +230,8 @@ proptest! {
         prop_assert_eq!(decision.from, input.desired);
         let direction = decision.to.cmp(&decision.from);
         let expected = match decision.cause {
-            Cause::Grew => std::cmp::Ordering::Greater,
-            Cause::Shrank => std::cmp::Ordering::Less,
+            Cause::Grew | Cause::Queued { .. } => std::cmp::Ordering::Greater,
+            Cause::Shrank | Cause::DidNotHelp => std::cmp::Ordering::Less,
             Cause::Held(_) => std::cmp::Ordering::Equal,
             Cause::Bounded => direction,
         };
@@ -279,6 +281,7 @@ proptest! {
                 let share = u64::from(input.desired) * u64::from(step.add_percent) / 100;
                 prop_assert!(u64::from(decision.to - decision.from) <= share.max(1));
             }
+            Cause::Queued { .. } | Cause::DidNotHelp => prop_assert!(false, "a trial"),
             Cause::Shrank => prop_assert!(decision.from - decision.to <= step.remove),
             Cause::Bounded | Cause::Held(_) => return Ok(()),
         }

@@ -11,7 +11,7 @@ use crate::common::web;
 
 /// A service whose target is 100 (stored in thousandths). If `is_absolute`, the target applies to
 /// the metric itself instead of its share per frontend.
-fn service(is_absolute: bool) -> Service {
+pub fn service(is_absolute: bool) -> Service {
     Service {
         external_metric: Some(ExternalMetric {
             source: MetricSource::Url("/length".into()),
@@ -28,7 +28,7 @@ fn service(is_absolute: bool) -> Service {
 
 /// Runs for `seconds`, in which the metric has this value. `None` makes reading it fail. Returns
 /// the highest desired number of frontends.
-fn report(cluster: &mut Cluster, value: Option<u64>, seconds: u64) -> u32 {
+pub fn report(cluster: &mut Cluster, value: Option<u64>, seconds: u64) -> u32 {
     let mut highest = 0;
     for _ in 0..seconds {
         cluster.tick();

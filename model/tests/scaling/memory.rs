@@ -39,6 +39,7 @@ fn the_samples_of_a_hundred_thousand_frontends_fit_in_200_mib() {
             placed_at: Time(0),
             desired: Desired::Run,
             desired_since: Time(0),
+            has_long_grace: false,
             observed: Observed {
                 phase: Phase::Healthy,
                 ..Observed::assigned(Time(0))
@@ -102,6 +103,7 @@ fn only_recent_decisions_are_kept_and_repeated_holds_are_skipped() {
         ready: 2,
         unreported: 0,
         readings: Vec::new(),
+        queueing: None,
     };
     let hold_at = |at, hold| decision(at, 2, Cause::Held(hold));
     assert!(

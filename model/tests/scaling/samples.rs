@@ -57,6 +57,7 @@ impl Fixture {
             placed_at: second(0),
             desired: Desired::Run,
             desired_since: second(0),
+            has_long_grace: false,
             observed: Observed {
                 phase,
                 ..Observed::assigned(second(since))
@@ -214,6 +215,8 @@ fn decision_with(
     };
     decide(&DecisionInput {
         policy: Policy::Target(target),
+        mode: Default::default(),
+        last_ready: None,
         bounds: Limits { min: 1, max: 100 },
         size: Size {
             cpu_millicores: 1000,

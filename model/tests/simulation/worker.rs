@@ -243,7 +243,11 @@ impl World {
             }
             Phase::Stopping if is_due => process.end(Phase::Stopped, None),
             Phase::Starting if self.fails(400) => process.end(Phase::Failed, Some(1)),
-            Phase::Healthy if self.fails(2_000) => process.end(Phase::Failed, Some(1)),
+            // The status 0 is a planned exit for a queue worker.
+            Phase::Healthy if self.fails(2_000) => {
+                let is_planned = process.program.role == Role::Frontend && id.0.is_multiple_of(2);
+                process.end(Phase::Failed, Some((!is_planned).into()));
+            }
             Phase::Healthy if exit_code.is_none() && self.fails(1_000) => {
                 process.phase = Phase::Unhealthy;
             }

@@ -10,6 +10,7 @@ mod engine_options;
 mod external;
 mod lifetime;
 mod links;
+mod minimums;
 mod mounts;
 mod resources;
 mod scale;
@@ -53,6 +54,7 @@ pub(super) fn manifest(text: &str, root: &Node, dialect: Dialect, report: &mut R
         }
     }
     let balancers = balancers::read(&top, &mut services, report);
+    external::check_resources(&top, &services, report);
     Manifest {
         text: text.to_owned(),
         canary: report.ok_or_record(canary(&top)).unwrap_or_default(),

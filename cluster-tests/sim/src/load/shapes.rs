@@ -2,7 +2,7 @@
 //! seed generates the noise and shifts the times at which the load changes, so that no autoscaler
 //! always sees a change just before its next decision.
 
-use super::{Fault, FaultPeriod, QUICK_STARTUP, SLOW_STARTUP, Trace};
+use super::{Fault, FaultPeriod, SLOW_STARTUP, Trace};
 use crate::random::{Random, Stream};
 
 /// A daily wave with noise. The day lasts four hours, which makes every change six times as steep
@@ -179,14 +179,9 @@ pub(super) fn faulty_samples(seed: u64) -> Trace {
 /// `id` is an arbitrary number that gives each trace its own random requests; see [`Trace::id`].
 fn trace(id: u64, name: &'static str, title: &'static str, seed: u64, rate: Vec<f64>) -> Trace {
     Trace {
-        name,
         title,
         id,
-        seed,
-        rate,
-        start: QUICK_STARTUP,
-        faults: Vec::new(),
-        step_at: None,
+        ..Trace::new(name, seed, rate)
     }
 }
 

@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 use crate::campaign::{Campaign, RunResult};
 use crate::contender::Contender;
 use crate::load::{self, Trace};
-use crate::world::{self, CORES, MEAN_WORK, SAFE_UTILISATION};
+use crate::world;
 
 const WIDTH: f64 = 860.0;
 const LEFT: f64 = 110.0;
@@ -18,7 +18,7 @@ const TOP: f64 = 30.0;
 const HEIGHT: f64 = 240.0;
 /// The height of the strip of one autoscaler.
 const STRIP: f64 = 16.0;
-/// Seconds per point of the load curve.
+/// Seconds per point of the load curve, at least.
 const STEP: usize = 20;
 
 /// The plotted autoscalers: those of Kubernetes (HPA) and Knative (KPA), and fleet's two policies.
@@ -55,7 +55,19 @@ fn plot(campaign: &Campaign, trace: &Trace) -> String {
             Some((result, *colour, *name))
         })
         .collect();
-    let scale = Scale::new(trace, &series);
+    draw(trace, &series)
+}
+
+/// Plots the results of [`super::defaults::compare`].
+pub fn of_defaults(trace: &Trace, [hpa, fleet]: &[RunResult; 2]) -> String {
+    draw(
+        trace,
+        &[(hpa, PLOTTED[0].1, "HPA"), (fleet, PLOTTED[3].1, "fleet")],
+    )
+}
+
+fn draw(trace: &Trace, series: &[(&RunResult, &str, &str)]) -> String {
+    let scale = Scale::new(trace, series);
     let height = TOP + HEIGHT + 34.0 + STRIP * series.len() as f64;
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH:.0} {height:.0}\" \
@@ -66,7 +78,7 @@ fn plot(campaign: &Campaign, trace: &Trace) -> String {
     );
     axes(&mut svg, trace, scale);
     load_area(&mut svg, trace, scale);
-    for (result, colour, _) in &series {
+    for (result, colour, _) in series {
         count_line(&mut svg, trace, result, colour, scale);
     }
     for (index, (result, colour, name)) in series.iter().enumerate() {
@@ -88,7 +100,7 @@ struct Scale {
 
 impl Scale {
     fn new(trace: &Trace, series: &[(&RunResult, &str, &str)]) -> Scale {
-        let rate_per_frontend = SAFE_UTILISATION * CORES / MEAN_WORK;
+        let rate_per_frontend = world::safe_rate(trace.app);
         let changes = series.iter().flat_map(|(result, _, _)| &result.run.changes);
         let max_count = changes
             .map(|change| f64::from(change.to))
@@ -110,7 +122,11 @@ fn x(trace: &Trace, second: usize) -> f64 {
 
 fn axes(svg: &mut String, trace: &Trace, scale: Scale) {
     let minutes = trace.rate.len() / 60;
-    let step = if minutes > 120 { 30 } else { 10 };
+    let step = if minutes > 120 {
+        30 * minutes.div_ceil(360)
+    } else {
+        10
+    };
     for minute in (0..=minutes).step_by(step) {
         let (x, bottom) = (x(trace, minute * 60), TOP + HEIGHT);
         let _ = writeln!(
@@ -137,10 +153,11 @@ fn axes(svg: &mut String, trace: &Trace, scale: Scale) {
 
 fn load_area(svg: &mut String, trace: &Trace, scale: Scale) {
     let bottom = TOP + HEIGHT;
+    let step = STEP.max(trace.rate.len() / 1_000);
     let mut path = format!("M{LEFT:.1} {bottom:.0}");
-    for (index, chunk) in trace.rate.chunks(STEP).enumerate() {
+    for (index, chunk) in trace.rate.chunks(step).enumerate() {
         let mean = chunk.iter().sum::<f64>() / chunk.len() as f64;
-        let x = x(trace, index * STEP + chunk.len() / 2);
+        let x = x(trace, index * step + chunk.len() / 2);
         let _ = write!(
             path,
             "L{x:.1} {:.1}",
@@ -158,7 +175,7 @@ fn count_line(svg: &mut String, trace: &Trace, result: &RunResult, colour: &str,
     let first: f64 = trace.rate.iter().take(60).sum::<f64>() / 60.0;
     let mut path = format!(
         "M{LEFT:.1} {:.1}",
-        scale.y(f64::from(world::frontends_needed(first)))
+        scale.y(f64::from(world::frontends_needed(trace.app, first)))
     );
     for change in &result.run.changes {
         let x = x(trace, change.at as usize);

@@ -9,7 +9,7 @@ pub struct Fixed(u32);
 
 impl Fixed {
     pub fn at_peak_of(trace: &Trace) -> Fixed {
-        Fixed(world::frontends_needed(trace.peak()))
+        Fixed(world::frontends_needed(trace.app, trace.peak()))
     }
 }
 

@@ -22,8 +22,8 @@ use fleet_model::{
     manifest::{Manifest, Service, Variables},
     process::frontend::{Desired, Frontend, Observed, Phase},
     scaling::{
-        Blockers, Coverage, DecisionInput, FrontendTraffic, FrontendUsage, ServiceSignals, Signals,
-        decide,
+        Blockers, Coverage, DecisionInput, FrontendTraffic, FrontendUsage, Mode, ServiceSignals,
+        Signals, decide,
     },
 };
 
@@ -40,6 +40,7 @@ const MEMORY_BYTES: u64 = 128 << 20;
 #[derive(Debug)]
 pub struct Fleet {
     policy: Policy,
+    mode: Mode,
     loaded: LoadedKey,
     service: ServiceName,
     state: State,
@@ -52,7 +53,7 @@ pub struct Fleet {
 impl Fleet {
     /// # Errors
     /// If the model rejects the names of the simulated app, environment or service.
-    pub fn new(policy: Policy) -> Result<Fleet, InvalidName> {
+    pub fn new(policy: Policy, mode: Mode) -> Result<Fleet, InvalidName> {
         let app = AppName::parse("shop")?;
         let name = EnvironmentName::parse("prod")?;
         let loaded = LoadedKey {
@@ -62,6 +63,7 @@ impl Fleet {
         let service = ServiceName::parse("www")?;
         Ok(Fleet {
             policy,
+            mode,
             state: initial_state(&loaded, &service),
             loaded,
             service,
@@ -112,6 +114,7 @@ impl Fleet {
             placed_at: created,
             desired: Desired::Run,
             desired_since: created,
+            has_long_grace: false,
             observed,
             revision: 1,
         }
@@ -162,6 +165,13 @@ impl Autoscaler for Fleet {
         let signals = signals.unwrap_or(&self.no_signals);
         let decision = decide(&DecisionInput {
             policy: self.policy,
+            mode: self.mode,
+            last_ready: view
+                .frontends
+                .iter()
+                .filter_map(|it| it.ready)
+                .max()
+                .map(time),
             bounds: Limits { min: MIN, max: MAX },
             size: Size {
                 cpu_millicores: (CORES * 1000.0) as u32,
@@ -177,7 +187,7 @@ impl Autoscaler for Fleet {
             now,
         });
         let to = decision.to;
-        if to != decision.from {
+        if to != decision.from || decision.queueing.is_some() {
             self.history.record(decision);
         }
         to
@@ -260,10 +270,10 @@ fn traffic(traffic: &Traffic) -> FrontendTraffic {
     FrontendTraffic {
         frontend: frontend_id(traffic.frontend),
         requests: traffic.requests,
-        server_errors: traffic.refused,
-        connection_errors: 0,
+        server_errors: 0,
+        connection_errors: traffic.refused,
         in_flight: traffic.in_flight,
-        latency: Vec::new(),
+        latency: traffic.latency.clone(),
     }
 }
 

@@ -36,6 +36,8 @@ const UP_PERIOD: u32 = 15;
 pub struct Hpa {
     /// The target as a fraction of a pod's CPU request, which is all its cores here.
     target: f64,
+    /// Returns the counter of the metric, and the value of its rate that counts as 100 %.
+    metric: fn(&Sample) -> (f64, f64),
     scraped: BTreeMap<u32, PodMetrics>,
     /// Pairs of time and recommended pod count, newest last.
     recommendations: VecDeque<(u32, u32)>,
@@ -57,10 +59,20 @@ impl Hpa {
     pub fn new(target_percent: u32) -> Hpa {
         Hpa {
             target: f64::from(target_percent) / 100.0,
+            metric: |sample| (sample.cpu_seconds, CORES),
             scraped: BTreeMap::new(),
             recommendations: VecDeque::new(),
             added_pods: VecDeque::new(),
             newest_samples: BTreeMap::new(),
+        }
+    }
+
+    /// Follows a custom metric, the mean number of requests in flight in a pod.
+    pub fn in_flight(target: f64) -> Hpa {
+        Hpa {
+            target,
+            metric: |sample| (sample.request_seconds, 1.0),
+            ..Hpa::new(0)
         }
     }
 
@@ -75,10 +87,8 @@ impl Hpa {
                 .filter(|before| before.sampled_at < now.sampled_at)
                 .map(|before| {
                     let seconds = f64::from(now.sampled_at - before.sampled_at);
-                    (
-                        (now.cpu_seconds - before.cpu_seconds) / seconds / CORES,
-                        before.sampled_at,
-                    )
+                    let ((to, whole), (from, _)) = ((self.metric)(&now), (self.metric)(&before));
+                    ((to - from) / seconds / whole, before.sampled_at)
                 });
             scraped.insert(frontend.id, PodMetrics { last: now, usage });
         }

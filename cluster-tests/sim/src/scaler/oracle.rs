@@ -23,7 +23,7 @@ impl Oracle {
             .map(|second| {
                 let from = second.saturating_sub(SMOOTHING_WINDOW / 2);
                 let window = trace.rate.iter().skip(from).take(SMOOTHING_WINDOW);
-                world::frontends_needed(window.sum::<f64>() / SMOOTHING_WINDOW as f64)
+                world::frontends_needed(trace.app, window.sum::<f64>() / SMOOTHING_WINDOW as f64)
             })
             .collect();
         let lookahead_seconds = (trace.start.max_seconds + trace.start.cold_seconds) as usize + 2;

@@ -1,9 +1,9 @@
 //! A member of the simulated service: one frontend from its creation until its last request has
 //! completed.
 
-use super::{BACKLOG, CORES, INGRESSES, record_completion};
+use super::{BACKLOG, CORES, INGRESSES, WORKERS, record_completion};
 use crate::frontend::Queue;
-use crate::load::Startup;
+use crate::load::{App, Startup};
 use crate::scaler::FrontendState;
 use crate::score::Run;
 
@@ -18,12 +18,13 @@ pub(super) struct Member {
 }
 
 /// The requests that one ingress has sent to a frontend.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct RequestCounts {
     pub(super) in_flight: u64,
     /// Requests since the ingress last reported to the autoscaler, including the `refused` ones.
     pub(super) requests: u64,
     pub(super) refused: u64,
+    pub(super) latency: Vec<(u32, u32)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -41,15 +42,26 @@ pub(super) enum Phase {
 }
 
 impl Member {
-    pub(super) fn new(id: u32, created: u32, startup_seconds: f64) -> Member {
+    pub(super) fn new(id: u32, created: u32, startup_seconds: f64, app: App) -> Member {
         Member {
             id,
             created,
             phase: Phase::Starting {
                 until: f64::from(created) + startup_seconds,
             },
-            queue: Queue::new(CORES, BACKLOG, f64::from(created)),
-            sent: [RequestCounts::default(); INGRESSES],
+            queue: match app {
+                App::Computes => Queue::new(CORES, BACKLOG, created.into()),
+                App::Waits { .. } => Queue::with_workers(WORKERS, 2 * BACKLOG, created.into()),
+            },
+            sent: Default::default(),
+        }
+    }
+
+    /// A worker that waits uses the CPU for a twentieth of the time.
+    pub(super) fn cpu_seconds(&self, app: App) -> f64 {
+        match app {
+            App::Computes => self.queue.cpu_seconds(),
+            App::Waits { .. } => self.queue.cpu_seconds() / 20.0,
         }
     }
 
@@ -98,6 +110,7 @@ impl Member {
         self.queue.advance(until, |end| {
             let sent = &mut sent[usize::from(end.ingress)];
             sent.in_flight -= 1;
+            sent.latency.push((bucket(end.ended - end.arrived), 1));
             record_completion(run, end);
         });
     }
@@ -115,4 +128,11 @@ impl Member {
             ready,
         })
     }
+}
+
+/// Returns the bucket of a latency in seconds, as ingress.proto defines it.
+fn bucket(latency: f64) -> u32 {
+    let micros = ((latency * 1e6) as u64).max(4);
+    let exponent = micros.ilog2();
+    4 * (exponent - 1) + (micros >> (exponent - 2) & 3) as u32
 }

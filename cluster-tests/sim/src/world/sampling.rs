@@ -23,8 +23,10 @@ pub(super) fn reports(trace: &Trace, now: u32, members: &mut [Member]) -> Vec<Re
                 requests: std::mem::take(&mut sent.requests),
                 refused: std::mem::take(&mut sent.refused),
                 in_flight: sent.in_flight,
+                latency: std::mem::take(&mut sent.latency),
             };
-            (traffic.requests > 0 || traffic.in_flight > 0).then_some(traffic)
+            (traffic.requests > 0 || traffic.in_flight > 0 || !traffic.latency.is_empty())
+                .then_some(traffic)
         });
         Report {
             ingress: ingress as u8,
@@ -47,7 +49,7 @@ impl Sampler {
                 let correct = Sample {
                     frontend: member.id,
                     sampled_at: now,
-                    cpu_seconds: member.queue.cpu_seconds(),
+                    cpu_seconds: member.cpu_seconds(trace.app),
                     request_seconds: member.queue.request_seconds(),
                 };
                 self.apply_fault(trace, correct)

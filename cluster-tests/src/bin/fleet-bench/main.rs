@@ -18,7 +18,7 @@ use fleet_cluster_tests::{
 };
 use fleet_sim::campaign::{self, Campaign};
 use fleet_sim::contender::Contender;
-use fleet_sim::report::{self, plot, variance};
+use fleet_sim::report::{self, defaults, plot, variance};
 
 /// Simulated nodes use the allocator of real ones.
 #[global_allocator]
@@ -162,11 +162,19 @@ struct AutoscaleOptions {
     /// Also run 30 other seeds, to show how much the results vary
     #[arg(long)]
     variance: bool,
+    /// Run only this recorded load, a CSV file with a header and the columns minute and requests
+    #[arg(long, value_name = "FILE")]
+    trace: Option<PathBuf>,
 }
 
 /// Prints the full report of the autoscaling simulator.
 fn autoscale() -> Result<()> {
     let options = AutoscaleOptions::parse_from(std::env::args().skip(1));
+    if let Some(file) = &options.trace {
+        return recorded_load(file, &options);
+    }
+    println!("{}", defaults::table(&defaults::generated(options.seed)));
+    println!("{}", defaults::database_table(options.seed));
     let seeds = campaign::seeds(options.seed);
     let results = Campaign::run(&seeds, &Contender::ALL);
     println!("{}", report::full(&results));
@@ -182,6 +190,26 @@ fn autoscale() -> Result<()> {
         let seeds: Vec<u64> = campaign::VARIANCE_SEEDS.collect();
         let results = Campaign::run(&seeds, &variance::ALL);
         print!("\n{}", variance::variance(&results));
+    }
+    Ok(())
+}
+
+fn recorded_load(file: &std::path::Path, options: &AutoscaleOptions) -> Result<()> {
+    let context = || format!("cannot read {}", file.display());
+    let csv = std::fs::read_to_string(file).with_context(context)?;
+    let trace = defaults::recorded(&csv, options.seed).map_err(anyhow::Error::msg);
+    let trace = trace.with_context(context)?;
+    let rows = [trace.clone(), trace.for_waiting_app()].map(|trace| {
+        let results = defaults::compare(&trace);
+        (trace, results)
+    });
+    print!("{}", defaults::table(&rows));
+    if let Some(dir) = &options.plots {
+        std::fs::create_dir_all(dir)?;
+        for (trace, results) in &rows {
+            let path = dir.join(format!("recorded-{}.svg", trace.app.name()));
+            std::fs::write(path, plot::of_defaults(trace, results))?;
+        }
     }
     Ok(())
 }

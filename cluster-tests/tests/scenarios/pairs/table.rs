@@ -94,6 +94,12 @@ pub(super) const OPERATIONS: &[Operation] = &[
         ..OPERATION
     },
     Operation {
+        name: "failing_resize",
+        steps: &[Fleet("scale api --memory 4 --wait")],
+        code: 1,
+        ..OPERATION
+    },
+    Operation {
         name: "run_job",
         steps: &[Fleet("run worker -- python3 migrate.py")],
         ..OPERATION
@@ -154,6 +160,7 @@ const REFUSED_IN_ROLLOUTS: &[(&str, i32)] = &[
     ("failing_deploy", REFUSED),
     ("change_variables", REFUSED),
     ("scale", REFUSED),
+    ("failing_resize", REFUSED),
     ("rename", REFUSED),
 ];
 

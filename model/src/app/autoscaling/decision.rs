@@ -8,7 +8,7 @@ use std::mem::discriminant;
 use fleet_wire::Wire;
 use imbl::Vector;
 
-use super::{PolicyKind, Size};
+use super::{PolicyKind, Queueing, Size};
 use crate::{Time, app::autoscaling::Limits, time::Millis};
 
 /// A decision about the count of a service, with the numbers that explain it.
@@ -38,6 +38,9 @@ pub struct Decision {
     /// The readings, highest desired count first.
     #[wire(8)]
     pub readings: Vec<Reading>,
+    /// The new value of [`ScalingHistory::queueing`], if that changes.
+    #[wire(9)]
+    pub queueing: Option<Queueing>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
@@ -51,6 +54,12 @@ pub enum Cause {
     /// The count was outside of its bounds.
     #[wire(3)]
     Bounded,
+    /// Requests queue, so a trial begins.
+    #[wire(4)]
+    Queued { latency: Millis },
+    /// The frontends of a trial are removed.
+    #[wire(5)]
+    DidNotHelp,
     #[wire(flatten)]
     Held(Hold),
 }
@@ -106,6 +115,28 @@ pub enum Hold {
     /// The external metric has no recent value.
     #[wire(2400)]
     MissingExternalMetric,
+    /// The effect of the added frontends on a queue is not known yet.
+    #[wire(21)]
+    Growing,
+    /// A trial has shown that one frontend serves this many requests per second, in thousandths.
+    #[wire(22)]
+    Helped { capacity: u64 },
+    /// A trial has failed, and the next one waits.
+    #[wire(23)]
+    LimitElsewhere { remaining: Millis },
+    #[wire(24)]
+    QueueAtMaximum,
+}
+
+impl Decision {
+    /// Whether it needs format level 4.
+    pub(crate) fn concerns_queue(&self) -> bool {
+        self.queueing.is_some()
+            || matches!(
+                self.cause,
+                Cause::DidNotHelp | Cause::Held(Hold::LimitElsewhere { .. } | Hold::QueueAtMaximum)
+            )
+    }
 }
 
 impl Cause {
@@ -220,6 +251,9 @@ pub struct ScalingHistory {
     /// The last decisions, oldest first.
     #[wire(4)]
     pub decisions: Vector<Decision>,
+    /// `None` before the first trial. From format level 4.
+    #[wire(5)]
+    pub queueing: Option<Queueing>,
 }
 
 /// The number of decisions kept per service.
@@ -230,6 +264,12 @@ impl ScalingHistory {
     #[must_use]
     pub fn changed(&self) -> Option<Time> {
         self.grew.max(self.shrank).max(self.manually_set_at)
+    }
+
+    /// Whether a user has set the count since autoscaling last changed it.
+    #[must_use]
+    pub fn is_manual(&self) -> bool {
+        self.manually_set_at > self.grew.max(self.shrank)
     }
 
     #[must_use]
@@ -244,6 +284,7 @@ impl ScalingHistory {
             std::cmp::Ordering::Less => self.shrank = Some(decision.at),
             std::cmp::Ordering::Equal => {}
         }
+        self.queueing = decision.queueing.or(self.queueing);
         while self.decisions.len() >= KEPT_DECISIONS {
             self.decisions.pop_front();
         }
@@ -252,22 +293,24 @@ impl ScalingHistory {
 
     /// Whether a decision is committed to the history. Changes always are. A hold is recorded only
     /// if its reason is new, and at most once a minute. [`Hold::Steady`] is recorded only after
-    /// another kind of hold. [`Hold::Filling`] and [`Hold::NothingReady`] never are.
+    /// another kind of hold. Holds that end by themselves within moments never are.
     #[must_use]
     pub fn should_record(&self, decision: &Decision) -> bool {
-        let Cause::Held(hold) = decision.cause else {
+        let (Cause::Held(hold), None) = (decision.cause, decision.queueing) else {
             return true;
         };
         let last = self.last();
         let is_routine = matches!(
             hold,
-            Hold::Steady | Hold::Filling { .. } | Hold::NothingReady
+            Hold::Steady | Hold::Filling { .. } | Hold::NothingReady | Hold::Growing
         );
         match last {
             None => !is_routine,
             Some(last) => {
-                let was_blocked =
-                    matches!(last.cause, Cause::Held(before) if before != Hold::Steady);
+                let was_blocked = match last.cause {
+                    Cause::Held(Hold::Steady | Hold::Helped { .. }) => false,
+                    cause => matches!(cause, Cause::Held(_) | Cause::DidNotHelp),
+                };
                 let interval_passed = decision.at.since(last.at) >= MIN_HOLD_INTERVAL;
                 let is_new = !last.cause.is_same_kind(decision.cause);
                 interval_passed && is_new && (was_blocked && hold == Hold::Steady || !is_routine)

@@ -8,6 +8,8 @@ use std::fmt;
 
 use super::{Cause, Decision, Hold, PolicyKind, Reading, Signal, Step};
 
+const LIMIT_ELSEWHERE: &str = "more frontends did not help, so the limit is elsewhere";
+
 impl Decision {
     /// Returns the result, readings, formula and bounds as one line, without the service and the
     /// time.
@@ -27,6 +29,12 @@ impl fmt::Display for Decision {
                 self.from, self.to
             )?,
             Cause::Grew | Cause::Shrank => write!(f, "{} -> {}", self.from, self.to)?,
+            Cause::Queued { latency } => write!(
+                f,
+                "{} -> {}: requests queue and take {} ms, so more frontends are tried",
+                self.from, self.to, latency.0
+            )?,
+            Cause::DidNotHelp => write!(f, "{} -> {}: {LIMIT_ELSEWHERE}", self.from, self.to)?,
         }
         for (index, reading) in self.readings.iter().enumerate() {
             let first = index == 0 && matches!(self.cause, Cause::Grew | Cause::Shrank);
@@ -117,6 +125,20 @@ impl fmt::Display for Hold {
             ),
             Self::NothingReady => f.write_str("no frontend is ready to be measured"),
             Self::MissingExternalMetric => f.write_str("the external metric has no recent value"),
+            Self::Growing => f.write_str("measuring whether the new frontends help"),
+            Self::Helped { capacity } => write!(
+                f,
+                "more frontends helped; one serves up to {} requests/s",
+                Thousandths(*capacity)
+            ),
+            Self::LimitElsewhere { remaining } => {
+                write!(
+                    f,
+                    "{LIMIT_ELSEWHERE}; the next trial is in {}",
+                    remaining.rounded()
+                )
+            }
+            Self::QueueAtMaximum => f.write_str("requests queue, and the count is at its maximum"),
             // None of the autoscaling targets applies to this service.
             Self::NoTarget => f.write_str("no target can be measured"),
         }
@@ -152,8 +174,8 @@ pub(crate) fn next(decision: &Decision) -> String {
     let Decision { from, to, .. } = decision;
     let frontends = format!("{to} frontend{}", if *to == 1 { "" } else { "s" });
     match decision.cause {
-        Cause::Grew => format!("scale up from {from} to {frontends}"),
-        Cause::Shrank => format!("scale down from {from} to {frontends}"),
+        Cause::Grew | Cause::Queued { .. } => format!("scale up from {from} to {frontends}"),
+        Cause::Shrank | Cause::DidNotHelp => format!("scale down from {from} to {frontends}"),
         Cause::Bounded => format!("scale from {from} to {frontends} to stay within the bounds"),
         Cause::Held(Hold::Steady) => format!("no change ({frontends})"),
         Cause::Held(hold) => format!("no change ({frontends}): {hold}"),

@@ -131,6 +131,17 @@ impl Target {
     /// additional load.
     pub const SATURATED_PERCENT: u32 = 90;
 
+    /// Whether no user has changed a target. The cooldown does not count.
+    #[must_use]
+    pub fn is_default(&self) -> bool {
+        let cooldown = self.cooldown;
+        *self
+            == Self {
+                cooldown,
+                ..Self::default()
+            }
+    }
+
     /// Returns the part of the cooldown for which samples are kept.
     #[must_use]
     pub fn lookback(&self) -> Millis {

@@ -12,6 +12,7 @@ use crate::{
     ids::{BuildId, FrontendId, ReleaseId, ServiceName},
     manifest::{Compute, Manifest, Variables},
     process::health::Failure,
+    time::Millis,
 };
 use crate::{manifest::Completion, process::health::START_ATTEMPTS};
 
@@ -142,6 +143,17 @@ pub struct Slot {
     pub failures: u32,
     #[wire(5)]
     pub last_failure: Option<Failure>,
+    /// When its frontend last exited with 0 in order to be replaced. From format level 4.
+    #[wire(6)]
+    pub planned_exit_at: Option<Time>,
+}
+
+impl Slot {
+    /// Whether it is between two frontends after a planned exit.
+    pub(crate) fn is_recycling(&self, now: Time) -> bool {
+        let is_recent = |at| now.since(at) < Millis::seconds(60);
+        self.failures == 0 && self.planned_exit_at.is_some_and(is_recent)
+    }
 }
 
 /// The status of a loaded release. [`LoadedStatus::may_become`] defines the transitions.
@@ -279,7 +291,8 @@ impl Loaded {
     pub fn can_autoscale(&self, service: &ServiceName, settings: &Settings) -> bool {
         let Limits { min, max } = self.bounds(service, settings);
         let spec = self.manifest.services.get(service);
-        min.max(1) < max && spec.is_some_and(|service| !service.agent)
+        let lowest = min.max((!self.manifest.follows_queue_to_zero(service)).into());
+        lowest < max && spec.is_some_and(|service| !service.agent)
     }
 
     /// Whether the service uses the environment's bounds because its manifest has no `scale` key.

@@ -6,6 +6,7 @@ use imbl::OrdSet;
 use crate::{
     Time,
     ids::{ReleaseId, ServiceName},
+    manifest::Service,
     time::Millis,
 };
 
@@ -24,6 +25,12 @@ pub struct Sleep {
     pub release: Option<ReleaseId>,
     #[wire(4)]
     pub services: OrdSet<ServiceName>,
+    /// Those of them that accepted connections. From format level 4.
+    #[wire(5)]
+    pub servers: OrdSet<ServiceName>,
+    /// Set from a wake-up until the `servers` are ready. Work that may call them waits meanwhile.
+    #[wire(6)]
+    pub woken_at: Option<Time>,
 }
 
 impl Sleep {
@@ -34,6 +41,13 @@ impl Sleep {
 
     pub(crate) fn has_stopped(&self, release: &ReleaseId, service: &ServiceName) -> bool {
         self.is_asleep && self.includes(release, service)
+    }
+
+    /// Whether a process of `caller` could miss a server because of this sleep. A service reaches
+    /// itself only if it links to itself.
+    pub(crate) fn delays(&self, caller: &ServiceName, spec: &Service) -> bool {
+        let may_call = |it: &ServiceName| it != caller || spec.links.contains(it);
+        (self.is_asleep || self.woken_at.is_some()) && self.servers.iter().any(may_call)
     }
 
     #[must_use]

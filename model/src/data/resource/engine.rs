@@ -280,6 +280,26 @@ impl Engine {
         available.then(|| self.call(action))
     }
 
+    /// Returns the arguments that run the query of an external metric and print one number per line.
+    /// They add no function to the script, which a server keeps from the version that started it.
+    #[must_use]
+    pub fn metric_query(self, query: &str) -> Option<Vec<String>> {
+        let run = match self {
+            Self::Postgres | Self::Postgis => {
+                r#"PGOPTIONS='-c default_transaction_read_only=on -c statement_timeout=5s' PGDATABASE=app batch --quiet --tuples-only --no-align --command="$1""#
+            }
+            Self::Mysql | Self::Mariadb => {
+                r#"connect "$client" --batch --binary-mode --skip-column-names --database=app --execute="/*M! SET max_statement_time = 5 */; /*!50708 SET max_execution_time = 5000 */; START TRANSACTION READ ONLY; $1""#
+            }
+            Self::Redis | Self::Valkey => r#"printf '%s\n' "$1" | cli"#,
+            Self::Memcached => return None,
+        };
+        let mut argv = self.call("");
+        argv[2] = format!(r#"eval "$FLEET_SCRIPT"; {run}"#);
+        argv.push(query.to_owned());
+        Some(argv)
+    }
+
     /// Returns the name of the capability that a node reports if it has the engine's packages. The
     /// capability's `detail` lists their versions, separated by `", "`.
     #[must_use]

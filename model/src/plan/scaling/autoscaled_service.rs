@@ -7,10 +7,12 @@ use crate::{
     app::autoscaling::{Decision, Limits, Policy, ScalingHistory, Size},
     app::environment::{Loaded, LoadedStatus, Settings},
     app::rollout::Rollout,
+    cluster::format::FormatLevel,
     ids::{LoadedKey, NodeId, ServiceName},
     plan::{Observations, ingress::Ingresses},
     scaling::{
-        Blockers, Coverage, DecisionInput, MAX_SAMPLE_AGE, ScaleDownBlocker, ServiceSignals, decide,
+        Blockers, Coverage, DecisionInput, MAX_SAMPLE_AGE, Mode, RECENT, ScaleDownBlocker,
+        ServiceSignals, decide,
     },
     state::Group,
     time::Millis,
@@ -29,11 +31,13 @@ pub(crate) struct AutoscaledService<'a> {
     pub key: LoadedKey,
     pub history: &'a ScalingHistory,
     policy: Policy,
+    mode: Mode,
     bounds: Limits,
     /// The CPU and memory that count as 100 % of a frontend.
     size: Size,
     desired: u32,
     ready: u32,
+    last_ready: Option<Time>,
     signals: Cow<'a, ServiceSignals>,
     /// How complete the usage reports of the frontends are.
     pub frontends: Coverage,
@@ -149,11 +153,30 @@ impl<'a> AutoscaledService<'a> {
         }
         let signals = signals.ok_or(SkipReason::NoSamples)?;
         let history = loaded.scaling.get(service).unwrap_or(&EMPTY_HISTORY);
+        let is_off = desired == Some(0) && history.is_manual();
+        let scheduled = if is_off {
+            0
+        } else {
+            spec.scheduled_minimum(now)
+        };
+        let has_grown = history.grew.is_some_and(|it| now.since(it) <= RECENT);
+        let ready = groups
+            .iter()
+            .flatten()
+            .filter(|_| has_grown)
+            .flat_map(|it| it.ready());
         Ok(Self {
             key: key.clone(),
             history,
             policy,
-            bounds,
+            mode: mode(state, loaded, service, &policy),
+            bounds: Limits {
+                min: bounds.clamp(scheduled),
+                ..bounds
+            },
+            last_ready: ready
+                .filter_map(|id| Some(state.frontends.get(&id)?.observed.since))
+                .max(),
             size: Size::of(
                 loaded.requests(service, settings),
                 loaded.limits(service, settings),
@@ -171,6 +194,8 @@ impl<'a> AutoscaledService<'a> {
     pub(crate) fn decide(&self) -> Decision {
         decide(&DecisionInput {
             policy: self.policy,
+            mode: self.mode,
+            last_ready: self.last_ready,
             bounds: self.bounds,
             size: self.size,
             desired: self.desired,
@@ -187,6 +212,17 @@ impl<'a> AutoscaledService<'a> {
 
 static EMPTY_HISTORY: std::sync::LazyLock<ScalingHistory> =
     std::sync::LazyLock::new(ScalingHistory::default);
+
+fn mode(state: &State, loaded: &Loaded, service: &ServiceName, policy: &Policy) -> Mode {
+    let spec = loaded.manifest.services.get(service);
+    let has_no_targets = spec.is_some_and(|it| !it.targets.any());
+    match policy {
+        _ if state.format_level() < FormatLevel::V4 => Mode::Plain,
+        _ if loaded.manifest.follows_queue_to_zero(service) => Mode::ToZero,
+        Policy::Target(target) if has_no_targets && target.is_default() => Mode::Trials,
+        _ => Mode::Plain,
+    }
+}
 
 fn check_status(loaded: &Loaded) -> Result<(), SkipReason> {
     match loaded.status {

@@ -3,7 +3,7 @@
 use super::autoscaled_service::AutoscaledService;
 use crate::{
     State, Time,
-    app::autoscaling::{Decision, Limits, Policy, Signal, Size, Target},
+    app::autoscaling::{Cause, Decision, Hold, Limits, Policy, Signal, Size, Target},
     ids::{LoadedKey, ServiceName},
     plan::{Observations, ingress::Ingresses},
     scaling::{Coverage, ServiceSignals, Totals},
@@ -103,6 +103,18 @@ pub fn explain(
         (_, Some(decision)) => crate::app::autoscaling::next(decision),
         (Ok(_), None) => String::new(),
     };
+    let cause = decision.as_ref().map(|it| it.cause);
+    if let Some(Cause::Held(Hold::LimitElsewhere { .. })) = cause {
+        next = format!("{next}; {}", release.manifest.possible_limits(service));
+    }
+    let spec = release.manifest.services.get(service)?;
+    if let Some(at) = spec.next_scheduled_change(now) {
+        let (min, wait) = (spec.scheduled_minimum(at), at.since(now).rounded());
+        next = format!("{next}; in {wait}, the scheduled minimum is {min}");
+    }
+    if observations.is_busy(state, loaded, service, now) {
+        next = format!("{next}; its work keeps the environment awake");
+    }
     if let Some(error) = &signals.external.error {
         next = format!("{next}; reading the external metric failed: {error}");
     }

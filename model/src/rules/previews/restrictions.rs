@@ -76,6 +76,7 @@ pub(crate) fn restrict(
         if !service.runs_alone() {
             service.deployment = Default::default();
         }
+        service.minimums.clear();
         service.allow.clear();
         service.domains = match (is_rehearsal, main.as_ref() == Some(name)) {
             // It has no routes. The health check still sends this host, which the app may insist on.

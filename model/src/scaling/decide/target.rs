@@ -16,17 +16,56 @@
 //! The count also stays while the load is within the tolerance ([`TOLERANCE_PERCENT`]) of the
 //! target.
 
-use super::{Cause, Coverage, Decision, DecisionInput, Hold};
+use super::{Cause, Coverage, Decision, DecisionInput, Hold, Mode};
 use crate::{
     app::autoscaling::{Reading, Signal, TOLERANCE_PERCENT, Target},
     scaling::Totals,
     time::Millis,
 };
 
-pub(super) fn decide(input: &DecisionInput<'_>, target: &Target) -> Decision {
+/// A target for the request rate that a trial has found.
+#[derive(Clone, Copy)]
+pub(super) struct RateTarget {
+    /// In thousandths, per frontend.
+    pub limit: u64,
+    /// It asks for no more frontends than this.
+    pub ceiling: u32,
+}
+
+/// Decides for a service without frontends. An unreadable metric may hide work, so it starts one.
+pub(super) fn leave_zero(input: &DecisionInput<'_>, target: &Target) -> Decision {
+    let external = &input.signals.external;
+    let signal = SignalTarget::of(input, target, Signal::External);
+    let signal = signal.filter(|_| !input.history.is_manual());
+    match signal {
+        Some(signal) if external.is_fresh(input.now) && external.value > 0 => {
+            let reading = signal.reading(SECOND, external.value.saturating_mul(SECOND.0));
+            input.grow(reading.desired, vec![reading])
+        }
+        Some(_) if external.error.is_some() && !external.is_fresh(input.now) => {
+            input.grow(1, Vec::new())
+        }
+        _ => input.hold(Hold::Steady, Vec::new()),
+    }
+}
+
+pub(super) fn decide(
+    input: &DecisionInput<'_>,
+    target: &Target,
+    rate: Option<RateTarget>,
+) -> Decision {
+    let rate = rate.and_then(|RateTarget { limit, ceiling }| {
+        Some(SignalTarget {
+            signal: Signal::Requests,
+            limit,
+            ceiling,
+            unit_ratio: Signal::Requests.unit_ratio(input.size)?,
+        })
+    });
     let signals: Vec<SignalTarget> = Signal::ALL
         .into_iter()
         .filter_map(|signal| SignalTarget::of(input, target, signal))
+        .chain(rate)
         .collect();
     if signals.is_empty() {
         return input.hold(Hold::NoTarget, Vec::new());
@@ -59,6 +98,12 @@ pub(super) fn decide(input: &DecisionInput<'_>, target: &Target) -> Decision {
         .map(|reading| reading.desired)
         .max()
         .unwrap_or(0);
+    // An idle frontend still uses some CPU and memory.
+    let is_empty = |it: &Reading| it.signal == Signal::External && it.value == 0;
+    let needed = match needed == 1 && peaks.iter().any(is_empty) {
+        true => input.lowest().min(1),
+        false => needed,
+    };
     // Scale down only if every peak is below its target by more than the tolerance.
     let below_tolerance = peaks.iter().all(|peak| {
         load_percent(peak.value, peak.limit, desired) < u128::from(100 - TOLERANCE_PERCENT)
@@ -99,6 +144,7 @@ struct SignalTarget {
     signal: Signal,
     /// The target per frontend, in thousandths of the signal's unit; never 0.
     limit: u64,
+    ceiling: u32,
     /// See [`Signal::unit_ratio`].
     unit_ratio: (u128, u128),
 }
@@ -116,6 +162,7 @@ impl SignalTarget {
         Some(Self {
             signal,
             limit,
+            ceiling: u32::MAX,
             unit_ratio: signal.unit_ratio(input.size)?,
         })
     }
@@ -145,7 +192,12 @@ impl SignalTarget {
             slow
         };
         let load = load_percent(reading.value, reading.limit, input.desired);
-        Some((reading, load > u128::from(100 + TOLERANCE_PERCENT)))
+        // The default target is high, and more than that slows down requests.
+        let tolerance = match (input.mode, self.signal) {
+            (Mode::Trials, Signal::Cpu) => 0,
+            _ => TOLERANCE_PERCENT,
+        };
+        Some((reading, load > u128::from(100 + tolerance)))
     }
 
     /// Returns the total in `window`. CPU and memory are extrapolated to the frontends without
@@ -226,7 +278,7 @@ impl SignalTarget {
             window,
             value,
             limit: self.limit,
-            desired,
+            desired: desired.min(self.ceiling),
         }
     }
 
@@ -245,6 +297,12 @@ impl SignalTarget {
             Signal::Cpu | Signal::Memory => input.usage_hold(window),
             Signal::Requests | Signal::InFlight => input.traffic_hold(window),
             Signal::External => match self.coverage(input) {
+                // A new leader has not tried to read it yet.
+                coverage @ Coverage { first: None, .. }
+                    if input.signals.external.error.is_none() =>
+                {
+                    coverage.incomplete(window, input.now)
+                }
                 Coverage { fresh: 0, .. } => Some(Hold::MissingExternalMetric),
                 coverage => coverage.incomplete(window, input.now),
             },

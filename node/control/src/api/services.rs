@@ -81,12 +81,19 @@ impl Services for Api {
         let (_, key) = self
             .target_environment(&request.app, &request.environment)
             .await?;
+        let is_for_all = request.service.is_empty();
         let command = Command::Restart {
             environment: key.clone(),
             service: non_empty(request.service),
         };
         let note = |state: &State| {
-            notes::pending_variables(state, state.environments.get(&key)?.active.as_ref()?)
+            let active = state
+                .environments
+                .get(&key)
+                .and_then(|it| it.active.as_ref());
+            let pending = active.and_then(|it| notes::pending_variables(state, it));
+            let outage = notes::restart_of_stateful(state, &key).filter(|_| is_for_all);
+            pending.into_iter().chain(outage)
         };
         self.change_services(&request.request_id, &key, command, note)
             .await
@@ -94,12 +101,12 @@ impl Services for Api {
 }
 
 impl Api {
-    async fn change_services(
+    async fn change_services<N: IntoIterator<Item = String>>(
         &self,
         id: &str,
         key: &EnvironmentKey,
         command: Command,
-        note: impl FnOnce(&State) -> Option<String>,
+        note: impl FnOnce(&State) -> N,
     ) -> Reply<v1::ServicesResponse> {
         let outcome = self.commit(&request_id(id)?, command).await?;
         let state = self.read_after_commit().await;

@@ -143,6 +143,18 @@ impl ObservationStore {
         }
     }
 
+    pub(crate) fn record_activity(
+        &self,
+        state: &State,
+        samples: &[fleet_model::scaling::FrontendUsage],
+        now: Time,
+    ) {
+        let data = &mut self.lock().data;
+        samples
+            .iter()
+            .for_each(|it| data.note_usage(state, it, now));
+    }
+
     /// Drops the measurements of frontends and services that no longer exist.
     pub(crate) fn prune_measurements(&self, state: &State) {
         self.lock().data.signals.forget(state);

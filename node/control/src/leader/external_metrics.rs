@@ -6,6 +6,7 @@ use fleet_exec::client::{Input, Output};
 use fleet_local::duties::PerKey;
 use fleet_model::{
     State,
+    ids::FrontendId,
     manifest::{MAX_EXTERNAL_VALUE, MetricSource, Run, parse_thousandths},
     process::frontend::Frontend,
     scaling::{ServiceKey, external_metrics, metric_frontend},
@@ -25,6 +26,8 @@ use crate::{context::Context, outbound, workers::exec};
 
 /// The pause between two readings of a metric.
 const INTERVAL: Duration = Duration::from_secs(5);
+/// A job in an empty queue waits this long for its worker, at most.
+const INTERVAL_WITHOUT_FRONTENDS: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Far more than a number needs.
 const MAX_OUTPUT_BYTES: usize = 1024;
@@ -77,7 +80,14 @@ async fn read_repeatedly(
         let reading = timeout(TIMEOUT, Box::pin(read(&context, &key, &source, round))).await;
         let too_slow = || format!("no result within {} s", TIMEOUT.as_secs());
         last.send_replace(Some(reading.unwrap_or_else(|_| Err(too_slow()))));
-        sleep(INTERVAL).await;
+        let has_frontends = metric_frontend(&context.local_state(), &key, 0).is_some();
+        let is_waiting = !has_frontends && matches!(source, MetricSource::Query { .. });
+        sleep(if is_waiting {
+            INTERVAL_WITHOUT_FRONTENDS
+        } else {
+            INTERVAL
+        })
+        .await;
     }
 }
 
@@ -89,19 +99,42 @@ async fn read(
     round: u32,
 ) -> Reading {
     let state = context.local_state();
-    let frontend = metric_frontend(&state, key, round).ok_or("no frontend is healthy")?;
+    let frontend = metric_frontend(&state, key, round).ok_or("no frontend is healthy");
     let output = match source {
         MetricSource::Command(command) => {
-            run_command(context, frontend, argv(&state, frontend, command)).await?
+            let (frontend, argv) = (frontend?, argv(&state, frontend?, command));
+            run_command(context, frontend.id, &frontend.name(), argv).await?
         }
         MetricSource::Url(path) if path.starts_with('/') => {
-            get_from(context, &state, frontend, path).await?
+            get_from(context, &state, frontend?, path).await?
         }
         MetricSource::Url(url) => get(url).await?,
+        MetricSource::Query { resource, query } => {
+            let found = state.declared_resource(&key.0.environment, resource);
+            let server = found.and_then(|it| {
+                let argv = it.definition.engine()?.metric_query(query)?;
+                Some((it.healthy_process()?.id, argv))
+            });
+            let (id, argv) = server.ok_or_else(|| format!("resource {resource} is not running"))?;
+            let output = run_command(context, id, &resource.host(), argv).await?;
+            return sum(&output).ok_or_else(|| {
+                format!("the query did not return numbers; to try it: fleet resources console {resource}")
+            });
+        }
     };
     let text = str::from_utf8(&output).ok();
     text.and_then(parse_thousandths)
         .ok_or_else(|| format!("the result is not a number from 0 to {MAX_EXTERNAL_VALUE}"))
+}
+
+/// Adds up the lines of the result of a query. `OK` is the reply to the Redis command `SELECT`.
+fn sum(output: &[u8]) -> Option<u64> {
+    let lines = str::from_utf8(output).ok()?.lines();
+    let numbers = lines.filter(|it| !matches!(*it, "" | "OK"));
+    let sum = numbers
+        .map(parse_thousandths)
+        .reduce(|a, b| Some(a? + b?))??;
+    Some(sum.min(MAX_EXTERNAL_VALUE * 1000))
 }
 
 fn argv(state: &State, frontend: &Frontend, command: &Run) -> Vec<String> {
@@ -117,7 +150,8 @@ fn argv(state: &State, frontend: &Frontend, command: &Run) -> Vec<String> {
 
 async fn run_command(
     context: &Arc<Context>,
-    frontend: &Frontend,
+    process: FrontendId,
+    name: &str,
     argv: Vec<String>,
 ) -> Result<Vec<u8>, String> {
     let command = SessionCommand {
@@ -136,10 +170,9 @@ async fn run_command(
         }
         Ok::<_, String>(all)
     };
-    let session = exec::run_unrecorded(context, frontend.id, command, inputs, output);
+    let session = exec::run_unrecorded(context, process, command, inputs, output);
     let (exit, all) = tokio::join!(session, collect);
     let all = all?;
-    let name = frontend.name();
     match exit.map_err(|status| format!("{} (in {name})", status.message()))? {
         exit if exit.code == 0 => Ok(all),
         exit => Err(format!(

@@ -183,9 +183,9 @@ async fn receive_reports(
             }
             Some(worker_report::Report::Usage(mut usage)) => {
                 let (state, now) = (context.local_state(), context.now());
-                observations
-                    .collector()
-                    .record_usage(node, &samples(&usage));
+                let all = samples(&usage);
+                observations.collector().record_usage(node, &all);
+                observations.record_activity(&state, &all, now);
                 usage.frontends.retain(|it| !it.has_fixed_count);
                 let usage = samples(&usage);
                 observations.measure(|signals| signals.record_usage(&state, node, now, &usage));

@@ -60,6 +60,12 @@ pub(super) const SCALE: &[Key] = &[
     .zero_means_default(),
     key("min", FRONTENDS, "2", "the minimum number of frontends").defaults_to("`count`"),
     key(
+        "schedule",
+        Kind::SectionList(SCHEDULE),
+        "[{start: '0 8 * * *', end: '0 19 * * *', min: 4}]",
+        "up to 16 [times with a higher minimum](autoscaling.md#minimums-by-schedule)",
+    ),
+    key(
         "targets",
         Kind::Section(TARGETS),
         "{cpu: 70}",
@@ -72,6 +78,37 @@ pub(super) const SCALE: &[Key] = &[
         "vertical autoscaling",
     )
     .ignored(),
+];
+
+const SCHEDULE: &[Key] = &[
+    key(
+        "end",
+        Kind::Text,
+        "'0 19 * * MON-FRI'",
+        "a cron schedule at which the minimum ends",
+    )
+    .required(),
+    key(
+        "min",
+        FRONTENDS,
+        "4",
+        "the minimum number of frontends, up to the maximum",
+    )
+    .required(),
+    key(
+        "start",
+        Kind::Text,
+        "'0 8 * * MON-FRI'",
+        "a cron schedule at which the minimum begins",
+    )
+    .required(),
+    key(
+        "timezone",
+        Kind::Text,
+        "Europe/Berlin",
+        "the [time zone](jobs.md#time-zones) of `start` and `end`",
+    )
+    .defaults_to("UTC"),
 ];
 
 const GPUS: Kind = Kind::Integer(1, 64);
@@ -184,6 +221,18 @@ const EXTERNAL: &[Key] = &[
         "the name of a Kubernetes metric",
     )
     .ignored(),
+    key(
+        "query",
+        Kind::Text,
+        "LLEN mail",
+        "Redis commands or SQL that return the [length of a queue](autoscaling.md#queues)",
+    ),
+    key(
+        "resource",
+        Kind::Text,
+        "queue",
+        "the resource in which `query` runs",
+    ),
     key(
         "url",
         Kind::Text,

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_model::{
     ids::ServiceName,
+    manifest::DOCKER_TERMINATION_GRACE,
     manifest::{Completion, Condition, Scale, Service},
     time::Millis,
 };
@@ -19,7 +20,6 @@ type Services = BTreeMap<ServiceName, Service>;
 
 /// Docker sets no limit, and many programs migrate their database before they listen.
 pub(crate) const DOCKER_START_SECONDS: u64 = 300;
-const DOCKER_TERMINATION_GRACE: Millis = Millis::seconds(10);
 
 pub(super) fn read(top: &Fields<'_>, services: &mut Services, report: &mut Report) {
     let entries = top.nested("services").entries().iter();

@@ -79,6 +79,9 @@ pub(super) fn read(
             .and_then(|node| report.ok_or_record(scale::targets(node, &what, external_target)))
             .unwrap_or_default(),
         external_metric,
+        minimums: report
+            .ok_or_record(super::minimums::read(&fields.nested("scale")))
+            .unwrap_or_default(),
         numbers: BTreeMap::new(),
         deployment: deployment(&fields, agent || singleton),
         singleton,

@@ -24,10 +24,39 @@ fn a_metric_has_a_source_and_a_target() {
 }
 
 #[test]
+fn a_schedule_has_a_time_zone_and_is_checked() {
+    let keys = |entry: &str| format!("scale: {{count: 1-5, schedule: [{{{entry}}}]}}");
+    let entry = "start: 0 8 * * *, end: 0 9 * * *, min: 4, timezone: Asia/Tokyo";
+    let service = www_with(&keys(entry));
+    let at = |hour: u64| service.scheduled_minimum(fleet_model::Time(hour * 3_600_000));
+    assert_eq!([at(46), at(47), at(48)], [0, 4, 0]);
+    for (entry, expected) in [
+        ("start: 0 8 * * *, min: 1", "end"),
+        ("start: 0 8 * * *, end: 0 8 * * *, min: 1", "are equal"),
+        (
+            "start: 0 8 * * *, end: 0 25 * * *, min: 1",
+            "end has an invalid hour",
+        ),
+    ] {
+        let error = parse_error(&format!("services:\n  www:\n    {}\n", keys(entry)));
+        assert!(error.contains(expected), "{entry}: {error}");
+    }
+}
+
+#[test]
 fn an_invalid_metric_is_refused_with_the_reason() {
     for (metrics, expected) in [
         ("{name: views, averageValue: 5}", "needs a command or a url"),
         ("{command: a, url: /b, value: 5}", "both command and url"),
+        ("{query: LLEN a, value: 1}", "both resource and query"),
+        (
+            "{resource: queue, query: LLEN a, value: 1}",
+            "not a Redis or SQL resource",
+        ),
+        (
+            r"{resource: queue, query: '\! ls', value: 1}",
+            "Redis commands or SQL",
+        ),
         ("{command: a}", "either averageValue or value"),
         ("{command: a, value: 0}", "from 0.001 to 1000000000"),
         ("{url: /length, value: 1}", "the service has no port"),

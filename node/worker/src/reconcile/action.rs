@@ -48,6 +48,15 @@ pub(crate) enum ProbeKind {
     Listener,
 }
 
+/// The schedule of a check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ProbeState {
+    InFlight,
+    DueAt(Instant),
+    /// No check will follow.
+    Finished,
+}
+
 /// Why a running frontend was stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum StopReason {

@@ -144,7 +144,7 @@ impl<E: Executor> EventLoop<E> {
                 });
             }
             Action::Stop(reason) => {
-                let grace = assignment.termination_grace;
+                let grace = assignment.termination_grace.max(assignment.long_grace);
                 let pre_stop = self.pre_stop(frontend);
                 let drains = reason == StopReason::Requested && !assignment.drain.is_zero();
                 let called = drains.then(|| self.running(id)).flatten();

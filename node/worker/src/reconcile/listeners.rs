@@ -9,7 +9,7 @@ use fleet_model::process::{
 };
 use tokio::time::Instant;
 
-use super::running::ProbeState;
+use super::action::ProbeState;
 use crate::probe::Verdict;
 
 const MIN_PAUSE: Duration = Duration::from_millis(250);

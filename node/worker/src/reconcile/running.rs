@@ -11,7 +11,7 @@ use fleet_model::process::assignment::{Assignment, CheckKind, HealthCheck, Repea
 use fleet_supervisor::ProcessExit;
 use tokio::time::Instant;
 
-use super::action::{Action, Next, ProbeKind, StopReason};
+use super::action::{Action, Next, ProbeKind, ProbeState, StopReason};
 use super::listeners::ListenerSearch;
 use crate::{
     launch::Step,
@@ -43,14 +43,6 @@ pub(crate) struct Running {
 pub(crate) struct RepeatedCheckState {
     pub(crate) streak: Streak,
     pub(crate) probe: ProbeState,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ProbeState {
-    InFlight,
-    DueAt(Instant),
-    /// No check will follow.
-    Finished,
 }
 
 impl Running {

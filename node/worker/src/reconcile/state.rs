@@ -373,7 +373,7 @@ impl WorkerState {
                             if !assignment.destinations.is_empty() {
                                 self.reassigned.insert(id);
                             }
-                            frontend.reassign(*assignment, index);
+                            frontend.reassign(*assignment, index, now);
                             frontend.confirm_assignment(now);
                         }
                         None => {

@@ -72,7 +72,7 @@ impl Runtime {
     pub(crate) async fn listening_ports(&self, frontend: &Launch) -> io::Result<BTreeSet<u16>> {
         let assignment = &frontend.assignment;
         let directory = self.containers.main_keeper_dir(assignment.id);
-        let extra = frontend.extra_ports.iter().map(|(port, _)| port.number);
+        let extra = frontend.extra_ports.keys().map(|port| port.number);
         let declared = extra.chain(assignment.manifest_port).collect();
         sockets::listening_ports(&directory, &declared).await
     }

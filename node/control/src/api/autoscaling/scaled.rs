@@ -170,8 +170,8 @@ fn name(signal: Signal) -> (&'static str, &'static str) {
 
 fn decision(decision: &Decision) -> v1::AutoscalingDecision {
     let cause = match decision.cause {
-        Cause::Grew => "GREW",
-        Cause::Shrank => "SHRANK",
+        Cause::Grew | Cause::Queued { .. } => "GREW",
+        Cause::Shrank | Cause::DidNotHelp => "SHRANK",
         Cause::Bounded => "BOUNDED",
         Cause::Held(_) => "HELD",
     };

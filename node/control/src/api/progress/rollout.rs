@@ -60,6 +60,7 @@ pub(super) fn progress(api: &Api, state: &State, rollout: &Rollout) -> Option<Ro
             .map(|_| UNPROVEN.to_owned())
             .into_iter()
             .chain(fleet_model::rules::sleep::warnings(state, environment))
+            .chain(notes::ended_services(state, rollout))
             .chain(still_stopping(api, state, rollout))
             .collect(),
         release_command_ms: release_command_ms(state, rollout),

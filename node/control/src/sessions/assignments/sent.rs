@@ -3,12 +3,13 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 
 use fleet_model::{
     State,
     ids::{FrontendId, NodeId},
-    process::{assignment::Assignment, replication::Duty},
+    process::{assignment::Assignment, frontend::LONG_GRACE, replication::Duty},
     route::link::{self, Connections, LinkGroup},
     rules::allow::Export,
     state::dependencies::Dependencies,
@@ -29,6 +30,7 @@ struct Changeable {
     instruction: Instruction,
     private: bool,
     has_fixed_count: bool,
+    has_long_grace: bool,
     duty: Option<Duty>,
     connections: Arc<Connections>,
 }
@@ -81,6 +83,7 @@ impl Changeable {
                 // A resource that restarts must stay open to the processes that still have its address.
                 private: state.is_private() && !state.is_closing(&resource.key.environment),
                 has_fixed_count: true,
+                has_long_grace: false,
                 duty,
                 connections: Arc::new(Connections {
                     destinations,
@@ -96,6 +99,7 @@ impl Changeable {
             },
             private: state.is_private(),
             has_fixed_count: group.are_jobs || !state.is_autoscaled(&group.release, &group.service),
+            has_long_grace: state.frontends.get(&id).is_some_and(|it| it.has_long_grace),
             duty: None,
             connections: groups
                 .entry(group)
@@ -121,6 +125,10 @@ impl Changeable {
             private: self.private,
             duty: self.duty,
             has_fixed_count: self.has_fixed_count,
+            long_grace: match self.has_long_grace {
+                true => LONG_GRACE.into(),
+                false => Duration::ZERO,
+            },
             ..rest
         }
     }

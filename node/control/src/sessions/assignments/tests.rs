@@ -99,6 +99,7 @@ pub(crate) fn state(service: &str) -> State {
         placed_at: now,
         desired: frontend::Desired::Run,
         desired_since: now,
+        has_long_grace: false,
         observed: Observed::assigned(now),
         revision: 1,
     });

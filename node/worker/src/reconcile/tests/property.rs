@@ -243,6 +243,7 @@ impl Simulation {
                 ..self.assignment.clone()
             },
             2,
+            self.now,
         );
     }
 

@@ -12,10 +12,11 @@ use crate::{
     assignment::testing::assignment,
     probe::{Health, Verdict},
     reconcile::{
+        action::ProbeState,
         action::{Action, Next, ProbeKind, StopReason},
         end::End,
         next::{DesiredState, next},
-        running::{ProbeState, Running},
+        running::Running,
         stage::{Outcome, Stage, StopAttempt},
     },
 };

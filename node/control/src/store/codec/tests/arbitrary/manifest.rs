@@ -194,6 +194,7 @@ fn service() -> impl Strategy<Value = Service> {
                     resources: texts[2].clone(),
                     node_selector,
                     node_affinity,
+                    minimums: Vec::new(),
                     unsupported_keys,
                     runtime,
                 }

@@ -3,6 +3,7 @@
 use fleet_model::{
     Command, Time,
     app::autoscaling::{Cause, Decision, Hold, Limits, PolicyKind, Reading, Signal},
+    app::autoscaling::{Queueing, TrialStage},
     command::{AutoscalingChange, Rescale, TargetsChange},
     time::Millis,
 };
@@ -76,6 +77,14 @@ fn decision() -> impl Strategy<Value = Decision> {
                 ready,
                 unreported,
                 readings,
+                queueing: (at % 2 == 0).then_some(Queueing {
+                    stage: TrialStage::Failed {
+                        count: from,
+                        rate: at,
+                    },
+                    capacity: Some(Default::default()),
+                    ..Queueing::default()
+                }),
             },
         )
 }
@@ -96,11 +105,16 @@ fn cause() -> impl Strategy<Value = Cause> {
         millis().prop_map(|remaining| Hold::Gap { remaining }),
         Just(Hold::NothingReady),
         Just(Hold::NoTarget),
+        Just(Hold::QueueAtMaximum),
+        any::<u64>().prop_map(|capacity| Hold::Helped { capacity }),
+        millis().prop_map(|remaining| Hold::LimitElsewhere { remaining }),
     ];
     prop_oneof![
         Just(Cause::Grew),
         Just(Cause::Shrank),
         Just(Cause::Bounded),
+        Just(Cause::DidNotHelp),
+        millis().prop_map(|latency| Cause::Queued { latency }),
         hold.prop_map(Cause::Held),
     ]
 }

@@ -1,0 +1,171 @@
+//! Services whose requests queue, workers that follow a queue, and minimums by schedule.
+
+use fleet_model::{
+    Command,
+    command::Scale,
+    manifest::{self, Schedule, ScheduledMinimum, Service},
+    status::overview,
+    time::Millis,
+};
+
+use super::{
+    cluster::{Cluster, Waiting, prod},
+    external::{report, service},
+};
+use crate::common::web;
+
+fn latest(spec: Service) -> Cluster {
+    let mut cluster = Cluster::new();
+    cluster.checked.raise_format_level(cluster.now);
+    cluster.build("bbbb222", 2, spec);
+    cluster.promote("bbbb222");
+    cluster.advance(60);
+    cluster
+}
+
+/// A frontend serves 20 requests per second, and the database this many.
+fn waiting_app(database: u64) -> Cluster {
+    let mut cluster = latest(web());
+    cluster.elect_leader();
+    cluster.waiting = Some(Waiting { rate: 10, database });
+    cluster.advance(60);
+    cluster.waiting = Some(Waiting { rate: 90, database });
+    cluster
+}
+
+fn problems(cluster: &Cluster) -> String {
+    let state = &cluster.checked.state;
+    overview::problems(state, &[], &state.environments[&prod()]).join("\n")
+}
+
+#[test]
+fn frontends_that_help_stay_through_a_deploy_and_an_election() {
+    let mut cluster = waiting_app(1_000);
+    cluster.advance(120);
+    let count = cluster.count();
+    assert!((7..=9).contains(&count), "{:#?}", cluster.decision_lines());
+    cluster.build("cccc333", 3, web());
+    cluster.promote("cccc333");
+    cluster.advance(60);
+    cluster.elect_leader();
+    for _ in 0..900 {
+        cluster.tick();
+        assert_eq!(cluster.count(), count, "{:#?}", cluster.decision_lines());
+    }
+    assert_eq!(problems(&cluster), "");
+}
+
+#[test]
+fn a_trial_begins_during_a_rollout() {
+    let mut cluster = waiting_app(1_000);
+    cluster.build("cccc333", 3, web());
+    cluster.promote("cccc333");
+    cluster.advance(25);
+    assert!(cluster.checked.state.is_rolling(&prod()));
+    assert!(cluster.count() >= 5, "{:#?}", cluster.decision_lines());
+}
+
+#[test]
+fn frontends_that_do_not_help_are_removed_and_that_is_a_problem_until_it_ends() {
+    let mut cluster = waiting_app(30);
+    cluster.advance(60);
+    assert_eq!(cluster.count(), 2, "{:#?}", cluster.decision_lines());
+    assert!(problems(&cluster).contains("did not help"));
+    cluster.waiting = Some(Waiting {
+        rate: 10,
+        database: 30,
+    });
+    cluster.advance(120);
+    assert_eq!(problems(&cluster), "");
+}
+
+#[test]
+fn slower_pages_cause_one_trial_and_no_problem() {
+    // The earlier requests took 2 ms.
+    let mut cluster = latest(web());
+    cluster.waiting = Some(Waiting {
+        rate: 35,
+        database: 1_000,
+    });
+    cluster.advance(900);
+    let lines = cluster.decision_lines();
+    assert_eq!((cluster.count(), cluster.changes()), (2, 2), "{lines:#?}");
+    assert_eq!(problems(&cluster), "");
+}
+
+#[test]
+fn a_target_of_a_user_gets_no_trials() {
+    let mut cluster = waiting_app(1_000);
+    cluster.target(60);
+    cluster.advance(120);
+    assert_eq!(cluster.count(), 2);
+}
+
+fn worker() -> Service {
+    let mut worker = service(false);
+    worker.port = None;
+    worker.scale = Some(manifest::Scale {
+        count: 0,
+        min: 0,
+        max: 5,
+    });
+    worker.external_metric.as_mut().unwrap().source = manifest::MetricSource::Query {
+        resource: fleet_model::ids::ResourceName::parse("queue").unwrap(),
+        query: "LLEN mail".to_owned(),
+    };
+    worker
+}
+
+#[test]
+fn a_worker_follows_its_queue_from_and_to_zero() {
+    let mut cluster = latest(worker());
+    report(&mut cluster, Some(0), 120);
+    assert_eq!(cluster.count(), 0, "{:#?}", cluster.decision_lines());
+    assert_eq!(report(&mut cluster, Some(1), 2), 1);
+    assert_eq!(report(&mut cluster, Some(9_000), 30), 5);
+    report(&mut cluster, Some(0), 120);
+    assert_eq!(cluster.count(), 0);
+
+    cluster.build("cccc333", 3, worker());
+    cluster.promote("cccc333");
+    assert_eq!(
+        report(&mut cluster, Some(0), 200),
+        1,
+        "the release is checked"
+    );
+    assert_eq!(cluster.count(), 0);
+
+    report(&mut cluster, None, 200);
+    assert_eq!(cluster.count(), 1);
+    assert!(problems(&cluster).contains("cannot be read"));
+    cluster.commit(Command::Scale(Scale {
+        environment: prod(),
+        service: "web".to_owned(),
+        count: Some(0),
+        min: None,
+        max: None,
+        cpu_millicores: None,
+        memory_bytes: None,
+    }));
+    assert_eq!(report(&mut cluster, Some(500), 60), 0);
+}
+
+#[test]
+fn a_schedule_raises_the_minimum_in_its_time_zone() {
+    // The cluster starts at 22:13 UTC, which is 23:13 in Berlin.
+    let at = |time| Schedule::parse(&format!("CRON_TZ=Europe/Berlin {time} * * *")).unwrap();
+    let entry = |start, end, min| ScheduledMinimum {
+        start: at(start),
+        end: at(end),
+        min,
+    };
+    let mut cluster = latest(Service {
+        minimums: vec![entry("20 23", "30 23", 4), entry("25 23", "27 23", 99)],
+        ..web()
+    });
+    let start = cluster.now;
+    cluster.run_until(600, |it| it.count() == 4);
+    assert!(cluster.now.since(start) > Millis::seconds(240));
+    cluster.run_until(310, |it| it.count() == 20);
+    cluster.run_until(900, |it| it.count() == 2);
+}

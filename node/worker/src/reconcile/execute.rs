@@ -138,9 +138,16 @@ impl<E: Executor> EventLoop<E> {
                     None => status.address,
                 };
                 let launch = self.launch(frontend, None);
+                let lists_ports = (kind, status.phase) == (ProbeKind::Health, Phase::Starting)
+                    && status.listens.is_some()
+                    && !assignment.wants_port;
                 self.spawn(id, async move |executor| {
-                    let result = executor.probe(&launch, &check, &address).await;
-                    Outcome::Probed(kind, result)
+                    match executor.probe(&launch, &check, &address).await {
+                        Ok(()) if lists_ports => {
+                            Outcome::Passed(executor.listening_ports(&launch).await)
+                        }
+                        result => Outcome::Probed(kind, result),
+                    }
                 });
             }
             Action::Stop(reason) => {

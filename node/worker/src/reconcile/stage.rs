@@ -8,7 +8,7 @@
 //!
 //! Frontends outlive the agent, and the next agent adopts their processes.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use fleet_local::clock::Now;
 use fleet_model::process::assignment::Assignment;
@@ -102,7 +102,10 @@ pub(crate) enum Outcome {
     PostStarted(Result<ProcessExit, String>),
     Probed(ProbeKind, Result<(), String>),
     /// The result of [`ProbeKind::Listener`].
-    Listed(std::collections::BTreeSet<u16>),
+    Listed(BTreeSet<u16>),
+    /// A starting container has passed its health check, and listens on these ports. One report must
+    /// have both, or callers would be refused after its predecessor has been withdrawn.
+    Passed(BTreeSet<u16>),
     /// The process exited, for any reason.
     Exited(ProcessExit),
     /// A stop has completed.
@@ -170,6 +173,10 @@ impl Stage {
             }
             (Stage::Running(running), Outcome::Listed(ports)) => {
                 Stage::Running(running.listed(&ports, assignment, now))
+            }
+            (Stage::Running(running), Outcome::Passed(ports)) => {
+                let running = running.listed(&ports, assignment, now);
+                Stage::Running(running.probed(ProbeKind::Health, Ok(()), assignment, now))
             }
             (Stage::Running(running), Outcome::PostStarted(ended)) => {
                 Stage::Running(running.post_started(ended))

@@ -3,11 +3,12 @@
 use fleet_model::{
     Command,
     command::{Scale, Setting},
+    ids::ResourceName,
     manifest::{self, Service},
     process::frontend::Phase,
     route,
     rules::sleep,
-    scaling::FrontendUsage,
+    scaling::{FrontendUsage, external_metrics},
     time::Millis,
 };
 
@@ -242,4 +243,37 @@ fn a_scheduled_minimum_wakes_the_environment_and_keeps_it_awake() {
         fleet.healthy("web").len()
     };
     assert_eq!([9, 11, 19, 22].map(&mut count_at), [0, 1, 1, 0]);
+}
+
+#[test]
+fn a_worker_that_follows_its_queue_wakes_the_servers_and_does_not_block_a_deploy() {
+    let mut jobs = sleeper(|it| it.port = None);
+    jobs.targets.external = Some(1_000);
+    jobs.targets.cooldown = Some(Millis::seconds(20));
+    jobs.external_metric = Some(manifest::ExternalMetric {
+        source: manifest::MetricSource::Query {
+            resource: ResourceName::parse("queue").unwrap(),
+            query: "LLEN mail".to_owned(),
+        },
+        is_absolute: false,
+    });
+    let services = [("web", sleeper(|_| {})), ("jobs", jobs)];
+    let mut fleet = deploy(&services);
+    let run = |fleet: &mut Fleet, length: u64, seconds| {
+        for _ in 0..seconds {
+            let (state, signals) = (&fleet.checked.state, &mut fleet.observations.signals);
+            for (key, _) in external_metrics(state) {
+                signals.record_external(state, &key, fleet.now, Ok(length * 1_000));
+            }
+            *signals = signals.snapshot(fleet.now);
+            fleet.advance(1);
+        }
+        running(fleet)
+    };
+    assert_eq!(run(&mut fleet, 0, 150), [0, 0]);
+    assert_eq!(run(&mut fleet, 1, 150), [1, 1]);
+    assert_eq!(run(&mut fleet, 0, 150), [0, 0]);
+    fleet.promote("cccc333", &services);
+    assert_eq!(run(&mut fleet, 0, 20), [1, 1]);
+    assert_eq!(fleet.active(), "cccc333");
 }

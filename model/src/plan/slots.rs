@@ -117,10 +117,12 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
     }
 }
 
-/// A worker that its queue has started waits for the servers, which its jobs may call.
+/// A worker that its queue has started waits for the servers, which its jobs may call. A deploy
+/// starts its own servers, and wakes nothing.
 fn waits_for_wake_up(environment: &Environment, loaded: &Loaded, service: &ServiceName) -> bool {
     let spec = loaded.manifest.services.get(service);
-    spec.is_some_and(|it| environment.sleep.delays(service, it))
+    loaded.status == LoadedStatus::Active
+        && spec.is_some_and(|it| environment.sleep.delays(service, it))
         && loaded.manifest.follows_queue_to_zero(service)
 }
 

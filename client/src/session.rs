@@ -10,7 +10,7 @@ use fleet_proto::v1::{
 };
 
 use crate::app_name;
-use crate::args::Globals;
+use crate::args::{Globals, LogTime};
 use crate::connection::{Connection, Method, Target};
 use crate::context;
 use crate::daemon::Daemon;
@@ -39,6 +39,18 @@ impl Session {
             connected: None,
             manifest_app: OnceLock::new(),
         }
+    }
+
+    /// Resolves the value of `--since` or `--until`, and prints how an ambiguous one was read.
+    pub(crate) fn instant(&mut self, time: LogTime) -> fleet_proto::v1::Instant {
+        let instant = time.instant(self.invocation.now_ms);
+        if let LogTime::AmbiguousAgo(_) = time {
+            let at = crate::output::Time(Some(instant)).to_the_second();
+            self.console.warn(format!(
+                "HH:MM:SS is read as an age, which gives {at}; a time of day needs its date"
+            ));
+        }
+        instant
     }
 
     /// Returns the connection to the cluster, which is created on first use.

@@ -2,7 +2,7 @@
 //! docs/benchmarks.md describes the measurements.
 
 mod app;
-mod memory;
+pub(crate) mod memory;
 mod rsync;
 mod writer;
 

@@ -2,6 +2,7 @@
 
 pub mod bench;
 mod peers;
+pub mod restore_bench;
 mod writer;
 
 use std::{path::Path, process::Command};

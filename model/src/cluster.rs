@@ -2,6 +2,7 @@
 
 pub mod backup;
 pub mod balance;
+pub mod drill;
 pub mod event;
 pub mod format;
 pub mod network;

@@ -26,6 +26,7 @@ mod config;
 mod data_use;
 mod domain;
 mod domains;
+mod drill;
 mod entry;
 mod environment;
 mod fallback;
@@ -90,6 +91,7 @@ pub use certificate::acme::{
 pub use certificate::{Change as CertificateChange, NewCertificate};
 pub use channel::ChannelChange;
 pub use domains::{DomainChange, NewDomain};
+pub use drill::DrillCommand;
 pub use entry::{Entry, Provenance};
 pub use environment::EnvironmentOptions;
 pub use frontend::{Action, Placement, Report, Step};

@@ -79,6 +79,7 @@ fn restored(log_epoch: u64) -> Command {
         first_node: registration(9, Some(11)),
         artefacts: [digest(1)].into(),
         from_bucket: false,
+        with_archives: false,
     })
 }
 

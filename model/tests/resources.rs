@@ -47,6 +47,8 @@ struct Shop {
     bindings: Vec<&'static str>,
     /// The id of the images that the next build pulls.
     pulled_image_id: u64,
+    /// The variables in the configuration of those images.
+    image_variables: &'static [&'static str],
     /// The services of the next build besides `web`.
     other_services: Vec<(&'static str, Service)>,
 }
@@ -77,6 +79,7 @@ impl Shop {
             fleet: Fleet::latest(nodes, &[("web", count(2, |_| {}))]),
             bindings: vec!["main"],
             pulled_image_id: 1,
+            image_variables: &[],
             other_services: Vec::new(),
         };
         for node in shop.fleet.nodes() {
@@ -149,7 +152,7 @@ impl Shop {
                 pinned: None,
                 architecture: "amd64".to_owned(),
                 layers: Vec::new(),
-                config: "{}".into(),
+                config: format!(r#"{{"config":{{"Env":{:?}}}}}"#, self.image_variables).into(),
                 port: None,
             });
         }

@@ -283,6 +283,7 @@ fn a_paused_cluster_runs_no_timer_and_makes_up_no_run() {
         first_node: registration(9, None),
         artefacts: copies::referenced(&fleet.checked.state),
         from_bucket: true,
+        with_archives: false,
     }));
     plan_at(&mut fleet, 10 * MINUTE + 50_000);
     assert_eq!(run(&mut fleet, "tick"), Err(Code::NotReady));

@@ -171,6 +171,15 @@ pub enum BackupVerb {
         #[command(flatten)]
         source: super::BackupSourceArgs,
     },
+    /// Restore all data from the bucket into temporary places, to prove that it comes back
+    Drill {
+        /// Instead, do so at this interval: 1h to 366d, or off
+        #[arg(long, value_name = "TIME", value_parser = parse_interval)]
+        every: Option<BackupInterval>,
+        /// Instead, show the result of the last drill
+        #[arg(long, conflicts_with = "every")]
+        last: bool,
+    },
     /// Show or set the interval of files with only the state
     Schedule {
         /// 60s to 8784h (a year), as 12h or 1d; or off

@@ -4,7 +4,12 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
 use fleet_proto::v1::{Instant, PointInTime};
-use jiff::{Timestamp, civil::DateTime, fmt::strtime, tz::Offset};
+use jiff::{
+    Timestamp, ZonedDateTime,
+    civil::{DateTime, Time},
+    fmt::strtime,
+    tz::Offset,
+};
 
 use super::units::{duration, size_or_off};
 
@@ -108,13 +113,15 @@ pub struct LogSettingsArgs {
 #[derive(Clone, Copy, Debug)]
 pub enum LogTime {
     Ago(Duration),
+    /// An age that is written like a time of day, such as `14:30:00`.
+    AmbiguousAgo(Duration),
     At(Timestamp),
 }
 
 impl LogTime {
     pub(crate) fn instant(self, now_ms: u64) -> Instant {
         let unix_ms = match self {
-            Self::Ago(span) => u128::from(now_ms)
+            Self::Ago(span) | Self::AmbiguousAgo(span) => u128::from(now_ms)
                 .saturating_sub(span.as_millis())
                 .try_into(),
             Self::At(time) => time.as_millisecond().try_into(),
@@ -132,23 +139,58 @@ pub(super) fn log_time(text: &str) -> Result<LogTime, &'static str> {
             .ok()
     };
     let absolute = timestamp(text).ok().or_else(utc).map(LogTime::At);
-    let time = absolute.or_else(|| duration(text).ok().map(LogTime::Ago));
+    let ago = if text.contains(':') {
+        LogTime::AmbiguousAgo
+    } else {
+        LogTime::Ago
+    };
+    let time = absolute.or_else(|| duration(text).ok().map(ago));
     time.ok_or("expected a time such as 10m, 2d or 2026-01-31T13:00:00Z")
 }
 
 /// Unlike for logs, a time needs its offset, because a wrong guess would restore the wrong data.
-pub(super) fn point_in_time(text: &str) -> Result<PointInTime, &'static str> {
+pub(super) fn point_in_time(text: &str) -> Result<PointInTime, String> {
     if text == "latest" {
         return Ok(PointInTime { time: None });
     }
+    let now = ZonedDateTime::now();
+    let age = duration(text).ok().filter(|_| !text.contains(':'));
     let time = timestamp(text)
         .ok()
         .map(LogTime::At)
-        .or_else(|| duration(text).ok().map(LogTime::Ago));
-    let time = time.ok_or("expected a time with its offset such as 2026-01-31T13:00:00Z, an age such as 10m, or latest")?;
+        .or(age.map(LogTime::Ago));
+    let time = time.ok_or_else(|| match full_form(text, &now) {
+        Some(full) => format!("a time needs its date and offset; in this machine's time zone, it is {full}"),
+        None => "expected a time with its offset such as 2026-01-31T13:00:00Z, an age such as 10m, or latest".to_owned(),
+    })?;
     Ok(PointInTime {
-        time: Some(time.instant(Timestamp::now().as_millisecond().unsigned_abs())),
+        time: Some(time.instant(now.timestamp().as_millisecond().unsigned_abs())),
     })
+}
+
+/// Completes a local time. A time of day is the last one before `now`.
+fn full_form(text: &str, now: &ZonedDateTime) -> Option<String> {
+    let local = text.parse::<DateTime>().ok().or_else(|| {
+        // `9:30` lacks the zero.
+        let time: Time = text
+            .parse()
+            .or_else(|_| format!("0{text}").parse())
+            .ok()
+            .filter(|_| text.contains(':'))?;
+        let day = if time <= now.time() {
+            now.date()
+        } else {
+            now.date().yesterday().ok()?
+        };
+        Some(day.to_datetime(time))
+    })?;
+    Some(
+        local
+            .to_zoned_datetime(now.time_zone().clone())
+            .ok()?
+            .strftime("%FT%T%.f%:z")
+            .to_string(),
+    )
 }
 
 /// Parses a time with an offset such as `+0000`, or in RFC 3339.
@@ -164,6 +206,37 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
+
+    #[test]
+    fn a_restore_refuses_a_local_time_and_suggests_its_full_form() {
+        let now: ZonedDateTime = "2026-01-31T15:00:00+01:00[+01:00]".parse().unwrap();
+        for (text, full) in [
+            ("14:30:00", "2026-01-31T14:30:00+01:00"),
+            ("9:30", "2026-01-31T09:30:00+01:00"),
+            ("23:59", "2026-01-30T23:59:00+01:00"),
+            ("2026-01-02 03:04:05.6", "2026-01-02T03:04:05.6+01:00"),
+            ("2026-01-02", "2026-01-02T00:00:00+01:00"),
+        ] {
+            assert!(
+                point_in_time(text).unwrap_err().contains("it is 20"),
+                "{text}"
+            );
+            assert_eq!(full_form(text, &now).unwrap(), full);
+            assert!(point_in_time(full).is_ok(), "{full}");
+        }
+        for bad in ["1d 14:30:00", "48:00:00", "2:30pm", "1430", "14h30", ""] {
+            assert!(point_in_time(bad).is_err(), "{bad}");
+        }
+        for good in [
+            "10m",
+            "1h30m",
+            "2026-01-31 13:00:00+01",
+            "2026-01-31T13:00Z",
+            "latest",
+        ] {
+            assert!(point_in_time(good).is_ok(), "{good}");
+        }
+    }
 
     #[test]
     fn timestamps_need_an_offset() {

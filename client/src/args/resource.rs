@@ -39,6 +39,8 @@ pub enum ResourceVerb {
     Proxy(ResourceProxyArgs),
     /// Stop and start the server of a resource
     Restart { resource: String },
+    /// Replace the password of a resource; it and its users restart
+    Rotate { resource: String },
     /// Make the standby of a durable database its primary
     Switchover {
         resource: String,

@@ -58,7 +58,7 @@ pub struct SnapshotCreate {
 
 #[derive(Debug, Args)]
 pub struct SnapshotRestore {
-    /// Default: the last good snapshot of each resource and volume
+    /// Default: the last good snapshots, and for lost data its newest source
     #[arg(value_name = "SNAPSHOT")]
     pub name: Option<String>,
     /// Restore PostgreSQL to just before this time, such as 2026-01-31T13:00:00Z or 10m, or to `latest`

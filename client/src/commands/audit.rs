@@ -9,13 +9,12 @@ use crate::session::Session;
 use crate::view::AuditList;
 
 pub(super) async fn run(session: &mut Session, options: AuditArgs) -> Result {
-    let now = session.invocation.now_ms;
     let filter = ListAuditRequest {
         user: options.user.unwrap_or_default(),
         action: options.action.unwrap_or_default(),
         scope: scope::optional(session, None).await?,
-        since: options.since.map(|time| time.instant(now)),
-        until: options.until.map(|time| time.instant(now)),
+        since: options.since.map(|time| session.instant(time)),
+        until: options.until.map(|time| session.instant(time)),
         only_failed: options.failed,
         stale: session.globals.stale,
         ..ListAuditRequest::default()

@@ -4,6 +4,7 @@ mod backup;
 mod backup_file;
 mod bucket_access;
 mod bucket_restore;
+mod drill;
 mod offsite;
 mod recovery;
 mod secrets;

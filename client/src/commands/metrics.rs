@@ -12,10 +12,10 @@ use crate::view::MetricsList;
 pub(super) async fn run(session: &mut Session, options: MetricsArgs) -> Result {
     let (now, stale) = (session.invocation.now_ms, session.globals.stale);
     let range = Some(MetricsRange {
-        since: options.since.map(|time| time.instant(now)),
+        since: options.since.map(|time| session.instant(time)),
         until: options
             .until
-            .map(|time| time.instant(now))
+            .map(|time| session.instant(time))
             .or(Some(fleet_proto::v1::Instant { unix_ms: now })),
         points: options.points,
     });

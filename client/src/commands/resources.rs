@@ -7,7 +7,7 @@ mod postgres;
 use fleet_proto::v1::resources_client::ResourcesClient;
 use fleet_proto::v1::{
     DestroyResourceRequest, GetResourceRequest, ListResourcesRequest, Resource,
-    ResourceCredentials, ResourceStatus, RestartResourceRequest,
+    ResourceCredentials, ResourceStatus, RestartResourceRequest, RotateResourceRequest,
 };
 
 use super::rename::Subject;
@@ -63,6 +63,7 @@ pub(super) async fn run(session: &mut Session, verb: ResourceVerb) -> Result {
         }
         ResourceVerb::Proxy(options) => proxy(session, options).await,
         ResourceVerb::Restart { resource } => restart(session, resource).await,
+        ResourceVerb::Rotate { resource } => rotate(session, resource).await,
         ResourceVerb::Switchover { resource, force } => {
             postgres::switch_over(session, resource, force).await
         }
@@ -221,6 +222,19 @@ async fn restart(session: &mut Session, name: String) -> Result {
         .write_step(&step, ResourcesClient::restart, request)
         .await?;
     receipt::report_step(session, response.receipt, &step).await
+}
+
+async fn rotate(session: &mut Session, name: String) -> Result {
+    let message = format!("Resource {name} and its users now restart with a new password");
+    let request = RotateResourceRequest {
+        request_id: request_id(),
+        app: session.app().await?,
+        environment: session.environment(),
+        name,
+    };
+    session.globals.wait = true;
+    let response = session.write(ResourcesClient::rotate, request).await?;
+    receipt::report(session, response.receipt, &message).await
 }
 
 async fn destroy(session: &mut Session, name: String, force: bool) -> Result {

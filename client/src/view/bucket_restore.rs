@@ -66,6 +66,7 @@ impl RestoredDataView {
             }
             Status::Lost => format!("{label} is lost: the backup has no usable snapshot of it"),
             Status::Loaded if !reason.is_empty() => format!("{label} is loaded, but {reason}"),
+            Status::Older => format!("{label} has only the data of its snapshot, because {reason}"),
             _ => return None,
         })
     }
@@ -111,14 +112,21 @@ impl BucketRestoreView {
 
     /// Data that waits for a node is not lacking: it is loaded when that node joins.
     pub(crate) fn is_complete(&self) -> bool {
-        let is_lacking = |it: &RestoredDataView| matches!(it.status, Status::Failed | Status::Lost);
+        let is_lacking = |it: &RestoredDataView| {
+            matches!(it.status, Status::Failed | Status::Lost | Status::Older)
+        };
         !self.degraded && self.cluster.lost.is_empty() && !self.data.iter().any(is_lacking)
     }
 
-    pub(crate) fn warnings(&self) -> Vec<String> {
+    /// Advice for the time before the apps start is left out if they start at once.
+    pub(crate) fn warnings(&self, resumes: bool) -> Vec<String> {
         let builds = self.cluster.lost.iter();
         let builds = builds.map(|build| format!("build {build} is lost: deploy its source again"));
-        let data = self.data.iter().filter_map(RestoredDataView::warning);
+        let data = self
+            .data
+            .iter()
+            .filter(|it| !resumes || it.status != Status::Loaded);
+        let data = data.filter_map(RestoredDataView::warning);
         self.damage
             .iter()
             .cloned()
@@ -141,7 +149,14 @@ impl BucketRestoreView {
         }
         let table = data_table(&self.data, |it| &it.data, now_ms);
         let table = table.column("status", |it| status_name(it.status));
-        format!("\n{}\n", table.render())
+        let has_archive = self.data.iter().any(|it| it.data.is_archived());
+        let note = match has_archive && self.data.iter().any(|it| it.data.snapshot.is_some()) {
+            true => {
+                "Data from snapshots is older than data from archives, so rows can refer to files that are missing.\n"
+            }
+            false => "",
+        };
+        format!("\n{}{note}\n", table.render())
     }
 
     pub(crate) fn last_line(&self) -> String {

@@ -33,6 +33,21 @@ pub(super) struct DataView {
     verified: bool,
     /// The snapshot is from the first deploy.
     initial: bool,
+    /// Its archive has all commits before this time.
+    #[serde(skip_serializing_if = "is_absent")]
+    archived_until: Time,
+}
+
+fn is_absent(time: &Time) -> bool {
+    time.0.is_none()
+}
+
+pub(super) fn kind_name(kind: SnapshotType) -> &'static str {
+    match kind {
+        SnapshotType::Database => "database",
+        SnapshotType::Volume => "volume",
+        SnapshotType::Unspecified => "unknown",
+    }
 }
 
 impl From<&CoveredData> for DataView {
@@ -40,11 +55,8 @@ impl From<&CoveredData> for DataView {
         Self {
             app: data.app.clone(),
             environment: data.environment.clone(),
-            kind: match data.r#type() {
-                SnapshotType::Database => "database",
-                SnapshotType::Volume => "volume",
-                SnapshotType::Unspecified => "unknown",
-            },
+            kind: kind_name(data.r#type()),
+            archived_until: Time(data.archived_until),
             name: data.name.clone(),
             snapshot: non_empty(&data.snapshot),
             taken: Time(data.taken),
@@ -66,9 +78,23 @@ impl DataView {
         format!("-e {} -a {}", self.environment, self.app)
     }
 
+    /// Whether the archive is newer than the snapshot.
+    pub(super) fn is_archived(&self) -> bool {
+        let millis = |time: Time| time.0.map(|it| it.unix_ms);
+        millis(self.archived_until) > millis(self.taken)
+    }
+
+    fn newest(&self) -> Time {
+        if self.is_archived() {
+            self.archived_until
+        } else {
+            self.taken
+        }
+    }
+
     fn age(&self, now_ms: u64) -> String {
-        let age = self.taken.ago(now_ms);
-        match self.initial {
+        let age = self.newest().ago(now_ms);
+        match self.initial && !self.is_archived() {
             true => format!("{age}, at its first deploy: probably empty"),
             false => age,
         }
@@ -83,16 +109,20 @@ pub(super) fn data_table<'a, R>(
 ) -> Table<'a, R> {
     Table::ruled(rows)
         .column("data", |row| data(row).label())
-        .column("snapshot", |row| {
-            data(row).snapshot.as_deref().unwrap_or("none")
+        .column("snapshot", |row| match data(row).is_archived() {
+            true => "(archive)",
+            false => data(row).snapshot.as_deref().unwrap_or("none"),
         })
-        .column("taken", |row| data(row).taken)
+        .column("taken", |row| data(row).newest())
         .column("age", |row| data(row).age(now_ms))
 }
 
 impl From<&BackupCoverage> for CoverageView {
     fn from(coverage: &BackupCoverage) -> Self {
-        let has_all_data = coverage.data.iter().all(|data| !data.snapshot.is_empty());
+        let has_all_data = coverage
+            .data
+            .iter()
+            .all(|it| !it.snapshot.is_empty() || it.archived_until.is_some());
         Self {
             complete: has_all_data && coverage.missing_builds.is_empty(),
             data: coverage.data.iter().map(DataView::from).collect(),
@@ -121,7 +151,10 @@ impl CoverageView {
 
     /// Names what the backup lacks, for a warning. Returns `None` if it is complete.
     pub(crate) fn gaps(&self) -> Option<String> {
-        let data = self.data.iter().filter(|data| data.snapshot.is_none());
+        let data = self
+            .data
+            .iter()
+            .filter(|it| it.snapshot.is_none() && !it.is_archived());
         let builds = self.missing_builds.iter();
         let builds = builds.map(|build| format!("build {build}"));
         let mut gaps: Vec<_> = data.map(DataView::label).chain(builds).collect();

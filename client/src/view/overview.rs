@@ -4,6 +4,7 @@ use fleet_proto::v1::{EnvironmentOverview, ExplainResponse, GetOverviewResponse}
 use serde::Serialize;
 
 use super::{
+    DrillsView,
     problem::{self, ProblemView},
     replication::ReplicationView,
 };
@@ -20,6 +21,8 @@ pub(crate) struct OverviewView {
     problems: Vec<ProblemView>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) notes: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    drills: Option<DrillsView>,
     stale: bool,
 }
 
@@ -100,6 +103,7 @@ impl OverviewView {
             environments: response.environments.into_iter().map(Into::into).collect(),
             problems: response.problems.iter().map(Into::into).collect(),
             notes: response.notes,
+            drills: response.drills.as_ref().map(Into::into),
             stale: response.stale,
         }
     }
@@ -129,8 +133,13 @@ impl OverviewView {
                 .iter()
                 .map(|it| (format!("{}/{}", row.app, row.environment), it))
         });
+        let drills = self
+            .drills
+            .iter()
+            .map(|it| format!("\nRestore drills: {}\n", it.summary(now_ms)));
         table
             + &ReplicationView::table(&Vec::from_iter(databases), now_ms)
+            + &String::from_iter(drills)
             + &problem::section(&self.problems, &problems)
             + if self.stale { STALE_NOTE } else { "" }
     }

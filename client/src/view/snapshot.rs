@@ -1,6 +1,6 @@
 //! Snapshots of resources and volumes.
 
-use fleet_proto::v1::{Snapshot, SnapshotPart, SnapshotSchedule, SnapshotType};
+use fleet_proto::v1::{Snapshot, SnapshotPart, SnapshotSchedule};
 use indicatif::HumanBytes;
 use serde::Serialize;
 
@@ -91,7 +91,7 @@ impl SnapshotList {
 pub(crate) fn restore_plan(environment: &str, parts: &[SnapshotPart]) -> String {
     let parts: Vec<_> = parts.iter().map(PartView::from).collect();
     let has_snapshot = parts.iter().any(|part| !part.snapshot.is_empty());
-    let (time, limit) = if has_snapshot {
+    let (time, limit) = if parts.iter().all(|part| !part.snapshot.is_empty()) {
         ("taken", "the snapshot")
     } else {
         ("time", "this time")
@@ -99,7 +99,13 @@ pub(crate) fn restore_plan(environment: &str, parts: &[SnapshotPart]) -> String 
     let table = Table::ruled(&parts)
         .column("name", |part| &part.name)
         .column("type", |part| part.kind)
-        .column("snapshot", |part| &part.snapshot)
+        .column("snapshot", |part| {
+            if part.snapshot.is_empty() {
+                "(archive)"
+            } else {
+                &part.snapshot
+            }
+        })
         .only_if(has_snapshot)
         .column(time, |part| part.taken)
         .render();
@@ -143,11 +149,7 @@ impl From<&SnapshotPart> for PartView {
     fn from(part: &SnapshotPart) -> Self {
         Self {
             name: part.name.clone(),
-            kind: match part.r#type() {
-                SnapshotType::Database => "database",
-                SnapshotType::Volume => "volume",
-                SnapshotType::Unspecified => "unknown",
-            },
+            kind: super::coverage::kind_name(part.r#type()),
             snapshot: part.snapshot.clone(),
             size_bytes: part.size_bytes,
             taken: Time(part.taken),

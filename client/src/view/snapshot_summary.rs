@@ -27,6 +27,8 @@ pub(super) struct SnapshotSummaryView {
     is_node_expected: bool,
     #[serde(skip)]
     notes: Vec<String>,
+    #[serde(skip)]
+    recovery_command: Option<String>,
 }
 
 /// A resource or volume, for the notes below its table.
@@ -73,9 +75,11 @@ impl DataStore<'_> {
     pub(super) fn recovery_command(&self) -> Option<&str> {
         let summary = self.snapshots;
         let summary = summary.filter(|summary| self.is_lost && !summary.is_node_expected)?;
-        Some(match summary.last {
-            Some(_) => "snapshot restore --lost",
-            None => &self.destroy_command,
+        Some(match (&summary.recovery_command, &summary.last) {
+            (Some(command), _) => command,
+            // fleet 0.3.0 names none.
+            (None, Some(_)) => "snapshot restore --lost",
+            (None, None) => &self.destroy_command,
         })
     }
 
@@ -100,6 +104,7 @@ impl From<&SnapshotSummary> for SnapshotSummaryView {
             missing_is_open: summary.missing_is_open,
             kept_id: Some(summary.kept_id).filter(|id| *id > 0),
             notes: summary.notes.clone(),
+            recovery_command: non_empty(&summary.recovery_command),
             is_node_expected: Time(summary.node_expected_until).is_in_the_future(),
         }
     }

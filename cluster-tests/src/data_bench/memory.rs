@@ -12,14 +12,14 @@ use crate::process::Role;
 const INTERVAL: Duration = Duration::from_millis(100);
 
 /// The anonymous resident memory of the largest agent and of the largest control process.
-pub(super) struct Peaks {
+pub(crate) struct Peaks {
     before: [u64; 2],
     peaks: watch::Receiver<[u64; 2]>,
     _task: JoinSet<()>,
 }
 
 impl Peaks {
-    pub(super) fn start(cluster: &Cluster) -> Result<Peaks> {
+    pub(crate) fn start(cluster: &Cluster) -> Result<Peaks> {
         let processes = [Role::Agent, Role::Control].map(|role| cluster.processes(&[role]));
         let sample = move || {
             processes.each_ref().map(|processes| {
@@ -49,7 +49,7 @@ impl Peaks {
     }
 
     /// Returns the figures in MB.
-    pub(super) fn stop(self) -> String {
+    pub(crate) fn stop(self) -> String {
         let peaks = *self.peaks.borrow();
         let [agent, control] = [0, 1].map(|role| {
             format!(

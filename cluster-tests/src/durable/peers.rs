@@ -1,4 +1,4 @@
-//! What the benchmark compares fleet with: two servers under Patroni, and two plain ones.
+//! What the benchmark compares fleet with: two servers under Patroni, two plain ones, and one with pgBackRest.
 
 use std::{
     os::unix::fs::PermissionsExt,
@@ -80,6 +80,71 @@ impl Pair {
         }
         pair.until_replicating().await?;
         Ok(pair)
+    }
+
+    /// Starts only the first server, which archives with pgBackRest. `options` describe its repository.
+    pub(super) async fn with_pgbackrest(options: &str) -> Result<Self> {
+        let mut pair = Self::new()?;
+        run(pair
+            .command(0, "initdb")
+            .args(["-D", "data", "--auth=trust"]))?;
+        let (dir, port) = (
+            pair.dir(0).display().to_string(),
+            pair.ports[0].api().port(),
+        );
+        let configuration = format!(
+            "[global]\n{options}\nlock-path={dir}\nlog-path={dir}\nspool-path={dir}\n\
+             [main]\npg1-path={dir}/data\npg1-port={port}\npg1-socket-path={dir}\n"
+        );
+        std::fs::write(pair.dir(0).join("backrest.conf"), configuration)?;
+        pair.start_first("true").await?;
+        Ok(pair)
+    }
+
+    pub(super) fn pgbackrest(&self, arguments: &[&str]) -> Result<String> {
+        let configuration = format!("--config={}/backrest.conf", self.dir(0).display());
+        run(self
+            .command(0, "pgbackrest")
+            .args([&configuration, "--stanza=main"])
+            .args(arguments))
+    }
+
+    /// Starts the first server, and waits until it accepts writes.
+    pub(super) async fn start_first(&mut self, archive_command: &str) -> Result<()> {
+        let (dir, port) = (
+            self.dir(0).display().to_string(),
+            self.ports[0].api().port().to_string(),
+        );
+        let archive = format!("--archive_command={}", archive_command.replace("DIR", &dir));
+        self.spawn(
+            0,
+            "postgres",
+            &[
+                "-D",
+                "data",
+                "-p",
+                &port,
+                "-k",
+                &dir,
+                "--archive_mode=on",
+                &archive,
+            ],
+        )?;
+        let is_writable = async || sql(&self.url(0), "SELECT txid_current()");
+        wait::until_within("a plain server", DEADLINE * 30, is_writable)
+            .await
+            .map(drop)
+    }
+
+    pub(super) fn stop_first(&self) -> Result<()> {
+        run(self
+            .command(0, "pg_ctl")
+            .args(["-D", "data", "--timeout=600", "stop"]))
+        .map(drop)
+    }
+
+    pub(super) fn delete_first(&self) -> Result<()> {
+        Ok(std::fs::remove_dir_all(self.dir(0).join("data"))?)
     }
 
     /// Sets only the names, addresses and accounts. All timers have their defaults.
@@ -189,6 +254,6 @@ impl Drop for Pair {
     }
 }
 
-fn sql(url: &str, text: &str) -> Result<String> {
+pub(super) fn sql(url: &str, text: &str) -> Result<String> {
     run(Command::new(Path::new(PROGRAMS).join("psql")).args([url, "-XAtc", text]))
 }

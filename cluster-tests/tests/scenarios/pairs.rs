@@ -9,6 +9,7 @@
 mod checker;
 mod flaws;
 mod pair;
+mod procedures;
 mod releases;
 mod results;
 mod step;

@@ -92,7 +92,7 @@ pub struct Image {
     /// Digests of the uncompressed layers, lowest first.
     #[wire(4)]
     pub layers: Vec<Digest>,
-    /// The OCI configuration without history, as JSON. The model does not read it.
+    /// The OCI configuration without history, as JSON.
     #[wire(5)]
     pub config: Arc<str>,
     /// The lowest TCP port that it exposes.

@@ -1,4 +1,4 @@
-//! The paths that an image declares with VOLUME.
+//! What the model reads from the configuration of an image.
 
 use std::sync::Arc;
 
@@ -31,6 +31,17 @@ impl Image {
 
     pub(crate) fn has_healthcheck(&self) -> bool {
         !self.setting("Healthcheck").is_null()
+    }
+
+    pub(crate) fn variable(&self, name: &str) -> Option<String> {
+        let all = self.setting("Env");
+        let mut lines = all
+            .as_array()?
+            .iter()
+            .filter_map(|it| it.as_str()?.split_once('='));
+        lines
+            .rfind(|(key, _)| *key == name)
+            .map(|(_, value)| value.to_owned())
     }
 
     fn setting(&self, name: &str) -> serde_json::Value {

@@ -75,7 +75,7 @@ pub(super) fn restores_are_consistent(state: &State, problems: &mut Vec<String>)
     let mut volumes = BTreeSet::new();
     for restore in state.restores.values() {
         let key = &restore.environment;
-        let is_extra = restore.purpose != Purpose::Verify && !environments.insert(key);
+        let is_extra = restore.purpose.keeps_data() && !environments.insert(key);
         if is_extra || !state.environments.contains_key(key) {
             problems.push(format!(
                 "restore {} is not the only one of an environment",

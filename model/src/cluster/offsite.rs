@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use fleet_wire::Wire;
+use fleet_wire::{Wire, with};
 use imbl::OrdSet;
 
 use crate::{
     Time,
+    cluster::drill::Drills,
     ids::{EnvironmentKey, SnapshotId},
 };
 
@@ -42,6 +43,8 @@ pub struct Offsite {
     /// Set if the last attempt failed.
     #[wire(9)]
     pub failure: Option<Failure>,
+    #[wire(10, with = with::omit_default)]
+    pub drills: Drills,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -135,6 +138,14 @@ pub struct Failure {
     pub reason: String,
     #[wire(5)]
     pub hint: String,
+}
+
+impl Attempt {
+    /// Whether the snapshot was complete when the backup began.
+    #[must_use]
+    pub fn has(&self, snapshot: SnapshotId) -> bool {
+        Some(snapshot) <= self.newest_snapshot && !self.unfinished.contains(&snapshot)
+    }
 }
 
 impl Offsite {

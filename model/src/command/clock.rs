@@ -191,6 +191,13 @@ fn shift_schedules(state: &mut State, shift: Shift) {
     shift.apply(state.backups.last.as_mut().map(|last| &mut last.at));
     if let Some(offsite) = &mut state.backups.offsite {
         shift.apply([&mut offsite.since, &mut offsite.snapshots_requested]);
+        shift.apply(
+            offsite
+                .drills
+                .began
+                .iter_mut()
+                .chain(&mut offsite.drills.step_began),
+        );
         shift.apply(offsite.last.as_mut().map(|last| &mut last.attempt.at));
         shift.apply(offsite.failure.as_mut().map(|failure| &mut failure.at));
     }

@@ -37,6 +37,8 @@ impl Command {
             Self::Observe { reports, .. } if reports.iter().any(|r| r.listens.is_some()) => FormatLevel::V4,
             Self::Rescale(items) if items.iter().any(|it| it.decision.concerns_queue()) => FormatLevel::V4,
             Self::CreateBuild(build) if build.manifest.format_level() > FormatLevel::V3 => FormatLevel::V4,
+            Self::RestoreCluster(restore) if restore.with_archives => FormatLevel::V4,
+            Self::Resource(_, R::Rotate | R::Inspected { .. }) => FormatLevel::V4,
             Self::PromoteWith(..) | Self::Canary(..) | Self::Sleep(..) | Self::Wake(_) | Self::Preview(..)
             | Self::AdvanceRollout { step: super::Advance::Canary(_), .. }
             | Self::Resource(_, R::Sleep) => FormatLevel::V3,
@@ -97,6 +99,7 @@ impl Command {
             Self::Offsite(command) => match **command {
                 O::SetBucket { .. } | O::TurnOff | O::Request { .. } | O::BeginSnapshot(_)
                 | O::Uploaded(_) | O::Failed { .. } => FormatLevel::V3,
+                O::Drill(_) => FormatLevel::V4,
             },
             Self::Job(command) => match **command {
                 J::Run { .. } | J::Stop(..) | J::Place(..) | J::Expire(..) => V2,
@@ -106,6 +109,7 @@ impl Command {
                 | Kept::Release { .. } => FormatLevel::V3,
             },
             Self::Snapshot(command) => match **command {
+                S::Transfer { step: super::TransferStep::Replayed(_), .. } => FormatLevel::V4,
                 S::BeginDue(_, Trigger::Initial) | S::Upgrade(_) => FormatLevel::V3,
                 S::Restore(_, ref selection) if selection.at.is_some() => FormatLevel::V3,
                 S::Create { .. } | S::Destroy { .. } | S::SetSchedule(..) | S::Restore(..)

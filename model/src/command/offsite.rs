@@ -4,7 +4,13 @@ use std::sync::Arc;
 
 use fleet_wire::Wire;
 
-use super::{Code, Detail, Rejection, checks::refuse_if_paused, snapshot::lifecycle, system_actor};
+use super::{
+    Code, Detail, Rejection,
+    checks::refuse_if_paused,
+    drill::{self, DrillCommand},
+    snapshot::lifecycle,
+    system_actor,
+};
 use crate::{
     State, Time,
     cluster::{
@@ -56,6 +62,8 @@ pub enum OffsiteCommand {
         #[wire(3)]
         hint: String,
     },
+    #[wire(7)]
+    Drill(DrillCommand),
 }
 
 pub(super) fn apply(
@@ -79,6 +87,7 @@ pub(super) fn apply(
         OffsiteCommand::TurnOff => turn_off(state, "off-site backups are off", actor),
         OffsiteCommand::Request { with_snapshots } => request(state, with_snapshots)?,
         OffsiteCommand::BeginSnapshot(key) => begin_snapshot(state, &key)?,
+        OffsiteCommand::Drill(command) => drill::apply(state, &command, actor)?,
         OffsiteCommand::Uploaded(upload) => uploaded(state, upload)?,
         OffsiteCommand::Failed {
             attempt,
@@ -112,13 +121,16 @@ fn set_bucket(
         snapshots: Default::default(),
         last: None,
         failure: None,
+        drills: Default::default(),
     });
     let old = &offsite.bucket.location;
-    if !is_same_key || (&old.url, &old.endpoint) != (&url, &bucket.location.endpoint) {
+    let is_new = !is_same_key || (&old.url, &old.endpoint) != (&url, &bucket.location.endpoint);
+    (offsite.bucket, offsite.revision, offsite.failure) = (bucket, state.index, None);
+    if is_new {
         (offsite.last, offsite.since) = (None, state.now);
         update(&mut state.resources, |it| it.archives = Default::default());
+        drill::reset(state);
     }
-    (offsite.bucket, offsite.revision, offsite.failure) = (bucket, state.index, None);
     let message = match is_same_key {
         true => format!("backups go to {url}"),
         false => format!("backups go to {url}, with a new recovery key"),
@@ -135,6 +147,7 @@ fn set_bucket(
 /// The recovery key stays, so that a later setup continues the backups that the bucket has.
 fn turn_off(state: &mut State, message: &str, actor: &Arc<str>) {
     if state.backups.offsite.take().is_some() {
+        drill::reset(state);
         update(&mut state.resources, |it| it.archives = Default::default());
         state.record(
             actor,
@@ -255,4 +268,5 @@ pub(super) fn reset_after_restore(state: &mut State) {
         (offsite.last, offsite.failure) = (None, None);
         offsite.queued.clear();
     }
+    drill::reset(state);
 }

@@ -7,28 +7,37 @@ use crate::{
     State,
     data::{
         pending::{ATTEMPTS, PendingData},
-        restore::{Input, Item, Purpose, Stage},
+        restore::Purpose,
     },
     ids::{EnvironmentKey, VolumeId},
     maps::update,
-    rules::pending_data::{self, Step},
+    rules::{
+        archives,
+        newest::{self, Origin},
+        pending_data::{self, Step},
+    },
 };
 
-/// Records every resource and volume that has a snapshot. All their nodes have been removed.
-pub(super) fn record_all(state: &mut State) {
+/// Records every resource and volume that has a source. All their nodes have been removed.
+pub(super) fn record_all(state: &mut State, with_archives: bool) {
     let before = state.clone();
     for key in before.environments.keys() {
         for source in before.snapshot_sources(key) {
-            let Some(snapshot) = before.last_good_snapshot(key, &source.name) else {
+            let snapshot = before.last_good_snapshot(key, &source.name);
+            let newest = newest::of(&before, key, &source.name).filter(|_| with_archives);
+            let uses_archive = newest.is_some_and(|it| matches!(it.origin, Origin::Archive(..)));
+            if snapshot.is_none() && !uses_archive {
                 continue;
-            };
+            }
             let pending = PendingData {
                 environment: key.clone(),
                 source: source.name,
-                snapshot: snapshot.id,
+                snapshot: snapshot.map(|it| it.id),
                 restore: None,
                 failures: 0,
                 failure: String::new(),
+                uses_archive,
+                skipped_archive: None,
             };
             state.cluster.pending_data.insert(source.volume, pending);
         }
@@ -50,24 +59,28 @@ pub(super) fn advance(state: &mut State, volume: VolumeId) -> Result<Detail, Rej
             }
             return Ok(Detail::Done);
         }
-        Step::RecordFailure(reason) => {
-            pending.failures += 1;
-            (pending.restore, pending.failure) = (None, reason);
-        }
-        Step::Load(snapshot) => {
-            let items = vec![Item {
-                input: Input::Snapshot(snapshot),
-                source: pending.source.clone(),
-                stage: Stage::Waiting,
-                only_if_lost: true,
-            }];
-            let actor = system_actor();
-            let id = restore::begin(state, key, Purpose::Replace, items, Vec::new(), &actor)?;
-            pending.restore = Some(id);
-        }
+        Step::RecordFailure(reason) => record_failure(state, &mut pending, reason),
+        Step::Load(item) => match archives::check_architecture(state, &item) {
+            Err(refusal) => record_failure(state, &mut pending, refusal.message),
+            Ok(()) => {
+                let (items, actor) = (vec![*item], system_actor());
+                let id = restore::begin(state, key, Purpose::Replace, items, Vec::new(), &actor)?;
+                pending.restore = Some(id);
+            }
+        },
     }
     state.cluster.pending_data.insert(volume, pending);
     Ok(Detail::Done)
+}
+
+/// A replay has made several attempts already, so the snapshot is next, if there is one.
+fn record_failure(state: &State, pending: &mut PendingData, reason: String) {
+    pending.restore = None;
+    if pending.uses_archive && pending_data::snapshot(state, pending).is_some() {
+        (pending.uses_archive, pending.skipped_archive) = (false, Some(reason));
+    } else {
+        (pending.failures, pending.failure) = (pending.failures + 1, reason);
+    }
 }
 
 /// Ends the attempts in an environment whose restore the user has cancelled.

@@ -42,6 +42,10 @@ pub struct ClusterRestore {
     /// the old machines often still exist then, with volumes that are newer than any snapshot.
     #[wire(20)]
     pub from_bucket: bool,
+    /// The backup is the newest of its cluster, so the archives continue it. The user who chooses an
+    /// earlier one wants the data of that time.
+    #[wire(21)]
+    pub with_archives: bool,
 }
 
 /// Encodes digests as 32 bytes instead of 64 digits, because one command contains thousands.
@@ -95,6 +99,7 @@ pub(super) fn restore(state: &mut State, restored: ClusterRestore) -> Result<Det
         first_node,
         artefacts,
         from_bucket,
+        with_archives,
     } = restored;
     refuse_if_epoch_has_begun(state, log_epoch)?;
     let origin = Origin {
@@ -132,7 +137,7 @@ pub(super) fn restore(state: &mut State, restored: ClusterRestore) -> Result<Det
     state.cluster.paused = from_bucket;
     state.cluster.pending_data.clear();
     if from_bucket {
-        super::pending_data::record_all(state);
+        super::pending_data::record_all(state, with_archives);
     }
     super::offsite::reset_after_restore(state);
     Ok(Detail::Node(first_node))

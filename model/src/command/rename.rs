@@ -16,7 +16,7 @@ use crate::{
     data::cloning::ClonePhase,
     data::kept::Reason,
     data::resource::ResourceKey,
-    data::restore::{Item, Purpose},
+    data::restore::Item,
     data::snapshot::{SourceKind, SourceName},
     data::volume::{Kind, SHARED_DIRECTORY},
     ids::{EnvironmentKey, ResourceName},
@@ -149,7 +149,7 @@ fn refuse_if_copying(state: &State, key: &EnvironmentKey) -> Result<(), Rejectio
     };
     let running = state.restores.values().filter(|it| it.is_running());
     let restores = running
-        .filter(|it| it.purpose != Purpose::Verify)
+        .filter(|it| it.purpose.keeps_data())
         .filter(|it| it.environment == *key || reads_own(&it.items))
         .map(|it| &it.environment);
     let waiting_clones = state.environments.values().filter_map(|it| {

@@ -2,6 +2,7 @@
 
 mod archive;
 mod declare;
+mod password;
 mod process;
 mod replication;
 mod standby;
@@ -26,7 +27,7 @@ use crate::{
     cluster::event::{self, Description},
     data::{
         kept::Reason,
-        resource::{Definition, Instance, Password, Resource, ResourceKey},
+        resource::{Damage, Definition, Instance, Password, Resource, ResourceKey},
         volume,
     },
     ids::{EnvironmentKey, FrontendId, NodeId, VolumeId},
@@ -35,7 +36,7 @@ use crate::{
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum ResourceCommand {
-    /// From the leader: the password of a new resource.
+    /// From the leader: the password of a new resource, or after `Rotate`.
     #[wire(2)]
     SetPassword(Password),
     /// From the planner: starts the resource's process on `node`, unless the resource has changed
@@ -81,6 +82,17 @@ pub enum ResourceCommand {
     /// From the planner: stops the process of a sleeping preview.
     #[wire(23)]
     Sleep,
+    /// Replaces the password, and restarts the servers and their users.
+    #[wire(24)]
+    Rotate,
+    /// From the leader, which has examined the server `process`.
+    #[wire(25)]
+    Inspected {
+        #[wire(1)]
+        process: FrontendId,
+        #[wire(2)]
+        damage: Damage,
+    },
 }
 
 pub(super) fn apply(
@@ -95,16 +107,17 @@ pub(super) fn apply(
         resource.filter(|r| r.revision == revision).cloned()
     };
     match command {
-        ResourceCommand::SetPassword(password) => {
-            let resource = state.resources.get(key).filter(|r| r.needs_password());
-            let resource = resource.ok_or_else(stale)?.clone();
-            put(
-                state,
-                Resource {
-                    password,
-                    ..resource
-                },
-            );
+        ResourceCommand::SetPassword(new) => password::set(state, key, new).ok_or_else(stale)?,
+        ResourceCommand::Rotate => password::rotate(state, key, actor)?,
+        ResourceCommand::Inspected { process, damage } => {
+            let is_inspected =
+                |it: &&mut Resource| it.healthy_process().is_some_and(|it| it.id == process);
+            state
+                .resources
+                .get_mut(key)
+                .filter(is_inspected)
+                .ok_or_else(stale)?
+                .damage = damage;
         }
         ResourceCommand::Place {
             node,
@@ -162,11 +175,13 @@ pub(super) fn create(
         definition,
         fallback: None,
         has_served: false,
-
         temporary: false,
         replication: Default::default(),
         archives: Default::default(),
         is_sealed: false,
+        rotation: 0,
+        is_rotating: false,
+        damage: Damage::default(),
         revision: state.index,
     };
     state.resources.entry(key).or_insert(resource)
@@ -220,6 +235,11 @@ pub(super) fn adopt(
         resource.declared_by = definition.build.clone();
         resource.definition = definition.clone();
     }
+    // The password of the data may be the one that has leaked.
+    if resource.rotation > 0 {
+        resource.rotation = state.index;
+        return;
+    }
     let old = std::mem::replace(&mut resource.password, password.clone());
     if old != *password && state.keeps_deleted_data() {
         // Their variables have the old password.
@@ -262,6 +282,7 @@ fn reset(state: &mut State, key: &ResourceKey, volume: Option<VolumeId>, reason:
         },
         has_served: volume_node.is_some(),
         fallback: None,
+        damage: Damage::default(),
         ..old
     };
     put(state, resource);

@@ -1,5 +1,6 @@
 //! Begins, advances and ends restores.
 
+mod drill;
 mod node;
 mod stage;
 
@@ -7,9 +8,9 @@ use std::sync::Arc;
 
 use super::{Code, Rejection, checks::writable_environment, snapshot::lifecycle, system_actor};
 use crate::{
-    State,
+    State, Time,
     cluster::event,
-    data::restore::{Item, Purpose, Restore, Script, Stage, Status},
+    data::restore::{Input, Item, Purpose, Restore, Script, Stage, Status},
     data::snapshot::{Filter, Snapshot, Transfer},
     ids::{EnvironmentKey, RestoreId},
     rules::restores,
@@ -24,7 +25,7 @@ pub(super) fn begin(
     scripts: Vec<Script>,
     actor: &Arc<str>,
 ) -> Result<RestoreId, Rejection> {
-    if purpose != Purpose::Verify {
+    if purpose.keeps_data() {
         writable_environment(state, key)?;
         if let Some(last) = state.last_restore(key) {
             if last.is_running() {
@@ -84,7 +85,7 @@ pub(super) fn item_loaded(state: &mut State, id: RestoreId) {
     change_current(state, id, |state, restore, item| {
         let loaded = stage::keep(state, &restore.environment, item);
         match restore.purpose {
-            Purpose::Verify => {
+            Purpose::Verify | Purpose::Drill => {
                 stage::discard(state, &restore.environment, &loaded);
                 Stage::Done
             }
@@ -92,6 +93,32 @@ pub(super) fn item_loaded(state: &mut State, id: RestoreId) {
         }
     });
     advance(state, id);
+}
+
+/// Records that the archive of the current item has been replayed to its last commit.
+pub(super) fn item_replayed(state: &mut State, id: RestoreId, reached: Time) {
+    let snapshots = &state.snapshots;
+    let restore = state.restores.get_mut(&id);
+    let Some(item) = restore.and_then(|it| it.items.iter_mut().find(|it| it.is_pending())) else {
+        return;
+    };
+    if let Input::Archive(replay) = &mut item.input {
+        replay.time = replay.time.max(reached);
+    }
+    let newer = item.alternative.take().filter(|id| {
+        let snapshot = snapshots
+            .get(id)
+            .filter(|it| it.is_usable() && !it.is_kept());
+        let data = snapshot.and_then(|it| it.part(&item.source)?.data.as_ref());
+        data.is_some_and(|it| it.taken > reached)
+    });
+    match newer {
+        Some(snapshot) => {
+            item.input = Input::Snapshot(snapshot);
+            restart_item(state, id);
+        }
+        None => item_loaded(state, id),
+    }
 }
 
 /// Loads the current item again into an empty volume, so that no script runs twice on its data.
@@ -151,7 +178,7 @@ fn change_current(
 }
 
 /// Ends a restore. Without a failure, the loaded volumes replace those of the environment. A
-/// verification only records its result in the snapshot.
+/// verification or a drill only records its result.
 pub(super) fn end(state: &mut State, id: RestoreId, failure: Option<String>) {
     let Some(mut restore) = state.restores.remove(&id) else {
         return;
@@ -164,6 +191,9 @@ pub(super) fn end(state: &mut State, id: RestoreId, failure: Option<String>) {
         }
         item.stage = Stage::Done;
         stage::unseal(state, &key, item);
+    }
+    if restore.purpose == Purpose::Drill {
+        return drill::record(state, &restore, failure);
     }
     if restore.purpose == Purpose::Verify {
         if let Some(snapshot) = restore.items.first().and_then(Item::snapshot) {

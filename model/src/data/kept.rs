@@ -53,6 +53,9 @@ pub struct KeptVolume {
     /// Set exactly for [`Reason::Found`].
     #[wire(30)]
     pub doubt: Option<Doubt>,
+    /// The copy of a standby has every commit before this time, which can be long before `since`.
+    #[wire(40)]
+    pub complete_until: Option<Time>,
 }
 
 /// Why a volume is no longer in use.

@@ -21,7 +21,7 @@ pub struct PendingData {
     /// The last good snapshot in the backup. It is chosen once, because a verification that was
     /// running fails with the loss of its node, and would make an older snapshot look better.
     #[wire(3)]
-    pub snapshot: SnapshotId,
+    pub snapshot: Option<SnapshotId>,
     /// The restore of the current attempt.
     #[wire(4)]
     pub restore: Option<RestoreId>,
@@ -30,6 +30,12 @@ pub struct PendingData {
     /// The reason of the last failure.
     #[wire(6, unhashed)]
     pub failure: String,
+    /// The next attempt replays the archive.
+    #[wire(7)]
+    pub uses_archive: bool,
+    /// Why that has failed.
+    #[wire(8, unhashed)]
+    pub skipped_archive: Option<String>,
 }
 
 impl PendingData {

@@ -77,6 +77,26 @@ pub struct Resource {
     /// Its processes admit no clients, because a major upgrade copies the data.
     #[wire(22)]
     pub is_sealed: bool,
+    /// The log index at which `password` replaced another one, or 0. A server sets the password at its
+    /// first start with each value. Other starts leave it, because the user may have changed it for a reason.
+    #[wire(23)]
+    pub rotation: u64,
+    /// The leader must generate another password.
+    #[wire(24)]
+    pub is_rotating: bool,
+    #[wire(25, with = with::omit_default)]
+    pub damage: Damage,
+}
+
+/// What administrative SQL has done to a server that still runs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
+pub struct Damage {
+    /// It refuses the credentials that its services get.
+    #[wire(1)]
+    pub refuses_login: bool,
+    /// It did not start with the last changes of `ALTER SYSTEM`, and runs without them.
+    #[wire(2)]
+    pub lacks_settings: bool,
 }
 
 /// One server of a resource, with its data.
@@ -147,6 +167,12 @@ pub struct Definition {
     /// The type `valkey` is the engine, and not a custom type of that name.
     #[wire(13)]
     pub is_valkey: bool,
+    /// The version of the server, if the configuration of its image has it.
+    #[wire(14)]
+    pub image_version: Option<String>,
+    /// Whether the C library of its image is musl, if the configuration shows that.
+    #[wire(15)]
+    pub uses_musl: Option<bool>,
 }
 
 /// The server process of a resource. Its node receives it in the same form as a frontend, so it has

@@ -1,7 +1,7 @@
 //! Restores: loading snapshots into new volumes (docs/reference/snapshots.md).
 //!
 //! Each part of a snapshot is loaded into a temporary instance of the resource, or a temporary
-//! volume, that no service sees. A restore with [`Purpose::Verify`] then discards it. Any other
+//! volume, that no service sees. A verification or a drill then discards it. Any other
 //! restore replaces the environment's resources and volumes in one command at its end, so a failure
 //! changes nothing.
 
@@ -49,6 +49,17 @@ pub enum Purpose {
     /// Provides the first data of a new environment.
     #[wire(3)]
     Clone,
+    /// Only checks that the copy in the bucket can be loaded.
+    #[wire(20)]
+    Drill,
+}
+
+impl Purpose {
+    /// Whether the environment gets the loaded data.
+    #[must_use]
+    pub fn keeps_data(self) -> bool {
+        matches!(self, Self::Replace | Self::Clone)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -74,6 +85,12 @@ pub struct Item {
     /// loading, because the node can return in the meantime.
     #[wire(4)]
     pub only_if_lost: bool,
+    /// Is loaded instead, if the archive turns out to end before this snapshot was taken.
+    #[wire(30)]
+    pub alternative: Option<SnapshotId>,
+    /// Why the archive was not used, although it is newer.
+    #[wire(31, unhashed)]
+    pub skipped_archive: Option<String>,
 }
 
 /// Where the data of an [`Item`] comes from.
@@ -99,6 +116,7 @@ pub struct Upgrade {
 
 /// The progress of an [`Item`].
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
+#[expect(clippy::large_enum_variant, reason = "few restores run at once")]
 pub enum Stage {
     #[wire(1)]
     Waiting,
@@ -140,6 +158,8 @@ impl Item {
             source,
             stage: Stage::Waiting,
             only_if_lost: false,
+            alternative: None,
+            skipped_archive: None,
         }
     }
 

@@ -15,6 +15,7 @@ pub use crate::ids::{SnapshotId, SnapshotName};
 use crate::{
     Time,
     build::Blob,
+    cluster::drill,
     data::resource::{Definition, Password},
     data::volume,
     ids::{EnvironmentKey, NodeId, RestoreId, VolumeId},
@@ -249,6 +250,9 @@ pub struct History {
     /// When an initial snapshot that has failed is repeated.
     #[wire(21)]
     pub initial_retry_at: Option<Time>,
+    /// The results of the last drill.
+    #[wire(22)]
+    pub drilled: OrdMap<SourceName, drill::Outcome>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
@@ -263,12 +267,13 @@ pub enum FinalSnapshot {
     Done,
 }
 
-/// A resource or volume was replaced with the content of a snapshot. It lacks the writes between
+/// A resource or volume was replaced with the content of a snapshot or archive. It lacks the writes between
 /// `taken` and `at`.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct RestoreRecord {
+    /// `None` for an archive.
     #[wire(1)]
-    pub snapshot: SnapshotName,
+    pub snapshot: Option<SnapshotName>,
     #[wire(2)]
     pub taken: Time,
     /// The time of the restore, until the worker of `replaced` has reported its last write.
@@ -280,6 +285,9 @@ pub struct RestoreRecord {
     /// The volume that has the missing writes, if it was kept.
     #[wire(2400)]
     pub replaced: Option<VolumeId>,
+    /// Why the archive was not used, although it is newer.
+    #[wire(30, unhashed)]
+    pub skipped_archive: Option<String>,
 }
 
 impl Snapshot {

@@ -13,7 +13,7 @@ use crate::{
         moves::Move,
         resource::{Instance, Resource},
     },
-    ids::{EnvironmentKey, FrontendId, NodeId},
+    ids::{EnvironmentKey, NodeId},
     manifest::Service,
     placement,
     placement::Placer,
@@ -27,8 +27,6 @@ use crate::{
 /// A frontend, job or resource that remains on the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remaining {
-    /// The processes of jobs and resources also have ids of this type.
-    pub frontend: FrontendId,
     /// Its name in `ps`.
     pub name: String,
     pub environment: EnvironmentKey,
@@ -79,7 +77,6 @@ pub fn remaining(state: &State, node: NodeId) -> Vec<Remaining> {
         .filter(|f| !f.observed.phase.has_ended());
     let lost = state.nodes.get(&node).map(|node| node.lease) == Some(Lease::Lost);
     let jobs = state.jobs.active_on(node).map(|job| Remaining {
-        frontend: job.id,
         name: job.name(),
         environment: job.spec.environment.clone(),
         reason: if lost {
@@ -91,7 +88,6 @@ pub fn remaining(state: &State, node: NodeId) -> Vec<Remaining> {
     let resources = state
         .resources_on(node)
         .map(|(resource, process)| Remaining {
-            frontend: process.id,
             name: resource.service_name(),
             environment: resource.key.environment.clone(),
             reason: match resource.primary.data_node(state) {
@@ -136,6 +132,22 @@ fn of_durable(state: &State, resource: &Resource, member: Member) -> WaitReason 
     }
 }
 
+/// Warns that the databases with a server on a node lack their standby during its drain.
+#[must_use]
+pub fn exposed_data(state: &State, node: NodeId) -> Option<String> {
+    let servers = state
+        .resources_on(node)
+        .filter(|(it, _)| it.replication.mode == Mode::InSync);
+    let names =
+        Vec::from_iter(servers.map(|(it, _)| format!("{} of {}", it.key.name, it.key.environment)));
+    (!names.is_empty()).then(|| {
+        format!(
+            "until a standby on another node is in sync, there is one copy of {}; --wait waits for that",
+            names.join(", ")
+        )
+    })
+}
+
 /// Names the data that stays on a node, and the command that moves it.
 #[must_use]
 pub fn staying_data(state: &State, node: NodeId) -> Option<String> {
@@ -158,7 +170,6 @@ pub fn staying_data(state: &State, node: NodeId) -> Option<String> {
 
 pub(crate) fn describe(state: &State, frontend: &Frontend) -> Remaining {
     Remaining {
-        frontend: frontend.id,
         name: frontend.name(),
         environment: frontend.loaded.environment.clone(),
         reason: wait_reason(state, frontend),

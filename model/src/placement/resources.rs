@@ -174,7 +174,7 @@ impl Placer<'_> {
         let refusal = |node: &Node, fits| {
             refusal(state, resource, member, node, || fits, now).map(Cow::Borrowed)
         };
-        self.assign(demand, refusal, |placer, node| {
+        let rank = |placer: &Self, node: &Node| {
             (
                 zone.is_some() && node.zone() == zone,
                 resource.replication.avoided == Some(node.id),
@@ -183,13 +183,29 @@ impl Placer<'_> {
                 state.resources_on(node.id).count(),
                 placer.processes_on(node),
             )
-        })
+        };
+        let replication = &resource.replication;
+        if member == Member::Standby && replication.avoids_disk {
+            let others = |node: &Node, fits| match replication.avoided == Some(node.id) {
+                true => Some(Cow::Borrowed("have a disk that hangs")),
+                false => refusal(node, fits),
+            };
+            if let Ok(node) = self.assign(demand, others, rank) {
+                return Ok(node);
+            }
+        }
+        self.assign(demand, refusal, rank)
     }
 
-    /// Whether a node could take a new standby in place of the current one.
+    /// Whether another node could take a new standby in place of the current one.
     pub(crate) fn can_replace_standby(mut self, resource: &Resource) -> bool {
         let mut resource = resource.clone();
-        resource.replication.standby = Default::default();
-        self.place_instance(&resource, Member::Standby).is_ok()
+        let current = std::mem::take(&mut resource.replication.standby).node;
+        (
+            resource.replication.avoided,
+            resource.replication.avoids_disk,
+        ) = (current, true);
+        self.place_instance(&resource, Member::Standby)
+            .is_ok_and(|it| Some(it) != current)
     }
 }

@@ -8,7 +8,7 @@ use crate::{
     State, Time,
     cluster::node::{Lease, Node, SUSPECT_AFTER},
     command::ReplicationStep as Step,
-    data::resource::{Instance, Resource},
+    data::resource::{Instance, Resource, engine::TERMINATION_GRACE, replication::HUNG_DISK},
     ids::NodeId,
     process::{
         frontend::Phase,
@@ -20,6 +20,10 @@ use crate::{
 
 /// How long commits wait for a standby that has disconnected.
 const RELEASE_AFTER: Millis = Millis::seconds(5);
+/// How long a primary may be reported as stalled. A busy disk recovers sooner.
+const STALLED_FAIL_OVER_AFTER: Millis = Millis::seconds(20);
+/// A process that has not ended this long after its stop was killed, and hangs in the kernel.
+const STUCK_AFTER: Millis = Millis::seconds(TERMINATION_GRACE.as_secs() + 30);
 /// How long a switchover may keep clients away.
 const SWITCH_DEADLINE: Millis = Millis::seconds(10);
 /// The delay before a switchover is repeated, or an unresponsive server counts as an obstacle.
@@ -162,6 +166,17 @@ impl Planner<'_> {
         end <= self.draft.now
     }
 
+    /// A server that has not started yet does not count, because its recovery can take long.
+    fn is_stalled_for(&mut self, server: Server<'_>, span: Millis) -> bool {
+        let process = server.instance.process.as_ref();
+        let has_started = process
+            .is_some_and(|it| matches!(it.observed.phase, Phase::Healthy | Phase::Unhealthy));
+        let stalled = server
+            .observation
+            .filter(|it| has_started && it.report.condition.is_stalled);
+        stalled.is_some_and(|it| self.has_lasted(it.since, span))
+    }
+
     /// Returns a setting of either server with which an acknowledged commit could be lost.
     fn unsafe_setting(&self) -> Option<String> {
         [self.primary, self.standby]
@@ -195,6 +210,8 @@ impl Planner<'_> {
                 && self.has_lasted(self.primary.observation?.since, RELEASE_AFTER)
             {
                 "the standby is not connected"
+            } else if self.is_stalled_for(self.standby, RELEASE_AFTER) {
+                "the standby completes no write"
             } else if self.standby.is_lost() {
                 "the node of the standby is lost"
             } else if self.standby.is_draining() && self.has_other_node() {
@@ -218,6 +235,8 @@ impl Planner<'_> {
             "the node of the primary does not respond"
         } else if is_cut_off && phase == Some(Phase::Unhealthy) && self.primary.up().is_none() {
             "the primary does not respond"
+        } else if self.is_stalled_for(self.primary, STALLED_FAIL_OVER_AFTER) {
+            "the primary completes no write"
         } else if self.keeps_failing(primary) && !self.is_volume_full() {
             "the primary keeps failing"
         } else {
@@ -297,6 +316,9 @@ impl Planner<'_> {
         let idle_since = process
             .filter(|_| stream == Stream::Absent)
             .map(|it| it.observed.since.max(unchanged_since));
+        let stopping = process.filter(|it| it.observed.phase == Phase::Stopping);
+        let hangs = self.is_stalled_for(self.standby, REPLACE_LOST_AFTER)
+            || stopping.is_some_and(|it| self.has_lasted(it.observed.since, STUCK_AFTER));
         let reason = match self.standby.node {
             None => "its node was removed",
             Some(node) if node.lease == Lease::Lost => {
@@ -304,6 +326,7 @@ impl Planner<'_> {
                 (is_due && self.has_other_node()).then_some("its node is lost")?
             }
             Some(node) if node.draining && self.has_other_node() => "its node is being drained",
+            _ if hangs && self.has_other_node() => HUNG_DISK,
             _ if stream == Stream::Broken => "it has fallen too far behind",
             _ if self.keeps_failing(standby) => "it keeps failing",
             _ => self
@@ -362,7 +385,15 @@ impl Planner<'_> {
             // A standby does not answer until its copy is complete.
             let should_answer = server.instance.healthy_process().is_some()
                 || self.resource.replication.mode.waits();
-            if !report.condition.responds && should_answer && self.has_lasted(*since, RETRY_AFTER) {
+            if self.is_stalled_for(server, RELEASE_AFTER) {
+                let node = server.instance.node_name(self.state);
+                obstacle = obstacle.or(Some(format!(
+                    "its server on node {node} completes no write; check that disk"
+                )));
+            } else if !report.condition.responds
+                && should_answer
+                && self.has_lasted(*since, RETRY_AFTER)
+            {
                 obstacle = obstacle.or(report.condition.obstacle.clone());
             }
         }

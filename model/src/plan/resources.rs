@@ -14,10 +14,13 @@ use crate::{
     state::{dependencies::Dependencies, resource_status::Status},
 };
 
-/// Returns the commands that give new resources their passwords. They are not part of the plan,
+/// Returns the commands that give resources new passwords. They are not part of the plan,
 /// because they need randomness.
 pub fn passwords(state: &State, mut random: impl FnMut() -> [u8; 16]) -> Vec<Command> {
-    let new = state.resources.values().filter(|r| r.needs_password());
+    let new = state
+        .resources
+        .values()
+        .filter(|r| r.needs_password() || r.is_rotating);
     new.map(|resource| {
         let command = ResourceCommand::SetPassword(Password::from_random(random()));
         Command::Resource(resource.key.clone(), command)

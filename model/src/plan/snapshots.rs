@@ -1,4 +1,4 @@
-//! Begins the snapshots that are due, and expires those of destroyed environments. A snapshot is
+//! Begins the snapshots and drills that are due, and expires those of destroyed environments. A snapshot is
 //! due on the environment's daily schedule, an initial one for new data, and a final one when the
 //! environment is being destroyed.
 
@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Draft;
 use crate::{
     State,
-    command::SnapshotCommand,
+    command::{DrillCommand, OffsiteCommand, SnapshotCommand},
     data::snapshot::{SourceKind, SourceName},
     data::volume::{Kind, Volume},
-    rules::snapshots::due,
+    rules::{drills, snapshots::due},
 };
 
 /// A scheduled snapshot waits while this many snapshots are in progress, because all environments
@@ -67,8 +67,14 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
     // A snapshot that began before the request for a backup would lack the latest writes.
     let queued = state.backups.offsite.iter().flat_map(|it| &it.queued);
     let idle = queued.filter(|key| !state.snapshots_of(key).any(|s| s.is_in_progress()));
-    let begin = |key| crate::command::OffsiteCommand::BeginSnapshot(Clone::clone(key)).into();
+    let begin = |key| OffsiteCommand::BeginSnapshot(Clone::clone(key)).into();
     draft.commands.extend(idle.take(free).map(begin));
+    match drills::next_step_at(state) {
+        Some(at) if at <= now => draft
+            .commands
+            .push(OffsiteCommand::Drill(DrillCommand::Advance).into()),
+        at => wake_times.extend(at),
+    }
     for at in wake_times.into_iter().filter(|at| *at > now) {
         draft.wake(at);
     }

@@ -50,6 +50,8 @@ pub enum Direction {
     Save,
     /// From a blob into the endpoint. The SQL scripts run afterwards.
     Load { blob: Digest, scripts: Vec<Script> },
+    /// From the copy of a blob in the bucket into the endpoint.
+    Download { blob: Digest },
     /// Replays an archive beside the instance, and runs the scripts on the result.
     Replay {
         replay: Box<Replay>,
@@ -149,15 +151,11 @@ fn command(work: TransferId, transfer: Transfer, step: TransferStep) -> Command 
 }
 
 fn describe(state: &State, work: TransferId, task: &Task) -> String {
-    let verifies = |id| {
-        state
-            .restores
-            .get(&id)
-            .is_some_and(|r| r.purpose == Purpose::Verify)
-    };
+    let is_for = |id, purpose| state.restores.get(&id).map(|it| it.purpose) == Some(purpose);
     let action = match work {
         TransferId::Snapshot(_) => "snapshot",
-        TransferId::Restore(id) if verifies(id) => "verification",
+        TransferId::Restore(id) if is_for(id, Purpose::Verify) => "verification",
+        TransferId::Restore(id) if is_for(id, Purpose::Drill) => "drill",
         TransferId::Restore(_) if matches!(task.direction, Direction::Upgrade { .. }) => "upgrade",
         TransferId::Restore(_) => "restore",
     };
@@ -264,14 +262,17 @@ fn direction(
                 .blob
                 .digest
                 .clone();
-            Ok(Direction::Load { blob, scripts })
+            Ok(match restore.purpose {
+                Purpose::Drill => Direction::Download { blob },
+                _ => Direction::Load { blob, scripts },
+            })
         }
         Input::Archive(replay) => {
             let mut all = state.resources.values().flat_map(|it| &it.archives.all);
             let archive = all
                 .find(|it| it.directory == replay.directory)
                 .ok_or_else(|| failed("the archive was removed"))?;
-            match archive.until < replay.time {
+            match !replay.is_latest && archive.until < replay.time {
                 true => Err(Blocked::Starting(format!(
                     "the WAL of {source} to reach the bucket"
                 ))),

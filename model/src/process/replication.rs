@@ -14,6 +14,9 @@ use crate::{
 /// primary that is cut off drops its clients at about the same time.
 pub const FAIL_OVER_AFTER: Millis = Millis::seconds(6);
 
+/// How long a server may take for a query, or to write and flush a small file.
+pub const STALL_AFTER: Millis = Millis::seconds(5);
+
 /// One of the two instances of a resource. A resource that is not durable has only a primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum Member {
@@ -157,6 +160,22 @@ pub struct Condition {
     /// Commits wait for the standby, and it has flushed all those that did not.
     #[wire(8)]
     pub is_confirmed: bool,
+    /// It runs, but has not completed a write or a query for [`STALL_AFTER`]. `responds` is false.
+    #[wire(9)]
+    pub is_stalled: bool,
+}
+
+impl Condition {
+    /// It does not depend on the symptom, so that the leader sees how long it lasts.
+    #[must_use]
+    pub fn stalled(epoch: u64) -> Self {
+        Self {
+            epoch,
+            is_stalled: true,
+            obstacle: Some("a server completes no write; check the disks of its nodes".to_owned()),
+            ..Self::default()
+        }
+    }
 }
 
 /// What a worker reports about one server.

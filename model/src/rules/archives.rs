@@ -6,7 +6,7 @@ use crate::{
     data::{
         resource::{
             Resource,
-            archive::{Archive, MAX_DAYS, Moment, Replay},
+            archive::{Archive, END_OBJECT, MAX_DAYS, Moment, Replay},
         },
         restore::{Input, Item},
         snapshot::{Filter, SourceKind, SourceName},
@@ -33,10 +33,8 @@ pub fn next_pause(last: Millis, bytes: u64) -> Millis {
 
 #[must_use]
 pub fn needs_base(archive: &Archive, now: Time) -> bool {
-    archive
-        .bases
-        .last()
-        .is_none_or(|it| now.distance(it.ended) >= BASE_INTERVAL)
+    let last = archive.bases.last();
+    archive.is_suspect || last.is_none_or(|it| now.distance(it.ended) >= BASE_INTERVAL)
 }
 
 /// Whether a restore or a new base backup needs newer WAL than the archive has.
@@ -125,8 +123,9 @@ pub fn items(
         let source = SourceName::new(SourceKind::Resource, resource.key.name.as_str());
         if resource.definition.can_replicate() && filter.matches(&source) {
             let replay = replay(state, resource, moment)?;
-            check_architecture(state, &source, &replay)?;
-            items.push(Item::new(Input::Archive(Box::new(replay)), source));
+            let item = Item::new(Input::Archive(Box::new(replay)), source);
+            check_architecture(state, &item)?;
+            items.push(item);
         }
     }
     let other = filter
@@ -148,11 +147,10 @@ pub fn items(
     Ok(items)
 }
 
-fn check_architecture(
-    state: &State,
-    source: &SourceName,
-    replay: &Replay,
-) -> Result<(), Rejection> {
+pub(crate) fn check_architecture(state: &State, item: &Item) -> Result<(), Rejection> {
+    let (source, Some(replay)) = (&item.source, item.replay()) else {
+        return Ok(());
+    };
     let mut workers = state.nodes_with(Role::Worker);
     let has_worker = workers.any(|it| it.lease != Lease::Lost && replay.runs_on(it));
     let Some(missing) = replay.architecture.as_ref().filter(|_| !has_worker) else {
@@ -163,7 +161,11 @@ fn check_architecture(
         .hint("add such a worker, or use a snapshot: fleet snapshot list"))
 }
 
-fn replay(state: &State, resource: &Resource, moment: Moment) -> Result<Replay, Rejection> {
+pub(crate) fn replay(
+    state: &State,
+    resource: &Resource,
+    moment: Moment,
+) -> Result<Replay, Rejection> {
     let found = resource.archives.all.iter().rev().find_map(|archive| {
         let (_, until) = period(state, resource, archive)?;
         let time = match moment {
@@ -220,28 +222,17 @@ pub fn other_sources(state: &State, key: &EnvironmentKey, items: &[Item]) -> Vec
         .collect()
 }
 
-/// Returns the warnings for a restore of `items`: data that does not go back to the time, a
-/// version that does, and lost data of which the archive has more than the snapshot.
+/// Returns the warnings for a restore of `items`: data that does not go back to the time, and a
+/// version that does.
 #[must_use]
 pub fn warnings(state: &State, key: &EnvironmentKey, items: &[Item]) -> Vec<String> {
     let of_item = |item: &Item| {
         let (source, resource) = (&item.source, state.source_resource(key, &item.source)?);
-        if let Input::Archive(replay) = &item.input {
-            let is_older = !resource.definition.can_open_data_of(&replay.definition);
-            return is_older.then(|| {
-                format!(
-                    "{source} returns to {}; change the manifest too, or upgrade it again",
-                    replay.definition.software()
-                )
-            });
-        }
-        let taken = state.part_of(item)?.data.as_ref()?.taken;
-        let advice = resource
-            .archive_advice(Some(taken))
-            .filter(|_| resource.outage(state).is_some())?;
-        Some(format!(
-            "for newer data of {source} than the snapshot has, {advice}"
-        ))
+        let older = &item.replay()?.definition;
+        (!resource.definition.can_open_data_of(older)).then(|| {
+            let software = older.software();
+            format!("{source} returns to {software}; change the manifest too, or upgrade it again")
+        })
     };
     items
         .iter()
@@ -258,8 +249,11 @@ pub fn partial_warning(state: &State, key: &EnvironmentKey, items: &[Item]) -> O
             .iter()
             .map(ToString::to_string),
     );
-    let is_partial =
-        !others.is_empty() && items.iter().any(|it| matches!(it.input, Input::Archive(_)));
+    let is_partial = !others.is_empty()
+        && items.iter().any(|it| {
+            it.replay()
+                .is_some_and(|replay| !replay.is_latest || !it.only_if_lost)
+        });
     is_partial.then(|| {
         format!(
             "this data does not go back to that time: {}",
@@ -278,7 +272,7 @@ pub fn is_needed(state: &State, directory: &str, name: &str, written: Time) -> b
     };
     let oldest = archive.bases.first().and_then(|base| base.name.get(..16));
     let segment = name.strip_prefix("base/").or(name.get(8..));
-    name.ends_with(".history") || segment >= oldest
+    name == END_OBJECT || name.ends_with(".history") || segment >= oldest
 }
 
 #[cfg(test)]

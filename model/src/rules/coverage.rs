@@ -22,6 +22,8 @@ pub struct DataCoverage {
     pub source: SourceName,
     /// What a restore would load. `None` if the backup has no usable snapshot of it.
     pub saved: Option<Saved>,
+    /// Its archive has all commits before this time. Only a backup in a bucket has archives.
+    pub archived: Option<Time>,
 }
 
 /// The copy of one resource or volume in a snapshot.
@@ -47,6 +49,7 @@ pub fn of(state: &State, has: impl Fn(&Digest) -> bool) -> Coverage {
                 environment: key.clone(),
                 saved: snapshot.and_then(|snapshot| Saved::of(snapshot, &source.name)),
                 source: source.name,
+                archived: None,
             });
         }
     }

@@ -132,6 +132,7 @@ fn resources<'a>(
         let Some(Ok(Some(new))) = build.map(|build| Definition::resolve(build, name, spec)) else {
             continue;
         };
+        let new = new.examined(state);
         for resource in state.visible_resources(key) {
             let (old, now) = (&resource.definition, incoming.use_of(state, resource));
             let was = before.iter().map(|it| it.use_of(state, resource)).max();

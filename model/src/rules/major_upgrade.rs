@@ -16,7 +16,10 @@ use crate::{
 /// If the resource is not a running PostgreSQL, or that version needs no copy or is older.
 pub fn item(state: &State, key: &ResourceKey) -> Result<Item, Rejection> {
     let (resource, name) = (state.resource(key)?, &key.name);
-    let (old, software) = (&resource.definition, resource.definition.software());
+    let (old, software) = (
+        &resource.definition.clone().examined(state),
+        resource.definition.software(),
+    );
     let refuse = |code, problem: String, hint: &str| {
         Rejection::new(code, format!("resource {name} {problem}")).hint(hint)
     };
@@ -103,6 +106,8 @@ fn declared(
         storage_bytes: old.storage_bytes,
         limits: old.limits,
         durable: old.durable,
-        ..Definition::resolve(build, name, &spec).ok()??
+        ..Definition::resolve(build, name, &spec)
+            .ok()??
+            .examined(state)
     })
 }

@@ -6,7 +6,6 @@ use crate::{
     State, Time,
     build::BuildStatus,
     cluster::offsite::{Attempt, Offsite},
-    data::snapshot::Snapshot,
     ids::{Digest, EnvironmentKey},
     time::Millis,
 };
@@ -87,10 +86,8 @@ pub fn attempt(state: &State, now: Time) -> Attempt {
 }
 
 fn has_new_snapshot(state: &State, last: &Attempt) -> bool {
-    let is_new =
-        |s: &Snapshot| Some(s.id) > last.newest_snapshot || last.unfinished.contains(&s.id);
     let mut snapshots = state.snapshots.values();
-    snapshots.any(|s| is_new(s) && s.is_available() && !s.is_in_progress())
+    snapshots.any(|s| !last.has(s.id) && s.is_available() && !s.is_in_progress())
 }
 
 /// Returns the blobs of all builds that have not failed, and of all complete snapshots.

@@ -6,6 +6,7 @@ use fleet_wire::Wire;
 
 use crate::{
     Rejection, State, Time,
+    cluster::format::FormatLevel,
     data::{
         resource::archive::Moment,
         restore::{Input, Item},
@@ -13,13 +14,13 @@ use crate::{
     },
     ids::{EnvironmentKey, NodeId, SnapshotName},
     rejection::Code,
-    rules::{archives, coverage::Saved, reference},
+    rules::{archives, coverage::Saved, newest, reference},
 };
 
 /// What a user wants to restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Selection {
-    /// `None`: the snapshots that [`last_good`] chooses.
+    /// `None`: the [newest] source of lost data, and the last good snapshot of other data.
     #[wire(1)]
     pub snapshot: Option<SnapshotName>,
     #[wire(2)]
@@ -55,7 +56,7 @@ pub fn replacing(
         (Some(snapshot), None) => {
             of_snapshot(state.snapshot_named(app, snapshot.as_str())?, filter)?
         }
-        (None, None) => last_good(state, key, filter),
+        (None, None) => default_items(state, key, filter)?,
     };
     items.retain(|item| !selection.lost || lost.contains(&&item.source));
     let is_missing = |name: &&String| !items.iter().any(|item| item.source.name == **name);
@@ -146,24 +147,39 @@ pub fn lost_node_warnings(
         };
         Some(format!(
             "switch node {name} off first: if it is only cut off, it still accepts writes; all its \
-             writes after the snapshot {fate}{patience}"
+             later writes {fate}{patience}"
         ))
     };
     let nodes = replaced_nodes(state, key, selection);
     let items = replacing(state, key, selection).unwrap_or_default();
-    let newer = items.iter().filter_map(|item| {
-        let advice = state.moved_copy_advice(key, &item.source)?;
-        Some(format!(
-            "for newer data of {} than the snapshot has, {advice}",
-            item.source
-        ))
-    });
+    let newer = items
+        .iter()
+        .filter_map(|item| newer_data_warning(state, key, item));
     nodes
         .into_iter()
         .filter_map(warning)
         .chain(newer)
         .chain(archives::warnings(state, key, &items))
         .collect()
+}
+
+fn newer_data_warning(state: &State, key: &EnvironmentKey, item: &Item) -> Option<String> {
+    let source = Some(&item.source).filter(|it| state.is_data_lost(key, it))?;
+    if state.has_found_copy(key, source) {
+        return Some(format!(
+            "data of {source} was found, and may be newer: see `fleet kept`"
+        ));
+    }
+    let newest = newest::of(state, key, source)?;
+    let is_used = newest
+        .item(source.clone())
+        .is_some_and(|it| it.input == item.input);
+    (!is_used).then(|| {
+        format!(
+            "for newer data of {source}, {}",
+            newest.advice(state, key, source)
+        )
+    })
 }
 
 /// Returns a warning if a restore would load data from an initial snapshot. The user may take that
@@ -192,16 +208,38 @@ pub fn initial_snapshot_warning(
     })
 }
 
-/// Returns an item for each matching resource and volume that has a restorable snapshot. It uses
-/// the newest one, but one that failed verification only if there is no other.
-#[must_use]
-pub fn last_good(state: &State, key: &EnvironmentKey, filter: &Filter) -> Vec<Item> {
-    let names = state.snapshot_sources(key).into_iter().map(|s| s.name);
-    let last = |name: SourceName| Some(item(state.last_good_snapshot(key, &name)?, name));
-    names
-        .filter(|n| filter.matches(n))
-        .filter_map(last)
-        .collect()
+/// Returns an item for each matching resource and volume that has a source.
+fn default_items(
+    state: &State,
+    key: &EnvironmentKey,
+    filter: &Filter,
+) -> Result<Vec<Item>, Rejection> {
+    let mut items = Vec::new();
+    for source in state.snapshot_sources(key) {
+        let is_lost = state.source_outage(&source).is_some();
+        let name = source.name;
+        if !filter.matches(&name) {
+            continue;
+        }
+        if !is_lost || state.format_level() < FormatLevel::V4 {
+            items.extend(
+                state
+                    .last_good_snapshot(key, &name)
+                    .map(|it| item(it, name)),
+            );
+        } else if let Some(newest) = newest::of(state, key, &name) {
+            let item = newest.item(name.clone()).ok_or_else(|| {
+                let message = format!("{name} has newer data than a restore would load");
+                Rejection::new(Code::InUse, message).hint(format!(
+                    "first {}; for older data, name a snapshot",
+                    newest.advice(state, key, &name)
+                ))
+            })?;
+            archives::check_architecture(state, &item)?;
+            items.push(item);
+        }
+    }
+    Ok(items)
 }
 
 /// Returns the matching parts of a snapshot.

@@ -96,6 +96,7 @@ impl State {
             snapshot_taken: None,
             released: None,
             doubt: None,
+            complete_until: None,
             volume,
         }
     }
@@ -142,26 +143,10 @@ impl State {
         })
     }
 
-    /// Advises the copy that a move has left of lost data, if it is newer than the last snapshot.
-    pub(crate) fn moved_copy_advice(
-        &self,
-        key: &EnvironmentKey,
-        source: &SourceName,
-    ) -> Option<String> {
-        let taken = self.last_good_snapshot(key, source).map(|it| it.created);
-        let copies = self.kept_volumes_of(key).filter(|kept| {
-            kept.source() == *source
-                && kept.is_copy_of_lost_data(self)
-                && Some(kept.since) > taken
-                && self.volume_outage(&kept.volume).is_none()
-        });
-        let KeptVolume { volume, since, .. } = copies.max_by_key(|kept| kept.since)?;
-        Some(format!(
-            "use the copy of {} that is kept on node {}: `fleet kept restore {}`",
-            since.utc(),
-            volume.node_name,
-            volume.id
-        ))
+    /// Whether a node has reported data with this name, which the user must restore or purge.
+    pub(crate) fn has_found_copy(&self, key: &EnvironmentKey, source: &SourceName) -> bool {
+        let mut all = self.kept_volumes_of(key);
+        all.any(|kept| kept.doubt.is_some() && kept.source() == *source)
     }
 
     /// Returns a warning for each kept volume that the cluster loses with a node. The outdated
@@ -187,7 +172,7 @@ impl KeptVolume {
         self.reason == Reason::Found || self.is_copy_of_lost_data(state)
     }
 
-    fn is_copy_of_lost_data(&self, state: &State) -> bool {
+    pub(crate) fn is_copy_of_lost_data(&self, state: &State) -> bool {
         self.reason.is_redundant() && state.is_data_lost(&self.volume.environment, &self.source())
     }
 

@@ -3,10 +3,9 @@
 use crate::{
     State, Time,
     build::image::Image,
-    cluster::node::Lease,
+    cluster::{format::FormatLevel, node::Lease},
     data::{
         resource::{Definition, Instance, Resource},
-        snapshot::{SourceKind, SourceName},
         volume::Volume,
     },
     ids::NodeId,
@@ -168,21 +167,6 @@ impl Resource {
         }
     }
 
-    /// Returns how to restore it from the archive, if that has commits after `snapshot`.
-    pub(crate) fn archive_advice(&self, snapshot: Option<Time>) -> Option<String> {
-        let (_, until) = self.archives.all.last()?.period()?;
-        let (name, key) = (&self.key.name, &self.key.environment);
-        (Some(until) > snapshot).then(|| {
-            format!(
-                "restore its archive, which reaches {}: \
-                 `fleet snapshot restore --lost --at latest --only {name} -e {} -a {}`",
-                until.utc(),
-                key.name,
-                key.app
-            )
-        })
-    }
-
     /// The [outage](Instance::outage) of the primary.
     pub(crate) fn outage(&self, state: &State) -> Option<String> {
         self.primary.outage(state)
@@ -234,65 +218,32 @@ impl Resource {
     pub(crate) fn expected_back(&self, state: &State) -> Option<Time> {
         state.expected_back(self.primary.data_node(state)?)
     }
-
-    /// Returns the ways to continue without the node of its data, once that node was removed or is
-    /// no longer expected back.
-    pub(crate) fn advice(&self, state: &State, now: Time) -> Option<String> {
-        self.outage(state)?;
-        let (name, key) = (&self.key.name, &self.key.environment);
-        let target = format!("-e {} -a {}", key.name, key.app);
-        let is_over = self.expected_back(state).is_none_or(|until| until <= now);
-        let source = SourceName {
-            kind: SourceKind::Resource,
-            name: name.to_string(),
-        };
-        let mut kept = state.kept_volumes_of(key);
-        if kept.any(|kept| kept.doubt.is_some() && kept.source() == source) {
-            return Some("data with its name was found: see `fleet kept`".to_owned());
-        }
-        let join = match self
-            .primary
-            .data_node(state)
-            .is_some_and(|it| state.nodes.contains_key(&it))
-        {
-            true => "",
-            false => "it starts again when the machine with that disk joins; ",
-        };
-        let standby = &self.replication.standby;
-        let has_standby = standby.address.is_some() && standby.outage(state).is_none();
-        let forced = has_standby.then(|| {
-            format!(
-                "run {} ({})",
-                self.force_command(),
-                self.loss_by_force(state)
-            )
-        });
-        let taken = state.last_good_snapshot(key, &source).map(|it| it.created);
-        let ways = [
-            forced,
-            self.archive_advice(taken),
-            state.moved_copy_advice(key, &source),
-        ];
-        let restore = ways
-            .into_iter()
-            .flatten()
-            .reduce(|a, b| format!("{a}, or {b}"))
-            .or_else(|| {
-                state.last_good_snapshot(key, &source)?;
-                Some(format!("run `fleet snapshot restore --lost {target}`"))
-            });
-        let advice = is_over.then(|| match restore {
-            Some(restore) => format!("if the node does not return, switch it off and {restore}"),
-            None => format!(
-                "it has no snapshot; if the node does not return, start without the data: `fleet \
-                 resources destroy {name} --force {target}`"
-            ),
-        });
-        Some(format!("{join}{}", advice?))
-    }
 }
 
 impl Definition {
+    /// Records what its image contains. A tag can be `latest`, or the version of an extension.
+    pub(crate) fn examined(mut self, state: &State) -> Self {
+        let image = self
+            .image(state)
+            .filter(|_| state.format_level() >= FormatLevel::V4);
+        if let Some((image, engine)) = image.zip(self.engine()) {
+            // A version of a Debian package can begin with an epoch, as in `1:11.4.2+maria~ubu2404`.
+            let version = image.variable(engine.version_variable());
+            let version = version.as_deref().and_then(|it| it.rsplit(':').next());
+            let series = version.map(|it| engine.series(it));
+            self.image_version = series
+                .filter(|it| (1..16).contains(&it.len()))
+                .map(str::to_owned);
+            // In github.com/docker-library/postgres, only the Alpine images are built from a checked source.
+            let is_debian = image
+                .variable("PATH")
+                .is_some_and(|it| it.contains("/usr/lib/postgresql/"));
+            let is_alpine = image.variable("PG_SHA256").is_some();
+            self.uses_musl = (is_debian != is_alpine).then_some(is_alpine);
+        }
+        self
+    }
+
     /// Returns its container image, or `None` if it runs from the distribution packages that are
     /// installed on its node.
     #[must_use]

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::{State, maps::update};
+use crate::{State, builtin::SELF_SIGNED, maps::update};
 
 impl State {
     #[must_use]
@@ -11,6 +11,37 @@ impl State {
         self.clone()
             .visit_sealed(|value| values.push(value.clone()));
         values
+    }
+
+    /// Names what a user has added, and has a sealed value that is `selected`.
+    pub fn owners_of_sealed(&self, selected: impl Fn(&[u8]) -> bool) -> Vec<String> {
+        let certificates = self.certificates.iter().filter(|(name, it)| {
+            let dns = it
+                .managed
+                .iter()
+                .flat_map(|it| &it.dns)
+                .map(|it| &it.sealed_secret);
+            let mut sealed = it.issued.iter().map(|it| &it.sealed_key).chain(dns);
+            ***name != *SELF_SIGNED && sealed.any(|it| selected(it))
+        });
+        let registries = self.registries.iter();
+        let registries =
+            registries.filter(|(_, it)| it.login.iter().any(|it| selected(&it.sealed_password)));
+        let forges = self.apps.iter().filter(|(_, it)| {
+            it.previews
+                .iter()
+                .flat_map(|it| &it.settings.forge)
+                .any(|it| selected(&it.sealed_token))
+        });
+        let collectors = self.environments.iter().filter(|(_, it)| {
+            let logs = &it.settings.logs;
+            logs.otlp.iter().any(|it| selected(&it.sealed_headers))
+        });
+        (certificates.map(|(name, _)| format!("certificate {name}")))
+            .chain(registries.map(|(host, _)| format!("the login of registry {host}")))
+            .chain(forges.map(|(app, _)| format!("the token for the previews of {app}")))
+            .chain(collectors.map(|(key, _)| format!("the log collector of {key}")))
+            .collect()
     }
 
     pub(crate) fn visit_sealed(&mut self, mut visit: impl FnMut(&mut Arc<[u8]>)) {

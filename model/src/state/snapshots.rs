@@ -124,11 +124,8 @@ impl State {
     }
 
     /// Returns the resource of an environment that a name refers to.
-    pub(crate) fn source_resource(
-        &self,
-        key: &EnvironmentKey,
-        source: &SourceName,
-    ) -> Option<&Resource> {
+    #[must_use]
+    pub fn source_resource(&self, key: &EnvironmentKey, source: &SourceName) -> Option<&Resource> {
         let resource = ResourceKey {
             environment: key.clone(),
             name: ResourceName::parse(&source.name).ok()?,
@@ -149,11 +146,11 @@ impl State {
         self.snapshot_histories.get(key)?.final_snapshot
     }
 
-    /// Returns the last restore of an environment, apart from verifications.
+    /// Returns the last restore of an environment, apart from verifications and drills.
     #[must_use]
     pub fn last_restore(&self, key: &EnvironmentKey) -> Option<&Restore> {
         let mut all = self.restores.values().rev();
-        all.find(|restore| restore.environment == *key && restore.purpose != Purpose::Verify)
+        all.find(|restore| restore.environment == *key && restore.purpose.keeps_data())
     }
 
     /// Returns the restore that verifies a snapshot.

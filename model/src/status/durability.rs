@@ -8,7 +8,10 @@ use crate::{
     data::resource::Resource,
     ids::EnvironmentKey,
     placement::Placer,
-    process::replication::{Member, Mode},
+    process::{
+        health::START_ATTEMPTS,
+        replication::{Member, Mode},
+    },
     time::Millis,
 };
 
@@ -23,6 +26,31 @@ pub fn exposure(state: &State, resource: &Resource) -> Option<String> {
         .into_iter()
         .flatten()
         .reduce(|first, second| format!("{first}; {second}"))
+}
+
+/// What planned work waits for while a database has no standby in sync.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Repair {
+    pub reason: String,
+    /// The standby does not get in sync without the user.
+    pub has_failed: bool,
+}
+
+pub(crate) fn repair(state: &State, resource: &Resource) -> Option<Repair> {
+    let (replication, standby) = (&resource.replication, &resource.replication.standby);
+    replication.exposed_by?;
+    let has_no_node = || {
+        Placer::of(state, state.now)
+            .place_instance(resource, Member::Standby)
+            .is_err()
+    };
+    Some(Repair {
+        reason: of_standby(state, resource)?,
+        has_failed: replication.obstacle.is_some()
+            || standby.failures >= START_ATTEMPTS
+            || resource.outage(state).is_some()
+            || standby.volume.is_none() && has_no_node(),
+    })
 }
 
 fn of_standby(state: &State, resource: &Resource) -> Option<String> {
@@ -98,6 +126,26 @@ fn unarchived(resource: &Resource) -> Option<String> {
     ))
 }
 
+/// Describes the damage, each as the rest of a sentence that begins with the name of the resource.
+#[must_use]
+pub fn damage(resource: &Resource) -> [Option<String>; 2] {
+    let (name, flags) = (&resource.key.name, resource.key.environment.flags());
+    [
+        resource.damage.refuses_login.then(|| {
+            format!(
+                "refuses the credentials of its services, because its account was changed; \
+                 to repair it with a new password: fleet resources rotate {name} {flags}"
+            )
+        }),
+        resource.damage.lacks_settings.then(|| {
+            format!(
+                "did not start with the last changes of ALTER SYSTEM, and runs without them; they are in \
+                 $FLEET_MOUNT_RESOURCE/failed.conf until: fleet resources restart {name} {flags}"
+            )
+        }),
+    ]
+}
+
 /// Returns the problems of an environment for `fleet status`.
 pub(super) fn problems<'a>(
     state: &'a State,
@@ -106,6 +154,7 @@ pub(super) fn problems<'a>(
     state.visible_resources(key).flat_map(move |it| {
         let all = [unprotected(state, it), unarchived(it)]
             .into_iter()
+            .chain(damage(it))
             .flatten();
         all.map(|problem| format!("resource {} {problem}", it.key.name))
     })

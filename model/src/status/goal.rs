@@ -2,6 +2,7 @@
 
 pub mod frontends;
 mod moves;
+mod resources;
 mod snapshots;
 
 use crate::{
@@ -9,7 +10,7 @@ use crate::{
     app::environment::LoadedStatus,
     app::rollout::{Phase, Rollout},
     build::BuildStatus,
-    data::resource::ResourceKey,
+    data::resource::{Resource, ResourceKey},
     ids::{
         BuildId, EnvironmentKey, LoadedKey, MoveId, NodeId, ReleaseId, RestoreId, RolloutId,
         SnapshotId,
@@ -18,6 +19,7 @@ use crate::{
     rollout::{rolling, warm_up},
     rules::copies,
     rules::report::{Reason, Waiting},
+    status::durability,
 };
 
 /// A condition to wait for.
@@ -36,13 +38,15 @@ pub enum Goal {
     /// an unreachable node keeps do not count.
     CountReached(LoadedKey),
     /// A draining node has no frontends or jobs left, or is lost. Resources whose data is on the
-    /// node stay.
+    /// node stay, and those whose standby has left it have a new one.
     Drained(NodeId),
     /// These moves have ended, and then the node is drained, if one is named.
     Moved(Vec<MoveId>, Option<NodeId>),
     ResourceReady(ResourceKey),
-    /// The resource is ready, and its last switchover was not given up.
+    /// The resource is ready, its last switchover was not given up, and the former primary is in sync.
     SwitchedOver(ResourceKey),
+    /// The resource is ready with its new password, and all its users have restarted.
+    Rotated(ResourceKey),
     /// A snapshot of databases and volumes is complete and has passed a trial restore.
     SnapshotVerified(EnvironmentKey, SnapshotId),
     /// The data is restored, and the restored resources accept connections.
@@ -78,7 +82,9 @@ impl Goal {
             Self::BuildAvailable(_) | Self::Drained(_) | Self::Moved(..) => None,
             Self::SnapshotVerified(key, _) | Self::Restored(key, _) => Some(key),
             Self::RolloutComplete(key, ..) | Self::Created(key) | Self::Gone(key) => Some(key),
-            Self::ResourceReady(key) | Self::SwitchedOver(key) => Some(&key.environment),
+            Self::ResourceReady(key) | Self::SwitchedOver(key) | Self::Rotated(key) => {
+                Some(&key.environment)
+            }
             Self::Loaded(key) | Self::Unloaded(key) | Self::CountReached(key) => {
                 Some(&key.environment)
             }
@@ -119,8 +125,9 @@ impl Goal {
                     .unwrap_or_else(|| frontends::destroying(state, key, waiting)),
             },
             Self::CountReached(key) => frontends::count(state, key, waiting),
-            Self::ResourceReady(key) => resource(state, key),
-            Self::SwitchedOver(key) => switched_over(state, key),
+            Self::ResourceReady(key) => resources::ready(state, key),
+            Self::SwitchedOver(key) => resources::switched_over(state, key),
+            Self::Rotated(key) => resources::rotated(state, key, waiting),
             Self::Drained(node) => drained(state, *node),
             Self::Moved(ids, node) => match (moves::moved(state, ids), node) {
                 (Progress::Reached(_), Some(node)) => drained(state, *node),
@@ -132,34 +139,25 @@ impl Goal {
     }
 }
 
-fn switched_over(state: &State, key: &ResourceKey) -> Progress {
-    match (resource(state, key), state.resources.get(key)) {
-        (Progress::Reached(_), Some(found)) => {
-            let (name, node) = (&key.name, found.primary.node_name(state));
-            match found.replication.switch_failed {
-                true => Progress::Failed(format!(
-                    "the standby did not catch up, so the primary stays on node {node}; see fleet resources info {name}"
-                )),
-                false => {
-                    Progress::Reached(format!("resource {name} has its primary on node {node}"))
-                }
-            }
-        }
-        (progress, _) => progress,
-    }
+/// Returns the databases whose standby a drain has taken off its node.
+fn exposed_by(state: &State, node: NodeId) -> impl Iterator<Item = &Resource> {
+    state.resources.values().filter(move |it| {
+        it.replication.exposed_by == Some(node) && it.replication.standby.node != Some(node)
+    })
 }
 
-fn resource(state: &State, key: &ResourceKey) -> Progress {
-    match state.resource(key) {
-        Err(unknown) => Progress::Failed(unknown.message),
-        Ok(found) if found.is_ready(state) => {
-            Progress::Reached(format!("resource {} is ready", key.name))
-        }
-        Ok(found) => match found.failure(state) {
-            Some(failure) => Progress::Failed(failure),
-            None => Progress::pending("starting", 0, 1),
-        },
-    }
+/// Describes all that the drain of a node waits for, and what stays there.
+#[must_use]
+pub fn remaining_on(state: &State, node: NodeId) -> Vec<String> {
+    let exposed = exposed_by(state, node).filter_map(|it| {
+        let (name, reason) = (it.service_name(), durability::repair(state, it)?.reason);
+        Some(format!(
+            "{name} of {} is not protected yet: {reason}",
+            it.key.environment
+        ))
+    });
+    let remaining = drain::remaining(state, node).into_iter();
+    remaining.map(|it| it.to_string()).chain(exposed).collect()
 }
 
 fn drained(state: &State, id: NodeId) -> Progress {
@@ -185,6 +183,10 @@ fn drained(state: &State, id: NodeId) -> Progress {
         .iter()
         .all(|remaining| remaining.reason == drain::WaitReason::Lost || stays(&remaining))
     {
+        let mut exposed = exposed_by(state, id);
+        if let Some(progress) = exposed.find_map(|it| resources::protecting(state, it)) {
+            return progress;
+        }
         let staying: String = remaining
             .iter()
             .filter(stays)

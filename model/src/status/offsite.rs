@@ -39,7 +39,13 @@ pub fn problem(state: &State, now: Time) -> Option<Problem> {
             );
             (ProblemKind::BackupFailed, detail)
         }
-        _ => return None,
+        _ => {
+            let detail = format!(
+                "the last drill could not restore {}; to repeat it: fleet cluster backup drill",
+                offsite.drills.failure.as_ref()?
+            );
+            (ProblemKind::BackupFailed, detail)
+        }
     };
     Some(Problem {
         node: None,

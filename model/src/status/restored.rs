@@ -4,7 +4,10 @@ use super::{Problem, ProblemKind};
 use crate::{
     State, Time,
     cluster::node::{Lease, Node, Role},
-    data::{pending::PendingData, snapshot::Source},
+    data::{
+        pending::PendingData,
+        snapshot::{RestoreRecord, Source},
+    },
     ids::EnvironmentKey,
     plan::pending_data::obstacle,
     rules::coverage::{DataCoverage, Saved},
@@ -20,9 +23,10 @@ pub enum DataStatus {
     /// It is loaded as soon as this obstacle is gone.
     Blocked(String),
     Loaded,
-    /// It is loaded, and its archive can have later commits. Only the user knows whether they are
-    /// wanted: the backup may be older on purpose, and the volumes stay as old as it is.
+    /// It is loaded from a backup that the user has chosen, and its archive has later commits.
     BehindArchive(String),
+    /// It is loaded from a snapshot, because its newer archive could not be replayed.
+    Older(String),
     /// It needs no snapshot: its volume was found on a node, or it is new.
     Intact,
     Failed(String),
@@ -40,11 +44,14 @@ pub fn data(state: &State, now: Time) -> Vec<(DataCoverage, DataStatus)> {
                 None => available(state, key, &source),
                 Some(_) => unavailable(state, key, &source, now),
             };
+            let record = record(state, key, &source).filter(|it| it.snapshot.is_none());
+            let archived = record.map(|it| it.taken);
             let (environment, source) = (key.clone(), source.name);
             let data = DataCoverage {
                 environment,
                 source,
                 saved,
+                archived,
             };
             all.push((data, status));
         }
@@ -52,33 +59,54 @@ pub fn data(state: &State, now: Time) -> Vec<(DataCoverage, DataStatus)> {
     all
 }
 
-fn available(state: &State, key: &EnvironmentKey, source: &Source) -> (Option<Saved>, DataStatus) {
+/// Returns the restore that has brought back the data in this cluster.
+fn record<'a>(
+    state: &'a State,
+    key: &EnvironmentKey,
+    source: &Source,
+) -> Option<&'a RestoreRecord> {
     let backup_taken = state.cluster.origin.as_ref().map(|origin| origin.taken);
-    let history = state.snapshot_histories.get(key);
-    let record = history.and_then(|history| history.restored.get(&source.name));
-    let Some(record) = record.filter(|r| r.volume == source.volume && Some(r.at) > backup_taken)
-    else {
+    let record = state
+        .snapshot_histories
+        .get(key)?
+        .restored
+        .get(&source.name);
+    record.filter(|it| it.volume == source.volume && Some(it.at) > backup_taken)
+}
+
+fn available(state: &State, key: &EnvironmentKey, source: &Source) -> (Option<Saved>, DataStatus) {
+    let Some(record) = record(state, key, source) else {
         return (None, DataStatus::Intact);
     };
-    let snapshot = state
-        .snapshot_named(&key.app, record.snapshot.as_str())
-        .ok();
+    let snapshot = record.snapshot.as_ref();
+    let snapshot = snapshot.and_then(|name| state.snapshot_named(&key.app, name.as_str()).ok());
     let saved = snapshot.and_then(|snapshot| Saved::of(snapshot, &source.name));
     let resource = state.source_resource(key, &source.name);
-    let status = match resource.filter(|resource| !resource.is_ready(state)) {
-        Some(resource) => resource
+    let replay = format!(
+        "fleet snapshot restore --at latest --only {} {}",
+        source.name.name,
+        key.flags()
+    );
+    let periods = resource
+        .map(|it| archives::periods(state, it))
+        .unwrap_or_default();
+    let is_behind = periods
+        .last()
+        .is_some_and(|(_, until)| *until > Some(record.taken));
+    let status = match (
+        resource.filter(|it| !it.is_ready(state)),
+        &record.skipped_archive,
+    ) {
+        (Some(resource), _) => resource
             .failure(state)
             .map_or(DataStatus::Loading, DataStatus::Failed),
-        None if state.is_paused()
-            && resource.is_some_and(|it| !archives::periods(state, it).is_empty()) =>
-        {
-            DataStatus::BehindArchive(format!(
-                "its archive can have later commits; to get them, before the apps start: \
-                 fleet snapshot restore --at latest --only {} -e {} -a {}",
-                source.name.name, key.name, key.app
-            ))
-        }
-        None => DataStatus::Loaded,
+        (None, Some(reason)) => DataStatus::Older(format!(
+            "its archive could not be replayed: {reason}; to try again before you resume: {replay}"
+        )),
+        (None, None) if state.is_paused() && is_behind => DataStatus::BehindArchive(format!(
+            "its archive has later commits; to get them, before you resume: {replay}"
+        )),
+        (None, None) => DataStatus::Loaded,
     };
     (saved, status)
 }

@@ -27,6 +27,7 @@ pub fn command() -> impl Strategy<Value = Command> {
                 first_node: registration(number, Some(1)),
                 artefacts: [digest(number)].into(),
                 from_bucket: number % 2 == 0,
+                with_archives: false,
             }
         )),
         (0..4_u64, 1..6_u64).prop_map(|(log_epoch, node)| Command::RecoverCluster(

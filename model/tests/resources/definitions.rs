@@ -249,3 +249,38 @@ fn a_custom_type_needs_a_port() {
         "solr://resource-main:8983"
     );
 }
+
+#[test]
+fn the_image_and_not_its_tag_decides_whether_it_opens_the_data() {
+    const DEBIAN: &str = "PATH=/usr/bin:/usr/lib/postgresql/17/bin";
+    let cases: [(&str, &[&str], bool); 4] = [
+        (
+            "pgvector/pgvector:0.8.0-pg17",
+            &["PG_MAJOR=17", DEBIAN],
+            true,
+        ),
+        ("postgres:latest", &["PG_MAJOR=18", DEBIAN], false),
+        ("example/extension:17.2", &["PG_MAJOR=16", DEBIAN], false),
+        (
+            "example/extension:2.17-pg17",
+            &["PG_MAJOR=17", "PG_SHA256=0"],
+            false,
+        ),
+    ];
+    for (image, variables, opens) in cases {
+        let mut shop = Shop::new(1);
+        shop.image_variables = &["PG_MAJOR=17", DEBIAN];
+        shop.deploy("first", Some(spec("postgres", "17")));
+        shop.image_variables = variables;
+        let new = ResourceSpec {
+            image: Some(image.to_owned()),
+            ..spec("postgres", "17")
+        };
+        assert_eq!(shop.promote("second", Some(new)).is_ok(), opens, "{image}");
+        assert_eq!(
+            shop.main().is_ready(&shop.fleet.checked.state),
+            !opens,
+            "{image}"
+        );
+    }
+}

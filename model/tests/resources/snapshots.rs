@@ -8,9 +8,11 @@ mod archives;
 mod backups;
 mod clones;
 mod destruction;
+mod drills;
 mod found;
 mod initial;
 mod kept;
+mod newest;
 mod offsite;
 mod renames;
 mod restores;
@@ -202,9 +204,10 @@ impl Shop {
             return false;
         };
         let step = match task.direction {
-            Direction::Load { .. } | Direction::Replay { .. } | Direction::Upgrade { .. } => {
-                TransferStep::Loaded
-            }
+            Direction::Load { .. }
+            | Direction::Download { .. }
+            | Direction::Replay { .. }
+            | Direction::Upgrade { .. } => TransferStep::Loaded,
             Direction::Save => TransferStep::Stored {
                 digest: digest(10_000 + self.state().index),
                 size: 5 << 30,

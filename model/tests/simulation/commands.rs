@@ -105,6 +105,7 @@ catalogue! {
     }
     ChannelChange { User: Add Remove SetMailServer Send; Leader: RecordDelivery; }
     DomainChange { User: Add Remove SetClusterDomain ForgetClusterDomain; }
+    DrillCommand { User: Begin Schedule; Leader: Advance; }
     GitChange {
         User: Track Untrack SetRemote UnsetRemote RotateKey RotateSecret Update RequestFetch;
         Leader: PinHostKey Fetched UpdateBranch Start;
@@ -119,7 +120,11 @@ catalogue! {
         User: Drain Undrain Vote SetLabels Leave Remove;
         Leader: Duplicate Unreachable Address;
     }
-    OffsiteCommand { User: SetBucket TurnOff Request; Leader: BeginSnapshot Uploaded Failed; }
+    OffsiteCommand {
+        User: SetBucket TurnOff Request;
+        Leader: BeginSnapshot Uploaded Failed;
+        [nested Drill.0: DrillCommand]
+    }
     PreviewCommand {
         User: Enable Disable Create Rehearse Destroy Reset RequestSync;
         Leader: Sync Reported ForgeFailed Start Expire;
@@ -129,8 +134,8 @@ catalogue! {
             Update Choose Obstruct;
     }
     ResourceCommand {
-        User: Restart Destroy SwitchOver;
-        Leader: SetPassword Place Evict Sleep;
+        User: Restart Destroy SwitchOver Rotate;
+        Leader: SetPassword Place Evict Sleep Inspected;
         [nested Replicate.step: ReplicationStep, Archive.step: ArchiveStep]
     }
     Rotation { User: OperatorToken ClusterKey; Leader: Reseal; }
@@ -145,7 +150,7 @@ catalogue! {
     TeamChange { User: AddUser RemoveUser Unblock SetRole SetAppCreator SetProvider SetDashboard; }
     TimerCommand { User: Run; Leader: Fire; }
     TokenChange { User: Issue Redeem Revoke; Leader: RecordUse ReportExpiring; }
-    TransferStep { Leader: Begin Stored Loaded Interrupted Failed Queued Dequeued; }
+    TransferStep { Leader: Begin Stored Loaded Replayed Interrupted Failed Queued Dequeued; }
     TrustChange {
         User: Init CreateToken RevokeToken Rotate;
         Node: Join Issue Confirm;

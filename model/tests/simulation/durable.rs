@@ -8,8 +8,12 @@ use fleet_model::{
     data::{resource::Resource, volume::Kind},
     ids::NodeId,
     process::replication::Mode,
+    rules::restores::{self, Selection},
     state::resource_status::Status,
-    status::durability,
+    status::{
+        durability,
+        goal::{Goal, Progress},
+    },
     time::Millis,
 };
 
@@ -181,6 +185,15 @@ fn an_outdated_standby_is_kept_and_never_takes_over_by_itself() {
         world.command(ResourceCommand::SwitchOver { force: false }),
         Err(Code::NotReady)
     );
+    let lost = Selection {
+        lost: true,
+        ..Selection::default()
+    };
+    let refusal = restores::replacing(world.state(), &prod(), &lost).unwrap_err();
+    assert!(
+        format!("{refusal:?}").contains("switchover main --force"),
+        "{refusal:?}"
+    );
     world
         .command(ResourceCommand::Destroy { force: true })
         .unwrap();
@@ -219,4 +232,43 @@ fn a_standby_is_placed_when_a_quarantine_ends_in_an_idle_cluster() {
     world.until_protected();
     let waited = world.clocks.cluster.since(start);
     assert!((480..540).contains(&(waited.0 / 1_000)), "{waited}");
+}
+
+#[test]
+fn a_hung_disk_on_either_side_ends_the_protection_and_stops_writes_only_briefly() {
+    for side in 0..2 {
+        let (mut world, roles) = World::protected(3);
+        let start = world.now;
+        world.stalled_machine = world.machine_of(roles[side]);
+        world.pass(10);
+        assert!(durability::exposure(world.state(), world.main()).is_some());
+        world.until(|_, main| main.replication.mode == Mode::Alone);
+        assert!(world.now.since(start) < Millis::seconds(30));
+        assert_eq!(world.main().primary.node, Some(roles[1 - side]));
+        let writes = world.stats.writes;
+        world.until_protected();
+        assert!(world.stats.writes > writes && !world.roles().contains(&roles[side]));
+    }
+}
+
+#[test]
+fn a_drain_and_a_switchover_are_complete_only_with_a_standby_in_sync() {
+    for side in [Some(0), Some(1), None] {
+        let (mut world, roles) = World::protected(3);
+        let goal = match side {
+            Some(side) => {
+                world.submit(drain(roles[side], true)).unwrap();
+                Goal::Drained(roles[side])
+            }
+            None => {
+                world
+                    .command(ResourceCommand::SwitchOver { force: false })
+                    .unwrap();
+                Goal::SwitchedOver(world.main().key.clone())
+            }
+        };
+        world.until(|state, _| matches!(goal.progress(state, &[]), Progress::Reached(_)));
+        assert_eq!(durability::exposure(world.state(), world.main()), None);
+        assert_ne!(world.roles(), roles);
+    }
 }

@@ -179,13 +179,15 @@ impl World {
         let log_epoch = self.state().cluster.log_epoch + 1;
         (0..self.machines.len()).for_each(|machine| self.reset(machine));
         self.checked = backup;
+        let from_bucket = self.state().format_level() >= FormatLevel::V3 && self.random.one_in(2);
         let restore = ClusterRestore {
             id: format!("c{log_epoch}"),
             log_epoch,
             taken: self.state().now,
             first_node: self.registration(0),
             artefacts: copies::referenced(self.state()),
-            from_bucket: self.state().format_level() >= FormatLevel::V3 && self.random.one_in(2),
+            from_bucket,
+            with_archives: from_bucket && self.state().format_level() >= FormatLevel::V4,
         };
         self.begin_log(|world| world.become_first_node(0, Command::RestoreCluster(restore)));
     }

@@ -44,6 +44,8 @@ pub struct Postgres {
     pub receives: bool,
     /// A setting of the user with which an acknowledged commit could be lost.
     pub obstacle: Option<String>,
+    /// Its disk hangs: it stays connected, and writes nothing.
+    pub is_stalled: bool,
 }
 
 impl Postgres {
@@ -60,6 +62,7 @@ impl Postgres {
             senders: Vec::new(),
             receives: false,
             obstacle: None,
+            is_stalled: false,
         }
     }
 
@@ -73,6 +76,7 @@ impl Postgres {
 
     pub fn can_acknowledge(&self, files: &Files) -> bool {
         files.is_writable
+            && !self.is_stalled
             && self.settings.admits
             && (!self.waits || self.flushed_by(&self.settings.awaited).is_some())
     }

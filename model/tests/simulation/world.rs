@@ -32,6 +32,8 @@ pub struct World {
     pub random: Random,
     /// Whether processes crash, and messages are lost, late and repeated.
     pub has_faults: bool,
+    /// The machine whose disk hangs under its databases.
+    pub stalled_machine: Option<usize>,
     pub flaw: Option<Flaw>,
     /// The replicated state, with its log and the checks of its invariants.
     pub checked: CheckedState,
@@ -132,6 +134,7 @@ impl World {
             now,
             random: Random::new(setup.seed),
             has_faults: false,
+            stalled_machine: None,
             flaw,
             checked: CheckedState::new(),
             changed_at: now,

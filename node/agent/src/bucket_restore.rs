@@ -70,6 +70,7 @@ pub(super) async fn restore(
     let first_start = FirstStart::Recovery {
         log_epoch: identity.log_epoch,
         from_bucket: true,
+        with_archives: stored.is_last,
     };
     let node = create_cluster(agent, identity, &stored.cluster_key, first_start)?;
     Ok((node, result))
@@ -104,6 +105,8 @@ struct Stored {
     cluster_key: fleet_trust::ClusterKey,
     /// The number of its blobs that are now on this node.
     artefacts: u64,
+    /// The user has selected the last backup of its cluster.
+    is_last: bool,
 }
 
 /// Reads a backup and downloads its blobs. Records in `result` which one it is, and any damage.
@@ -114,7 +117,9 @@ async fn fetch(
     result: &mut BucketRestoreResult,
     responses: &Responses,
 ) -> Result<(Backup, Stored), MembershipError> {
-    let (listed, read) = read_newest_intact(repository, wanted, result).await?;
+    let selected = repository.find(wanted).await?;
+    let is_last = repository.is_last(&selected).await?;
+    let (listed, read) = read_newest_intact(repository, selected, result).await?;
     let fleet_offsite::Backup {
         contents,
         cluster_key,
@@ -134,17 +139,17 @@ async fn fetch(
     let stored = Stored {
         cluster_key,
         artefacts,
+        is_last,
     };
     Ok((backup, stored))
 }
 
-/// Reads the backup that `wanted` selects or, if that is damaged, the last intact one before it.
+/// Reads a backup or, if that is damaged, the last intact one before it.
 async fn read_newest_intact(
     repository: &Repository,
-    wanted: &str,
+    mut listed: Listed,
     result: &mut BucketRestoreResult,
 ) -> Result<(Listed, fleet_offsite::Backup), fleet_offsite::Error> {
-    let mut listed = repository.find(wanted).await?;
     result.selected = listed.to_string();
     loop {
         let error = match repository.read_backup(&listed).await {

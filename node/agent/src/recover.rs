@@ -108,6 +108,7 @@ async fn start_new_epoch(
     FirstStart::Recovery {
         log_epoch,
         from_bucket: false,
+        with_archives: false,
     }
     .write(&paths)
     .map_err(MembershipError::FirstStart)?;

@@ -8,9 +8,9 @@ use fleet_control::{
 };
 use fleet_local::{
     config::{FirstStart, Identity, Node},
-    trust::read_or_generate_cluster_key,
+    trust::{PURPOSES, read_or_generate_cluster_key},
 };
-use fleet_model::cluster::node::Role;
+use fleet_model::{State, cluster::node::Role};
 use fleet_proto::v1::{RestoreRequest, RestoreResponse, restore_request::Part};
 use fleet_trust::ClusterKey;
 use tokio::io::AsyncWriteExt as _;
@@ -24,7 +24,6 @@ use super::{
 
 const REVIVED_ACCESS: &str = "all users must sign in again, but users, API tokens and SSH keys that were \
     removed after the backup are back; check: fleet user list, fleet token list, fleet key list";
-const OUTDATED_KEY: &str = "this machine lacks the cluster key of the last rotation, so certificates and registry passwords must be added again; docs/reference/backups.md shows how to restore with that key";
 
 pub(super) struct RestoredCluster {
     pub(super) node: Arc<Node>,
@@ -108,16 +107,39 @@ async fn restore_file(
             .select(new.id(), choice.deriving.map(|_| new.id()))
             .map_err(|error| MembershipError::NewLog(error.into()))?;
     }
+    let warning = missing_key_warning(&backup.state, &cluster_key, lacking.is_some());
     let (identity, mut response) = write_log(agent, name, backup, cluster_key.clone()).await?;
-    response
-        .warnings
-        .extend(lacking.map(|_| OUTDATED_KEY.to_owned()));
+    response.warnings.extend(warning);
     let first_start = FirstStart::Recovery {
         log_epoch: identity.log_epoch,
         from_bucket: false,
+        with_archives: false,
     };
     let node = create_cluster(agent, identity, &cluster_key, first_start)?;
     Ok(RestoredCluster { node, response })
+}
+
+/// Names what only the cluster key of the backup could decrypt, if `key` lacks that.
+fn missing_key_warning(state: &State, key: &ClusterKey, is_outdated: bool) -> Option<String> {
+    let is_lost = |sealed: &[u8]| {
+        !sealed.is_empty() && PURPOSES.iter().all(|it| key.open(it, sealed).is_err())
+    };
+    if !is_outdated && !state.sealed_values().iter().any(|it| is_lost(it)) {
+        return None;
+    }
+    let lost = state.owners_of_sealed(is_lost);
+    let unusable = match lost.is_empty() {
+        true => String::new(),
+        false => format!(
+            "these cannot be used until they are added again: {}; ",
+            lost.join(", ")
+        ),
+    };
+    Some(format!(
+        "this machine lacks the {}cluster key of the backup, so {unusable}the SSH host key, deploy keys and \
+         webhook secrets are new; docs/reference/backups.md shows how to restore with that key",
+        if is_outdated { "last " } else { "" }
+    ))
 }
 
 pub(super) fn check_can_restore(agent: &Agent) -> Result<(), MembershipError> {

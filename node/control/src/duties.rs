@@ -51,6 +51,7 @@ pub(super) fn spawn(context: &Arc<Context>, stopped: &watch::Receiver<bool>) -> 
         "snapshots and restores" => leader::data_snapshots::run;
         "moves" => leader::moves::run;
         "WAL archives" => leader::archives::run;
+        "inspections of databases" => leader::inspections::run;
         "scheduled backups" => leader::scheduled_backups::run [stopped];
         "off-site backups" => leader::offsite_backups::run [stopped];
         "notifications" => leader::notifications::run;

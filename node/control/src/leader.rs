@@ -3,6 +3,7 @@
 pub(crate) mod archives;
 pub(crate) mod data_snapshots;
 pub(crate) mod external_metrics;
+pub(crate) mod inspections;
 pub(crate) mod logs;
 pub(crate) mod moves;
 pub(crate) mod notifications;

@@ -70,10 +70,12 @@ pub(super) async fn open(
     };
     let consensus = match first_start {
         Some(FirstStart::Bootstrap | FirstStart::Join) => {
-            Consensus::create(options, machine).await?
+            Box::pin(Consensus::create(options, machine)).await?
         }
         // After a restore or recovery, the agent has already written the new log.
-        Some(FirstStart::Recovery { .. }) | None => Consensus::open(options, machine).await?,
+        Some(FirstStart::Recovery { .. }) | None => {
+            Box::pin(Consensus::open(options, machine)).await?
+        }
     };
     Ok((consensus, first_start))
 }
@@ -120,7 +122,11 @@ pub(super) async fn finish(
     };
     match first_start {
         FirstStart::Bootstrap => create_cluster(context).await?,
-        FirstStart::Recovery { from_bucket, .. } => start_new_epoch(context, from_bucket).await?,
+        FirstStart::Recovery {
+            from_bucket,
+            with_archives,
+            ..
+        } => start_new_epoch(context, from_bucket, with_archives).await?,
         FirstStart::Join => {}
     }
     commit_authority(context).await?;
@@ -192,7 +198,11 @@ async fn commit_authority(context: &Context) -> anyhow::Result<()> {
 
 /// Commits the first command of the new Raft log after a restore or recovery. A
 /// restored cluster has a new id, and a recovered cluster keeps its id.
-async fn start_new_epoch(context: &Context, from_bucket: bool) -> anyhow::Result<()> {
+async fn start_new_epoch(
+    context: &Context,
+    from_bucket: bool,
+    with_archives: bool,
+) -> anyhow::Result<()> {
     wait_for_leadership(context).await?;
     let state = context.quorum_read().await?;
     let (identity, log_epoch) = (&context.node.identity, context.node.identity.log_epoch);
@@ -224,8 +234,22 @@ async fn start_new_epoch(context: &Context, from_bucket: bool) -> anyhow::Result
         first_node: registration(&context.node),
         artefacts: stored.by_ref().take(MAX_ARTEFACTS_PER_COMMAND).collect(),
         from_bucket,
+        // Without an archive, the format level need not be raised.
+        with_archives: with_archives
+            && state
+                .resources
+                .values()
+                .any(|it| !it.archives.all.is_empty()),
     });
     if needed {
+        let level = restore.format_level();
+        if state.format_level() < level {
+            // The control nodes of the backup need not confirm it, because the restore removes them.
+            let confirmed = state.nodes.keys().copied().collect();
+            let raise = Command::RaiseFormatLevel { level, confirmed };
+            let raised = context.propose_unchecked(None, "fleet", None, &raise).await;
+            raised.context("failed raising the format level")?;
+        }
         commit(context, &restore).await?;
     }
     for digest in stored {

@@ -1,6 +1,12 @@
 //! The objects below the prefix of a bucket.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use fleet_proto::v1::{BucketKeys, BucketLocation};
@@ -8,16 +14,16 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::{
     BackoffConfig, GetOptions, GetRange, MultipartId, ObjectStore as _, ObjectStoreExt as _,
     RetryConfig,
-    aws::{AmazonS3, AmazonS3Builder, AwsAuthorizer, AwsCredential},
+    aws::{AmazonS3, AmazonS3Builder, AwsAuthorizer, AwsCredential, Checksum},
     client::{HttpRequestBody, HttpService as _},
-    multipart::MultipartStore as _,
+    multipart::{MultipartStore as _, PartId},
     path::Path,
 };
 use tokio::sync::mpsc;
 
 use crate::{
     Error,
-    encryption::{Part, Parts},
+    encryption::Parts,
     location::Location,
     transport::{Transport, elements, explain},
 };
@@ -30,6 +36,11 @@ pub struct Bucket(Arc<Inner>);
 
 struct Inner {
     store: AmazonS3,
+    /// A bucket with object lock requires checksums, and some services refuse them. So this client
+    /// uploads once the bucket has asked for one.
+    checksum_store: AmazonS3,
+    needs_checksum: AtomicBool,
+    is_versioned: AtomicBool,
     location: Location,
     transport: Transport,
     credential: AwsCredential,
@@ -69,10 +80,13 @@ impl Bucket {
             .with_http_connector(transport.clone())
             // Some services lack the bulk call.
             .with_disable_bulk_delete(true)
-            .with_retry(retries())
-            .build();
+            .with_retry(retries());
+        let build = |builder: AmazonS3Builder| builder.build().map_err(|error| explain(&error));
         Ok(Self(Arc::new(Inner {
-            store: store.map_err(|error| explain(&error))?,
+            checksum_store: build(store.clone().with_checksum_algorithm(Checksum::SHA256))?,
+            store: build(store)?,
+            needs_checksum: AtomicBool::new(false),
+            is_versioned: AtomicBool::new(false),
             location,
             transport,
             credential: AwsCredential {
@@ -133,51 +147,65 @@ impl Bucket {
         mut parts: Parts,
         progress: impl Fn(u64),
     ) -> Result<u64, Error> {
-        let (store, path) = (&self.0.store, self.path(name));
-        let first = parts.next().await?;
-        if first.is_last {
-            let size = first.bytes.len() as u64;
-            let result = store.put(&path, first.bytes.into()).await;
-            result.map_err(|error| explain(&error))?;
-            progress(size);
+        let (path, first) = (self.path(name), parts.next().await?);
+        let (size, bytes) = (first.bytes.len() as u64, Bytes::from(first.bytes));
+        let (store, upload) = loop {
+            let has_checksum = self.0.needs_checksum.load(Relaxed);
+            let store = if has_checksum {
+                &self.0.checksum_store
+            } else {
+                &self.0.store
+            };
+            match self
+                .put_first(store, &path, bytes.clone(), first.is_last)
+                .await
+            {
+                Err(Error::Checksum(_)) if !has_checksum => {
+                    self.0.needs_checksum.store(true, Relaxed)
+                }
+                result => break (store, result?),
+            }
+        };
+        drop(bytes);
+        progress(size);
+        let Some((id, part)) = upload else {
             return Ok(size);
-        }
-        let id = store.create_multipart(&path).await;
-        let id = id.map_err(|error| explain(&error))?;
-        let result = self.put_parts(&path, &id, first, parts, progress).await;
-        // If this fails too, or the task is dropped, `abort_uploads` removes the parts later.
-        if result.is_err()
-            && let Err(error) = store.abort_multipart(&path, &id).await
-        {
-            tracing::warn!(error = %explain(&error), %path, "cannot abort an upload");
-        }
-        result
+        };
+        let rest = put_rest(store, &path, &id, part, parts, progress).await;
+        Ok(size + abort_on_error(store, &path, &id, rest).await?)
     }
 
-    async fn put_parts(
+    /// Returns the multipart upload and its first part, unless `bytes` is the whole object.
+    async fn put_first(
         &self,
+        store: &AmazonS3,
         path: &Path,
-        id: &MultipartId,
-        mut part: Part,
-        mut parts: Parts,
-        progress: impl Fn(u64),
-    ) -> Result<u64, Error> {
-        let store = &self.0.store;
-        let (mut uploaded, mut total) = (Vec::new(), 0);
-        loop {
-            let size = part.bytes.len() as u64;
-            let result = store
-                .put_part(path, id, uploaded.len(), part.bytes.into())
-                .await;
-            uploaded.push(result.map_err(|error| explain(&error))?);
-            progress(size);
-            total += size;
-            if part.is_last {
-                let result = store.complete_multipart(path, id, uploaded).await;
-                return result.map(|_| total).map_err(|error| explain(&error));
-            }
-            part = parts.next().await?;
+        bytes: Bytes,
+        is_whole: bool,
+    ) -> Result<Option<(MultipartId, PartId)>, Error> {
+        if is_whole {
+            let result = store.put(path, bytes.into()).await;
+            let version = result.map_err(|error| explain(&error))?.version;
+            self.0
+                .is_versioned
+                .store(version.is_some_and(|it| it != "null"), Relaxed);
+            return Ok(None);
         }
+        let id = store
+            .create_multipart(path)
+            .await
+            .map_err(|error| explain(&error))?;
+        let part = store
+            .put_part(path, &id, 0, bytes.into())
+            .await
+            .map_err(|error| explain(&error));
+        let part = abort_on_error(store, path, &id, part).await?;
+        Ok(Some((id, part)))
+    }
+
+    /// Whether the last small upload has shown that the bucket keeps deleted objects.
+    pub(crate) fn is_versioned(&self) -> bool {
+        self.0.is_versioned.load(Relaxed)
     }
 
     /// Sends the content of an object to `chunks`, until it ends or the receiver is dropped.
@@ -265,6 +293,47 @@ impl Bucket {
         let body = body.await.map_err(|error| explain(&error))?;
         Ok(String::from_utf8_lossy(&body).into_owned())
     }
+}
+
+/// Uploads the parts after `first`, completes the upload, and returns their size.
+async fn put_rest(
+    store: &AmazonS3,
+    path: &Path,
+    id: &MultipartId,
+    first: PartId,
+    mut parts: Parts,
+    progress: impl Fn(u64),
+) -> Result<u64, Error> {
+    let (mut uploaded, mut total) = (vec![first], 0);
+    loop {
+        let part = parts.next().await?;
+        let size = part.bytes.len() as u64;
+        let result = store
+            .put_part(path, id, uploaded.len(), part.bytes.into())
+            .await;
+        uploaded.push(result.map_err(|error| explain(&error))?);
+        progress(size);
+        total += size;
+        if part.is_last {
+            let result = store.complete_multipart(path, id, uploaded).await;
+            return result.map(|_| total).map_err(|error| explain(&error));
+        }
+    }
+}
+
+/// If this fails too, or the task is dropped, [`Bucket::abort_uploads`] removes the parts later.
+async fn abort_on_error<T>(
+    store: &AmazonS3,
+    path: &Path,
+    id: &MultipartId,
+    result: Result<T, Error>,
+) -> Result<T, Error> {
+    if result.is_err()
+        && let Err(error) = store.abort_multipart(path, id).await
+    {
+        tracing::warn!(error = %explain(&error), %path, "cannot abort an upload");
+    }
+    result
 }
 
 /// Enough for a lost connection or a busy server. After a longer outage the whole backup is

@@ -27,6 +27,8 @@ pub enum Error {
     Clock,
     #[error("the bucket returned an error: {0}")]
     Service(String),
+    #[error("the bucket refuses the checksum of an upload: {0}")]
+    Checksum(String),
     #[error("the endpoint does not respond like an S3 service: {0}")]
     NotS3(String),
     #[error("the object {0} is missing")]
@@ -83,6 +85,7 @@ impl Error {
             Self::WrongRegion(_) => "set --region, and the --endpoint of that region",
             Self::Clock => "set the clock: timedatectl set-ntp true",
             Self::Service(_) => "check the status and the quota of the service, and try again",
+            Self::Checksum(_) => "with object lock, the service must accept SHA-256 checksums",
             Self::NotS3(_) => "check --endpoint; some services also need --host-style",
             Self::Missing(_) | Self::Damaged { .. } => "choose another backup with --backup NAME",
             Self::NewerFormat(_) => "install the version of fleet that wrote it, or a later one",
@@ -104,9 +107,11 @@ impl Error {
             Self::Unreachable(_) | Self::Tls(_) | Self::Service(_) | Self::NotS3(_) => {
                 refused("BUCKET_UNREACHABLE")
             }
-            Self::WrongKeys(_) | Self::Denied(_) | Self::WrongRegion(_) | Self::Clock => {
-                refused("BUCKET_REFUSED")
-            }
+            Self::WrongKeys(_)
+            | Self::Denied(_)
+            | Self::WrongRegion(_)
+            | Self::Clock
+            | Self::Checksum(_) => refused("BUCKET_REFUSED"),
             Self::NoBucket => (Code::NotFound, "UNKNOWN_BUCKET"),
             Self::NoBackups | Self::UnknownBackup { .. } => (Code::NotFound, "UNKNOWN_BACKUP"),
             Self::Ambiguous(..) => refused("AMBIGUOUS_BACKUP"),

@@ -82,6 +82,12 @@ impl Repository {
         listing::choose(&self.list().await?, wanted, &self.key.id())
     }
 
+    /// Whether its cluster has written no later backup.
+    pub async fn is_last(&self, backup: &Listed) -> Result<bool, Error> {
+        let all = self.list_of(&backup.cluster_id).await?;
+        Ok(all.iter().all(|other| other.taken_ms <= backup.taken_ms))
+    }
+
     pub async fn read_backup(&self, backup: &Listed) -> Result<Backup, Error> {
         self.read(&backup.object(), Backup::decode).await
     }
@@ -145,6 +151,12 @@ impl Repository {
         self.read_blob(cluster_id, &digest, std::io::sink()).await?;
         let object = self.blob_object(cluster_id, &digest);
         Ok(self.bucket.delete(&object).await.err())
+    }
+
+    /// After [`Self::probe`]: whether deleted objects stay in the bucket as old versions.
+    #[must_use]
+    pub fn is_versioned(&self) -> bool {
+        self.bucket.is_versioned()
     }
 
     pub async fn stored_blobs(&self, cluster_id: &str) -> Result<StoredBlobs, Error> {

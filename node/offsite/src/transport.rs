@@ -159,6 +159,11 @@ fn refusal(
         (_, 403) => Error::Denied(text),
         ("NoSuchKey" | "NoSuchUpload", _) => Error::Missing(path),
         (_, 408 | 429 | 500..) => Error::Service(text),
+        (_, 400)
+            if text.contains("x-amz-checksum") || text.replace('-', "").contains("ContentMD5") =>
+        {
+            Error::Checksum(text)
+        }
         ("", _) => Error::NotS3(text),
         _ => Error::Service(text),
     }
@@ -243,6 +248,9 @@ mod tests {
             Error::WrongRegion(Some("eu-west-1".to_owned()))
         );
         assert!(matches!(refused(404, near, "<html>"), Error::NotS3(_)));
+        let lock =
+            "<Code>InvalidRequest</Code><Message>Content-MD5 HTTP header is required</Message>";
+        assert!(matches!(refused(400, near, lock), Error::Checksum(_)));
         assert!(matches!(refused(503, near, "<html>"), Error::Service(_)));
     }
 }

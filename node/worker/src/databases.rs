@@ -6,18 +6,21 @@
 mod connection;
 mod queries;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, pin::pin, time::Duration};
 
 use fleet_local::clock::BootTime;
 use fleet_model::{
     cluster::node::SINGLETONS_STOP_AFTER,
     ids::FrontendId,
-    process::replication::{Condition, Duty, FAIL_OVER_AFTER, Mode, Report, driver::Driver},
+    process::replication::{
+        Condition, Duty, FAIL_OVER_AFTER, Mode, Report, STALL_AFTER,
+        driver::{Action, Driver},
+    },
     time::Millis,
 };
 use tokio::{
     sync::watch,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -30,7 +33,8 @@ const SHORT_INTERVAL: Duration = Duration::from_millis(50);
 /// Signals, with which the server reloads and ends sessions, take effect a moment later.
 const AFTER_ACTION: Duration = Duration::from_millis(10);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(3);
-const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+const QUERY_TIMEOUT: Duration = Duration::from_millis(STALL_AFTER.0);
+const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// The checkpoint of a large server can take minutes.
 const ACTION_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -90,16 +94,24 @@ impl Server {
 
     async fn keep_following(&self, database: &Database, idle: &mut Option<Connection>) {
         let mut delay = Duration::ZERO;
+        let epoch = database.duty.epoch;
         while let Err(error) = self.follow(database, idle).await {
-            let obstacle = Some(format!("fleet cannot query a server: {error}"));
-            self.report(
-                Condition {
-                    epoch: database.duty.epoch,
-                    obstacle,
+            let was_stalled = self
+                .reports
+                .borrow()
+                .get(&self.id)
+                .is_some_and(|it| it.condition.is_stalled);
+            let condition = match error {
+                Error::Timeout(_) => Condition::stalled(epoch),
+                // The sessions that hang use up the connections.
+                Error::Server(_) if was_stalled => Condition::stalled(epoch),
+                _ => Condition {
+                    epoch,
+                    obstacle: Some(format!("fleet cannot query a server: {error}")),
                     ..Condition::default()
                 },
-                None,
-            );
+            };
+            self.report(condition, None);
             delay = MAX_RETRY_DELAY.min(delay + SHORT_INTERVAL);
             sleep(delay).await;
         }
@@ -112,7 +124,7 @@ impl Server {
         idle: &mut Option<Connection>,
     ) -> Result<(), Error> {
         let duty: &Duty = &database.duty;
-        let mut driver = Driver::new(*duty);
+        let (mut driver, mut next_probe) = (Driver::new(*duty), Instant::now());
         loop {
             let mut connection = match idle.take() {
                 Some(connection) => connection,
@@ -121,13 +133,18 @@ impl Server {
             let server = timeout(QUERY_TIMEOUT, queries::observe(&mut connection, duty)).await??;
             let pause = if let Some(action) = driver.next(&server, self.has_lease()) {
                 tracing::debug!(process = %self.id, ?action, "changing a database server");
-                let position = timeout(
-                    ACTION_TIMEOUT,
-                    queries::perform(&mut connection, duty, &action),
-                )
-                .await??;
+                let work = queries::perform(&mut connection, duty, &action);
+                let position = match action {
+                    Action::Checkpoint => timeout(ACTION_TIMEOUT, work).await??,
+                    _ => self.wait_for_disk(duty, work).await?,
+                };
                 driver.done(&action, position);
                 AFTER_ACTION
+            } else if next_probe <= Instant::now() {
+                self.wait_for_disk(duty, queries::probe(&mut connection))
+                    .await?;
+                next_probe = Instant::now() + PROBE_INTERVAL;
+                Duration::ZERO
             } else {
                 self.report(driver.condition(&server), server.lag_bytes);
                 let is_awaited =
@@ -141,6 +158,20 @@ impl Server {
             *idle = Some(connection);
             sleep(pause).await;
         }
+    }
+
+    /// Reports a server that is slow, and keeps waiting, because another attempt would hang too.
+    async fn wait_for_disk<T>(
+        &self,
+        duty: &Duty,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let mut work = pin!(work);
+        if let Ok(result) = timeout(QUERY_TIMEOUT, &mut work).await {
+            return result;
+        }
+        self.report(Condition::stalled(duty.epoch), None);
+        timeout(ACTION_TIMEOUT, work).await?
     }
 
     /// The lease of singletons lasts longer than it takes to fail over.

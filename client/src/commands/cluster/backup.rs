@@ -14,7 +14,7 @@ use fleet_proto::v1::{
 use sha2::{Digest as _, Sha256};
 
 use super::backup_file::{self, Writer};
-use super::{offsite, verify};
+use super::{drill, offsite, verify};
 use crate::args::{BackupArgs, BackupInterval, BackupVerb};
 use crate::connection::{Next, request_id};
 use crate::exit::Exit;
@@ -36,6 +36,10 @@ pub(super) async fn run(session: &mut Session, options: BackupArgs) -> Result {
         Some(BackupVerb::Bucket(args)) => offsite::bucket(session, args).await,
         Some(BackupVerb::Now { no_snapshot }) => offsite::now(session, !no_snapshot).await,
         Some(BackupVerb::Verify { url, source }) => verify::run(session, &url, source).await,
+        Some(BackupVerb::Drill {
+            every: Some(every), ..
+        }) => drill::schedule(session, every).await,
+        Some(BackupVerb::Drill { last, .. }) => drill::run(session, last).await,
         None => {
             let key = options
                 .encrypt

@@ -44,10 +44,10 @@ pub(super) async fn run(session: &mut Session, options: ClusterRestoreArgs) -> R
     session.connect_to(target(founded.unwrap_or_default()))?;
     load(session, &mut view).await?;
     session.console.status(&view.data_text(now_ms))?;
-    for warning in view.warnings() {
+    let is_complete = view.is_complete();
+    for warning in view.warnings(options.resume && is_complete) {
         session.console.warn(warning);
     }
-    let is_complete = view.is_complete();
     // Once the apps write, each copy has data that the other lacks.
     let is_undecided = view.paused && kept::warn_of_found(session).await?;
     if view.paused && is_complete && !is_undecided && (options.resume || asks_to_resume(session)?) {

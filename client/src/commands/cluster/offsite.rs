@@ -92,6 +92,12 @@ async fn set_up(session: &mut Session, url: Option<&str>, args: &BucketArgs) -> 
             "expired backups will stay in the bucket, because a deletion failed: {reason}"
         ));
     }
+    if response.is_versioned {
+        session.console.warn(
+            "the bucket keeps deleted objects as old versions; give it a lifecycle rule that expires \
+             noncurrent versions, or expired backups keep using space",
+        );
+    }
     let recovery_key = Some(response.recovery_key).filter(|key| !key.is_empty());
     session.console.status(&match &recovery_key {
         Some(key) => format!(

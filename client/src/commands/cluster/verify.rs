@@ -40,7 +40,10 @@ pub(super) async fn run(session: &mut Session, url: &str, args: BackupSourceArgs
     let now_ms = session.invocation.now_ms;
     session.console.print(&view, |view| view.text(now_ms))?;
     let hint = match view.has_faults() {
-        true => "delete the damaged objects, and upload them again: fleet cluster backup now",
+        true => {
+            "in the running cluster: delete the damaged objects below blobs/, and run fleet cluster backup now; \
+                 for an archive, run fleet cluster backup drill, which takes a new base backup if it fails"
+        }
         false => "in the running cluster: fleet cluster backup now",
     };
     let failure =

@@ -13,15 +13,14 @@ use crate::session::Session;
 use crate::view::OutputLine;
 
 pub(crate) async fn logs(session: &mut Session, options: LogsArgs) -> Result {
-    let now = session.invocation.now_ms;
     let literal = options.filter.as_deref().map(regex::escape);
     let request = ReadLogsRequest {
         app: session.app().await?,
         environment: session.environment(),
         target: options.target.or(options.service).unwrap_or_default(),
         release: options.release.unwrap_or_default(),
-        since: options.since.map(|time| time.instant(now)),
-        until: options.until.map(|time| time.instant(now)),
+        since: options.since.map(|time| session.instant(time)),
+        until: options.until.map(|time| session.instant(time)),
         tail: options.tail,
         grep: options.grep.or(literal).unwrap_or_default(),
         follow: options.follow,

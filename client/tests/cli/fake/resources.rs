@@ -69,6 +69,13 @@ fn call(method: &str, environment: &str, name: &str) -> Call {
 
 #[tonic::async_trait]
 impl resources_server::Resources for Fake {
+    async fn rotate(
+        &self,
+        _: Request<RotateResourceRequest>,
+    ) -> Result<Response<RotateResourceResponse>, Status> {
+        Err(Status::unimplemented("rotate"))
+    }
+
     async fn switch_over(
         &self,
         _: Request<fleet_proto::v1::SwitchOverRequest>,

@@ -40,6 +40,11 @@ async fn main() -> Result<()> {
         Some("autoscale") => autoscale(),
         Some("ingress") => Box::pin(ingress()).await,
         Some("releases") => releases::measure(|line| println!("{line}")).await,
+        Some("restores") => {
+            let size = std::env::args().nth(2).map_or(Ok(1.0), |it| it.parse());
+            let size = size.context("the size in GB")?;
+            Box::pin(durable::restore_bench::measure(size, |it| println!("{it}"))).await
+        }
         Some("idle") => idle().await,
         Some("scale") => {
             let workers = std::env::args()

@@ -1,7 +1,9 @@
 //! PostgreSQL with a standby and an archive, under a writer of numbered rows on each node.
 
+mod accidents;
 mod archive;
 mod faults;
+mod hung_disks;
 mod versions;
 
 use anyhow::{Result, ensure};

@@ -76,7 +76,7 @@ async fn postgres_and_redis(cluster: &mut Cluster, app: &Project) -> Result<()> 
         let refused = with_input(app, script, &["resources", "import", "main"]).await?;
         ensure!(refused.stderr.contains(expected), "{refused}");
     }
-    in_main(app, "PGSSLMODE=require psql -c SELECT").await?;
+    in_main(app, "PGSSLMODE=require psql -h 127.0.0.1 -c SELECT").await?;
     let settings =
         "SHOW shared_buffers; SHOW max_connections; ALTER SYSTEM SET max_connections = 61;";
     let settings = console(app, "main", settings).await?;
@@ -114,6 +114,9 @@ async fn postgres_and_redis(cluster: &mut Cluster, app: &Project) -> Result<()> 
     // As CONFIG REWRITE records the modules that the entrypoint of Redis 8 has loaded.
     let record = "echo loadmodule /search.so >>$FLEET_MOUNT_RESOURCE/data/redis.conf";
     cli.ok(&["exec", "resource-cache", record]).await?;
+    for resource in ["cache", "main"] {
+        cli.ok(&["resources", "rotate", resource]).await?;
+    }
     power_cycle(cluster, app).await?;
     ensure!(console(app, "cache", "KEYS *").await? == "exported\n");
     let settings = "CONFIG GET maxmemory\nCONFIG GET maxmemory-policy";
@@ -155,8 +158,8 @@ async fn mariadb_and_memcached(cluster: &mut Cluster, app: &Project) -> Result<(
     ensure!(imported.code == 0, "{imported}");
     let stats = console(app, "cache", "stats settings\n").await?;
     ensure!(stats.contains(&format!("maxbytes {}", 38 << 20)), "{stats}");
-    // `$FLEET_SCRIPT` defines fleet's shell functions for the resource; `do_ready` runs a query.
-    let login_without_password = "FLEET_PASSWORD= bash -c 'eval \"$FLEET_SCRIPT\"; do_ready'";
+    // `$FLEET_SCRIPT` defines fleet's shell functions for the resource; `log_in` runs a query.
+    let login_without_password = "FLEET_PASSWORD= bash -c 'eval \"$FLEET_SCRIPT\"; log_in >&2'";
     app.cli
         .expect_failure(
             1,
@@ -170,6 +173,22 @@ async fn mariadb_and_memcached(cluster: &mut Cluster, app: &Project) -> Result<(
     app.cli
         .expect_failure(1, &["has no export"], &["resources", "export", "cache"])
         .await?;
+    let rotate = |name| ["resources", "rotate", name];
+    app.cli
+        .expect_failure(3, &["has no password"], &rotate("cache"))
+        .await?;
+    console(app, "main", "ALTER USER root@'%' IDENTIFIED BY 'other';").await?;
+    wait::until_within("the problem", DEADLINE, async || {
+        ensure!(
+            app.cli
+                .line("status")
+                .await?
+                .contains("fleet resources rotate main")
+        );
+        Ok(())
+    })
+    .await?;
+    app.cli.ok(&rotate("main")).await?;
     power_cycle(cluster, app).await
 }
 

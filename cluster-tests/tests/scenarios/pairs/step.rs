@@ -9,10 +9,12 @@ use fleet_cluster_tests::cli::{Cli, Output};
 use fleet_cluster_tests::cluster::DOMAIN;
 use fleet_cluster_tests::ledger::Ledger;
 use fleet_cluster_tests::process::Role;
+use fleet_cluster_tests::s3::S3Server;
 use fleet_cluster_tests::{durable, faults, workload};
 use fleet_proto::v1;
 
 use super::world::{Form, Release, Victim, World, is_moving, replications};
+use crate::bucket_restore::backup::Backup;
 use crate::upgrade::installed::DAEMONS;
 
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +47,10 @@ pub(super) enum Step {
     Clone,
     /// Puts the PostgreSQL server on another node.
     SwitchOver,
+    /// Replaces the password of PostgreSQL. A Compose app has no resource, so it restarts the API.
+    Rotate,
+    /// Sets up a bucket, or uploads another backup to it.
+    BackUp,
     KillLeader,
     /// Makes the node with the least data that has no second copy the victim.
     ChooseVictim,
@@ -124,6 +130,10 @@ impl Step {
                 Form::Manifest => "resources switchover database".to_owned(),
                 Form::Compose => "volumes move database".to_owned(),
             },
+            Self::Rotate => match world.form {
+                Form::Manifest => "resources rotate database".to_owned(),
+                Form::Compose => "restart api --wait".to_owned(),
+            },
             Self::Retire => return replace_node(world).await.map(Some),
             Self::Upgrade => {
                 world.daemon.replace_with_other_build(&binaries()?.fleetd)?;
@@ -184,6 +194,15 @@ impl Step {
             Self::StopLoad => world.ledger.stop().await?,
             Self::Clone if world.has_clone => {}
             Self::Clone => create_clone(world).await?,
+            Self::BackUp if world.backup.is_some() => {
+                drop(world.cli().line("cluster backup now").await?)
+            }
+            Self::BackUp => {
+                let server = S3Server::start()
+                    .await?
+                    .context("rclone is not installed")?;
+                world.backup = Some(Backup::set_up(&world.cluster, server).await?);
+            }
             Self::KillLeader => {
                 let node = &world.cluster.nodes[world.cluster.leader().await?];
                 let killed = faults::kill(node, Role::Control).await?;
@@ -315,7 +334,7 @@ async fn create_clone(world: &mut World) -> Result<()> {
 }
 
 /// Returns the node of each volume and resource whose loss no standby covers.
-async fn single_copies(world: &World) -> Result<BTreeMap<String, String>> {
+pub(super) async fn single_copies(world: &World) -> Result<BTreeMap<String, String>> {
     let it = world.describe().await?;
     let volumes = it.volumes.into_iter().map(|it| (it.name, it.node));
     let alone = it

@@ -125,6 +125,19 @@ pub(super) const OPERATIONS: &[Operation] = &[
         pause: Pause::Stores,
         ..OPERATION
     },
+    // docs/reference/data.md: the server restarts, and refuses its users until they have restarted.
+    Operation {
+        name: "rotate_password",
+        steps: &[Step::Rotate],
+        pause: Pause::All,
+        ..OPERATION
+    },
+    Operation {
+        name: "drill",
+        prepare: &[Step::BackUp],
+        steps: &[Fleet("cluster backup drill")],
+        ..OPERATION
+    },
     // docs/reference/moves.md: the stores on the node move.
     Operation {
         name: "retire_node",
@@ -175,7 +188,7 @@ pub(super) const CONDITIONS: &[Condition] = &[
         ],
         leave: &[Step::ContinueRollout],
         refuses: REFUSED_IN_ROLLOUTS,
-        delays: &["switch_over", "retire_node"],
+        delays: &["switch_over", "retire_node", "rotate_password"],
         ..CONDITION
     },
     Condition {
@@ -188,7 +201,7 @@ pub(super) const CONDITIONS: &[Condition] = &[
         ],
         leave: &[Step::CompleteCanary],
         refuses: REFUSED_IN_ROLLOUTS,
-        delays: &["switch_over", "retire_node"],
+        delays: &["switch_over", "retire_node", "rotate_password"],
         ..CONDITION
     },
     // Only `web` sleeps, because the app has a timer.

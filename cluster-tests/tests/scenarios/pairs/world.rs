@@ -14,6 +14,7 @@ use fleet_cluster_tests::wait;
 use fleet_proto::v1;
 
 use super::checker::{Data, Window};
+use crate::bucket_restore::backup::Backup;
 use crate::upgrade::installed::InstalledDaemon;
 
 /// The base image of the app, and the images of its stores.
@@ -69,6 +70,7 @@ pub(super) struct World {
     /// When the snapshot for the restore of this pair was taken.
     pub saved: Option<Instant>,
     pub has_clone: bool,
+    pub backup: Option<Backup>,
     apis: Vec<Api>,
     registry: Registry,
 }
@@ -92,7 +94,11 @@ impl World {
         }
         let delete = format!("apps delete {} --no-confirm --no-snapshot --wait", self.app);
         self.cli().line(&delete).await?;
-        Self::deploy(form, self.cluster, self.daemon, self.registry).await
+        let world = Self::deploy(form, self.cluster, self.daemon, self.registry).await?;
+        Ok(Self {
+            backup: self.backup,
+            ..world
+        })
     }
 
     async fn deploy(
@@ -132,6 +138,7 @@ impl World {
             victim: None,
             saved: None,
             has_clone: false,
+            backup: None,
             apis: Vec::new(),
             registry,
         };

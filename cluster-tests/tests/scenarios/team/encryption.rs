@@ -74,7 +74,7 @@ async fn an_encrypted_backup_file_needs_its_recovery_key() -> Result<()> {
     ensure!(
         output
             .to_string()
-            .contains("lacks the cluster key of the last rotation"),
+            .contains("lacks the last cluster key of the backup"),
         "{output}"
     );
     ensure!(restored.cli.line("env get KEY").await? == VALUE);

@@ -38,6 +38,7 @@ types! {
     backup: Cluster {
         schedule_changed(), taken(node, path), failed(node, reason), bucket_set(url),
         bucket_removed(), uploaded(name), incomplete(name, lacks), upload_failed(reason),
+        drill_started(), drill_passed(), drill_failed(reason),
     }
     authority: Cluster { created(), issuing(), replaced() }
     registry: Cluster { saved(), removed() }
@@ -118,7 +119,7 @@ types! {
         stopped(), failed(reason), lost(node), emptied(), destroyed(), renamed(from),
         in_sync(node), unprotected(reason), standby_replaced(reason), failed_over(from, to, reason),
         switched_over(from, to), switchover_failed(), archive_failed(reason), archiving(),
-        archive_gap(since),
+        archive_gap(since), rotated(),
     }
     snapshot: Snapshot {
         started(), partial(reason), retrying(reason), available(), verified(), failed(reason),

@@ -5,7 +5,7 @@ use fleet_wire::Wire;
 use super::record;
 use crate::{
     State, Time,
-    cluster::event,
+    cluster::{event, format::FormatLevel},
     data::resource::{
         Resource, ResourceKey,
         archive::{Archive, Base, MAX_DAYS, Position},
@@ -51,6 +51,8 @@ pub(super) fn apply(
     if archives::source(state, &resource) != Some(process) || open != directory {
         return None;
     }
+    let reach = |it: &Resource| it.archives.open().and_then(Archive::period);
+    let is_news = matches!(step, ArchiveStep::AddBase(_)) || reach(&resource).is_none();
     let had_failed = resource.archives.failure().is_some();
     match step {
         ArchiveStep::Begin(next) => begin(state, &mut resource, next),
@@ -62,6 +64,7 @@ pub(super) fn apply(
         ArchiveStep::AddBase(base) => {
             let archive = directory.and(resource.archives.all.last_mut())?;
             archive.bases.push(base);
+            archive.is_suspect = false;
             // This releases the build of an earlier patch release.
             archive.definition = resource.definition.clone();
             resource.archives.base_failure = None;
@@ -80,6 +83,14 @@ pub(super) fn apply(
     };
     if let Some(event) = event {
         record(state, &resource, event);
+    }
+    // A restored cluster finds only the archives and base backups that its backup names.
+    if state.format_level() >= FormatLevel::V4
+        && is_news
+        && reach(&resource).is_some()
+        && let Some(offsite) = &mut state.backups.offsite
+    {
+        offsite.request = state.index;
     }
     // The revision stays, because no planned step depends on the archives.
     state.resources.insert(key.clone(), resource);
@@ -110,6 +121,7 @@ fn begin(state: &mut State, resource: &mut Resource, next: Position) {
         next,
         until: Time::default(),
         architecture: node.map(|it| it.architecture.clone()),
+        is_suspect: false,
     });
     state.next_id += 1;
     resource.archives.is_open = true;

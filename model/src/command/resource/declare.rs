@@ -37,7 +37,7 @@ pub(in crate::command) fn declare(
         ) {
             (Some(existing), Some(new)) => update(state, existing, spec, new)?,
             (Some(existing), None) if existing.definition.kind == spec.kind => {}
-            (None, Some(definition)) => add(state, key, definition)?,
+            (None, Some(definition)) => add(state, key, definition.examined(state))?,
             (_, None) => return Err(no_image(&build, &key)),
         }
     }
@@ -79,7 +79,10 @@ fn update(
     spec: &ResourceSpec,
     mut new: Definition,
 ) -> Result<(), Rejection> {
-    let (key, old) = (resource.key.clone(), resource.definition.clone());
+    let (key, old) = (
+        resource.key.clone(),
+        resource.definition.clone().examined(state),
+    );
     // Reset the failures, so that earlier ones do not use up the start attempts of this release.
     resource.primary.failures = 0;
     if new.kind == old.kind && new.build.index() < resource.declared_by.index() {
@@ -90,11 +93,12 @@ fn update(
     if keeps_software(state, &resource, spec, &new) {
         (new.image, new.build) = (old.image.clone(), old.build.clone());
     }
+    let new = new.examined(state);
     let (unchanged, compatible) = (new.runs_same_process_as(&old), new.can_open_data_of(&old));
     // `has_served`: it has been ready with its current volume, which may therefore contain user
     // data.
     if resource.has_served && old.keeps_data() && !compatible {
-        return Err(incompatible(&resource, &new));
+        return Err(incompatible(&key, &old, &new));
     }
     // A standby needs the settings of its primary, so only the software and its limits can differ.
     let switches_over =
@@ -146,18 +150,18 @@ fn keeps_software(
     before == after && pulled.map(|i| &i.id) != resource.definition.image(state).map(|i| &i.id)
 }
 
-fn incompatible(resource: &Resource, new: &Definition) -> Rejection {
-    let name = &resource.key.name;
+fn incompatible(key: &ResourceKey, old: &Definition, new: &Definition) -> Rejection {
+    let name = &key.name;
     if new.cache {
         let message = format!("resource {name} has data, which a cache would not keep");
         return Rejection::new(Code::InvalidValue, message)
             .hint("give the cache another name in the manifest");
     }
-    let can_upgrade = new.is_major_upgrade_of(&resource.definition);
-    let (old, new) = (resource.definition.software(), new.software());
+    let can_upgrade = new.is_major_upgrade_of(old);
+    let (old, new) = (old.software(), new.software());
     let message = format!("resource {name} has data of {old}, which {new} cannot take over");
     if can_upgrade {
-        let key = &resource.key.environment;
+        let key = &key.environment;
         return Rejection::new(Code::InvalidValue, message).hint(format!(
             "copy the data to the new version, which pauses the database: \
              `fleet resources upgrade {name} -e {} -a {}`; then deploy again",

@@ -7,7 +7,8 @@ use fleet_wire::Wire;
 use super::{process, put, record, record_as, standby};
 use crate::{
     Rejection, State,
-    cluster::{event, node::Lease},
+    cluster::{event, format::FormatLevel, node::Lease},
+    data::resource::replication::HUNG_DISK,
     data::{
         kept::Reason,
         resource::{Resource, ResourceKey, replication::Failover},
@@ -68,6 +69,15 @@ pub(super) fn apply(
 ) -> Option<()> {
     use ReplicationStep as Step;
     let (now, replication) = (state.now, &mut resource.replication);
+    let planned = match (&step, replication.mode) {
+        (Step::Promote { .. }, Mode::Switching) => resource.primary.node,
+        (Step::ReplaceStandby { .. }, _) => (replication.standby.node)
+            .filter(|id| state.nodes.get(id).is_some_and(|it| it.draining)),
+        _ => None,
+    };
+    if state.format_level() >= FormatLevel::V4 {
+        replication.exposed_by = planned.or(replication.exposed_by);
+    }
     match (step, replication.mode) {
         (Step::PlaceStandby(node), _) => {
             return process::place(state, resource, Member::Standby, node);
@@ -79,6 +89,8 @@ pub(super) fn apply(
             );
             record(state, &resource, event);
             standby::retire(state, &mut resource, Reason::Standby);
+            resource.replication.avoids_disk =
+                reason == HUNG_DISK && state.format_level() >= FormatLevel::V4;
         }
         (Step::Join, Mode::Alone) if replication.standby.volume.is_some() => {
             replication.enter(Mode::Joining, now)
@@ -135,7 +147,10 @@ pub(super) fn apply(
 
 fn confirm(state: &mut State, resource: &mut Resource) {
     resource.replication.enter(Mode::InSync, state.now);
-    resource.replication.standby.failures = 0;
+    (
+        resource.replication.standby.failures,
+        resource.replication.exposed_by,
+    ) = (0, None);
     for id in std::mem::take(&mut resource.replication.retired) {
         // The record of a copy on a lost node stays, so that the copy is recognised if it returns.
         let kept = state.kept_volumes.get(&id);
@@ -196,6 +211,7 @@ fn choose(state: &mut State, resource: &mut Resource, member: Member, reason: &s
     }
     standby::retire(state, resource, Reason::Replaced);
     resource.replication.retired.clear();
+    resource.replication.exposed_by = None;
     resource.replication.enter(Mode::Promoting, state.now);
     resource.archives.is_open = false;
     // Before its server starts, a standby waits for a primary.

@@ -2,6 +2,7 @@
 
 use crate::{
     State,
+    cluster::format::FormatLevel,
     data::{
         kept::Reason,
         resource::{Definition, Instance, Resource, replication::Replication},
@@ -37,7 +38,11 @@ pub(super) fn retire(state: &mut State, resource: &mut Resource, reason: Reason)
         .retired
         .extend((reason == Reason::Standby).then_some(volume.id));
     let stored = (resource.definition.clone(), resource.password.clone());
-    state.put_kept(state.new_kept(volume, Some(stored), reason));
+    let mut kept = state.new_kept(volume, Some(stored), reason);
+    if state.format_level() >= FormatLevel::V4 {
+        kept.complete_until = Some(resource.replication.complete_until);
+    }
+    state.put_kept(kept);
 }
 
 /// Ends the replication of the current data. The standby's copy is kept for `reason` only if it
@@ -56,6 +61,7 @@ pub(super) fn dissolve(state: &mut State, resource: &mut Resource, reason: Reaso
     let replication = &mut resource.replication;
     (replication.standby, replication.obstacle) = (Instance::default(), None);
     replication.retired.clear();
+    replication.exposed_by = None;
 }
 
 /// Sets the definition. The processes of a durable resource keep theirs until they are replaced.

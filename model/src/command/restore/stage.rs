@@ -5,7 +5,7 @@
 use super::node;
 use crate::{
     State,
-    cluster::event,
+    cluster::{event, format::FormatLevel},
     command::{resource, snapshot::lifecycle, volume},
     data::kept::Reason,
     data::restore::{Input, Item, Purpose, Restore, Stage},
@@ -25,8 +25,11 @@ fn resource_key(environment: &EnvironmentKey, name: ResourceName) -> ResourceKey
 /// Creates the temporary resource or volume that an item is loaded into.
 pub(super) fn prepare(state: &mut State, restore: &Restore, item: &Item) -> Result<Stage, String> {
     let key = &restore.environment;
+    let replaces = restore.purpose.keeps_data();
     if let Some(definition) = item.definition() {
-        let current = state.source_resource(key, &item.source);
+        let current = state
+            .source_resource(key, &item.source)
+            .filter(|_| replaces);
         let usable = current
             .map(|it| &it.definition)
             .filter(|it| it.can_open_data_of(definition));
@@ -36,12 +39,11 @@ pub(super) fn prepare(state: &mut State, restore: &Restore, item: &Item) -> Resu
         );
         let size_bytes = current.and_then(|it| it.data(state)?.size_for_copy());
         let can_load = |id: &NodeId| item.replay().is_none_or(|it| it.runs_on(&state.nodes[id]));
-        let node = node::current(state, key, &item.source).filter(can_load);
+        let node = node::current(state, key, &item.source).filter(|it| replaces && can_load(it));
         return add_instance(state, restore, stored, size_bytes, node);
     }
     let part = state.part_of(item).ok_or("the snapshot was destroyed")?;
     let source = part.source.clone();
-    let replaces = restore.purpose != Purpose::Verify;
     let current_node = node::current(state, key, &source.name).filter(|_| replaces);
     // A verification uses a plain directory, so that it takes only the space of the data.
     let size_bytes = size(state, key, &source).filter(|_| replaces);
@@ -169,7 +171,12 @@ pub(super) fn describe(state: &State, item: &Item) -> (String, &'static str, Str
             (name.clone(), "restor", format!("from snapshot {name}"))
         }
         Input::Archive(replay) if replay.is_latest => {
-            (name, "restor", "to the end of its archive".to_owned())
+            let until = replay.time.utc();
+            let origin = match item.is_pending() {
+                true => "to the end of its archive".to_owned(),
+                false => format!("to the end of its archive, at {until}"),
+            };
+            (name, "restor", origin)
         }
         Input::Archive(replay) => (name, "restor", format!("to {}", replay.time.utc())),
         Input::Upgrade(upgrade) => (
@@ -211,9 +218,11 @@ pub(super) fn adopt(state: &mut State, key: &EnvironmentKey, item: &Item, purpos
         state.kept_volumes.get_mut(&old.volume)?.snapshot_taken = Some(taken);
         Some(old.volume)
     });
-    if let Some(snapshot) = item.snapshot().and_then(|id| state.snapshots.get(&id)) {
+    let snapshot = item.snapshot().and_then(|id| state.snapshots.get(&id));
+    if snapshot.is_some() || state.format_level() >= FormatLevel::V4 {
         let restored = RestoreRecord {
-            snapshot: snapshot.name.clone(),
+            snapshot: snapshot.map(|it| it.name.clone()),
+            skipped_archive: item.skipped_archive.clone(),
             taken,
             at: state.now,
             volume: *volume,

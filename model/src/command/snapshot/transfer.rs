@@ -46,6 +46,9 @@ pub enum TransferStep {
     /// limit for waiting for them counts from now.
     #[wire(7)]
     Dequeued,
+    /// Like `Loaded`, for a replay to the end of an archive, with the time of its last commit.
+    #[wire(8)]
+    Replayed(Time),
 }
 
 pub(super) fn apply(
@@ -78,6 +81,10 @@ pub(super) fn apply(
         (TransferStep::Loaded, TransferId::Restore(id), true) => {
             set(state, work, next);
             restore::item_loaded(state, id);
+        }
+        (TransferStep::Replayed(reached), TransferId::Restore(id), true) => {
+            set(state, work, next);
+            restore::item_replayed(state, id, reached);
         }
         (TransferStep::Interrupted { reason }, _, true) if before.failures + 1 < ATTEMPTS => {
             next.failures = before.failures + 1;

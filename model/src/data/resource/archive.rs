@@ -1,6 +1,8 @@
 //! What the backup bucket has for a point-in-time restore of PostgreSQL
 //! (docs/reference/postgres.md).
 
+use std::fmt;
+
 use fleet_wire::Wire;
 
 use super::Definition;
@@ -8,6 +10,40 @@ use crate::{Time, cluster::node::Node};
 
 /// The longest time into the past to which a database can be restored.
 pub const MAX_DAYS: u32 = 7;
+
+/// The object that names the end of an archive, which a backup of the state knows only up to its own
+/// time. Without it, the loss of the last segment would go unnoticed.
+pub const END_OBJECT: &str = "end";
+
+/// The content of [`END_OBJECT`]. The fields are those of [`Archive`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct End {
+    pub next: Position,
+    pub until: Time,
+}
+
+impl End {
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let mut words = text.split_whitespace();
+        let next = Position {
+            timeline: words.next()?.parse().ok()?,
+            offset: words.next()?.parse().ok()?,
+        };
+        let until = Time(words.next()?.parse().ok()?);
+        Some(Self { next, until })
+    }
+}
+
+impl fmt::Display for End {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
+            "{} {} {}",
+            self.next.timeline, self.next.offset, self.until.0
+        )
+    }
+}
 
 /// The archives of one resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
@@ -46,6 +82,9 @@ pub struct Archive {
     /// That of the nodes which wrote it. A fail-over or a move does not change it.
     #[wire(6)]
     pub architecture: Option<String>,
+    /// A drill has failed since its last base backup.
+    #[wire(7)]
+    pub is_suspect: bool,
 }
 
 /// A copy of the files of a running server.
@@ -90,7 +129,8 @@ pub struct Replay {
     pub base: String,
     #[wire(3)]
     pub definition: Definition,
-    /// The replay fails unless it reaches this time.
+    /// The replay fails unless it reaches this time. After a replay to the end, it is the time of the
+    /// last commit.
     #[wire(4)]
     pub time: Time,
     /// It continues to the end of the archive.

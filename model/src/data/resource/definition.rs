@@ -84,6 +84,8 @@ impl Definition {
             durable: spec.is_durable() == Some(true) && engine.is_some_and(Engine::is_postgres),
             cache: spec.cache,
             is_valkey: engine == Some(Engine::Valkey),
+            image_version: None,
+            uses_musl: None,
         }))
     }
 
@@ -138,8 +140,8 @@ impl Definition {
             && (&self.settings, self.no_password) == (&other.settings, other.no_password)
     }
 
-    /// Whether it can use the data files that `older` wrote. If a version is unknown, as with
-    /// the tag `latest`, returns `true` and leaves the check to the database server.
+    /// Whether it can use the data files that `older` wrote. If neither the image nor its tag has
+    /// a version, returns `true` and leaves the check to the database server.
     pub(crate) fn can_open_data_of(&self, older: &Self) -> bool {
         if self.kind != older.kind
             || (self.cache, self.is_valkey) != (older.cache, older.is_valkey)
@@ -165,15 +167,15 @@ impl Definition {
         difference.is_none_or(|(old, new)| !engine.is_sql() && old < new)
     }
 
-    /// Returns `None` if it has no image with a tag.
     fn is_alpine(&self) -> Option<bool> {
-        Some(tag(self.image.as_deref()?)?.contains("alpine"))
+        let by_tag = || Some(tag(self.image.as_deref()?)?.contains("alpine"));
+        self.uses_musl.or_else(by_tag)
     }
 
     /// Returns the numbers of its version that select the format of the data.
     fn series(&self, engine: Engine) -> Vec<u32> {
         let version = match &self.image {
-            Some(reference) => tag(reference),
+            Some(reference) => self.image_version.as_deref().or_else(|| tag(reference)),
             None => self.version.as_deref(),
         };
         let numbers = engine.series(version.unwrap_or_default()).split('.');

@@ -300,6 +300,28 @@ impl Engine {
         Some(argv)
     }
 
+    /// Returns the arguments that print `login` and `settings` for the fields of [`super::Damage`]. They
+    /// print nothing beside a server that an earlier version has started.
+    #[must_use]
+    pub fn inspection(self) -> Option<Vec<String>> {
+        let mut argv = self.call("");
+        argv[2] =
+            r#"eval "$FLEET_SCRIPT"; ! declare -F do_inspect >/dev/null || do_inspect"#.to_owned();
+        self.is_sql().then_some(argv)
+    }
+
+    /// Returns the variable in which the official image, and each that is based on it, has the version.
+    pub(crate) fn version_variable(self) -> &'static str {
+        match self {
+            Self::Postgres | Self::Postgis => "PG_MAJOR",
+            Self::Mysql => "MYSQL_VERSION",
+            Self::Mariadb => "MARIADB_VERSION",
+            Self::Redis => "REDIS_VERSION",
+            Self::Valkey => "VALKEY_VERSION",
+            Self::Memcached => "MEMCACHED_VERSION",
+        }
+    }
+
     /// Returns the name of the capability that a node reports if it has the engine's packages. The
     /// capability's `detail` lists their versions, separated by `", "`.
     #[must_use]

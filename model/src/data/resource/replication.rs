@@ -9,6 +9,9 @@ use crate::{
     process::replication::{Duty, Member, Mode},
 };
 
+/// Why a standby is given up if it completes no write.
+pub(crate) const HUNG_DISK: &str = "its disk does not respond";
+
 /// The standby of a resource. It has the default value until the resource is durable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Replication {
@@ -42,6 +45,13 @@ pub struct Replication {
     /// The standby's copy, once it is complete, has every commit before this time.
     #[wire(10)]
     pub complete_until: Time,
+    /// The node whose drain or switchover has left it without a standby in sync. That work is complete
+    /// only when it has one again.
+    #[wire(11)]
+    pub exposed_by: Option<NodeId>,
+    /// The disk of the `avoided` node hung. Any other node is better, even one in the primary's zone.
+    #[wire(12)]
+    pub avoids_disk: bool,
 }
 
 /// A change of the primary. It has the names of the nodes.

@@ -84,6 +84,42 @@ impl Wal {
         format!("{:08X}{}", segment.timeline, self.number(segment.offset))
     }
 
+    /// Returns the offset of the segment whose [number](Self::number) begins `text`.
+    fn offset_of(&self, text: &str) -> Option<u64> {
+        let half = |range| u64::from_str_radix(text.get(range)?, 16).ok();
+        (half(0..8)? << 32).checked_add(half(8..16)? * self.segment_bytes)
+    }
+
+    /// Returns the files that a replay reads, from the base backup named `base` to the last of `ends`
+    /// and of the files that are `stored`. Only the timeline of `self.end` counts.
+    pub fn files_since<'a>(
+        &self,
+        base: &str,
+        ends: impl Iterator<Item = Position>,
+        stored: impl Iterator<Item = &'a str>,
+    ) -> impl Iterator<Item = String> {
+        let stored = stored.filter_map(|name| {
+            let offset = self.offset_of(name.get(8..)?)?;
+            Some(Position {
+                timeline: timeline_of(name)?,
+                offset: offset.checked_add(self.segment_bytes)?,
+            })
+        });
+        let end = ends.chain(stored).map(|it| {
+            // A former primary may have been archived beyond the fork.
+            let fork = self.forks.iter().find(|fork| fork.timeline == it.timeline);
+            fork.map_or(it.offset, |fork| {
+                it.offset.min(self.segment(fork.offset).offset)
+            })
+        });
+        let offsets = self.offset_of(base).unwrap_or(u64::MAX)..end.max().unwrap_or(0);
+        let histories = self.histories_after(self.segment(offsets.start).timeline);
+        let segments = offsets.step_by(self.segment_bytes as usize);
+        histories
+            .into_iter()
+            .chain(segments.map(|it| self.file(self.segment(it))))
+    }
+
     /// Returns the history files of the timelines after `timeline`.
     #[must_use]
     pub fn histories_after(&self, timeline: u32) -> Vec<String> {
@@ -96,6 +132,18 @@ impl Wal {
             .map(|it| format!("{:08X}.history", it.timeline))
             .collect()
     }
+}
+
+/// Returns the timeline of a segment or a history file.
+#[must_use]
+pub fn timeline_of(name: &str) -> Option<u32> {
+    u32::from_str_radix(name.get(..8)?, 16).ok()
+}
+
+/// Reads `xlp_seg_size` from the first page of a segment. All supported machines are little-endian.
+#[must_use]
+pub fn segment_bytes(segment: &[u8]) -> Option<u64> {
+    Some(u32::from_le_bytes(*segment.get(32..)?.first_chunk()?).into())
 }
 
 #[cfg(test)]
@@ -145,5 +193,17 @@ mod tests {
             ["00000002.history", "00000003.history"]
         );
         assert_eq!(Wal::new(end, 0, ""), None);
+
+        let needed = |stored: &[&str]| {
+            let ends = [Position {
+                timeline: 1,
+                offset: 0x1_0500_0000,
+            }]
+            .into_iter();
+            let files = wal.files_since("00000000000000FE-1", ends, stored.iter().copied());
+            Vec::from_iter(files.filter(|it| !it.ends_with("history")))
+        };
+        assert_eq!(needed(&["000000010000000100000004", "end"]), all[..1]);
+        assert_eq!(needed(&all[2..]), all);
     }
 }

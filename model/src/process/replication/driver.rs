@@ -108,6 +108,7 @@ impl Driver {
             stream: server.stream,
             is_near: is_near && server.stream == Stream::Live,
             is_confirmed: self.is_confirmed(server),
+            is_stalled: false,
         }
     }
 

@@ -27,6 +27,7 @@ const TIMER: &str = "timer {scope} {subject}";
 const NODE: &str = "node {subject}";
 const BACKUP: &str = "backup";
 const UPLOAD: &str = "upload";
+const DRILL: &str = "drill";
 const SNAPSHOT: &str = "snapshot {scope}";
 const RESOURCE: &str = "resource {scope} {subject}";
 const STANDBY: &str = "standby {scope} {subject}";
@@ -69,6 +70,8 @@ const ROWS: &[Row] = &[
     row("backup.upload_failed", Operations, Opens(UPLOAD), "An off-site backup failed"),
     row("backup.incomplete", Operations, Opens(UPLOAD), "An off-site backup is incomplete"),
     row("backup.uploaded", Operations, Ends(UPLOAD), "An off-site backup was uploaded"),
+    row("backup.drill_failed", Operations, Opens(DRILL), "A restore drill failed"),
+    row("backup.drill_passed", Operations, Ends(DRILL), "A restore drill passed"),
     row("snapshot.failed", Operations, Opens(SNAPSHOT), "Snapshot {subject} of {scope} failed"),
     row("snapshot.verified", Operations, Ends(SNAPSHOT), "Snapshot {subject} of {scope} is verified"),
     row("restore.failed", Operations, Informs, "A restore in {scope} failed"),

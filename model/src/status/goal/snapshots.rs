@@ -6,7 +6,7 @@ use crate::{
     data::restore::{self, Restore},
     data::{cloning::ClonePhase, snapshot::FinalSnapshot},
     ids::{EnvironmentKey, RestoreId, SnapshotId},
-    status::sizes,
+    status::{durability, sizes},
 };
 
 /// A snapshot is verified by a trial restore into temporary databases and volumes.
@@ -37,14 +37,30 @@ pub(super) fn restored(state: &State, key: &EnvironmentKey, id: RestoreId) -> Pr
     match &restore.status {
         restore::Status::Running(_) => return restore_progress("restoring", restore),
         restore::Status::Failed { reason } => {
-            return Progress::Failed(sizes::with_remedy(state, key, reason));
+            let older = restore.items.iter().find_map(|item| {
+                let snapshot = &state.snapshots.get(&item.alternative?)?.name;
+                Some(format!(
+                    "; for the older data of a snapshot: fleet snapshot restore {snapshot} --lost --only {} {}",
+                    item.source.name,
+                    key.flags()
+                ))
+            });
+            return Progress::Failed(
+                sizes::with_remedy(state, key, reason) + &older.unwrap_or_default(),
+            );
         }
         restore::Status::Complete => {}
     }
     let items = restore.items.iter();
     let resources = items.filter_map(|item| state.source_resource(key, &item.source));
-    let (mut done, mut total) = (0, 0);
+    let (mut done, mut total, mut exposed) = (0, 0, String::new());
     for resource in resources {
+        if let Some(why) = durability::exposure(state, resource) {
+            exposed += &format!(
+                "; resource {} is not protected yet: {why}",
+                resource.key.name
+            );
+        }
         if let Some(failure) = resource.failure(state) {
             return Progress::Failed(format!("the data is restored, but {failure}"));
         }
@@ -56,14 +72,17 @@ pub(super) fn restored(state: &State, key: &EnvironmentKey, id: RestoreId) -> Pr
             && let restore::Input::Upgrade(upgrade) = &item.input
         {
             return Progress::Reached(format!(
-                "{} runs {}",
+                "{} runs {}{exposed}",
                 item.source,
                 upgrade.definition.software()
             ));
         }
         let unenforced = sizes::unenforced(state, key).map(|warning| format!("; {warning}"));
         let unenforced: String = unenforced.collect();
-        return Progress::Reached(format!("environment {} is restored{unenforced}", key.name));
+        return Progress::Reached(format!(
+            "environment {} is restored{unenforced}{exposed}",
+            key.name
+        ));
     }
     Progress::pending("starting", done, total)
 }

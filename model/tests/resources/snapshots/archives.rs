@@ -3,7 +3,7 @@
 use fleet_model::{
     Command, Time,
     build::BuildStatus,
-    command::{ArchiveStep, Code, ResourceCommand, SnapshotCommand},
+    command::{ArchiveStep, Code, KeptCommand, ResourceCommand, SnapshotCommand},
     data::{
         resource::archive::{Base, Moment, Position},
         restore::Input,
@@ -20,20 +20,20 @@ use crate::{
     resources::{Shop, main_key, postgres, spec},
 };
 
-const NEXT: Position = Position {
+pub(super) const NEXT: Position = Position {
     timeline: 1,
     offset: 0,
 };
 
 impl Shop {
-    fn archived() -> Self {
+    pub(super) fn archived() -> Self {
         let mut shop = Self::with(3, postgres());
         shop.set_bucket("s3://a", 1, None).unwrap();
         shop.archive(ArchiveStep::Begin(NEXT));
         shop
     }
 
-    fn archive(&mut self, step: ArchiveStep) {
+    pub(super) fn archive(&mut self, step: ArchiveStep) {
         let (process, directory) = (
             self.process().0,
             self.main().archives.open().map(|it| it.directory.clone()),
@@ -49,7 +49,7 @@ impl Shop {
     }
 
     /// Takes a base backup at `segment`, and archives one day. Returns the time of the backup.
-    fn archive_day(&mut self, segment: u64) -> Time {
+    pub(super) fn archive_day(&mut self, segment: u64) -> Time {
         let ended = self.fleet.now;
         self.archive(ArchiveStep::AddBase(Base {
             name: format!("{segment:016X}-1"),
@@ -203,4 +203,30 @@ fn an_upgrade_needs_a_build_that_has_pulled_its_image() {
         let refusal = major_upgrade::item(&state, &main_key()).unwrap_err();
         assert!(refusal.message.contains("is not complete"), "{refusal:?}");
     }
+}
+
+#[test]
+fn kept_data_does_not_bring_a_replaced_password_back() {
+    let mut shop = Shop::with(1, postgres());
+    let (leaked, old) = (
+        shop.main().password.clone(),
+        shop.main().primary.volume.unwrap(),
+    );
+    shop.take_snapshot("daily", None);
+    shop.request(SnapshotCommand::Restore(prod(), Selection::default()))
+        .unwrap();
+    shop.run_all_transfers();
+    shop.fleet
+        .commit(Command::Resource(main_key(), ResourceCommand::Rotate));
+    for command in fleet_model::plan::resources::passwords(shop.state(), || [9; 16]) {
+        shop.fleet.commit(command);
+    }
+    let (new, rotation) = (shop.main().password.clone(), shop.main().rotation);
+    assert!(new != leaked && !shop.main().is_ready(shop.state()));
+    shop.run_workers();
+    shop.fleet.commit(Command::Kept(KeptCommand::Restore {
+        ids: [old.0].into(),
+        to: None,
+    }));
+    assert!(shop.main().password == new && shop.main().rotation > rotation);
 }

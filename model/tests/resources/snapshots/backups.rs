@@ -20,7 +20,7 @@ use super::{DAY, Shop, failed, shop};
 use crate::common::{prod, registration};
 
 impl Shop {
-    fn blobs(&self) -> BTreeSet<Digest> {
+    pub(super) fn blobs(&self) -> BTreeSet<Digest> {
         copies::referenced(self.state())
     }
 
@@ -31,7 +31,7 @@ impl Shop {
     }
 
     /// Replaces all nodes with one whose worker has not reported its capabilities.
-    fn restore_cluster(&mut self, artefacts: BTreeSet<Digest>, from_bucket: bool) {
+    pub(super) fn restore_cluster(&mut self, artefacts: BTreeSet<Digest>, from_bucket: bool) {
         self.fleet.commit(Command::InitCluster {
             id: "c1".to_owned(),
             name: "demo".to_owned(),
@@ -46,24 +46,25 @@ impl Shop {
             first_node: registration(9, None),
             artefacts,
             from_bucket,
+            with_archives: from_bucket,
         }));
         self.fleet.settle();
     }
 
-    fn connect_worker(&mut self) {
+    pub(super) fn connect_worker(&mut self) {
         self.set_capabilities(self.fleet.node(1), &[]);
         self.fleet.settle();
     }
 
     /// Returns the snapshot and the status of `main` and `uploads`.
-    fn restored_data(&self) -> Vec<(String, DataStatus)> {
+    pub(super) fn restored_data(&self) -> Vec<(String, DataStatus)> {
         let all = restored::data(self.state(), self.fleet.now).into_iter();
         let name = |saved: coverage::Saved| saved.snapshot.to_string();
         all.map(|(data, status)| (data.saved.map(name).unwrap_or_default(), status))
             .collect()
     }
 
-    fn problem_of(&self, kind: ProblemKind) -> Option<String> {
+    pub(super) fn problem_of(&self, kind: ProblemKind) -> Option<String> {
         let view = View {
             local_node: self.fleet.node(1),
             leader: Some(self.fleet.node(1)),

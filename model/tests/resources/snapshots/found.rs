@@ -91,6 +91,7 @@ impl Shop {
             first_node: registration(9, None),
             artefacts: builds.chain(snapshots).collect(),
             from_bucket: false,
+            with_archives: false,
         };
         self.fleet.commit(Command::RestoreCluster(restore));
         self.fleet.advance(5);

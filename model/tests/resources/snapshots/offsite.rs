@@ -18,7 +18,7 @@ fn key(byte: u8) -> Arc<[u8]> {
 }
 
 impl Shop {
-    fn offsite_command(&mut self, command: OffsiteCommand) -> Result<(), Code> {
+    pub(super) fn offsite_command(&mut self, command: OffsiteCommand) -> Result<(), Code> {
         let result = self.commit(command.into());
         self.fleet.plan();
         result.map(drop).map_err(|rejection| rejection.code)
@@ -53,15 +53,15 @@ impl Shop {
         })
     }
 
-    fn offsite(&self) -> &Offsite {
+    pub(super) fn offsite(&self) -> &Offsite {
         self.state().backups.offsite.as_ref().unwrap()
     }
 
-    fn attempt(&self) -> Attempt {
+    pub(super) fn attempt(&self) -> Attempt {
         offsite::attempt(self.state(), self.fleet.now)
     }
 
-    fn upload(&mut self, attempt: Attempt) -> Result<(), Code> {
+    pub(super) fn upload(&mut self, attempt: Attempt) -> Result<(), Code> {
         self.offsite_command(OffsiteCommand::Uploaded(Upload {
             attempt,
             ..Upload::default()
@@ -241,6 +241,7 @@ fn a_restored_cluster_uploads_nothing_unasked() {
             first_node: registration(9, None),
             artefacts: [].into(),
             from_bucket,
+            with_archives: false,
         }));
         assert_eq!(offsite::next_backup_at(shop.state()), None);
         assert!(shop.request_backup().is_err());

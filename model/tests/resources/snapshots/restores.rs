@@ -49,7 +49,7 @@ impl Shop {
     fn restored_from(&self) -> Vec<&str> {
         let restored = self.state().snapshot_histories[&prod()].restored.values();
         restored
-            .map(|restored| restored.snapshot.as_str())
+            .filter_map(|restored| Some(restored.snapshot.as_ref()?.as_str()))
             .collect()
     }
 }

@@ -7,13 +7,16 @@ use fleet_model::{
     Command,
     app::preview::{Head, Reported},
     build::git::{BranchName, Remote},
-    cluster::{offsite::Upload, trust::Stage},
+    cluster::{format::FormatLevel, offsite::Upload, trust::Stage},
     command::{
         AcmeChange, AcmeFailed, ArchiveStep, BackupResult, CertificateChange, ChannelChange,
         GitChange, NodeChange, OffsiteCommand, PlacedOrder, PreviewCommand, ResourceCommand,
         Rotation, TokenChange, TrustChange,
     },
-    data::resource::archive::{Base, Position},
+    data::resource::{
+        Damage,
+        archive::{Base, Position},
+    },
     rules::{archives, offsite, previews},
     team::{audit::Segment, channel::Progress},
     time::Millis,
@@ -47,7 +50,7 @@ const DUE: [Chore; 10] = [
     tokens,
 ];
 /// These have causes outside the state, and end with the actions of users.
-const OCCASIONAL: [Chore; 4] = [sync_pulls, deliver, pack_audit, membership];
+const OCCASIONAL: [Chore; 5] = [sync_pulls, deliver, pack_audit, membership, inspect];
 
 impl World {
     pub(super) fn do_chores(&mut self) {
@@ -261,6 +264,21 @@ fn archive(dice: &mut Dice<'_>) -> Option<Command> {
             directory,
             step,
         },
+    ))
+}
+
+fn inspect(dice: &mut Dice<'_>) -> Option<Command> {
+    let state =
+        Some(dice.state).filter(|it| it.format_level() >= FormatLevel::V4 && dice.roll(20) == 0)?;
+    let resource = dice.any(state.resources.values())?;
+    let damage = Damage {
+        refuses_login: dice.flip(),
+        lacks_settings: false,
+    };
+    let process = resource.healthy_process()?.id;
+    Some(Command::Resource(
+        resource.key.clone(),
+        ResourceCommand::Inspected { process, damage },
     ))
 }
 

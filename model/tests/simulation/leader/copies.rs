@@ -5,6 +5,7 @@
 
 use fleet_model::{
     Command, State, Time,
+    cluster::format::FormatLevel,
     command::{MoveCommand, MoveStep, SnapshotCommand, TransferStep},
     data::{
         moves::{Move, Phase},
@@ -162,6 +163,14 @@ impl World {
             Endpoint::Instance { process, .. } => volume_of(self.state(), process)?,
             Endpoint::Volume { node, volume } => (node, volume),
         };
+        let step = match &task.direction {
+            Direction::Replay { replay, .. }
+                if replay.is_latest && self.state().format_level() >= FormatLevel::V4 =>
+            {
+                TransferStep::Replayed(replay.time)
+            }
+            _ => TransferStep::Loaded,
+        };
         let (content, owed) = match task.direction {
             Direction::Save => {
                 // The revision is repeated after a restore of the cluster, and a write id is not.
@@ -179,7 +188,9 @@ impl World {
                     command,
                 });
             }
-            Direction::Load { blob, .. } => self.ledger.copies[blob.as_str()].clone(),
+            Direction::Load { blob, .. } | Direction::Download { blob } => {
+                self.ledger.copies[blob.as_str()].clone()
+            }
             Direction::Replay { replay, .. } => self.ledger.copies[&replay.directory].clone(),
             Direction::Upgrade { from } => {
                 let (node, source) = volume_of(self.state(), from)?;
@@ -193,7 +204,7 @@ impl World {
         let files = Files::with(if is_skipped { Vec::new() } else { content });
         Some(Output {
             volumes: vec![(node, volume, files, owed)],
-            command: transfer_step(work, revision, TransferStep::Loaded),
+            command: transfer_step(work, revision, step),
         })
     }
 

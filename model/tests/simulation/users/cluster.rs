@@ -9,8 +9,8 @@ use fleet_model::{
         registry::Login,
     },
     command::{
-        MoveCommand, NewOperatorToken, NodeChange, OffsiteCommand, RegistryChange, Rotation,
-        TrustChange,
+        DrillCommand, MoveCommand, NewOperatorToken, NodeChange, OffsiteCommand, RegistryChange,
+        Rotation, TrustChange,
     },
     data::moves::Space,
     time::Millis,
@@ -62,7 +62,11 @@ pub fn backup(dice: &mut Dice<'_>) -> Option<Command> {
             });
         }
         1 => OffsiteCommand::TurnOff,
-        2..4 => OffsiteCommand::Request { with_snapshots },
+        2 => OffsiteCommand::Request { with_snapshots },
+        3 if dice.flip() => OffsiteCommand::Drill(DrillCommand::Begin),
+        3 => OffsiteCommand::Drill(DrillCommand::Schedule {
+            every: with_snapshots.then_some(Millis::seconds(24 * 3_600)),
+        }),
         _ => OffsiteCommand::SetBucket {
             bucket: Bucket {
                 location: Location {

@@ -56,7 +56,8 @@ pub fn resource(dice: &mut Dice<'_>) -> Option<Command> {
     let command = match dice.roll(12) {
         0 => ResourceCommand::Destroy { force },
         1 | 2 => return Some(SnapshotCommand::Upgrade(key).into()),
-        3..7 => ResourceCommand::Restart,
+        3..6 => ResourceCommand::Restart,
+        6 => ResourceCommand::Rotate,
         _ => ResourceCommand::SwitchOver { force },
     };
     Some(Command::Resource(key, command))

@@ -3,7 +3,7 @@
 use fleet_model::{
     ids::{FrontendId, VolumeId},
     process::replication::{
-        Member, Mode, Report,
+        Condition, Member, Mode, Report,
         driver::{Action, Driver},
     },
     route::link,
@@ -67,6 +67,19 @@ impl World {
         let duty = orders
             .resource_process(id)
             .and_then(|(it, process)| it.duty(process));
+        server.is_stalled = match server.is_stalled {
+            true => {
+                self.stalled_machine == Some(machine) || self.has_faults && !self.random.one_in(100)
+            }
+            false => self.stalled_machine == Some(machine) || self.fails(2_000),
+        };
+        if server.is_stalled {
+            return duty.map(|duty| Report {
+                process: id,
+                condition: Condition::stalled(duty.epoch),
+                lag_bytes: None,
+            });
+        }
         let mut report = None;
         if let Some(duty) = duty {
             // The driver forgets its progress when the agent restarts.
@@ -188,6 +201,7 @@ impl World {
             };
             let source = self.files(primary, source).clone();
             let (is_slow, flaw) = (self.has_faults && !self.random.one_in(6), self.flaw);
+            let is_slow = is_slow || self.server(standby, id).is_stalled;
             let files = self.files(standby, volume);
             let has_diverged = !source.wal.starts_with(&files.wal);
             assert!(!has_diverged || flaw.is_some(), "the standby has diverged");

@@ -205,6 +205,9 @@ pub(super) const METHODS: &[Method] = methods! {
         RemoveBucket: change(Cluster(Admin)),
         RequestBackup: change(Cluster(Admin)),
         WatchBackup: read(Cluster(Admin)).on(Leader),
+        BeginDrill: change(Cluster(Admin)),
+        ScheduleDrills: change(Cluster(Admin)),
+        GetDrills: read(Cluster(Admin)),
         ListBucket: read(Cluster(Admin)),
     }
     overview_server::OverviewServer as Overview {
@@ -253,6 +256,7 @@ pub(super) const METHODS: &[Method] = methods! {
         Get: read(Environment(Viewer)).reveals_to(Developer).on(LeaderIfAny),
         Rename: change(Environment(Admin)),
         Restart: change(Environment(Deployer)),
+        Rotate: change(Environment(Admin)),
         SwitchOver: change(Environment(Admin)),
         Upgrade: change(Environment(Admin)),
         Destroy: change(Environment(Admin)),

@@ -19,7 +19,6 @@ use tonic::{Request, Status};
 
 use super::{
     Api, Reply, instant, message, moves, page, problems, receipt, reply, request_id, resolve,
-    strings,
 };
 use crate::{cluster::membership, monitor};
 
@@ -153,12 +152,13 @@ impl Api {
         let outcome = self
             .commit(&id, Command::ChangeNode { node, change })
             .await?;
-        let staying = wait
-            .as_ref()
-            .and_then(|_| drain::staying_data(&state, node));
+        let notes = [drain::staying_data, drain::exposed_data]
+            .into_iter()
+            .filter(|_| wait.is_some());
+        let notices = notes.filter_map(|note| note(&state, node)).collect();
         let mut receipt = v1::Receipt {
             wait,
-            notices: staying.into_iter().collect(),
+            notices,
             ..receipt::new(&outcome)
         };
         for warning in state.kept_data_warnings(node).filter(|_| is_removal) {
@@ -322,7 +322,7 @@ impl Api {
             }),
             // What is still on a draining node.
             left: match node.draining {
-                true => strings(drain::remaining(state, node.id)),
+                true => fleet_model::status::goal::remaining_on(state, node.id),
                 false => Vec::new(),
             },
             moves: (state.running_moves())

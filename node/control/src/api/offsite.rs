@@ -1,14 +1,17 @@
 //! `fleet.v1.Offsite`: backups in a bucket.
 
+pub(super) mod drills;
+
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use fleet_model::{
     State,
     cluster::offsite::{Bucket, DEFAULT_KEEP_DAYS, Offsite, Upload},
-    command::OffsiteCommand,
+    command::{DrillCommand, OffsiteCommand},
     rules::archives,
     rules::offsite,
     status,
+    time::Millis,
 };
 use fleet_offsite::{Error, Listed, RecoveryKey, Repository};
 use fleet_proto::v1::{self, offsite_server};
@@ -55,6 +58,7 @@ impl offsite_server::Offsite for Api {
             next: offsite::next_backup_at(&state).map(|at| instant(at.max(now))),
             problem: or_empty(status::offsite::problem(&state, now).map(|it| it.detail)),
             notes: status::offsite::notes(&state),
+            drills: Some(drills::summary(offsite)),
         })
     }
 
@@ -81,6 +85,7 @@ impl offsite_server::Offsite for Api {
             request: outcome.index,
             deletion_failure: or_empty(refusal),
             warning: archives::loss_warning(&state, &after),
+            is_versioned: repository.is_versioned(),
         })
     }
 
@@ -133,6 +138,23 @@ impl offsite_server::Offsite for Api {
         reply(stream::try_unfold(Some(self.cluster()?.clone()), next).boxed())
     }
 
+    async fn begin_drill(&self, call: Request<v1::BeginDrillRequest>) -> Reply<v1::Drills> {
+        self.change_drills(&message(call).request_id, DrillCommand::Begin)
+            .await
+    }
+
+    async fn schedule_drills(&self, call: Request<v1::ScheduleDrillsRequest>) -> Reply<v1::Drills> {
+        let request = message(call);
+        let every = request.every_ms.map(Millis);
+        self.change_drills(&request.request_id, DrillCommand::Schedule { every })
+            .await
+    }
+
+    async fn get_drills(&self, call: Request<v1::GetDrillsRequest>) -> Reply<v1::Drills> {
+        let state = self.read(message(call).stale).await?;
+        reply(drills::with_data(&state, configured(&state)?))
+    }
+
     async fn list_bucket(
         &self,
         _call: Request<v1::ListBucketRequest>,
@@ -141,6 +163,15 @@ impl offsite_server::Offsite for Api {
         let backups = within_timeout(repository.list()).await?;
         let backups = backups.iter().map(summary::listed_to_api).collect();
         reply(v1::ListBucketResponse { backups })
+    }
+}
+
+impl Api {
+    async fn change_drills(&self, id: &str, command: DrillCommand) -> Reply<v1::Drills> {
+        self.commit(&request_id(id)?, OffsiteCommand::Drill(command).into())
+            .await?;
+        let state = self.read_after_commit().await;
+        reply(drills::with_data(&state, configured(&state)?))
     }
 }
 
@@ -234,7 +265,9 @@ async fn describe(
         bytes: 0,
     };
     let opened = summary::Opened::read(&repository(context, state)?, listed).await?;
-    let mut summary = opened.summary(&BTreeMap::new());
+    let mut summary = opened.summary(&BTreeMap::new(), |it| {
+        Some(it.archives.all.last()?.period()?.1)
+    });
     summary
         .backup
         .iter_mut()

@@ -55,6 +55,9 @@ impl Overview for Api {
                 true => fleet_model::status::offsite::notes(&state),
                 false => Vec::new(),
             },
+            drills: (state.backups.offsite.as_ref())
+                .filter(|_| self.sees_cluster())
+                .map(super::offsite::drills::summary),
             stale,
         })
     }

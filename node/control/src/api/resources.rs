@@ -23,6 +23,7 @@ use fleet_model::{
     },
     rules::{major_upgrade, permission::Need, report::Reason},
     state::resource_status::Status as Condition,
+    status::durability,
     team::Role,
 };
 use fleet_proto::v1::{self, ProcessStatus, ResourceStatus, resources_server::Resources};
@@ -84,6 +85,31 @@ impl Resources for Api {
             wait.resource = request.name;
         }
         reply(v1::RestartResourceResponse {
+            receipt: Some(receipt),
+        })
+    }
+
+    async fn rotate(
+        &self,
+        call: Request<v1::RotateResourceRequest>,
+    ) -> Reply<v1::RotateResourceResponse> {
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let state = self.quorum_read().await?;
+        let key = key(&state, &request.app, &request.environment, &request.name)?;
+        let command = Command::Resource(key.clone(), ResourceCommand::Rotate);
+        let outcome = self.commit(&id, command).await?;
+        let mut receipt = receipt::with_goal(&outcome, &key.environment, v1::WaitGoal::Rotated);
+        if let Some(wait) = &mut receipt.wait {
+            wait.resource = request.name;
+        }
+        let jobs = state.jobs.active_in(&key.environment).map(|job| job.name());
+        let jobs = Some(Vec::from_iter(jobs).join(", ")).filter(|it| !it.is_empty());
+        receipt::warn(
+            &mut receipt,
+            jobs.map(|it| format!("running jobs keep the old password: {it}")),
+        );
+        reply(v1::RotateResourceResponse {
             receipt: Some(receipt),
         })
     }
@@ -323,7 +349,11 @@ fn reason(state: &State, resource: &Resource) -> Option<String> {
             name.url_variable()
         ))
     };
-    resource.reason(state).or_else(replaced_by_url)
+    let damage = || durability::damage(resource).into_iter().flatten().next();
+    resource
+        .reason(state)
+        .or_else(replaced_by_url)
+        .or_else(damage)
 }
 
 /// Returns the credentials that the services using a resource receive. They contain the resource's

@@ -13,7 +13,7 @@ use fleet_model::{
     command::{ArchiveStep, ResourceCommand},
     data::resource::{
         Resource,
-        archive::{Archive, Base, Position},
+        archive::{Archive, Base, END_OBJECT, End, Position},
         wal::Wal,
     },
     ids::FrontendId,
@@ -152,11 +152,13 @@ impl Archiver {
             .checked_next_multiple_of(wal.segment_bytes)
             .ok_or(Error::Output)?;
         next = self.copy_segments(&wal, next, switch.end).await?;
-        self.commit(ArchiveStep::Advance {
-            next,
-            until: switch.time,
-        })
-        .await?;
+        let until = switch.time;
+        let (object, end) = (self.object(END_OBJECT), End { next, until }.to_string());
+        self.server
+            .repository()?
+            .write_archived_text(&object, &end)
+            .await?;
+        self.commit(ArchiveStep::Advance { next, until }).await?;
         Ok(switch.commits)
     }
 
@@ -212,7 +214,10 @@ impl Archiver {
                 )
                 .await;
             }
-            sleep(INTERVAL).await;
+            let is_suspect = |state: &State| self.archive(state).is_some_and(|it| it.is_suspect);
+            let mut states = self.context.state.clone();
+            sleep(Duration::from_secs(1)).await;
+            let _ = timeout(INTERVAL, states.wait_for(is_suspect)).await;
         }
     }
 

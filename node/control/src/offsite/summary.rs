@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use fleet_model::{State, ids::Digest, rules};
+use fleet_model::{State, Time, data::resource::Resource, ids::Digest, rules};
 use fleet_offsite::{Contents, Error, Listed, Repository};
 use fleet_proto::v1;
 use fleet_trust::ClusterKey;
@@ -41,10 +41,22 @@ impl Opened {
     }
 
     /// `unreadable` has the blobs that the backup lists, but the bucket does not return.
-    pub(crate) fn summary(&self, unreadable: &BTreeMap<Digest, Error>) -> v1::BackupSummary {
+    /// `archived` returns the time that the newest archive of a resource reaches.
+    pub(crate) fn summary(
+        &self,
+        unreadable: &BTreeMap<Digest, Error>,
+        archived: impl Fn(&Resource) -> Option<Time>,
+    ) -> v1::BackupSummary {
         let Contents { blobs, missing } = &self.contents;
         let listed: BTreeMap<_, _> = blobs.iter().map(|blob| (&blob.digest, blob)).collect();
         let has = |digest: &Digest| listed.contains_key(digest) && !unreadable.contains_key(digest);
+        let mut covered = rules::coverage::of(&self.state, has);
+        for data in &mut covered.data {
+            data.archived = self
+                .state
+                .source_resource(&data.environment, &data.source)
+                .and_then(&archived);
+        }
         let missing = missing.iter();
         let missing =
             missing.map(|blob| format!("{}: no reachable control node had it", blob.description));
@@ -70,7 +82,7 @@ impl Opened {
                 .map(ToString::to_string)
                 .collect(),
             blobs: blobs.len() as u64,
-            coverage: Some(coverage::to_api(&rules::coverage::of(&self.state, has))),
+            coverage: Some(coverage::to_api(&covered)),
             faults: missing.chain(unreadable).collect(),
         }
     }

@@ -2,6 +2,8 @@
 //! of its own, so it needs no cluster, no running daemon and no root. Its protocol is in
 //! `internal/verify.proto`.
 
+mod archive;
+
 use std::{
     collections::BTreeMap,
     io::{self, Read as _, Write},
@@ -75,7 +77,26 @@ async fn verify(
         });
     }
     let blobs = &backup.contents.blobs;
-    total.store(blobs.iter().map(|blob| blob.size).sum(), Ordering::Relaxed);
+    // A restore of an earlier backup reads no archive, and the cluster may have deleted parts of it.
+    let (is_last, mut archives) = (repository.is_last(&listed).await?, Vec::new());
+    for resource in backup.state.resources.values().filter(|_| is_last) {
+        for archive in resource
+            .archives
+            .all
+            .iter()
+            .filter(|it| it.period().is_some())
+        {
+            archives.push((
+                &resource.key,
+                archive::Stored::list(&repository, archive).await?,
+            ));
+        }
+    }
+    let sizes = blobs.iter().map(|blob| blob.size);
+    total.store(
+        sizes.chain(archives.iter().map(|(_, it)| it.bytes())).sum(),
+        Ordering::Relaxed,
+    );
     let mut unreadable = BTreeMap::new();
     for blob in blobs {
         match repository
@@ -89,7 +110,22 @@ async fn verify(
             Err(error) => return Err(error),
         }
     }
-    Ok(backup.summary(&unreadable))
+    let (mut archived, mut faults) = (BTreeMap::new(), Vec::new());
+    for (key, stored) in archives {
+        let progress = |bytes| _ = read.0.fetch_add(bytes, Ordering::Relaxed);
+        let result = stored.check(&repository, progress).await?;
+        archived.insert(key, result.as_ref().ok().copied());
+        let found = result.err().into_iter().flatten();
+        faults.extend(found.map(|it| {
+            format!(
+                "archive of resource {} of {}: {it}",
+                key.name, key.environment
+            )
+        }));
+    }
+    let mut summary = backup.summary(&unreadable, |it| *archived.get(&it.key)?);
+    summary.faults.extend(faults);
+    Ok(summary)
 }
 
 fn to_message(status: &Status) -> VerifyError {

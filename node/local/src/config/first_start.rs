@@ -29,6 +29,9 @@ pub enum FirstStart {
         /// The state is from a backup in a bucket.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         from_bucket: bool,
+        /// The archives of databases continue that backup.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        with_archives: bool,
     },
 }
 

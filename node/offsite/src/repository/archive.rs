@@ -1,8 +1,12 @@
 //! The base backups and the WAL of databases. Each object is compressed with zstd.
 
-use std::io::{self, Read};
+use std::{
+    collections::BTreeMap,
+    io::{self, Read},
+};
 
 use bytes::{Buf, Bytes};
+use fleet_blobs::Digest;
 use tokio::sync::mpsc;
 
 use super::Repository;
@@ -42,12 +46,51 @@ impl Repository {
         self.bucket.put(object, parts, |_| {}).await.map(drop)
     }
 
+    /// Returns the size of each object of an archive, by its name.
+    pub async fn list_archived(&self, directory: &str) -> Result<BTreeMap<String, u64>, Error> {
+        let objects = self.bucket.list(directory).await?.into_iter();
+        Ok(objects.map(|it| (it.name, it.bytes)).collect())
+    }
+
+    /// Stores a text that is short enough to be in memory.
+    pub async fn write_archived_text(&self, object: &str, text: &str) -> Result<(), Error> {
+        let compressed = zstd::encode_all(text.as_bytes(), 0).map_err(Error::local)?;
+        let parts = Parts::encrypt(&self.key, io::Cursor::new(compressed), 0);
+        self.bucket.put(object, parts, |_| {}).await.map(drop)
+    }
+
+    /// Reads a whole object, and returns up to `limit` bytes from its start.
+    pub async fn read_archived_start(&self, object: &str, limit: u64) -> Result<Vec<u8>, Error> {
+        let read = move |plain: Plaintext| {
+            let (mut decoder, mut start) =
+                (zstd::Decoder::new(plain).map_err(Error::local)?, Vec::new());
+            let read = decoder.by_ref().take(limit).read_to_end(&mut start);
+            let read = read.and_then(|_| io::copy(&mut decoder, &mut io::sink()));
+            read.map_err(|error| decoder.get_ref().get_ref().damaged(error))?;
+            Ok(start)
+        };
+        self.read(object, read).await
+    }
+
+    /// Like [`Self::read_archived`], for a part of a snapshot, which is compressed in the same way.
+    pub async fn read_snapshot_part(
+        &self,
+        cluster_id: &str,
+        digest: &Digest,
+        chunks: mpsc::Sender<Bytes>,
+    ) -> Result<(), Error> {
+        self.read_archived(&self.blob_object(cluster_id, digest), chunks)
+            .await
+    }
+
     /// Sends the content of an object, or as much of it as the receiver takes.
     pub async fn read_archived(
         &self,
         object: &str,
         chunks: mpsc::Sender<Bytes>,
     ) -> Result<(), Error> {
+        // The receiver sees the end only after the result, so it does not blame a damaged object on itself.
+        let _open = chunks.clone();
         let copy = move |plain: Plaintext| {
             let mut decoder = zstd::Decoder::new(plain).map_err(Error::local)?;
             loop {

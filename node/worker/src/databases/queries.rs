@@ -80,6 +80,14 @@ pub(super) async fn observe(connection: &mut Connection, duty: &Duty) -> Result<
     })
 }
 
+/// Returns when the server has written and flushed a small file, or has failed to, as on a full volume.
+/// A commit would wait for the standby, and would make an idle database archive a segment each minute.
+pub(super) async fn probe(connection: &mut Connection) -> Result<(), Error> {
+    const SQL: &str = "COPY (SELECT WHERE false) TO PROGRAM \
+                       'echo | dd of=../control/probe conv=notrunc,fsync 2>/dev/null || true'";
+    connection.query(SQL).await.map(drop)
+}
+
 /// Returns the result if it is a position in the WAL.
 pub(super) async fn perform(
     connection: &mut Connection,

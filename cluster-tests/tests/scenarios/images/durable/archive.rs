@@ -2,6 +2,8 @@
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::{
+    binaries::binaries,
+    cli::Cli,
     cluster::Cluster,
     durable::{self, Database},
     images::DEADLINE,
@@ -12,7 +14,7 @@ use fleet_cluster_tests::{
 use super::{DURABLE, IMAGE, isolated, start};
 use crate::bucket_restore::backup::Backup;
 
-const ROWS: &str = "SELECT string_agg(id::text, ',' ORDER BY id) FROM numbers;";
+pub(super) const ROWS: &str = "SELECT string_agg(id::text, ',' ORDER BY id) FROM numbers;";
 
 async fn set_bucket(database: &Database, server: &S3Server) -> Result<()> {
     let (cli, url, endpoint) = (
@@ -25,14 +27,14 @@ async fn set_bucket(database: &Database, server: &S3Server) -> Result<()> {
     until_periods(database, 1).await
 }
 
-async fn until_periods(database: &Database, count: usize) -> Result<()> {
+pub(super) async fn until_periods(database: &Database, count: usize) -> Result<()> {
     let has_all =
         |it: &serde_json::Value| it["archive"]["periods"].as_array().map(Vec::len) == Some(count);
     database.until("a base backup", has_all).await.map(drop)
 }
 
 /// Returns the next whole second, when it has begun.
-async fn next_second(database: &Database) -> Result<String> {
+pub(super) async fn next_second(database: &Database) -> Result<String> {
     let time = database
         .sql("SELECT date_trunc('second', now()) + '1 s';")
         .await?;
@@ -156,14 +158,7 @@ fn an_outage_of_the_bucket_is_reported_and_a_damaged_archive_changes_nothing() -
         let last = segments
             .max_by_key(|it| it.file_name().map(ToOwned::to_owned))
             .context("no segment")?;
-        let latest = [
-            "snapshot",
-            "restore",
-            "--no-confirm",
-            "--lost",
-            "--at",
-            "latest",
-        ];
+        let latest = ["snapshot", "restore", "--no-confirm", "--lost"];
         let mut rename = async |from: &std::path::Path, to: &std::path::Path| {
             server.kill();
             std::fs::rename(from, to)?;
@@ -203,17 +198,107 @@ fn a_restored_cluster_gets_the_commits_after_its_backup() -> Result<()> {
         old.end()?;
 
         let new = Cluster::start_unjoined().await?;
-        let output = backup.with_keys(&new.cli).ok(&backup.restore(&[])).await?;
-        ensure!(output.stderr.contains("--at latest"), "{output}");
+        let output = backup
+            .with_keys(&new.cli)
+            .ok(&backup.restore(&["--resume"]))
+            .await?;
+        ensure!(
+            output.stdout.contains("(archive)") && !output.stderr.contains("warning"),
+            "{output}"
+        );
         database.app.cli = new.cli.with_env("FLEET_APP", "ledger");
         database.app.dir = new.path().join("ledger");
-        ensure!(database.sql(ROWS).await? == "1");
-        database
-            .app
-            .cli
-            .line("snapshot restore --no-confirm --at latest")
-            .await?;
         ensure!(database.sql(ROWS).await? == "1,2");
+        new.end()
+    })
+}
+
+#[test]
+#[ignore = "long"]
+fn each_missing_or_damaged_object_is_reported_unless_a_restore_does_without_it() -> Result<()> {
+    isolated(IMAGE, async {
+        let Some(server) = S3Server::start().await? else {
+            return Ok(());
+        };
+        let (old, _registry, database) = start(3, DURABLE).await?;
+        database.until_protected(&old).await?;
+        let mut backup = Backup::set_up(&old, server).await?;
+        until_periods(&database, 1).await?;
+        database.app.cli.line("cluster backup now").await?;
+        database
+            .sql("INSERT INTO numbers VALUES (1); SELECT pg_switch_wal();")
+            .await?;
+        database.app.cli.line("resources switchover main").await?;
+        database.sql("INSERT INTO numbers VALUES (2); SELECT pg_switch_wal(); INSERT INTO numbers VALUES (3);").await?;
+        let segment = database
+            .sql("SELECT pg_walfile_name(pg_current_wal_lsn());")
+            .await?;
+        wait::until_within("the segment and the end after it", DEADLINE, async || {
+            let files = backup.s3.files();
+            let written = |name: &str| {
+                files
+                    .iter()
+                    .find(|it| it.ends_with(name))?
+                    .metadata()
+                    .ok()?
+                    .modified()
+                    .ok()
+            };
+            ensure!(written(&segment).is_some() && written("end") >= written(&segment));
+            Ok(())
+        })
+        .await?;
+        let cli = backup.with_keys(&Cli::new(
+            &binaries()?.fleet,
+            &backup.s3.directory().with_file_name("home"),
+        ));
+        old.end()?;
+
+        let (url, endpoint) = (backup.s3.url(), backup.s3.endpoint());
+        let verify = ["cluster", "backup", "verify", &url, "--endpoint", &endpoint];
+        cli.ok(&verify).await?;
+        let files = backup.s3.files();
+        ensure!(
+            files.iter().any(|it| it.ends_with("00000002.history")),
+            "{files:?}"
+        );
+        let mut unreported = Vec::new();
+        for file in &files {
+            let content = std::fs::read(file)?;
+            let mut damaged = content.clone();
+            damaged[content.len() / 2] ^= 1;
+            for replacement in [None, Some(damaged)] {
+                match &replacement {
+                    None => std::fs::remove_file(file)?,
+                    Some(bytes) => std::fs::write(file, bytes)?,
+                }
+                backup.s3.restart().await?;
+                if cli.run(&verify).await?.code == 0 {
+                    unreported.push((file, replacement));
+                }
+            }
+            std::fs::write(file, content)?;
+        }
+        // The restore must do without all of them at once, apart from the backups, which replace each other.
+        ensure!(unreported.len() < files.len(), "few were reported");
+        let newest = files
+            .iter()
+            .rfind(|it| it.parent().is_some_and(|it| it.ends_with("backups")));
+        let others = unreported
+            .iter()
+            .filter(|(file, _)| !file.parent().is_some_and(|it| it.ends_with("backups")));
+        for file in others.map(|(file, _)| *file).chain(newest) {
+            drop(std::fs::remove_file(file));
+        }
+        backup.s3.restart().await?;
+        let new = Cluster::start_unjoined().await?;
+        backup.with_keys(&new.cli).ok(&backup.restore(&[])).await?;
+        let mut database = database;
+        (database.app.cli, database.app.dir) = (
+            new.cli.with_env("FLEET_APP", "ledger"),
+            new.path().join("ledger"),
+        );
+        ensure!(database.sql(ROWS).await? == "1,2,3");
         new.end()
     })
 }

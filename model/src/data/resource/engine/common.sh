@@ -50,6 +50,11 @@ prepare_volume() {
     flush
 }
 
+# Whether the server must be given $FLEET_PASSWORD, because `fleet resources rotate` has replaced it.
+is_rotating() { [ -n "${FLEET_ROTATION:-}" ] && [ "$(cat "$volume/rotation" 2>/dev/null)" != "$FLEET_ROTATION" ]; }
+
+end_rotation() { echo "$FLEET_ROTATION" >"$volume/rotation"; }
+
 flush() { sync -f "$volume" 2>/dev/null || sync; }
 
 find_entrypoint() {

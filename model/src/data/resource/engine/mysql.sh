@@ -24,10 +24,23 @@ do_serve() {
     local options=(--skip-name-resolve --host-cache-size=0 --max-allowed-packet=1G)
     configure
     prepare_volume initialise
+    if is_rotating; then repair_account; fi
     if in_image; then exec_entrypoint "${daemon##*/}" "${options[@]}" --datadir="$data" --port="$port"; fi
     # A relative path of the socket is not limited by the length of the volume's path.
     exec "$daemon" --no-defaults "${options[@]}" --datadir="$data" --port="$port" --socket=mysqld.sock \
         --pid-file=mysqld.pid --character-set-server=utf8mb4
+}
+
+# The server runs this file before it accepts clients, so it needs no login.
+repair_account() {
+    cat >"$volume/account.sql" <<SQL
+CREATE USER IF NOT EXISTS root@'%' IDENTIFIED BY '$FLEET_PASSWORD';
+ALTER USER root@'%' IDENTIFIED BY '$FLEET_PASSWORD' /*!50706 ACCOUNT UNLOCK */ /*M!100402 ACCOUNT UNLOCK */;
+ALTER USER IF EXISTS root@localhost IDENTIFIED BY '$FLEET_PASSWORD';
+GRANT ALL ON *.* TO root@'%' WITH GRANT OPTION;
+SQL
+    chmod 644 "$volume/account.sql"
+    options+=(--init-file="$volume/account.sql")
 }
 
 # Adds to $options. SET PERSIST of MySQL overrides them.
@@ -50,7 +63,7 @@ initialise() {
     if in_image; then
         # Clients and the readiness check must not reach this server, so it has another port.
         port=3307 MYSQL_ROOT_PASSWORD=$FLEET_PASSWORD MYSQL_DATABASE=app \
-            initialise_with_entrypoint do_ready TERM "${daemon##*/}" "${options[@]}" --datadir="$staging" --port=3307
+            initialise_with_entrypoint log_in TERM "${daemon##*/}" "${options[@]}" --datadir="$staging" --port=3307
         return
     fi
     mariadb-install-db --no-defaults --datadir="$staging" --skip-test-db --skip-name-resolve \
@@ -63,7 +76,21 @@ GRANT ALL ON *.* TO root@'%' WITH GRANT OPTION;
 SQL
 }
 
-do_ready() { query 'DO 1'; }
+log_in() { query 'DO 1' 2>&1; }
+
+# A wrong password, a missing account, and a locked one in MySQL and in MariaDB.
+readonly REFUSAL='ERROR (1045|1130|3118|4151) '
+
+# A server that refuses root still serves other accounts.
+do_ready() {
+    if reply=$(log_in); then
+        if is_rotating; then end_rotation && rm -f "$volume/account.sql"; fi
+    elif is_rotating || [[ ! $reply =~ $REFUSAL ]]; then
+        fail "$reply"
+    fi
+}
+
+do_inspect() { if [[ $(log_in) =~ $REFUSAL ]]; then echo login; fi; }
 
 do_console() { connect "$client" --database="${1:-app}"; }
 

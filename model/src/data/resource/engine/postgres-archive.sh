@@ -66,6 +66,8 @@ do_base_unpack() {
     cat >/dev/null
     touch "$staging/recovery.signal"
     echo 'local all all trust' >"$staging/fleet.hba"
+    # No server may ever have started with these settings.
+    [ ! -e "$staging/postgresql.auto.conf" ] || mv "$staging"/{postgresql.auto.conf,fleet.auto}
     give_to_server "$staging"
 }
 
@@ -77,7 +79,7 @@ start_staged() {
     log=$volume/replay.log
     as_server postgres -D "$staging" -c listen_addresses= -c unix_socket_directories=. -c hba_file="$staging/fleet.hba" \
         -c hot_standby=off -c archive_mode=off -c synchronous_standby_names= -c max_logical_replication_workers=0 \
-        -c logging_collector=off "$@" </dev/null >"$log" 2>&1 &
+        -c logging_collector=off -c port="$PORT" "$@" </dev/null >"$log" 2>&1 &
     server=$!
     until pg_isready --quiet; do
         kill -0 "$server" 2>/dev/null || fail "the replay failed: $(grep -v 'database system is\|standby mode' "$log" | tail -n 5)"
@@ -93,22 +95,74 @@ stop_staged() {
 
 # wal_replay TIME IS_LATEST: prints the name of each file that the server needs. The answer is a line with its size, or
 # with 0 if the archive lacks it, and then its content. A status above 125 ends the server instead of only the replay.
+#
+# A replay to a time stops only at the first later commit, but DROP DATABASE takes effect before its commit. If that
+# has happened, this exits with 45. After another base_unpack, it then stops at the last commit before the time.
 do_wal_replay() {
-    local size target=$1
-    [ "$2" = false ] || target=
+    local size target=() unusable
     size=$(LC_ALL=C pg_controldata "$staging" | sed -n 's/^Bytes per WAL segment: *//p')
+    local fetch="echo %f >&4; read -r n <&3 || exit 200; [ \$n != 0 ] || exit 1; head -c \$n <&3 >%p || exit 200
+        case %f in *.history) ;; *) truncate -s $size %p && echo %f >>fleet.read || exit 200 ;; esac"
+    if [ -e "$volume/replay.end" ]; then
+        target=(-c recovery_target_lsn="$(cat "$volume/replay.end")" -c recovery_target_inclusive=on)
+    elif [ "$2" = false ]; then
+        target=(-c recovery_target_time="$1" -c recovery_target_inclusive=off)
+    fi
     exec 3<&0 4>&1 >&2
-    start_staged -c recovery_target_time="$target" -c recovery_target_inclusive=off -c recovery_target_action=promote \
-        -c restore_command="echo %f >&4; read -r n <&3 || exit 200; [ \$n != 0 ] || exit 1; head -c \$n <&3 >%p || exit 200
-            case %f in *.history) ;; *) truncate -s $size %p || exit 200 ;; esac"
-    # With a target, the server checks this itself.
-    if [ -z "$target" ] && [ "$(query --command="SELECT pg_last_xact_replay_timestamp() >= '$1'")" != t ]; then
-        fail "the WAL in the bucket ends before $1"
+    start_staged -c restore_command="$fetch" -c recovery_target_action=promote ${target[@]+"${target[@]}"}
+    unusable=$(unusable_databases)
+    if [ "$2" = true ]; then
+        # With a target, the server checks this itself.
+        [ "$(query --command="SELECT pg_last_xact_replay_timestamp() >= '$1'")" = t ] ||
+            fail "the WAL in the bucket ends before $1"
+        query --command='SELECT floor(extract(epoch FROM pg_last_xact_replay_timestamp()) * 1000)::bigint' >"$volume/replay.time"
+        ! grep '^damaged ' <<<"$unusable" || fail "a database cannot be opened after the replay"
+    elif [ -n "$unusable" ] && [ ! -e "$volume/replay.end" ]; then
+        stop_staged
+        last_commit >"$volume/replay.end"
+        exit 45
+    elif grep '^damaged ' <<<"$unusable" || ! PGDATABASE=app query --command=SELECT; then
+        fail "a database was dropped at that time; choose an earlier one"
     fi
     # As after loading a dump, the copy must not take the changes that are meant for the original.
     query <<<"ALTER ROLE app PASSWORD '$FLEET_PASSWORD'; UPDATE pg_subscription SET subenabled = false"
     stop_staged
+    rm fleet.read
 }
+
+# Prints `invalid NAME` for each database that was being dropped, and `damaged NAME` for others that cannot be opened.
+unusable_databases() {
+    local name
+    query --command="SELECT 'invalid', datname FROM pg_database WHERE datconnlimit = -2" || echo 'damaged postgres'
+    query --record-separator-zero --command='SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2' |
+        while IFS= read -r -d '' name; do
+            PGDATABASE=$name query --command=SELECT >/dev/null </dev/null || echo "damaged $name"
+        done || true
+}
+
+# Prints the position of the last commit that has been replayed. It fetches the segments again, newest first, and gives
+# them one timeline, as pg_waldump needs. A record can continue in the next segment, so that is read too.
+last_commit() {
+    local name line file newer='' position fork
+    fork=$(cat pg_wal/*.history | awk 'NF { at = $2 } END { print at }')
+    mkdir fleet.wal
+    while read -r name; do
+        file=00000001${name:8}
+        line=${fetch//%f/$name}
+        sh -c "${line//%p/fleet.wal/$file}" </dev/null
+        position=$(pg_waldump --rmgr=Transaction --path=fleet.wal "$file" ${newer:+"$newer"} 2>/dev/null | awk -v fork="$fork" '
+            function padded(at) { split(at, half, "[/,]"); at = sprintf("x%8s%8s", half[1], half[2]); gsub(/ /, "0", at); return at }
+            / desc: COMMIT/ { sub(/.* lsn: /, ""); if (padded($1) < padded(fork)) last = $1 }
+            END { sub(/,/, "", last); print last }') || true
+        [ -z "$position" ] || { echo "$position" && return; }
+        [ -z "$newer" ] || rm "fleet.wal/$newer"
+        newer=$file
+    done < <(awk '{ name[substr($0, 9)] = $0 } END { for (it in name) print it, name[it] }' fleet.read | sort -r | cut -d ' ' -f 2)
+    fail "the archive has no commit before that time"
+}
+
+# Prints the time of the last commit of a replay to the end, in milliseconds.
+do_replay_time() { cat "$volume/replay.time"; }
 
 do_staged_sql() {
     start_staged
@@ -118,7 +172,8 @@ do_staged_sql() {
 
 # The next start takes the replayed data.
 do_staged_finish() {
-    rm "$staging/fleet.hba"
+    rm -f "$staging/fleet.hba" "$volume"/replay.*
+    [ ! -e "$staging/fleet.auto" ] || mv "$staging"/{fleet.auto,postgresql.auto.conf}
     flush
     mv "$staging" "$volume/replayed"
     flush

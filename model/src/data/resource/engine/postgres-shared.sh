@@ -18,6 +18,7 @@ allow_replication() {
     write_wal_limits
     append_once "$data/postgresql.conf" "include_if_exists = '../wal.conf'"
     append_once "$data/pg_hba.conf" 'host replication app all md5'
+    append_once "$data/pg_hba.conf" 'local replication all trust'
 }
 
 # Slots may keep at most half of the room for WAL, or a dead standby or an unreachable bucket would fill the disk.

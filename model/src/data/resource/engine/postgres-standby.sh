@@ -21,6 +21,8 @@ prepare_role() {
     rm -f "$data/postmaster.pid" "$data"/.s.PGSQL.*
     case ${FLEET_ROLE:-} in
         standby) [ -e "$data/standby.signal" ] || rewind ;;
+        # The worker cannot promote a server that lacks the password, which the former primary did not send.
+        primary) if is_rotating && [ -e "$data/standby.signal" ]; then mv "$data"/{standby,recovery}.signal; fi ;;
         '')
             rm -rf "$data"/pg_replslot/fleet_standby_*
             # The copy of a standby replays its WAL, and then accepts writes.
@@ -78,7 +80,7 @@ configure_role() (
     fi
     mkdir -p "$control"
     cd "$control" || exit
-    printf 'local all all trust\nhost replication,postgres app all md5\n' >closed
+    printf 'local all,replication all trust\nhost replication,postgres app all md5\n' >closed
     # The worker has the server run this too: sh set STANDBY ADMITS
     cat >./set <<'SCRIPT'
 set -e
@@ -90,7 +92,7 @@ mv "$$.conf" current.conf
 SCRIPT
     sh ./set "${FLEET_AWAITED:-}" "${FLEET_ADMITS:-true}"
     printf "hba_file = '%s'\ninclude = 'current.conf'\n" "$control/hba" >server.conf
-    [ -z "${FLEET_SEALED:-}" ] || printf "default_transaction_read_only = on\nunix_socket_directories = '.'\n" >>server.conf
+    [ -z "${FLEET_SEALED:-}" ] || echo 'default_transaction_read_only = on' >>server.conf
     give_to_server "$control" "$data"
     if [ "$(cut -d . -f 1 "$data/PG_VERSION")" -ge 13 ]; then
         [ -z "${FLEET_ROLE:-}" ] || allow_replication

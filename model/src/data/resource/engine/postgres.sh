@@ -14,9 +14,16 @@ if ! in_image; then
     PATH=/usr/lib/postgresql/$version/bin:$PATH
 fi
 
+# The tools need no password there, so no SQL can lock them out by changing it. pg_rewind would fail
+# at a socket in the data. The path of a socket has a limited length, hence /proc.
+sockets=$volume/socket
+use_socket() { exec 9<"$sockets" && export PGHOST=/proc/self/fd/9; }
+[ ! -S "$sockets/.s.PGSQL.$PORT" ] || use_socket
+
 do_serve() {
-    # The scripts of the entrypoint connect through the unix socket.
+    # The scripts of the entrypoint connect through the socket of the image.
     unset PGHOST PGDATABASE
+    exec 9<&-
     if [ -d "$volume/replayed" ]; then
         rm -rf "$data"
         mv "$volume/replayed" "$data"
@@ -24,17 +31,57 @@ do_serve() {
     fi
     prepare_role
     export PGDATA=$data
+    choose_altered_settings || true
     configure
     configure_role
+    if is_rotating && [ ! -e "$data/standby.signal" ]; then repair_account; fi
+    rm -rf "$sockets"
+    mkdir -m 700 "$sockets"
+    give_to_server "$sockets"
+    local directories=../socket
+    if in_image; then directories+=,$(as_server postgres -C unix_socket_directories 2>/dev/null || true); fi
+    # Arguments override ALTER SYSTEM.
+    local options=(-c listen_addresses='*' -c port="$PORT" -c unix_socket_directories="${directories%,}")
     # The server must not become the parent of this process, whose end it could take for a crash.
     (rebuild_stale_indexes &)
-    if in_image; then exec_entrypoint postgres; fi
+    if in_image; then exec_entrypoint postgres "${options[@]}"; fi
     # SIGTERM would wait for all clients to disconnect. An image has STOPSIGNAL for this.
-    postgres -c listen_addresses='*' -c unix_socket_directories="${FLEET_SEALED:+.}" &
+    postgres "${options[@]}" &
     server=$!
     trap 'kill -s INT "$server"; wait "$server"; exit' TERM
     wait "$server"
 }
+
+# ALTER SYSTEM can store settings with which the server does not start. After two starts that have
+# not ended, this returns to the settings of the last one that has.
+choose_altered_settings() (
+    cd "$volume" || exit
+    local current=data/postgresql.auto.conf
+    [ -e starts ] || rm -f failed.conf
+    echo >>starts
+    if [ "$(wc -l <starts)" -gt 2 ] && [ "$(grep -sv '^#' "$current")" != "$(grep -sv '^#' working.conf)" ]; then
+        echo "$0: starting without the last changes of ALTER SYSTEM; they are in $volume/failed.conf" >&2
+        cp "$current" failed.conf && { cat working.conf 2>/dev/null || true; } >"$current"
+    fi
+    cp "$current" starting.conf
+)
+
+end_start() (
+    cd "$volume" || exit
+    [ -e starts ] && rm starts && mv starting.conf working.conf
+)
+
+# Sets the password, and undoes what else keeps fleet from connecting. The single-user mode needs no
+# login, and continues after an error, such as that the database exists.
+repair_account() (
+    give_to_server "$data"
+    as_server postgres --single -c synchronous_commit=local -c default_transaction_read_only=off -c exit_on_error=off \
+        -c log_statement=none -c log_min_duration_statement=-1 -c log_min_messages=fatal template0 >/dev/null <<SQL
+ALTER ROLE app LOGIN SUPERUSER REPLICATION VALID UNTIL 'infinity' PASSWORD '$FLEET_PASSWORD'
+CREATE DATABASE postgres TEMPLATE template0
+ALTER DATABASE postgres ALLOW_CONNECTIONS true
+SQL
+)
 
 # Writes fleet.conf. ALTER SYSTEM overrides it, because the server reads postgresql.auto.conf last.
 configure() (
@@ -70,7 +117,8 @@ default() { is_configured "$1" || echo "$1 = $2"; }
 # records the library's version since version 15.
 rebuild_stale_indexes() {
     local name names version
-    export PGHOST=127.0.0.1 PGOPTIONS='-c client_min_messages=error -c statement_timeout=0'
+    use_socket
+    export PGOPTIONS='-c client_min_messages=error -c statement_timeout=0'
     until [ ! -e "$data/standby.signal" ] && admits_clients && pg_isready --quiet --dbname=postgres; do
         [ -d "/proc/$$" ] || return 0
         sleep 1
@@ -97,7 +145,7 @@ initialise() {
     if in_image; then
         export POSTGRES_USER=app POSTGRES_PASSWORD=$FLEET_PASSWORD POSTGRES_DB=app
         # Clients and the readiness check must not reach this server, so it has another port.
-        PGPORT=5433 initialise_with_entrypoint do_ready INT postgres
+        PGPORT=5433 initialise_with_entrypoint accepts_connections INT postgres
     else
         initialise_with_packages
     fi
@@ -125,11 +173,26 @@ initialise_with_packages() (
     fi
 )
 
+accepts_connections() { reply=$(pg_isready --host=127.0.0.1 --dbname=postgres) || fail "$reply"; }
+
+log_in() { PGHOST=127.0.0.1 PGDATABASE=postgres PGCONNECT_TIMEOUT=5 batch --command=SELECT 2>&1; }
+
 do_ready() {
-    reply=$(pg_isready --host=127.0.0.1 --dbname=postgres) || fail "$reply"
+    accepts_connections
+    end_start || true
+    if is_rotating; then
+        # A standby gets the password from its primary.
+        if reply=$(log_in); then end_rotation; elif [ ! -e "$data/standby.signal" ]; then fail "$reply"; fi
+    fi
     refresh_wal_limits >/dev/null 2>&1 || true
     [ -z "${FLEET_SEALED:-}" ] && [ "${FLEET_ROLE:-}" != unknown ] || return 0
     admits_clients || [ -e "$data/standby.signal" ] || fail "it waits for its standby"
+}
+
+do_inspect() {
+    local refusal='password authentication failed|not permitted to log in|"postgres" (does not exist|is not currently)'
+    if [[ $(log_in) =~ $refusal ]]; then echo login; fi
+    [ ! -e "$volume/failed.conf" ] || echo settings
 }
 
 do_console() {
@@ -211,11 +274,6 @@ readonly EMPTY_DATABASE="
 # role postgres of old images cannot be dropped.
 do_dump() {
     local options=(--clean --if-exists)
-    # During an upgrade, only the socket in the data directory leads to all databases.
-    if [ -n "${FLEET_SEALED:-}" ]; then
-        cd "$data" || exit
-        PGHOST=/proc/self/cwd
-    fi
     # With a random key, unchanged data would be stored and backed up again. The key keeps a server
     # from running commands where its dump is loaded, which the superuser app can do anyway.
     [[ $(pg_dumpall --help) != *--restrict-key* ]] || options+=(--restrict-key=fleet)

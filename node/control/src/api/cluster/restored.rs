@@ -17,6 +17,7 @@ pub(super) fn data(state: &State, now: Time) -> v1::GetRestoredDataResponse {
                 DataStatus::Blocked(reason) => (Status::Blocked, reason),
                 DataStatus::Loaded => (Status::Loaded, String::new()),
                 DataStatus::BehindArchive(advice) => (Status::Loaded, advice),
+                DataStatus::Older(reason) => (Status::Older, reason),
                 DataStatus::Intact => (Status::Intact, String::new()),
                 DataStatus::Failed(reason) => (Status::Failed, reason),
                 DataStatus::Lost => (Status::Lost, String::new()),

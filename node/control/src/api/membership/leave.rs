@@ -12,7 +12,6 @@ use fleet_model::{
     command::{NodeChange, refuse_if_node_has_volumes},
     data::volume::Kind,
     ids::{MoveId, NodeId, RequestId},
-    placement::drain,
     rules::copies,
     status::goal::{Goal, Progress},
 };
@@ -21,7 +20,7 @@ use tonic::Status;
 
 use super::Service;
 use crate::{
-    api::{moves, request_id, strings},
+    api::{moves, request_id},
     cluster::membership,
     context::forward,
     errors::{failed_precondition, leader_changed, rejected, unavailable, with_reason},
@@ -186,8 +185,9 @@ impl Service {
         match tokio::time::timeout(DRAIN_TIMEOUT, drained).await {
             Ok(outcome) => outcome,
             Err(_) => {
-                let remaining = drain::remaining(&self.context.local_state(), node);
-                let remaining = strings::<Vec<_>>(remaining).join("; ");
+                let remaining =
+                    fleet_model::status::goal::remaining_on(&self.context.local_state(), node)
+                        .join("; ");
                 let hint = "stop the remaining frontends after a deadline: fleet node drain NODE --deadline 60";
                 let message = format!("not empty after {DRAIN_TIMEOUT:?}: {remaining}");
                 Err(failed_precondition("IN_USE", message, hint))

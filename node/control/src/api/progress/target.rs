@@ -10,7 +10,7 @@ use fleet_model::{
         reference,
         report::{Reason, Waiting},
     },
-    status::goal::{Goal, Progress, frontends},
+    status::goal::{self, Goal, Progress, frontends},
 };
 use fleet_proto::v1::{self, WaitGoal};
 use tonic::Status;
@@ -83,8 +83,7 @@ impl Target {
             let moves = waiting.iter().filter(is_awaited);
             return Some(moves.map(|it| it.reason.to_string()).collect());
         }
-        let remaining = fleet_model::placement::drain::remaining(state, node?);
-        Some(remaining.iter().map(ToString::to_string).collect())
+        Some(goal::remaining_on(state, node?))
     }
 
     pub(super) fn reports_steps(&self) -> bool {
@@ -172,6 +171,7 @@ fn goal(state: &State, target: &v1::WaitTarget) -> Result<Goal, Status> {
         WaitGoal::EnvironmentGone => Goal::Gone(key),
         WaitGoal::ResourceReady => Goal::ResourceReady(resource()?),
         WaitGoal::SwitchedOver => Goal::SwitchedOver(resource()?),
+        WaitGoal::Rotated => Goal::Rotated(resource()?),
         WaitGoal::Restored => {
             let id = match (target.restore, state.last_restore(&key)) {
                 (0, Some(restore)) => restore.id,

@@ -9,6 +9,7 @@ use fleet_model::{
         },
         volume::{Kind, Volume},
     },
+    rules::newest,
 };
 use fleet_proto::v1::{self, SnapshotStatus, SnapshotTrigger, SnapshotType, SnapshotVerification};
 
@@ -56,13 +57,9 @@ pub(super) fn snapshot(snapshot: &Snapshot) -> v1::Snapshot {
 
 fn part(snapshot: &Snapshot, part: &Part) -> v1::SnapshotPart {
     let SourceName { kind, name } = &part.source.name;
-    let kind = match kind {
-        SourceKind::Resource => SnapshotType::Database,
-        SourceKind::Volume => SnapshotType::Volume,
-    };
     v1::SnapshotPart {
         snapshot: snapshot.name.to_string(),
-        r#type: kind.into(),
+        r#type: crate::store::coverage::kind_to_api(*kind).into(),
         name: name.clone(),
         size_bytes: part.data.as_ref().map_or(0, |data| data.blob.size),
         taken: part.data.as_ref().map(|data| instant(data.taken)),
@@ -102,34 +99,35 @@ pub(in crate::api) fn summary(state: &State, volume: &Volume) -> Option<v1::Snap
     let restored = restored.filter(|restored| restored.volume == volume.id);
     let kept = restored.and_then(|restored| state.kept_volumes.get(&restored.replaced?));
     let expected_back = volume.node.and_then(|node| state.expected_back(node));
+    let newest = state
+        .volume_outage(volume)
+        .and_then(|_| newest::of(state, key, &source));
     let mut summary = v1::SnapshotSummary {
+        recovery_command: or_empty(newest.as_ref().map(|it| it.command(state, &source))),
         notes: Vec::new(),
         kept_id: kept.map_or(0, |kept| kept.volume.id.0),
         missing_is_open: kept.is_some_and(|kept| kept.was_away && kept.released.is_none()),
         node_expected_until: expected_back.map(instant),
         last: last.and_then(|last| Some(part(last, last.part(&source)?))),
         last_verified: last.is_some_and(Snapshot::is_verified),
-        restored_from: or_empty(restored.map(|restored| &restored.snapshot)),
+        restored_from: or_empty(restored.and_then(|restored| restored.snapshot.as_ref())),
         missing_from: restored.map(|restored| instant(restored.taken)),
         missing_until: restored.map(|restored| instant(restored.at)),
     };
     if state.volume_outage(volume).is_some() {
-        summary.notes.push(match &summary.last {
+        summary.notes.push(match newest {
             _ if expected_back > Some(fleet_model::Time(fleet_local::clock::unix_ms())) => {
                 "the node may be rebooting; the data is used again when it returns".to_owned()
             }
-            Some(last) => format!(
-                "writes after {} are not in its last snapshot, {}",
-                text(last.taken),
-                last.snapshot
-            ),
+            Some(newest) => format!("the newest data that is left is {newest}"),
             None => "it has no snapshot, so all its data is missing".to_owned(),
         });
     }
     if let Some(restored) = restored {
+        let origin = restored.snapshot.as_ref();
+        let origin = origin.map_or("its archive".to_owned(), |name| format!("snapshot {name}"));
         summary.notes.push(format!(
-            "restored from snapshot {}; {}",
-            restored.snapshot,
+            "restored from {origin}; {}",
             missing_writes(&summary)
         ));
     }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use fleet_model::{
     Time,
     data::resource::{
-        archive::{Position, Replay},
+        archive::{END_OBJECT, End, Position, Replay},
         engine::archive_tool,
         wal::Wal,
     },
@@ -30,6 +30,8 @@ const MAX_OUTPUT_BYTES: usize = 1 << 20;
 const MAX_SEGMENT_BYTES: usize = 1 << 30;
 /// The exit status of `wal_read` for a missing file.
 const GONE: u32 = 44;
+/// The exit status of `wal_replay` if it must be repeated.
+const OVERSHOT: u32 = 45;
 
 #[derive(Debug, thiserror::Error)]
 pub(in crate::leader) enum Error {
@@ -157,13 +159,45 @@ impl Server {
 
     /// Restores an archive beside the data of the server. PostgreSQL requests each file, so only
     /// the WAL up to the target is downloaded, and none of it accumulates on the disk.
-    pub(in crate::leader) async fn replay(&self, replay: &Replay) -> Result<(), Error> {
+    ///
+    /// After a replay to the end, returns the time of the last commit.
+    pub(in crate::leader) async fn replay(&self, replay: &Replay) -> Result<Option<Time>, Error> {
+        if replay.is_latest {
+            let end = self.end_of(&replay.directory).await?;
+            self.replay_to(
+                replay,
+                replay.time.max(end.map_or(replay.time, |it| it.until)),
+            )
+            .await?;
+            let time = self.output("replay_time", &[]).await?;
+            return Ok(Some(Time(time.trim().parse().map_err(|_| Error::Output)?)));
+        }
+        match self.replay_to(replay, replay.time).await {
+            Err(Error::Tool(tool::Error::Failed { code: OVERSHOT, .. })) => {
+                self.replay_to(replay, replay.time).await
+            }
+            other => other,
+        }
+        .map(|()| None)
+    }
+
+    /// fleet 0.3.0 did not record the end, and a replay does not depend on it.
+    async fn end_of(&self, directory: &str) -> Result<Option<End>, Error> {
+        let object = format!("{directory}/{END_OBJECT}");
+        match self.repository()?.read_archived_start(&object, 100).await {
+            Ok(text) => Ok(End::parse(&String::from_utf8_lossy(&text))),
+            Err(error) if error.is_damage() => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn replay_to(&self, replay: &Replay, time: Time) -> Result<(), Error> {
         let (sender, base) = mpsc::channel(4);
         let object = format!("{}/base/{}", replay.directory, replay.base);
         let download = async { Ok(self.repository()?.read_archived(&object, sender).await?) };
         tokio::try_join!(biased; download, self.run("base_unpack", &[], Some(base), None))?;
 
-        let time = i64::try_from(replay.time.0)
+        let time = i64::try_from(time.0)
             .ok()
             .and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
         let time = time

@@ -6,16 +6,17 @@ use std::{io, pin::pin, sync::Arc, time::Duration};
 use bytes::Bytes;
 use fleet_blobs::{compressed, store};
 use fleet_model::{
+    cluster::format::FormatLevel,
     command::TransferStep,
     data::{
         resource::engine::{Tool, archive_tool},
         restore::Script,
         snapshot::MAX_PART_BYTES,
     },
-    ids::{Digest, FrontendId},
+    ids::FrontendId,
     plan::transfers::{Direction, Endpoint, Task},
 };
-use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use futures::{Stream, StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
@@ -25,6 +26,7 @@ use crate::{
     context::Context,
     errors::with_causes,
     leader::{archives, tool},
+    offsite::settings,
     workers::volumes,
 };
 
@@ -87,15 +89,47 @@ pub(super) async fn run(context: &Arc<Context>, task: &Task) -> Result<TransferS
             })
         }
         (Direction::Load { blob, scripts }, _) => {
-            load(context, task.endpoint, blob, scripts).await?;
+            // `fetch` verifies the digest, even if this node already has a copy.
+            copies::fetch(context, &context.local_state(), blob).await?;
+            let file = context.blobs.open_unverified(blob)?;
+            let data = compressed::read(file.ok_or(CopyError::NotFound)?)?;
+            load(context, task.endpoint, data, scripts).await?;
+            Ok(TransferStep::Loaded)
+        }
+        (Direction::Download { blob }, _) => {
+            let (state, (sender, chunks)) = (context.local_state(), mpsc::channel(4));
+            let download = async {
+                let bucket = &state
+                    .backups
+                    .offsite
+                    .as_ref()
+                    .ok_or(archives::Error::Outdated)?
+                    .bucket;
+                let repository = settings::repository(&context.cluster_key(), &state, bucket)?;
+                Ok::<_, archives::Error>(
+                    repository
+                        .read_snapshot_part(&state.cluster.id, blob, sender)
+                        .await?,
+                )
+            };
+            let load = load(
+                context,
+                task.endpoint,
+                ReceiverStream::new(chunks).map(Ok),
+                &[],
+            );
+            tokio::try_join!(biased; download.err_into(), load)?;
             Ok(TransferStep::Loaded)
         }
         (Direction::Replay { replay, scripts }, Endpoint::Instance { process, .. }) => {
-            archives::Server::new(context, process)
+            let reached = archives::Server::new(context, process)
                 .replay(replay)
                 .await?;
             run_scripts(context, process, archive_tool("staged_sql", &[]), scripts).await?;
-            finish(context, process, "staged_finish").await
+            let loaded = finish(context, process, "staged_finish").await?;
+            let reached =
+                reached.filter(|_| context.local_state().format_level() >= FormatLevel::V4);
+            Ok(reached.map_or(loaded, TransferStep::Replayed))
         }
         (Direction::Upgrade { from }, Endpoint::Instance { process, engine }) => {
             let (argv, (stdout, chunks)) = (
@@ -159,17 +193,13 @@ async fn compress(
     Ok(blob)
 }
 
-/// Loads `blob` into a volume or a running database. The SQL `scripts` then run in the database.
+/// Loads `data` into a volume or a running database. The SQL `scripts` then run in the database.
 async fn load(
     context: &Arc<Context>,
     into: Endpoint,
-    blob: &Digest,
+    data: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
     scripts: &[Script],
 ) -> Result<(), Error> {
-    // `fetch` verifies the digest, even if this node already has a copy.
-    copies::fetch(context, &context.local_state(), blob).await?;
-    let file = context.blobs.open_unverified(blob)?;
-    let data = compressed::read(file.ok_or(CopyError::NotFound)?)?;
     match into {
         Endpoint::Volume { node, volume } => volumes::import(context, node, volume, data).await?,
         Endpoint::Instance { process, engine } => {

@@ -179,6 +179,9 @@ fn variables(
     if definition.cache {
         variables.insert("FLEET_CACHE".into(), "true".into());
     }
+    if resource.rotation > 0 {
+        variables.insert("FLEET_ROTATION".into(), resource.rotation.to_string());
+    }
     if resource.is_sealed {
         variables.insert("FLEET_SEALED".into(), "true".into());
         variables.insert("FLEET_ADMITS".into(), "false".into());

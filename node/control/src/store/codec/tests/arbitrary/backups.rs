@@ -4,8 +4,8 @@ use fleet_model::{
     Command, Time,
     cluster::backup::Schedule,
     cluster::offsite::{Attempt, Bucket, Location, Upload},
-    command::OffsiteCommand,
     command::{BackupResult, ClusterRecovery, ClusterRestore},
+    command::{DrillCommand, OffsiteCommand},
     ids::SnapshotId,
     ids::VolumeId,
     time::Millis,
@@ -34,6 +34,7 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
                     first_node,
                     artefacts,
                     from_bucket,
+                    with_archives: from_bucket && log_epoch == 2,
                 })
             }
         ),
@@ -103,6 +104,9 @@ fn offsite() -> impl Strategy<Value = OffsiteCommand> {
             with_snapshots,
         }),
         1 => Just(OffsiteCommand::TurnOff),
+        1 => option::of(0..9_000_000_u64).prop_map(|every| {
+            OffsiteCommand::Drill(DrillCommand::Schedule { every: every.map(Millis) })
+        }),
         1 => any::<bool>().prop_map(|with_snapshots| OffsiteCommand::Request { with_snapshots }),
         2 => (attempt(), option::of("[a-z]{0,3}")).prop_map(|(attempt, gaps)| {
             OffsiteCommand::Uploaded(Upload { attempt, gaps, ..Upload::default() })

@@ -53,6 +53,7 @@ pub(super) fn command() -> BoxedStrategy<Command> {
         }),
         any::<u64>().prop_map(|expected_revision| ResourceCommand::Evict { expected_revision }),
         Just(ResourceCommand::Restart),
+        Just(ResourceCommand::Rotate),
         any::<bool>().prop_map(|force| ResourceCommand::SwitchOver { force }),
         (any::<u64>(), step()).prop_map(|(expected_revision, step)| ResourceCommand::Replicate {
             expected_revision,

@@ -31,6 +31,7 @@ fn transfer() -> BoxedStrategy<SnapshotCommand> {
     let step = prop_oneof![
         Just(TransferStep::Begin),
         Just(TransferStep::Loaded),
+        any::<u64>().prop_map(|at| TransferStep::Replayed(fleet_model::Time(at))),
         Just(TransferStep::Queued),
         Just(TransferStep::Dequeued),
         ((0..3_u8).prop_map(digest), any::<u64>(), node())

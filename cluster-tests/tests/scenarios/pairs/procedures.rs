@@ -232,6 +232,7 @@ async fn replace_dead_node(world: &mut World) -> Result<()> {
     restore_lost_data(world).await?;
     let mut section = Section::read(world, "guides/cluster.md", "Replace a dead node")?;
     section.values.push((" c", format!(" {name}")));
+    section.input = name;
     section.ok("fleet node remove c").await?;
     world.cluster.wait_until_ready().await?;
     world.use_nodes()?;

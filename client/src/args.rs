@@ -62,7 +62,7 @@ pub use log::{LogSettingsArgs, LogTime, LogVerb, LogsArgs, ViewArgs};
 pub use metrics::{DashboardVerb, MetricsArgs, ReportMode, ReportVerb};
 pub use node::{JoinArgs, LabelsVerb, NodeVerb, Role, TokenVerb};
 pub use notification::{ChannelAdd, NotificationVerb};
-pub use overview::{TopArgs, WhyArgs};
+pub use overview::{ProblemVerb, StatusArgs, TopArgs, WhyArgs};
 pub use preview::{PreviewSettings, PreviewVerb};
 pub use registry::{RegistryAdd, RegistryVerb};
 pub use release::{
@@ -148,7 +148,10 @@ pub enum Format {
 #[derive(Debug, Subcommand)]
 pub enum Noun {
     /// Show all apps and environments, and current problems
-    Status,
+    Status(StatusArgs),
+    /// List what stops an app or endangers its data, with commands that help
+    #[command(subcommand)]
+    Problems(ProblemVerb),
     /// Show the status and keep it up to date
     Top(TopArgs),
     /// Show the reasons for the state of an app, a frontend or a node

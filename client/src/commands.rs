@@ -28,6 +28,7 @@ mod node;
 mod notifications;
 mod overview;
 mod previews;
+mod problems;
 mod processes;
 mod promotion;
 mod receipt;
@@ -62,7 +63,8 @@ use crate::session::Session;
 pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result {
     // The futures are boxed to keep this function's future small: each is large, and only one runs.
     match noun {
-        Noun::Status => Box::pin(overview::status(session)).await,
+        Noun::Status(options) => Box::pin(overview::status(session, options.check)).await,
+        Noun::Problems(verb) => Box::pin(problems::run(session, verb)).await,
         Noun::Top(options) => Box::pin(overview::top(session, options)).await,
         Noun::Why(options) => Box::pin(overview::why(session, options)).await,
         Noun::Dashboard(verb) => Box::pin(dashboard::run(session, verb)).await,

@@ -62,7 +62,7 @@ pub async fn run(argv: &[String], mut invocation: Invocation) -> Exit {
     let with_status = args::parse(&[&words[..], &["status".to_owned()]].concat());
     let without_command = with_status
         .ok()
-        .filter(|cli| matches!(cli.noun, Noun::Status));
+        .filter(|cli| matches!(cli.noun, Noun::Status(_)));
     let suggest_next_step = without_command
         .as_ref()
         .is_some_and(|cli| cli.globals.output != Format::Json);

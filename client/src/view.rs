@@ -87,6 +87,7 @@ pub(crate) use offsite::{BucketBackupList, BucketView, OffsiteBackupView};
 pub(crate) use overview::{ExplanationList, OverviewView};
 pub(crate) use plan::{PlanView, Rehearsal};
 pub(crate) use preview::PreviewList;
+pub(crate) use problem::ProblemList;
 pub(crate) use process::{ProcessList, ProcessView};
 pub(crate) use promotion::PromotionView;
 pub(crate) use registry::{AddedRegistries, RegistryList};

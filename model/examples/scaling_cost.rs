@@ -194,6 +194,7 @@ impl Cluster {
         }
         let traffic: Vec<FrontendTraffic> = frontends
             .map(|id| FrontendTraffic {
+                responses: 0,
                 frontend: FrontendId(id),
                 requests: 100,
                 server_errors: 0,

@@ -6,6 +6,7 @@ mod inventory;
 mod record;
 #[cfg(test)]
 mod tests;
+pub mod visits;
 
 pub use self::{
     collector::{Collector, Machine, NodeLoad},

@@ -1,6 +1,6 @@
 //! The live status of nodes, and what counts as a problem.
 //!
-//! None of it is in the Raft log: it is needed most when nothing can be committed.
+//! It does not depend on the Raft log: it is needed most when nothing can be committed.
 
 pub mod domains;
 pub mod durability;
@@ -12,11 +12,12 @@ pub mod network;
 pub mod notes;
 pub mod offsite;
 pub mod overview;
+pub mod problems;
 mod replication;
 pub mod restored;
 mod scaling;
 pub mod sizes;
-pub mod supported;
+mod supported;
 #[cfg(test)]
 mod tests;
 mod upgrade;
@@ -26,7 +27,14 @@ pub use fleet_storage::Disk;
 pub use self::monitor::{Monitor, View};
 pub use self::replication::Follower;
 pub use self::upgrade::{Upgrade, UpgradeStep, UpgradeView};
-use crate::{State, Time, cluster::node::LOST_AFTER, ids::NodeId, port::Protocol, time::Millis};
+pub use crate::team::problem::{ProblemKind, Severity};
+use crate::{
+    State, Time,
+    ids::{EnvironmentKey, NodeId},
+    port::Protocol,
+    team::problem::Key,
+    time::Millis,
+};
 
 /// Time between two reports of a process. Every second one is left out if only its measurements are new.
 pub const REPORT_INTERVAL: Millis = Millis::seconds(2);
@@ -75,143 +83,86 @@ pub struct Listener {
     pub purpose: String,
 }
 
-/// A condition that makes `cluster status --check` fail.
+/// Something that stops an app or endangers its data, or a note about that.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// `None` for the cluster as a whole.
     pub node: Option<NodeId>,
+    pub environment: Option<EnvironmentKey>,
+    /// See [`Key::subject`]. In reports of nodes, it is empty.
+    pub subject: String,
     pub kind: ProblemKind,
+    pub severity: Severity,
+    /// It can quote the output of a process.
     pub detail: String,
     /// How long it has lasted. Not a timestamp, because the clock may be the problem.
     pub age: Millis,
 }
 
 impl Problem {
-    /// Returns `detail`, prefixed with the name of the node.
     #[must_use]
-    pub fn message(&self, state: &State) -> String {
-        match self.node.and_then(|id| state.nodes.get(&id)) {
-            Some(node) => format!("node {}: {}", node.name, self.detail),
-            None => self.detail.clone(),
-        }
-    }
-
-    fn new(node: NodeId, kind: ProblemKind, detail: impl Into<String>) -> Self {
+    pub fn of_cluster(kind: ProblemKind, detail: impl Into<String>) -> Self {
         Self {
-            node: Some(node),
+            node: None,
+            environment: None,
+            subject: String::new(),
             kind,
+            severity: kind.severity(),
             detail: detail.into(),
             age: Millis(0),
         }
     }
-}
-
-/// The kinds of problems. docs/reference/operating.md explains each.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ProblemKind {
-    NoLeader,
-    NotFollowing,
-    NoQuorum,
-    StateDiverged,
-    LogDamaged,
-    AgentLost,
-    IngressLost,
-    StartFailed,
-    ControlFailed,
-    IngressFailed,
-    RouteFailed,
-    DiskFull,
-    ClockOffset,
-    SnapshotFailed,
-    BackupFailed,
-    BackupOld,
-    ClusterPaused,
-    DataNotLoaded,
-    VolumeFound,
-    DatabaseUnprotected,
-    GatewayLost,
-    GatewayFailed,
-    NodeUnreachable,
-    PortsOpen,
-    NotificationFailed,
-    DutyFailed,
-    /// Reported by a newer version.
-    Other,
-}
-
-impl ProblemKind {
-    const NAMES: [(Self, &'static str); 26] = [
-        (Self::NoLeader, "NO_LEADER"),
-        (Self::NotFollowing, "NOT_FOLLOWING"),
-        (Self::NoQuorum, "NO_QUORUM"),
-        (Self::StateDiverged, "STATE_DIVERGED"),
-        (Self::LogDamaged, "LOG_DAMAGED"),
-        (Self::AgentLost, "AGENT_LOST"),
-        (Self::IngressLost, "INGRESS_LOST"),
-        (Self::StartFailed, "START_FAILED"),
-        (Self::ControlFailed, "CONTROL_FAILED"),
-        (Self::IngressFailed, "INGRESS_FAILED"),
-        (Self::RouteFailed, "ROUTE_FAILED"),
-        (Self::DiskFull, "DISK_FULL"),
-        (Self::ClockOffset, "CLOCK_OFFSET"),
-        (Self::SnapshotFailed, "SNAPSHOT_FAILED"),
-        (Self::BackupFailed, "BACKUP_FAILED"),
-        (Self::BackupOld, "BACKUP_OLD"),
-        (Self::ClusterPaused, "CLUSTER_PAUSED"),
-        (Self::DataNotLoaded, "DATA_NOT_LOADED"),
-        (Self::VolumeFound, "VOLUME_FOUND"),
-        (Self::DatabaseUnprotected, "DATABASE_UNPROTECTED"),
-        (Self::GatewayLost, "GATEWAY_LOST"),
-        (Self::GatewayFailed, "GATEWAY_FAILED"),
-        (Self::NodeUnreachable, "NODE_UNREACHABLE"),
-        (Self::PortsOpen, "PORTS_OPEN"),
-        (Self::NotificationFailed, "NOTIFICATION_FAILED"),
-        (Self::DutyFailed, "DUTY_FAILED"),
-    ];
 
     #[must_use]
-    pub fn as_str(self) -> &'static str {
-        let found = Self::NAMES.iter().find(|(kind, _)| *kind == self);
-        found.map_or("OTHER", |(_, name)| name)
+    pub fn new(node: NodeId, kind: ProblemKind, detail: impl Into<String>) -> Self {
+        Self {
+            node: Some(node),
+            ..Self::of_cluster(kind, detail)
+        }
+    }
+
+    fn of(
+        key: &EnvironmentKey,
+        subject: &str,
+        kind: ProblemKind,
+        detail: impl Into<String>,
+    ) -> Self {
+        Self {
+            environment: Some(key.clone()),
+            ..Self::of_cluster(kind, detail).about(subject)
+        }
+    }
+
+    fn about(self, subject: &str) -> Self {
+        Self {
+            subject: subject.to_owned(),
+            ..self
+        }
+    }
+
+    fn noted_if(self, is_intended: bool) -> Self {
+        let severity = if is_intended {
+            Severity::Note
+        } else {
+            self.severity
+        };
+        Self { severity, ..self }
     }
 
     #[must_use]
-    pub fn parse(text: &str) -> Self {
-        let found = Self::NAMES.iter().find(|(_, name)| *name == text);
-        found.map_or(Self::Other, |(kind, _)| *kind)
+    pub fn key(&self) -> Key {
+        Key::new(self.kind, self.environment.as_ref(), &self.subject)
     }
 
-    /// Whether only the leader can detect it.
+    /// Returns `detail`, after the name of the node or environment.
     #[must_use]
-    pub fn needs_leader(self) -> bool {
-        matches!(
-            self,
-            Self::NotFollowing | Self::IngressLost | Self::RouteFailed
-        )
-    }
-
-    /// Whether the node fails in one of its roles, so that it must not be shown as ready.
-    #[must_use]
-    pub fn degrades_node(self) -> bool {
-        matches!(
-            self,
-            Self::NotFollowing
-                | Self::NoQuorum
-                | Self::StateDiverged
-                | Self::LogDamaged
-                | Self::IngressLost
-        )
-    }
-
-    /// How long the condition must last before it is reported.
-    fn grace(self) -> Millis {
-        match self {
-            // A delayed report looks like a clock that is behind.
-            Self::NotFollowing | Self::NoQuorum | Self::ClockOffset | Self::NodeUnreachable => {
-                GRACE
-            }
-            Self::AgentLost | Self::IngressLost | Self::GatewayLost => LOST_AFTER,
-            _ => Millis(0),
+    pub fn message(&self, state: &State) -> String {
+        match (
+            self.node.and_then(|id| state.nodes.get(&id)),
+            &self.environment,
+        ) {
+            (Some(node), _) => format!("node {}: {}", node.name, self.detail),
+            (_, Some(key)) => format!("{key}: {}", self.detail),
+            _ => self.detail.clone(),
         }
     }
 }

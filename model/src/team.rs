@@ -5,6 +5,7 @@ pub mod channel;
 pub mod ci;
 mod credential;
 mod grant;
+pub mod problem;
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -52,6 +53,13 @@ pub struct Team {
     /// `None` until an admin has set them.
     #[wire(10)]
     pub dashboard: Option<DashboardSettings>,
+    #[wire(11)]
+    pub incidents: OrdMap<problem::Key, problem::Incident>,
+    /// Until when each problem is not sent.
+    #[wire(12)]
+    pub mutes: OrdMap<problem::Key, Time>,
+    #[wire(13)]
+    pub heartbeat: Option<problem::Heartbeat>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]

@@ -360,6 +360,7 @@ fn autoscaling_raises_both_releases_up_to_the_maximum() {
         let state = &fleet.checked.state;
         for node in state.nodes.keys() {
             let traffic = Vec::from_iter(state.frontends_on(*node).map(|it| FrontendTraffic {
+                responses: 0,
                 frontend: it.id,
                 requests: 100,
                 server_errors: 0,

@@ -3,6 +3,7 @@
 mod checked;
 mod fleet;
 mod names;
+mod problems;
 mod random;
 
 pub use checked::CheckedState;
@@ -11,4 +12,5 @@ pub use names::{
     app, build_of, change, digest, drain, environment, manifest, registration, removal, service,
     web,
 };
+pub use problems::{problem_of, problems_of_prod};
 pub use random::Random;

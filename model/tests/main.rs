@@ -33,6 +33,7 @@ mod nodes;
 mod notes;
 mod planned_exits;
 mod previews;
+mod problems;
 mod properties;
 mod recovery;
 mod regressions;

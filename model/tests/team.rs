@@ -8,10 +8,11 @@ use fleet_model::{
     cluster::event,
     command::{BackupResult, ChannelChange, Code, Provenance, TeamChange, TokenChange},
     ids::{Digest, NodeId},
-    rules::notifications::{self, MERGE_WINDOW},
+    rules::notifications,
     rules::permission::{Need, Principal},
     team::audit::{self, Record, Segment},
     team::channel::{Channel, Format, Progress, Topic},
+    team::problem::MERGE_WINDOW,
     team::{Credential, Grant, Role, Scope, Token, TokenKind, UserKind},
     time::Millis,
 };
@@ -220,6 +221,8 @@ fn segments_stay_for_400_days_unless_the_log_is_full() {
 #[test]
 fn repeats_are_merged_and_dropped_events_are_reported() {
     let mut state = cluster().state;
+    // At later levels, a failed backup is sent as a problem.
+    state.format = fleet_model::cluster::format::FormatLevel::V3;
     let channel = Channel {
         format: Format::Slack,
         target: String::new(),

@@ -11,7 +11,6 @@ use fleet_model::{
     process::frontend::Exit,
     process::job::{End, Job, Origin},
     rules::{copies, timers},
-    status::overview,
     time::Millis,
 };
 
@@ -124,7 +123,7 @@ fn status_reports_a_failed_run_until_one_succeeds() {
             reason: String::new(),
         });
         state.jobs.put(job);
-        overview::problems(&state, &[], &state.environments[&prod()]).concat()
+        crate::common::problems_of_prod(&state, &[]).concat()
     };
     assert!(end_oldest(3).starts_with("the last run of timer tick failed: web-"));
     assert_eq!(end_oldest(0), "");

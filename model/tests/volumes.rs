@@ -17,10 +17,7 @@ use fleet_model::{
     process::frontend::{Desired, Frontend},
     process::job::{JOBS_CAPABILITY, JobOptions, JobSpec, Origin},
     rules::mounts,
-    status::{
-        goal::{Goal, Progress},
-        overview,
-    },
+    status::goal::{Goal, Progress},
 };
 
 use crate::common::{
@@ -123,7 +120,7 @@ fn sources(fleet: &Fleet, frontend: &Frontend) -> Vec<MountSource> {
 fn problems(fleet: &Fleet) -> Vec<String> {
     let state = &fleet.checked.state;
     let waiting = plan(state, &fleet.observations, fleet.now).waiting;
-    overview::problems(state, &waiting, &state.environments[&prod()])
+    crate::common::problems_of_prod(state, &waiting)
 }
 
 #[test]

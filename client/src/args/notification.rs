@@ -8,7 +8,7 @@ pub enum NotificationVerb {
     List,
     /// Send notifications to an e-mail address, Slack, Discord, a webhook or syslog
     #[command(
-        after_help = "Types: development (failed builds, deploys and timers), operations (nodes, backups, \
+        after_help = "Types: development (outages of apps; failed builds, deploys and timers), operations (outages, nodes, backups, \
         databases, certificates), deploys, resource_management, user_management, billing, audit."
     )]
     Add(ChannelAdd),
@@ -31,6 +31,11 @@ pub enum NotificationVerb {
         /// Such as development
         #[arg(long = "type", value_name = "TYPE")]
         topic: String,
+    },
+    /// Call an outside monitor every minute, so that it alerts you if the cluster falls silent
+    Heartbeat {
+        /// The URL of the monitor, - to read it from standard input, or off; default: show it
+        url: Option<String>,
     },
     /// Set the mail server; the password is read from standard input
     Smtp {

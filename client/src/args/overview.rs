@@ -1,10 +1,36 @@
-//! `top` and `why`.
+//! `status`, `problems`, `top` and `why`.
 
 use std::time::Duration;
 
-use clap::{Args, value_parser};
+use clap::{Args, Subcommand, value_parser};
 
 use super::units;
+
+#[derive(Debug, Args)]
+pub struct StatusArgs {
+    /// Exit with 1 if there is a problem other than a note
+    #[arg(long)]
+    pub check: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum ProblemVerb {
+    /// List the current problems, the worst first
+    List,
+    /// Send no notification about a problem for some time; it stays listed
+    Mute {
+        /// A key from the list, such as down:shop/prod:web
+        key: String,
+        /// At most 30d
+        #[arg(long = "for", value_name = "TIME", default_value = "1h", value_parser = units::timeout)]
+        span: Duration,
+    },
+    /// End the mute of a problem
+    Unmute {
+        /// A key from the list
+        key: String,
+    },
+}
 
 #[derive(Debug, Args)]
 pub struct TopArgs {

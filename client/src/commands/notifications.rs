@@ -2,7 +2,8 @@
 
 use fleet_proto::v1::{
     AddChannelRequest, ListChannelsRequest, RemoveChannelRequest, SendNotificationRequest,
-    SetMailServerRequest, TestChannelRequest, notifications_client::NotificationsClient,
+    SetHeartbeatRequest, SetMailServerRequest, TestChannelRequest,
+    notifications_client::NotificationsClient,
 };
 use serde_json::json;
 
@@ -66,6 +67,25 @@ pub(super) async fn run(session: &mut Session, verb: NotificationVerb) -> Result
                 "Queued the notification",
             )
         }
+        NotificationVerb::Heartbeat { url: None } => return show_heartbeat(session).await,
+        NotificationVerb::Heartbeat { url: Some(url) } => {
+            const ON: &str = "The monitor has received a heartbeat, and gets one every minute";
+            let (url, message) = match url.as_str() {
+                "off" | "OFF" => (String::new(), "The heartbeat is off"),
+                "" | "-" => (
+                    session.read_secret("URL", "fleet notifications heartbeat - < FILE")?,
+                    ON,
+                ),
+                _ => (url, ON),
+            };
+            let request = SetHeartbeatRequest { request_id, url };
+            (
+                session
+                    .write_slowly(NotificationsClient::set_heartbeat, request)
+                    .await?,
+                message,
+            )
+        }
         NotificationVerb::Smtp {
             url,
             from,
@@ -91,6 +111,23 @@ pub(super) async fn run(session: &mut Session, verb: NotificationVerb) -> Result
         }
     };
     receipt::report(session, response.receipt, message).await
+}
+
+async fn show_heartbeat(session: &mut Session) -> Result {
+    let request = ListChannelsRequest {
+        stale: session.globals.stale,
+    };
+    let response = session.read(NotificationsClient::list, request).await?;
+    let [host, failure] = [response.heartbeat, response.heartbeat_failure]
+        .map(|it| Some(it).filter(|it| !it.is_empty()));
+    session.console.line(&match (&host, &failure) {
+        (None, _) => "The heartbeat is off".to_owned(),
+        (Some(host), None) => format!("{host} gets a heartbeat every minute"),
+        (Some(host), Some(reason)) => format!("The heartbeat to {host} fails: {reason}"),
+    })?;
+    session
+        .console
+        .print_json(&json!({"host": host, "failure": failure}))
 }
 
 async fn add(session: &mut Session, options: ChannelAdd) -> Result {

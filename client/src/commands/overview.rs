@@ -13,11 +13,14 @@ use crate::view::{ExplanationList, OverviewView};
 /// Moves the cursor to the top and erases everything below it.
 const CLEAR: &str = "\x1b[H\x1b[J";
 
-pub(super) async fn status(session: &mut Session) -> Result {
+pub(super) async fn status(session: &mut Session, check: bool) -> Result {
     let (view, now_ms) = (fetch(session).await?, session.invocation.now_ms);
     session.console.print(&view, |view| view.text(now_ms))?;
     session.console.notes(&view.notes);
-    Ok(())
+    match check {
+        true => super::problems::check(session).await,
+        false => Ok(()),
+    }
 }
 
 pub(super) async fn top(session: &mut Session, options: TopArgs) -> Result {

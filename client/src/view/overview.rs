@@ -5,15 +5,13 @@ use serde::Serialize;
 
 use super::{
     DrillsView,
-    problem::{self, ProblemView},
+    problem::{self, ProblemView, STALE_NOTE},
     replication::ReplicationView,
 };
 use crate::output::{Table, Time};
 
 /// The maximum number of problems that the text shows for one environment.
 const MAX_PROBLEMS: usize = 3;
-
-const STALE_NOTE: &str = "\nThe leader has not confirmed this. It may be outdated or incomplete.\n";
 
 #[derive(Debug, Serialize)]
 pub(crate) struct OverviewView {

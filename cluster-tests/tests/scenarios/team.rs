@@ -9,6 +9,7 @@ mod notifications;
 mod people;
 mod planted;
 mod previews;
+mod problems;
 mod revocation;
 mod servers;
 mod sign_in;

@@ -21,6 +21,7 @@ use crate::{
     cluster::event,
     ids::{AppName, EnvironmentKey},
     team::Scope,
+    team::problem::Key,
 };
 
 const MAX_FORMER_NAMES: usize = 4;
@@ -300,6 +301,16 @@ impl Renaming<'_> {
                         )
                     });
             channel.progress.open = open.collect();
+            channel.progress.told = self.problems(std::mem::take(&mut channel.progress.told));
         });
+        team.incidents = self.problems(std::mem::take(&mut team.incidents));
+        team.mutes = self.problems(std::mem::take(&mut team.mutes));
+    }
+
+    fn problems<V, M: IntoIterator<Item = (Key, V)> + FromIterator<(Key, V)>>(&self, all: M) -> M {
+        M::from_iter(all.into_iter().map(|(mut key, value)| {
+            key.environment = key.environment.map(|it| self.key(&it));
+            (key, value)
+        }))
     }
 }

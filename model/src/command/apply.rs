@@ -123,6 +123,7 @@ impl State {
             Command::RemoveRegistry { server } => registry::remove(self, &server, actor),
             Command::Team(change) => super::team::apply(self, *change, actor),
             Command::Token(change) => super::token::apply(self, *change),
+            Command::Problem(change) => super::problem::apply(self, *change, actor),
             Command::Channel(change) => super::channel::apply(self, *change, actor),
             Command::Rotate(rotation) => super::rotation::apply(self, *rotation, actor),
             Command::Audit(record) => {

@@ -140,6 +140,8 @@ pub enum Command {
     Token(Box<super::TokenChange>),
     #[wire(3402)]
     Channel(Box<super::ChannelChange>),
+    #[wire(3407)]
+    Problem(Box<super::ProblemChange>),
     #[wire(3403)]
     Rotate(Box<super::Rotation>),
     /// Records an action that changes nothing else.

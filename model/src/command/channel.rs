@@ -59,6 +59,9 @@ pub(super) fn apply(
             let channel = change_channel(state, &id)?;
             channel.topics = &channel.topics - &topics;
             channel.progress.open.clear();
+            let kept = &channel.topics;
+            (channel.progress.told)
+                .retain(|key, _| key.kind().topics().iter().any(|it| kept.contains(it)));
             if channel.topics.is_empty() {
                 state.team_mut().channels.remove(&id);
             }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use super::{
-    ChannelChange, Command, OffsiteCommand, Rotation, SnapshotCommand, TeamChange, TokenChange,
+    ChannelChange, Command, OffsiteCommand, ProblemChange, Rotation, SnapshotCommand, TeamChange,
+    TokenChange,
 };
 use crate::{Time, ids::RequestId, state::RequestFingerprint, team::audit};
 
@@ -45,6 +46,7 @@ boxed!(
     Team(TeamChange),
     Token(TokenChange),
     Channel(ChannelChange),
+    Problem(ProblemChange),
     Rotate(Rotation),
     Audit(audit::Record)
 );

@@ -313,6 +313,8 @@ pub(super) fn forget(state: &mut State, gone: &Scope) {
     retain(&mut team.channels, |_, channel| {
         !gone.includes(&channel.scope)
     });
+    retain(&mut team.incidents, |key, _| !gone.includes(&key.scope()));
+    retain(&mut team.mutes, |key, _| !gone.includes(&key.scope()));
 }
 
 fn check_subject(state: &State, subject: &str) -> Result<(), Rejection> {

@@ -8,11 +8,12 @@ use fleet_wire::Wire;
 use super::{
     inventory::{Batch, BatchId, TICK, TIERS},
     record::{Mark, Metric, Record, node_series, series_prefix},
+    visits::{Traffic, Visits},
 };
 use crate::{
     State, Time,
     cluster::event::Event,
-    ids::{FrontendId, NodeId},
+    ids::{EnvironmentKey, FrontendId, NodeId, ServiceName},
     process::{frontend::Frontend, health::LAST_OUTPUT},
     scaling::{FrontendTraffic, FrontendUsage, LATENCY_BUCKETS},
     time::Millis,
@@ -53,8 +54,9 @@ pub struct Collector {
     /// The first and the last sample of this tick, and whether the last one is new. By node, so that a report
     /// reads little memory.
     usage: BTreeMap<(NodeId, FrontendId), ([FrontendUsage; 2], bool)>,
-    /// By series: the requests, the errors and the latencies of this tick.
-    traffic: BTreeMap<String, (u64, u64, Record)>,
+    /// By series: the answers and the latencies of this tick.
+    traffic: BTreeMap<String, (Traffic, Record)>,
+    visits: Visits,
     /// When an ingress reported last before this tick, and last in it.
     traffic_span: Option<[Time; 2]>,
     loads: BTreeMap<NodeId, NodeLoad>,
@@ -83,24 +85,63 @@ impl Collector {
         }
     }
 
-    pub fn record_traffic(&mut self, state: &State, at: Time, reports: &[FrontendTraffic]) {
+    #[must_use]
+    pub fn visits(&self) -> Visits {
+        self.visits.clone()
+    }
+
+    /// Records a report of an ingress. `unanswered` counts the requests for which it has sent an error
+    /// of its own.
+    pub fn record_traffic(
+        &mut self,
+        state: &State,
+        at: Time,
+        reports: &[FrontendTraffic],
+        unanswered: &[(EnvironmentKey, ServiceName, u64)],
+    ) {
         let Some([_, last]) = &mut self.traffic_span else {
             // The first report covers an unknown time.
             self.traffic_span = Some([at; 2]);
             return;
         };
         *last = at;
-        for report in reports {
-            let Some(frontend) = state.frontends.get(&report.frontend) else {
-                continue;
+        let answered = reports.iter().filter_map(|report| {
+            let frontend = state.frontends.get(&report.frontend)?;
+            let traffic = Traffic {
+                requests: report.responses,
+                errors: report.server_errors,
             };
-            let (requests, errors, record) =
-                self.traffic.entry(series(state, frontend)).or_default();
-            *requests = requests.saturating_add(report.requests);
-            *errors = errors
-                .saturating_add(report.server_errors)
-                .saturating_add(report.connection_errors);
-            for (bucket, count) in report.latency.iter().filter(|it| it.0 < LATENCY_BUCKETS) {
+            Some((
+                &frontend.loaded.environment,
+                &frontend.service,
+                traffic,
+                &report.latency[..],
+            ))
+        });
+        let known = unanswered
+            .iter()
+            .filter(|(key, ..)| state.environments.contains_key(key));
+        let failed = known.map(|(key, service, count)| {
+            (
+                key,
+                service,
+                Traffic {
+                    requests: *count,
+                    errors: *count,
+                },
+                &[][..],
+            )
+        });
+        for (key, service, traffic, latency) in
+            answered.chain(failed).filter(|it| it.2.requests > 0)
+        {
+            self.visits.record(key, service, at, traffic);
+            let (sum, record) = self
+                .traffic
+                .entry(series_prefix(state, key) + service.as_str())
+                .or_default();
+            *sum = sum.plus(traffic);
+            for (bucket, count) in latency.iter().filter(|it| it.0 < LATENCY_BUCKETS) {
                 record.count_latency(*bucket, (*count).into());
             }
         }
@@ -113,6 +154,7 @@ impl Collector {
         self.take_usage(state, &mut records);
         self.take_machines(machines, &mut records);
         self.take_marks(state, &mut records);
+        self.visits.forget(state);
         self.last_tick = now;
         let middle = now.0.saturating_sub(TICK.0 / 2);
         for (period, _) in TIERS {
@@ -153,7 +195,8 @@ impl Collector {
         self.traffic_span = Some([last; 2]);
         let rate = |count: u64| count.saturating_mul(1_000_000) / last.since(first).0.max(1_000);
         for (series, record) in records {
-            let (requests, errors, latency) = traffic.remove(series).unwrap_or_default();
+            let (Traffic { requests, errors }, latency) =
+                traffic.remove(series).unwrap_or_default();
             record.merge(&latency);
             record.add(Metric::MillirequestsPerSecond, rate(requests));
             record.add(Metric::MillierrorsPerSecond, rate(errors));

@@ -169,6 +169,14 @@ impl Resource {
             false => "it starts again when the machine with that disk joins; ",
         };
         let restore = of(state, key, &source).map(|it| it.advice(state, key, &source));
+        let mut snapshots = state.snapshots_of(key).filter(|it| it.is_available());
+        let may_return = state.backups.offsite.is_some()
+            && snapshots.any(|it| it.part(&source).is_some() && it.copies() == 0);
+        if restore.is_none() && may_return {
+            return Some(format!(
+                "{join}no control node has its snapshots; `fleet snapshot list {target}` shows when one is back from the bucket"
+            ));
+        }
         let advice = is_over.then(|| match restore {
             Some(restore) => format!("if the node does not return, switch it off and {restore}"),
             None => format!(

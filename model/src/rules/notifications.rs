@@ -3,20 +3,22 @@
 //! A notification has a fixed text with names. It never has the message or reason of its event,
 //! which can quote the output of a process.
 
+mod incidents;
 mod table;
 
 use self::table::{Effect, Row};
 use crate::{
     State, Time,
-    cluster::event::Event,
+    cluster::{event::Event, format::FormatLevel},
     team::Scope,
     team::channel::{Channel, OpenProblem, Progress, Topic},
+    team::problem::{Key, MERGE_WINDOW, ProblemKind},
     time::Millis,
 };
 
-/// The repeats of a problem within this time become one notification.
-pub const MERGE_WINDOW: Millis = Millis::seconds(3_600);
-/// Beyond this many, the oldest problem is forgotten, and its end is not reported.
+/// The fail-overs from one node within this time have one cause.
+const ONE_FAILURE: Millis = Millis::seconds(60);
+/// Beyond this many, a channel forgets the oldest failure, and further problems wait.
 const MAX_OPEN: usize = 500;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,6 +33,7 @@ pub struct Notification {
     pub subject: String,
     pub title: String,
     pub body: String,
+    pub problem: Option<Key>,
 }
 
 /// Returns the next notification, and advances `progress` past it.
@@ -55,14 +58,42 @@ pub fn next(
     }
     for (sequence, event) in state.events.range(progress.event + 1..) {
         progress.event = *sequence;
-        if let Some(notification) = of_event(channel, progress, event) {
+        if let Some(notification) = of_event(state, channel, progress, event) {
             return Some(notification);
         }
     }
-    of_open_problems(state, progress, now)
+    incidents::next(state, channel, progress, now)
+        .or_else(|| of_open_problems(state, progress, now))
 }
 
-fn of_event(channel: &Channel, progress: &mut Progress, event: &Event) -> Option<Notification> {
+/// Whether the list of problems, or an earlier event, reports the same.
+fn is_redundant(state: &State, channel: &Channel, event: &Event) -> bool {
+    if state.format_level() < FormatLevel::V4 {
+        return false;
+    }
+    if event.type_name != "resource.failed_over" {
+        return ProblemKind::ALL
+            .iter()
+            .any(|it| it.event_type() == event.type_name);
+    }
+    let earlier = state.events.range(..event.sequence).rev().map(|(_, it)| it);
+    earlier
+        .take_while(|it| event.at.since(it.at) < ONE_FAILURE)
+        .any(|it| {
+            (&it.type_name, it.fields.get("from")) == (&event.type_name, event.fields.get("from"))
+                && it
+                    .environment
+                    .iter()
+                    .any(|key| channel.scope.includes(&key.into()))
+        })
+}
+
+fn of_event(
+    state: &State,
+    channel: &Channel,
+    progress: &mut Progress,
+    event: &Event,
+) -> Option<Notification> {
     let scope = Scope {
         app: event.app_name().cloned(),
         environment: event.environment.as_ref().map(|key| key.name.clone()),
@@ -70,7 +101,7 @@ fn of_event(channel: &Channel, progress: &mut Progress, event: &Event) -> Option
     // A build belongs to no environment, but concerns all of its app.
     let is_of_app =
         scope.app.is_some() && scope.environment.is_none() && channel.scope.app == scope.app;
-    if !channel.scope.includes(&scope) && !is_of_app {
+    if !channel.scope.includes(&scope) && !is_of_app || is_redundant(state, channel, event) {
         return None;
     }
     let subject = match event.type_name.as_str() {
@@ -206,6 +237,7 @@ fn describe(it: &OpenProblem, title: &str) -> Notification {
         subject: it.subject.clone(),
         title: fill(title, it),
         body,
+        problem: None,
     }
 }
 

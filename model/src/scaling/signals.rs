@@ -18,7 +18,7 @@ use self::sample::{Sample, usage_between};
 use super::{ServiceSignals, Totals, window::CONNECT_TIME};
 use crate::{
     State, Time,
-    ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, ServiceName},
+    ids::{FrontendId, LoadedKey, NodeId, ServiceName},
     time::Millis,
 };
 
@@ -46,6 +46,7 @@ pub struct FrontendTraffic {
     /// The requests sent, with or without a response. Completed requests would understate the
     /// demand.
     pub requests: u64,
+    pub responses: u64,
     /// Responses with a status from 500 to 599.
     pub server_errors: u64,
     /// Attempts without a response.
@@ -65,9 +66,6 @@ pub struct Signals {
     numbers: OrdMap<ServiceKey, u32>,
     services: OrdMap<u32, Service>,
     frontends: OrdMap<FrontendId, Sample>,
-    /// The traffic of the services that are not autoscaled, for `fleet status`. It never wakes the
-    /// planner.
-    fixed: OrdMap<EnvironmentKey, Arc<ServiceSignals>>,
     /// The time of the last report of each ingress process, by node and process id (a random
     /// number).
     ingresses: OrdMap<(NodeId, u64), Time>,
@@ -234,9 +232,6 @@ impl Signals {
                 signals.add(from, at, &totals);
                 signals.add_latency(at, &report.latency);
                 self.updated.insert(service);
-            } else if let Some(frontend) = state.frontends.get(&report.frontend) {
-                let signals = self.fixed.entry(frontend.loaded.environment.clone());
-                Arc::make_mut(signals.or_default()).add(from, at, &totals);
             }
         }
     }
@@ -323,11 +318,6 @@ impl Signals {
                 self.frontends.remove(id);
             }
         }
-        for key in self.fixed.clone().keys() {
-            if !state.environments.contains_key(key) {
-                self.fixed.remove(key);
-            }
-        }
         let nodes: Vec<(NodeId, u64)> = self.ingresses.keys().copied().collect();
         for process in nodes
             .into_iter()
@@ -392,12 +382,6 @@ impl Signals {
         self.services.get(number).map(|service| &*service.signals)
     }
 
-    /// Returns the traffic of an environment's services that are not autoscaled.
-    #[must_use]
-    pub fn of_fixed_services(&self, key: &EnvironmentKey) -> Option<&ServiceSignals> {
-        self.fixed.get(key).map(|signals| &**signals)
-    }
-
     /// Whether a frontend has a recent sample.
     #[must_use]
     pub fn is_fresh(&self, frontend: FrontendId, now: Time) -> bool {
@@ -442,8 +426,7 @@ impl Signals {
         let services: usize = self.services.values().map(|s| s.signals.size()).sum();
         let entry = size_of::<(FrontendId, Sample)>();
         let key_size = size_of::<(ServiceKey, u32)>() + size_of::<ServiceKey>();
-        let fixed: usize = self.fixed.values().map(|signals| signals.size()).sum();
-        services + fixed + 2 * (self.frontends.len() * entry + self.services.len() * key_size)
+        services + 2 * (self.frontends.len() * entry + self.services.len() * key_size)
     }
 }
 

@@ -6,12 +6,27 @@ use crate::{
     Rejection, State, Time,
     ids::Digest,
     rejection::Code,
+    team::problem::{Incident, Key},
     team::{Team, Token, TokenKind, User, token_id},
 };
 
 impl State {
     pub(crate) fn team_mut(&mut self) -> &mut Team {
         Arc::make_mut(&mut self.team)
+    }
+
+    #[must_use]
+    pub fn open_incident(&self, key: &Key) -> Option<&Incident> {
+        self.team.incidents.get(key).filter(|it| it.ended.is_none())
+    }
+
+    #[must_use]
+    pub fn muted_until(&self, key: &Key, now: Time) -> Option<Time> {
+        self.team
+            .mutes
+            .get(key)
+            .copied()
+            .filter(|until| *until > now)
     }
 
     pub fn user(&self, name: &str) -> Result<&User, Rejection> {

@@ -2,7 +2,7 @@
 
 use super::{Problem, ProblemKind};
 use crate::{
-    State,
+    State, Time,
     app::environment::Loaded,
     cluster::node::{Lease, Role, Vote},
     data::resource::Resource,
@@ -12,7 +12,6 @@ use crate::{
         health::START_ATTEMPTS,
         replication::{Member, Mode},
     },
-    time::Millis,
 };
 
 /// Returns why a durable resource is not protected, or `None` if it is.
@@ -146,40 +145,43 @@ pub fn damage(resource: &Resource) -> [Option<String>; 2] {
     ]
 }
 
-/// Returns the problems of an environment for `fleet status`.
-pub(super) fn problems<'a>(
-    state: &'a State,
-    key: &'a EnvironmentKey,
-) -> impl Iterator<Item = String> {
-    state.visible_resources(key).flat_map(move |it| {
-        let all = [unprotected(state, it), unarchived(it)]
-            .into_iter()
-            .chain(damage(it))
-            .flatten();
-        all.map(|problem| format!("resource {} {problem}", it.key.name))
-    })
+pub(super) fn problems(state: &State, resource: &Resource) -> Vec<Problem> {
+    let [login, settings] = damage(resource);
+    let all = [
+        (
+            ProblemKind::DatabaseUnprotected,
+            unprotected(state, resource),
+        ),
+        (ProblemKind::ArchiveFailed, unarchived(resource)),
+        (ProblemKind::LoginRefused, login),
+        (ProblemKind::ConfigIgnored, settings),
+    ];
+    let key = &resource.key;
+    Vec::from_iter(all.into_iter().filter_map(|(kind, detail)| {
+        let detail = format!("resource {} {}", key.name, detail?);
+        let is_planned =
+            kind == ProblemKind::DatabaseUnprotected && is_being_protected(state, resource);
+        Some(
+            Problem::of(&key.environment, &resource.service_name(), kind, detail)
+                .noted_if(is_planned),
+        )
+    }))
 }
 
-/// Returns the first such problem of the cluster.
-pub(super) fn problem(state: &State) -> Option<Problem> {
-    let mut all = state
-        .resources
-        .values()
-        .filter_map(|it| Some((&it.key, unprotected(state, it).or_else(|| unarchived(it))?)));
-    let (key, problem) = all.next()?;
-    let others = match all.count() {
-        0 => String::new(),
-        more => format!("; fleet status shows {more} more"),
-    };
-    Some(Problem {
-        node: None,
-        kind: ProblemKind::DatabaseUnprotected,
-        detail: format!(
-            "resource {} of {} {problem}{others}",
-            key.name, key.environment
-        ),
-        age: Millis(0),
-    })
+/// Whether it lacks a standby only because of a deploy or other planned work that goes well.
+fn is_being_protected(state: &State, resource: &Resource) -> bool {
+    let (replication, standby) = (&resource.replication, &resource.replication.standby);
+    let is_first = replication.avoided.is_none() && replication.complete_until == Time(0);
+    let is_planned = is_first
+        || replication.exposed_by.is_some()
+        || resource.instances().any(|it| it.is_outdated())
+        || state.is_rolling(&resource.key.environment);
+    is_planned
+        && standby.volume.is_some()
+        && standby.failures == 0
+        && replication.obstacle.is_none()
+        && resource.instances().all(|it| it.outage(state).is_none())
+        && of_quorum(state).is_none()
 }
 
 /// Returns the warnings at the end of a deploy, for each resource that asks to be durable.

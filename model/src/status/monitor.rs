@@ -1,4 +1,4 @@
-//! Derives the problems of the cluster from what one control node knows.
+//! Derives the problems of nodes from what one control node knows.
 //!
 //! The agent and the control process of each node stream reports to every control node. A condition
 //! that they reveal is listed as a problem once it has lasted for the grace period of its kind.
@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    Follower, Problem, ProblemKind, Report, Source,
+    Follower, GRACE, Problem, ProblemKind, Report, Source,
     network::{self, Gateways},
     replication::{Lag, Progress},
 };
@@ -142,12 +142,10 @@ impl Monitor {
     pub fn problems(&mut self, state: &State, view: &View, now: Millis) -> Vec<Problem> {
         let mut found = self.reported(state, view, now);
         if view.leader.is_none() {
-            found.push(Problem {
-                node: None,
-                kind: ProblemKind::NoLeader,
-                detail: "the cluster has no leader".to_owned(),
-                age: Millis(0),
-            });
+            found.push(Problem::of_cluster(
+                ProblemKind::NoLeader,
+                "the cluster has no leader",
+            ));
         }
         let is_leader = view.leader == Some(view.local_node);
         if !is_leader {
@@ -179,14 +177,6 @@ impl Monitor {
         }
         let offsets = self.clock_offsets(state, view, now).into_iter();
         found.extend(offsets.filter_map(|(node, offset)| wrong_clock(node, offset)));
-        found.extend(failed_snapshots(state));
-        let own = self.report(view.local_node, Source::Control, now);
-        let time = own.map_or(state.now, |report| report.clock);
-        found.extend(super::offsite::problem(state, time));
-        found.extend(super::restored::problems(state));
-        found.extend(found_volumes(state));
-        found.extend(super::durability::problem(state));
-        found.extend(failed_channel(state));
         self.filter_past_grace_period(found, now)
     }
 
@@ -262,50 +252,15 @@ impl Monitor {
             }
             self.ages.insert(key, (problem.age, now));
         }
-        previous.retain(|(_, kind), (age, _)| *age >= kind.grace());
+        previous.retain(|(_, kind), (age, _)| *age >= grace(*kind));
         self.ages.append(&mut previous);
-        found.retain(|problem| problem.age >= problem.kind.grace());
+        found.retain(|problem| problem.age >= grace(problem.kind));
         found
     }
 }
 
 fn elapsed_between(earlier: Millis, later: Millis) -> Millis {
     Millis(later.0.saturating_sub(earlier.0))
-}
-
-fn failed_snapshots(state: &State) -> Option<Problem> {
-    let histories = state.snapshot_histories.iter();
-    let mut failures = histories.filter_map(|(key, h)| Some((key, h.failure.as_ref()?)));
-    let (key, failure) = failures.next()?;
-    let others = match failures.count() {
-        0 => String::new(),
-        more => format!(" (and in {more} more environments)"),
-    };
-    Some(Problem {
-        node: None,
-        kind: ProblemKind::SnapshotFailed,
-        detail: format!("{key}: {failure}{others}"),
-        age: Millis(0),
-    })
-}
-
-/// The environment of a found volume lists it too, but may not exist.
-fn found_volumes(state: &State) -> Option<Problem> {
-    let mut found = state.kept_volumes.values().filter(|it| it.doubt.is_some());
-    let first = found.next()?;
-    let (source, key) = (first.source(), &first.volume.environment);
-    let others = match found.count() {
-        0 => " was".to_owned(),
-        more => format!(" and {more} more were"),
-    };
-    Some(Problem {
-        node: None,
-        kind: ProblemKind::VolumeFound,
-        detail: format!(
-            "data of {source} of {key}{others} found but not attached; restore or purge it: fleet kept"
-        ),
-        age: Millis(0),
-    })
 }
 
 fn not_following(node: &Node, reason: &str) -> Problem {
@@ -324,15 +279,13 @@ fn wrong_clock(node: NodeId, offset: i64) -> Option<Problem> {
     Some(Problem::new(node, ProblemKind::ClockOffset, detail))
 }
 
-fn failed_channel(state: &State) -> Option<Problem> {
-    let mut channels = state.team.channels.iter();
-    let (id, reason) = channels.find_map(|(id, it)| Some((id, it.failure.as_ref()?)))?;
-    Some(Problem {
-        node: None,
-        kind: ProblemKind::NotificationFailed,
-        detail: format!(
-            "channel {id} receives no notifications: {reason}; see: fleet notifications"
-        ),
-        age: Millis(0),
-    })
+/// Returns how long a condition must last before it is reported.
+fn grace(kind: ProblemKind) -> Millis {
+    use ProblemKind as Kind;
+    match kind {
+        // A delayed report looks like a clock that is behind.
+        Kind::NotFollowing | Kind::NoQuorum | Kind::ClockOffset | Kind::NodeUnreachable => GRACE,
+        Kind::AgentLost | Kind::IngressLost | Kind::GatewayLost => LOST_AFTER,
+        _ => Millis(0),
+    }
 }

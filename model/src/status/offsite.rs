@@ -44,32 +44,35 @@ pub fn problem(state: &State, now: Time) -> Option<Problem> {
                 "the last drill could not restore {}; to repeat it: fleet cluster backup drill",
                 offsite.drills.failure.as_ref()?
             );
-            (ProblemKind::BackupFailed, detail)
+            (ProblemKind::DrillFailed, detail)
         }
     };
-    Some(Problem {
-        node: None,
-        kind,
-        detail,
-        age: Millis(0),
-    })
+    Some(Problem::of_cluster(kind, detail))
 }
 
-/// Returns the risks that an operator may have accepted, and that are therefore not problems.
+/// Returns the risks that an operator may have accepted, and that fail no check of the cluster.
 #[must_use]
-pub fn notes(state: &State) -> Vec<String> {
+pub fn advice(state: &State) -> Vec<Problem> {
+    let note = |subject, detail: String| {
+        Problem::of_cluster(ProblemKind::BackupAdvice, detail).about(subject)
+    };
     let Some(offsite) = &state.backups.offsite else {
         let mut keys = state.permanent_environments();
         let has_data = keys.any(|key| !state.snapshot_sources(key).is_empty());
-        let note = "databases and volumes have no off-site backup; \
+        let detail = "databases and volumes have no off-site backup; \
                     set one up: fleet cluster backup bucket s3://BUCKET/PREFIX";
-        return Vec::from_iter(has_data.then(|| note.to_owned()));
+        return Vec::from_iter(has_data.then(|| note("bucket", detail.to_owned())));
     };
     let Some(last) = &offsite.last else {
         return Vec::new();
     };
     let gaps = last.gaps.iter();
-    let gaps = gaps.map(|gaps| format!("the last off-site backup lacks {gaps}"));
+    let gaps = gaps.map(|gaps| {
+        Problem::of_cluster(
+            ProblemKind::BackupIncomplete,
+            format!("the last off-site backup lacks {gaps}"),
+        )
+    });
     let age = last.oldest_data.map(|taken| last.attempt.at.since(taken));
     let old = age.filter(|age| *age > MAX_DATA_AGE).map(|age| {
         format!(
@@ -80,5 +83,9 @@ pub fn notes(state: &State) -> Vec<String> {
     });
     let pruning = last.pruning_failure.iter();
     let pruning = pruning.map(|reason| format!("expired backups stay in the bucket: {reason}"));
-    gaps.chain(old).chain(pruning).collect()
+    let notes = old
+        .map(|it| note("age", it))
+        .into_iter()
+        .chain(pruning.map(|it| note("expiry", it)));
+    gaps.chain(notes).collect()
 }

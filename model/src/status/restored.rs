@@ -12,7 +12,6 @@ use crate::{
     plan::pending_data::obstacle,
     rules::coverage::{DataCoverage, Saved},
     rules::{archives, pending_data},
-    time::Millis,
 };
 
 /// The status of one resource or volume after a restore of the cluster.
@@ -154,12 +153,7 @@ pub(super) fn problems(state: &State) -> impl Iterator<Item = Problem> {
     });
     let not_loaded = not_loaded(state).map(|detail| (ProblemKind::DataNotLoaded, detail));
     let all = paused.into_iter().chain(not_loaded);
-    all.map(|(kind, detail)| Problem {
-        node: None,
-        kind,
-        detail,
-        age: Millis(0),
-    })
+    all.map(|(kind, detail)| Problem::of_cluster(kind, detail))
 }
 
 /// Describes the first data that is not loaded without the user's help.

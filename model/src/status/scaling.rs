@@ -1,5 +1,6 @@
 //! The problems that autoscaling has found, and the configs that a release cannot start with.
 
+use super::{Problem, ProblemKind};
 use crate::{
     State,
     app::autoscaling::{Cause, Hold, ScalingHistory, TrialStage},
@@ -9,19 +10,29 @@ use crate::{
 };
 
 /// Returns the problems of the active release, according to the last decision for each service.
-pub(super) fn problems(state: &State, key: &EnvironmentKey) -> Vec<String> {
+pub(super) fn problems(state: &State, key: &EnvironmentKey) -> Vec<Problem> {
     let found = active_release(state, key).zip(state.environments.get(key));
     let Some((loaded, environment)) = found else {
         return Vec::new();
     };
-    let fallbacks = loaded.fallbacks.values();
-    let set_aside = fallbacks.filter(|it| it.is_in_use() && !it.configs.is_empty());
+    let fallbacks = loaded.fallbacks.iter();
+    let set_aside = fallbacks.filter(|(_, it)| it.is_in_use() && !it.configs.is_empty());
     let autoscaled = loaded.scaling.iter().filter(|(name, _)| {
         loaded.can_autoscale(name, &environment.settings) && loaded.desired.get(*name) > Some(&0)
     });
     autoscaled
-        .filter_map(|(name, history)| problem(key, loaded, name, history))
-        .chain(set_aside.map(|it| it.reason.clone()))
+        .filter_map(|(name, history)| {
+            let detail = problem(key, loaded, name, history)?;
+            Some(Problem::of(
+                key,
+                name.as_str(),
+                ProblemKind::ScalingLimit,
+                detail,
+            ))
+        })
+        .chain(set_aside.map(|(name, it)| {
+            Problem::of(key, name.as_str(), ProblemKind::ConfigIgnored, &it.reason)
+        }))
         .collect()
 }
 

@@ -70,27 +70,23 @@ pub(super) fn with_remedy(state: &State, key: &EnvironmentKey, failure: &str) ->
     }
 }
 
-/// Returns the problems of an environment's volumes. `report` returns what the node of a volume
-/// last reported.
-pub fn problems(
+/// Describes a lack of space in a volume. `report` is the last one of its node.
+pub(super) fn problems<'a>(
     state: &State,
-    key: &EnvironmentKey,
-    report: impl Fn(&Volume) -> Option<Report>,
-) -> Vec<String> {
-    let mut problems = Vec::new();
-    for volume in state.volumes_of(key).filter(|v| v.kind != Kind::Temporary) {
-        let is_stuck = matches!(
-            volume.growth(),
-            Some(Growth::Failed { .. } | Growth::AwaitingJobs)
-        );
-        let stuck = volume.size.as_ref().filter(|_| is_stuck);
-        let report = report(volume).filter(|_| state.volume_outage(volume).is_none());
-        let filling = report.and_then(|it| filling(state, volume, it.limit_bytes, it.usage?));
-        let found = [filling, stuck.and_then(|size| size.shortfall())];
-        let found = found.into_iter().flatten();
-        problems.extend(found.map(|problem| format!("{} {problem}", subject(volume))));
-    }
-    problems
+    volume: &'a Volume,
+    report: Option<&Report>,
+) -> impl Iterator<Item = String> + use<'a> {
+    let is_stuck = matches!(
+        volume.growth(),
+        Some(Growth::Failed { .. } | Growth::AwaitingJobs)
+    );
+    let stuck = volume.size.as_ref().filter(|_| is_stuck);
+    let filling = report.and_then(|it| filling(state, volume, it.limit_bytes, it.usage?));
+    let found = [filling, stuck.and_then(|size| size.shortfall())];
+    found
+        .into_iter()
+        .flatten()
+        .map(|problem| format!("{} {problem}", subject(volume)))
 }
 
 fn filling(state: &State, volume: &Volume, limit: Option<u64>, usage: Usage) -> Option<String> {

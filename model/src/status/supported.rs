@@ -7,7 +7,7 @@ const FRONTENDS: usize = 100_000;
 const APPS: usize = 2_000;
 
 /// Returns a note for each size that the cluster exceeds.
-pub fn notes(state: &State) -> impl Iterator<Item = String> {
+pub(super) fn notes(state: &State) -> impl Iterator<Item = String> {
     let sizes = [
         ("workers", state.nodes_with(Role::Worker).count(), WORKERS),
         ("frontends", state.frontends.len(), FRONTENDS),

@@ -293,11 +293,7 @@ fn a_cluster_above_the_supported_size_gets_a_note() {
 }
 
 #[test]
-fn every_problem_kind_is_documented_and_unknown_ones_parse_as_other() {
-    let manual = include_str!("../../../docs/reference/operating.md");
-    for (_, name) in ProblemKind::NAMES {
-        assert!(manual.contains(&format!("`{name}`")), "{name}");
-    }
+fn an_unknown_kind_parses_as_other() {
     assert_eq!(ProblemKind::parse("FROM_A_NEWER_VERSION"), Other);
 }
 

@@ -85,24 +85,11 @@ impl UpgradeView<'_> {
             ))
         };
         let unready_reason = state.nodes.values().find_map(of_node);
-        // Do not wait for a failed data snapshot: it concerns one app, and the problem can last for
-        // a day. A backup depends on a service outside the cluster, and a pause or a firewall on the
-        // operator. The upgrade can be what repairs a duty.
-        use ProblemKind::{BackupFailed, BackupOld, ClusterPaused, SnapshotFailed};
-        let mut problems = self.problems.iter();
-        let problem = problems.find(|problem| {
-            !matches!(
-                problem.kind,
-                SnapshotFailed
-                    | BackupFailed
-                    | BackupOld
-                    | ClusterPaused
-                    | ProblemKind::VolumeFound
-                    | ProblemKind::DatabaseUnprotected
-                    | ProblemKind::NodeUnreachable
-                    | ProblemKind::PortsOpen
-                    | ProblemKind::DutyFailed
-            )
+        // A firewall depends on the operator, and the upgrade can be what repairs a duty.
+        use ProblemKind::{DutyFailed, NoLeader, NodeUnreachable, PortsOpen};
+        let problem = self.problems.iter().find(|Problem { kind, .. }| {
+            *kind == NoLeader
+                || kind.is_of_node() && !matches!(kind, NodeUnreachable | PortsOpen | DutyFailed)
         });
         if let Some(unready_reason) = unready_reason.or_else(|| Some(problem?.message(state))) {
             return UpgradeStep::Wait(unready_reason);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_wire::Wire;
 
-use super::grant::Scope;
+use super::{grant::Scope, problem::Key};
 use crate::{Rejection, Time, rejection::Code};
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -127,9 +127,12 @@ pub struct Progress {
     pub event: u64,
     #[wire(2)]
     pub audit_record: u64,
-    /// The problems that were reported and have not ended.
+    /// The failures that were reported from events, and that no success has followed.
     #[wire(3)]
     pub open: BTreeMap<String, OpenProblem>,
+    /// The problems that were sent, and whose end was not, with the sequence numbers of their incidents.
+    #[wire(4)]
+    pub told: BTreeMap<Key, u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]

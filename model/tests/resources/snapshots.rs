@@ -28,7 +28,7 @@ use fleet_model::{
     plan::transfers::{self, Direction, Task},
     process::frontend::Phase,
     rules::copies,
-    status::{Monitor, ProblemKind, View},
+    status::ProblemKind,
     time::Millis,
 };
 use fleet_wire::Wire as _;
@@ -241,21 +241,7 @@ impl Shop {
     }
 
     fn problem(&self) -> Option<String> {
-        let view = View {
-            local_node: self.fleet.node(1),
-            leader: Some(self.fleet.node(1)),
-            followers: [].into(),
-            ingresses: [].into(),
-            failed_routes: [].into(),
-            gateways: [].into(),
-        };
-        let problems = Monitor::default().problems(self.state(), &view, Millis(0));
-        let mut problems = problems.into_iter();
-        Some(
-            problems
-                .find(|p| p.kind == ProblemKind::SnapshotFailed)?
-                .detail,
-        )
+        self.problem_of(ProblemKind::SnapshotFailed)
     }
 }
 

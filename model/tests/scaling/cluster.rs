@@ -53,6 +53,7 @@ impl Waiting {
         let served = self.rate.min(self.database).min(20 * frontends);
         let bucket = if served < self.rate { 80 } else { 62 };
         FrontendTraffic {
+            responses: 0,
             frontend,
             requests: self.rate,
             server_errors: 0,
@@ -287,6 +288,7 @@ impl Cluster {
                     let first = node == NodeId(1);
                     let sent = (served + in_flight).saturating_sub(previous_in_flight[frontend]);
                     FrontendTraffic {
+                        responses: 0,
                         frontend: *frontend,
                         requests: if first { sent } else { served },
                         server_errors: 0,

@@ -96,6 +96,7 @@ fn inject(cluster: &mut Cluster, fault: Fault) {
             in_flight,
         } => {
             let report = FrontendTraffic {
+                responses: 0,
                 frontend: FrontendId(frontend),
                 requests,
                 server_errors: requests,

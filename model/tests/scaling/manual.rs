@@ -178,21 +178,6 @@ fn set_bounds(cluster: &mut Cluster, min: u32, max: u32) {
 }
 
 #[test]
-fn the_status_has_the_same_traffic_with_a_fixed_count() {
-    let mut cluster = Cluster::new();
-    let requests = |cluster: &Cluster| {
-        let (state, signals) = (&cluster.checked.state, &cluster.signals);
-        let traffic = fleet_model::status::overview::traffic(state, signals, &prod(), cluster.now);
-        traffic.unwrap().requests
-    };
-    let autoscaled = requests(&cluster);
-    assert!(autoscaled > 0);
-    set_bounds(&mut cluster, 2, 2);
-    cluster.advance(15);
-    assert_eq!(requests(&cluster), autoscaled);
-}
-
-#[test]
 fn autoscaling_resumes_after_a_fixed_count() {
     let mut cluster = Cluster::new();
     cluster.target(50);

@@ -65,6 +65,7 @@ fn the_samples_of_a_hundred_thousand_frontends_fit_in_200_mib() {
         if second < 30 {
             let traffic: Vec<FrontendTraffic> = (1_000..1_000 + SERVICES)
                 .map(|id| FrontendTraffic {
+                    responses: 0,
                     frontend: FrontendId(id),
                     requests: 7,
                     server_errors: 1,

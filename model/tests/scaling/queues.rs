@@ -4,7 +4,6 @@ use fleet_model::{
     Command,
     command::Scale,
     manifest::{self, Schedule, ScheduledMinimum, Service},
-    status::overview,
     time::Millis,
 };
 
@@ -35,7 +34,7 @@ fn waiting_app(database: u64) -> Cluster {
 
 fn problems(cluster: &Cluster) -> String {
     let state = &cluster.checked.state;
-    overview::problems(state, &[], &state.environments[&prod()]).join("\n")
+    crate::common::problems_of_prod(state, &[]).join("\n")
 }
 
 #[test]

@@ -81,6 +81,7 @@ catalogue! {
             Offsite.0: OffsiteCommand, ChangeNode.change: NodeChange, Trust.0: TrustChange,
             Certificate.0: CertificateChange, Access.0: AccessChange, Key.0: KeyChange,
             Team.0: TeamChange, Token.0: TokenChange, Channel.0: ChannelChange, Rotate.0: Rotation,
+            Problem.0: ProblemChange,
             SqlScript.1: SqlScriptChange, Git.1: GitChange, Set.0: Setting, Volume.0: VolumeCommand,
             SetAutoscaling.change: AutoscalingChange, Kept.0: KeptCommand, MoveData.0: MoveCommand,
             Domain.0: DomainChange, Timer.0: TimerCommand, Snapshot.0: SnapshotCommand,
@@ -125,6 +126,7 @@ catalogue! {
         Leader: BeginSnapshot Uploaded Failed;
         [nested Drill.0: DrillCommand]
     }
+    ProblemChange { User: Mute SetHeartbeat; Leader: Record RecordHeartbeat; }
     PreviewCommand {
         User: Enable Disable Create Rehearse Destroy Reset RequestSync;
         Leader: Sync Reported ForgeFailed Start Expire;

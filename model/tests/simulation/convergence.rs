@@ -120,8 +120,10 @@ impl World {
                 .iter()
                 .any(|it| name.ends_with(it))
         };
+        // A problem opens and closes only after its delay.
+        let is_late = recent == ["ProblemChange::Record"];
         assert!(
-            recent.iter().any(is_scheduled) || *self.state() == converged,
+            is_late || recent.iter().any(is_scheduled) || *self.state() == converged,
             "the state changed after convergence: {recent:?}"
         );
         self.stats.accepted.extend(accepted);

@@ -2,6 +2,7 @@
 
 mod chores;
 mod copies;
+mod problems;
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -51,6 +52,7 @@ pub struct Leader {
     sent: BTreeMap<u64, u64>,
     /// The CPU time of each frontend, in microseconds.
     cpu_usec: u64,
+    watch: problems::Watch,
 }
 
 impl Leader {
@@ -76,6 +78,7 @@ impl Leader {
             table: Rc::default(),
             sent: BTreeMap::new(),
             cpu_usec: 0,
+            watch: problems::Watch::default(),
         }
     }
 
@@ -104,6 +107,7 @@ impl World {
             self.leader.next_chores = now.plus(Millis::seconds(4));
             self.record_load();
             self.do_chores();
+            self.watch_problems();
         }
         self.copy_data();
         let is_due = self

@@ -50,16 +50,19 @@ pub(super) fn spawn(context: &Arc<Context>, stopped: &watch::Receiver<bool>) -> 
         "retention of artefacts" => blobs::retention::run [stopped];
         "snapshots and restores" => leader::data_snapshots::run;
         "moves" => leader::moves::run;
+        "lost artefacts" => leader::lost_blobs::run;
         "WAL archives" => leader::archives::run;
         "inspections of databases" => leader::inspections::run;
         "scheduled backups" => leader::scheduled_backups::run [stopped];
         "off-site backups" => leader::offsite_backups::run [stopped];
         "notifications" => leader::notifications::run;
+        "heartbeats" => leader::heartbeat::run;
         "audit log and tokens" => leader::team::run;
         "log settings" => leader::logs::run;
         "external metrics" => leader::external_metrics::run;
         "gateway tables" => sessions::gateway::compute_tables;
         "status reports" => monitor::run;
+        "the list of problems" => monitor::problems::run;
         "the history of metrics" => monitor::history::run;
         "Prometheus metrics" => monitor::metrics::run;
     }

@@ -3,8 +3,10 @@
 pub(crate) mod archives;
 pub(crate) mod data_snapshots;
 pub(crate) mod external_metrics;
+pub(crate) mod heartbeat;
 pub(crate) mod inspections;
 pub(crate) mod logs;
+pub(crate) mod lost_blobs;
 pub(crate) mod moves;
 pub(crate) mod notifications;
 pub(crate) mod offsite_backups;

@@ -2,6 +2,7 @@
 
 pub(crate) mod history;
 pub(crate) mod metrics;
+pub(crate) mod problems;
 mod service;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -33,7 +34,7 @@ pub(super) fn run(context: Arc<Context>) -> impl Future<Output = ()> {
             let mut report = status::report(&context.node, &context.alarms);
             // The leader adds the problems that only it can detect. Followers evaluate the problems
             // too, because each evaluation updates how long a problem has existed.
-            let found = problems(&context).into_iter();
+            let found = of_nodes(&context).into_iter();
             if context.is_leader() {
                 report
                     .problems
@@ -66,8 +67,8 @@ async fn check_quorum(context: &Context) {
     }
 }
 
-/// Returns the current problems of the cluster, as far as this node knows them.
-pub(super) fn problems(context: &Context) -> Vec<Problem> {
+/// Returns the current problems of nodes, as far as this node knows them.
+pub(super) fn of_nodes(context: &Context) -> Vec<Problem> {
     let state = context.local_state();
     let view = view(context, &state);
     let own = status::report(&context.node, &context.alarms);

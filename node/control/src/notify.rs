@@ -1,10 +1,10 @@
 //! Delivers a notification, or audit records, to one channel. An error never has the URL.
 
 pub(crate) mod mail;
+mod post;
 
 use std::sync::Arc;
 
-use base64::{Engine as _, prelude::BASE64_STANDARD};
 use fleet_logs::forward::{self, Destination, Origin};
 use fleet_model::{
     State, Time,
@@ -12,10 +12,10 @@ use fleet_model::{
     team::audit::Record,
     team::channel::{Channel, Format},
 };
-use ring::hmac;
 use serde_json::{Value, json};
 
-use crate::outbound;
+pub(crate) use self::post::{Undelivered, is_given_up};
+use self::post::{has_host, post};
 
 /// The limit of a Discord message is 2,000 characters.
 const DISCORD_CHARS: usize = 1_900;
@@ -24,11 +24,11 @@ pub(crate) async fn send(
     state: &State,
     channel: &Channel,
     it: &Notification,
-) -> Result<(), String> {
+) -> Result<(), Undelivered> {
     let title = format!("[{}] {}", state.cluster.name, it.title);
     let text = format!("{title}\n{}", it.body);
     let body = match channel.format {
-        Format::Email => return mail::send(state, &channel.target, &title, it).await,
+        Format::Email => return Ok(mail::send(state, &channel.target, &title, it).await?),
         Format::Syslog => {
             return syslog(
                 state,
@@ -41,6 +41,13 @@ pub(crate) async fn send(
         Format::Webhook => payload(state, it),
         // Slack writes mentions and links in angle brackets.
         Format::Slack => {
+            // Mattermost links a plain `@name`.
+            let at = if has_host(channel, &["hooks.slack.com"]) {
+                "@"
+            } else {
+                "@\u{200b}"
+            };
+            let text = text.replace('@', at);
             json!({"text": text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"), "mrkdwn": false})
         }
         Format::Discord => {
@@ -59,7 +66,7 @@ pub(crate) async fn forward_audit(
     state: &State,
     channel: &Channel,
     records: &[Arc<Record>],
-) -> Result<(), String> {
+) -> Result<(), Undelivered> {
     let (Some(first), Some(last)) = (records.first(), records.last()) else {
         return Ok(());
     };
@@ -105,49 +112,11 @@ fn payload(state: &State, it: &Notification) -> Value {
             "subject": it.subject,
             "title": it.title,
             "text": it.body,
+            "problem": it.problem.as_ref().map(|key| {
+                json!({"key": key.to_string(), "kind": key.kind, "severity": key.kind().severity().as_str()})
+            }),
         },
     })
-}
-
-async fn post(state: &State, channel: &Channel, id: &str, body: &Value) -> Result<(), String> {
-    let (url, body) = (outbound::parse(&channel.target)?, body.to_string());
-    let client = match channel.allows_private {
-        true => outbound::client()?.clone(),
-        false => outbound::public_client(state, &url).await?,
-    };
-    let mut request = client.post(url).header("content-type", "application/json");
-    if channel.format == Format::Webhook {
-        let (id, time) = (
-            format!("{}-{id}", state.cluster.id),
-            fleet_local::clock::unix_ms() / 1_000,
-        );
-        request = request
-            .header(
-                "webhook-signature",
-                signature(&channel.secret, &id, time, &body),
-            )
-            .header("webhook-id", id)
-            .header("webhook-timestamp", time);
-    }
-    let status = request
-        .body(body)
-        .send()
-        .await
-        .map_err(outbound::describe)?
-        .status();
-    status
-        .is_success()
-        .then_some(())
-        .ok_or_else(|| format!("the server returned {status}"))
-}
-
-/// See "Signature scheme" in the specification of Standard Webhooks.
-fn signature(secret: &[u8], id: &str, time: u64, body: &str) -> String {
-    let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
-    format!(
-        "v1,{}",
-        BASE64_STANDARD.encode(hmac::sign(&key, format!("{id}.{time}.{body}").as_bytes()))
-    )
 }
 
 async fn syslog(
@@ -155,7 +124,7 @@ async fn syslog(
     channel: &Channel,
     kind: &str,
     lines: impl IntoIterator<Item = (Time, Value)>,
-) -> Result<(), String> {
+) -> Result<(), Undelivered> {
     let record = |(at, value): (Time, Value)| forward::Record {
         time_us: at.0 * 1_000,
         stream: fleet_logs::Stream::Out,
@@ -178,7 +147,7 @@ async fn syslog(
     let mut destination = created
         .map_err(|error| error.to_string())?
         .map_err(|error| error.to_string())?;
-    destination.send_once(&origin, &records).await
+    Ok(destination.send_once(&origin, &records).await?)
 }
 
 fn timestamp(at: Time) -> String {

@@ -268,6 +268,7 @@ fn usage(sample: &Sample) -> FrontendUsage {
 
 fn traffic(traffic: &Traffic) -> FrontendTraffic {
     FrontendTraffic {
+        responses: 0,
         frontend: frontend_id(traffic.frontend),
         requests: traffic.requests,
         server_errors: 0,

@@ -1,5 +1,6 @@
 //! Runs one operation during one condition under load, and collects the evidence.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
@@ -15,6 +16,9 @@ pub(super) const ORDERS_OF_A_ROUND: usize = 6;
 
 /// An operation that may wait for the end of its condition has this many orders to get that far.
 const ORDERS_OF_A_DELAY: usize = 24;
+
+/// The conditions and operations that nobody has planned.
+const FAULTS: [&str; 2] = ["dead_node", "kill_leader"];
 
 const DROP_PENDING: &str =
     "releases create-from --use-active-release-build --use-active-release-env";
@@ -61,6 +65,7 @@ impl Pair {
         perform(world, condition.prepare).await?;
         let clone_before = world.clone_state().await?;
 
+        let known_alarms = alarms(world).await?;
         let began = Instant::now();
         world.ledger.start(world.host());
         world.ledger.until_ended(1).await?;
@@ -76,6 +81,19 @@ impl Pair {
         };
         world.until_settled().await?;
         let mut evidence = collect_evidence(world, began).await?;
+        let new_alarms = &alarms(world).await? - &known_alarms;
+        let has_fault = [condition.name, operation.name]
+            .iter()
+            .any(|it| FAULTS.contains(it));
+        ensure!(
+            has_fault || new_alarms.is_empty(),
+            "planned work has caused critical problems: {new_alarms:?}"
+        );
+        let has_lost_node = new_alarms.iter().any(|it| it.contains("agent-lost"));
+        ensure!(
+            has_lost_node || condition.name != "dead_node",
+            "the dead node was no problem: {new_alarms:?}"
+        );
         evidence.refusal = refusal;
         evidence.other_environment = Comparison {
             before: clone_before,
@@ -142,6 +160,17 @@ impl Pair {
         let left = perform(world, self.condition.leave).await;
         left.context("leaving the condition")
     }
+}
+
+/// Returns the events of critical problems.
+async fn alarms(world: &World) -> Result<BTreeSet<String>> {
+    let events = world.api().events().await?;
+    let critical = events
+        .iter()
+        .filter(|it| it.fields.get("severity").is_some_and(|it| it == "critical"));
+    Ok(critical
+        .map(|it| format!("{}: {}", it.log_index, it.fields["key"]))
+        .collect())
 }
 
 /// Places a round of orders with the release that must serve now, and stops the load.

@@ -256,8 +256,21 @@ async fn lose_quorum(world: &mut World) -> Result<()> {
     section.input.clone_from(&survivor.name);
     section.ok("fleet cluster recover --from this-node").await?;
     world.cluster.wait_until_ready().await?;
+    let is_back = async || {
+        let list = world.cli().line("snapshot list").await?;
+        ensure!(
+            list.lines()
+                .any(|it| it.contains("AUTOMATED") && !it.contains("FAILED")),
+            "{list}"
+        );
+        Ok(())
+    };
+    world
+        .until("the snapshot of the last backup", is_back)
+        .await?;
     Box::pin(restore_lost_data(world)).await?;
-    expect_at_least(world, &expected).await
+    let found = expect_at_least(world, &expected).await;
+    found.context(world.cli().line("why").await?)
 }
 
 /// Returns the cluster that was lost.

@@ -50,7 +50,7 @@ impl Inbox {
         self.requests
             .borrow()
             .iter()
-            .filter(|it| it.uri() == path)
+            .filter(|it| it.uri().path() == path)
             .map(|it| it.body().as_str())
             .collect()
     }
@@ -128,14 +128,25 @@ async fn problems_and_their_ends_are_delivered() -> Result<()> {
     inbox.expect(&mail, &node).await?;
     cluster.nodes[leader].start().await?;
     inbox
-        .expect(&mail, &format!("Resolved: {node}back"))
+        .expect(&mail, &format!("Resolved: {node}lost"))
         .await?;
 
-    ensure!(inbox.bodies("/slack").contains("&lt;!channel&gt;"));
+    ensure!(
+        inbox
+            .bodies("/slack")
+            .contains("&lt;!channel&gt; @\u{200b}everyone")
+    );
     ensure!(
         inbox
             .bodies("/discord")
             .contains(r#""allowed_mentions":{"parse":[]}"#)
+    );
+    ensure!(
+        inbox
+            .requests
+            .borrow()
+            .iter()
+            .any(|it| it.uri() == "/discord?wait=true")
     );
     inbox.verify_signatures(&secret)?;
     cli.line("notifications remove --type development ops@example.org")

@@ -49,6 +49,7 @@ types! {
     operator: Cluster { used(), rotated() }
     audit: Cluster { truncated() }
     notification: Cluster { sent(topic) }
+    problem: Cluster { opened(key, severity), closed(key), muted(key, for_ms) }
     node: Node {
         joined(address), new(), ready(), suspect(), lost(), draining(), drained(), undrained(),
         vote_changed(), labels_changed(), address_changed(address), unreachable(), reachable(),

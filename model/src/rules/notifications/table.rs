@@ -1,4 +1,5 @@
-//! The events that cause notifications.
+//! The events that cause notifications. From format level 4, the problem with the same
+//! [type](crate::team::problem::ProblemKind::event_type) is sent instead of an event.
 
 use self::Effect::{Ends, Informs, Opens};
 use crate::team::channel::Topic::{

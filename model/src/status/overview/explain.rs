@@ -1,6 +1,6 @@
 //! Selects the recorded reasons that concern an app, a frontend or a node, for `fleet why`.
 
-use std::{cmp::Reverse, sync::Arc};
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
 
 use crate::{
     Rejection, State, Time,
@@ -80,8 +80,11 @@ impl Subject {
     ) -> Vec<Explanation> {
         let waits = waiting.iter();
         let waits = waits.map(|w| (w.since, w.environment.as_ref(), w.reason.to_string()));
-        let problems = problems.iter();
-        let problems = problems.map(|p| (now.minus(p.age), None, p.message(state)));
+        let problems = problems.iter().map(|p| match &p.environment {
+            Some(key) => (now.minus(p.age), Some(key), p.detail.clone()),
+            None => (now.minus(p.age), None, p.message(state)),
+        });
+        let mut seen = BTreeSet::new();
         let frontends = state
             .frontends
             .values()
@@ -93,8 +96,10 @@ impl Subject {
                     describe(state, f),
                 )
             });
-        let mut found: Vec<_> = (waits.chain(problems).chain(frontends))
-            .filter(|(_, environment, text)| self.matches(*environment, text))
+        let mut found: Vec<_> = (waits.chain(frontends).chain(problems))
+            .filter(|(_, environment, text)| {
+                self.matches(*environment, text) && seen.insert((*environment, text.clone()))
+            })
             .map(|(at, environment, text)| Explanation {
                 at,
                 environment: environment.cloned(),
@@ -129,7 +134,7 @@ impl Subject {
 }
 
 /// Describes a frontend, as in `web-7 on node-2 is unhealthy: ...`.
-pub(super) fn describe(state: &State, frontend: &Frontend) -> String {
+pub(in crate::status) fn describe(state: &State, frontend: &Frontend) -> String {
     let node = state.nodes.get(&frontend.node);
     let node = node.map_or("a removed node", |node| &node.name);
     let text = format!(

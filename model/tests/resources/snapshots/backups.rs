@@ -11,8 +11,8 @@ use fleet_model::{
     },
     ids::Digest,
     rules::{copies, coverage},
+    status::ProblemKind,
     status::restored::{self, DataStatus},
-    status::{Monitor, ProblemKind, View},
     time::Millis,
 };
 
@@ -65,16 +65,7 @@ impl Shop {
     }
 
     pub(super) fn problem_of(&self, kind: ProblemKind) -> Option<String> {
-        let view = View {
-            local_node: self.fleet.node(1),
-            leader: Some(self.fleet.node(1)),
-            followers: [].into(),
-            ingresses: [].into(),
-            failed_routes: [].into(),
-            gateways: [].into(),
-        };
-        let problems = Monitor::default().problems(self.state(), &view, Millis(0));
-        Some(problems.into_iter().find(|p| p.kind == kind)?.detail)
+        crate::common::problem_of(self.state(), &self.fleet.observations, kind)
     }
 }
 

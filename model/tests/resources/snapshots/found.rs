@@ -17,7 +17,6 @@ use fleet_model::{
     manifest::{ServiceMount, Storage},
     rules::{found, restores::Selection},
     state::resource_status::Status,
-    status::overview,
 };
 use fleet_wire::Wire as _;
 
@@ -239,8 +238,7 @@ fn data_that_was_replaced_after_the_backup_is_not_used_and_the_newest_can_be_bro
         // They do not expire, and `status` has the command.
         new.jump_ahead(30 * DAY);
         let id = new.found_volumes()[1].volume.id;
-        let environment = &new.state().environments[&prod()];
-        let problems = overview::problems(new.state(), &[], environment).join("\n");
+        let problems = crate::common::problems_of_prod(new.state(), &[]).join("\n");
         assert!(
             problems.contains(&format!("fleet kept restore {id}")),
             "{problems}"

@@ -14,7 +14,6 @@ use fleet_model::{
     manifest::{ServiceMount, Storage},
     rules::restores::{self, Selection},
     status::Disk,
-    status::overview,
     time::Millis,
 };
 
@@ -92,7 +91,7 @@ impl Shop {
     }
 
     fn environment_problems(&self) -> String {
-        overview::problems(self.state(), &[], &self.state().environments[&prod()]).concat()
+        crate::common::problems_of_prod(self.state(), &[]).concat()
     }
 
     fn set_shortage(&mut self, node: NodeId, for_volumes: u64, for_snapshots: u64) {

@@ -101,9 +101,9 @@ fn backed_up_shop() -> Shop {
 fn data_without_a_bucket_is_a_note_and_no_problem() {
     let mut shop = shop();
     assert_eq!(shop.request_backup(), Err(Code::NoData));
-    assert_eq!(status::offsite::notes(shop.state()).len(), 1);
+    assert_eq!(status::offsite::advice(shop.state()).len(), 1);
     assert_eq!(shop.backup_problem(), None);
-    assert!(status::offsite::notes(backed_up_shop().state()).is_empty());
+    assert!(status::offsite::advice(backed_up_shop().state()).is_empty());
 }
 
 #[test]
@@ -200,7 +200,11 @@ fn failing_and_old_backups_are_problems_and_are_retried() {
     .unwrap();
     assert_eq!(shop.backup_problem(), Some(ProblemKind::BackupFailed));
     assert!(shop.seconds_until_backup() <= 600);
-    assert!(status::offsite::notes(shop.state())[0].ends_with("lacks build shop/a"));
+    assert!(
+        status::offsite::advice(shop.state())[0]
+            .detail
+            .ends_with("lacks build shop/a")
+    );
 }
 
 #[test]

@@ -95,11 +95,9 @@ impl Shop {
     }
 
     fn size_problems(&self) -> String {
-        let report = |volume: &Volume| {
-            let reports = self.fleet.observations.volume_sizes.get(&volume.node?)?;
-            reports.iter().find(|it| it.volume == volume.id).cloned()
-        };
-        sizes::problems(self.state(), &prod(), report).concat()
+        self.problem_of(fleet_model::status::ProblemKind::VolumeFull)
+            .unwrap_or_default()
+            .replace("shop/prod: ", "")
     }
 
     fn is_stopping(&self) -> bool {

@@ -10,8 +10,8 @@ use fleet_model::{
     cluster::{format::FormatLevel, offsite::Upload, trust::Stage},
     command::{
         AcmeChange, AcmeFailed, ArchiveStep, BackupResult, CertificateChange, ChannelChange,
-        GitChange, NodeChange, OffsiteCommand, PlacedOrder, PreviewCommand, ResourceCommand,
-        Rotation, TokenChange, TrustChange,
+        GitChange, NodeChange, OffsiteCommand, PlacedOrder, PreviewCommand, ProblemChange,
+        ResourceCommand, Rotation, TokenChange, TrustChange,
     },
     data::resource::{
         Damage,
@@ -50,7 +50,7 @@ const DUE: [Chore; 10] = [
     tokens,
 ];
 /// These have causes outside the state, and end with the actions of users.
-const OCCASIONAL: [Chore; 5] = [sync_pulls, deliver, pack_audit, membership, inspect];
+const OCCASIONAL: [Chore; 6] = [sync_pulls, deliver, beat, pack_audit, membership, inspect];
 
 impl World {
     pub(super) fn do_chores(&mut self) {
@@ -389,6 +389,12 @@ fn deliver(dice: &mut Dice<'_>) -> Option<Command> {
             .then_some(progress)
             .ok_or_else(|| "refused".to_owned()),
     }))
+}
+
+fn beat(dice: &mut Dice<'_>) -> Option<Command> {
+    let heartbeat = dice.state.team.heartbeat.as_ref()?;
+    let failure = heartbeat.failure.is_none().then(|| "refused".to_owned());
+    (dice.roll(8) == 0).then(|| ProblemChange::RecordHeartbeat { failure }.into())
 }
 
 fn pack_audit(dice: &mut Dice<'_>) -> Option<Command> {

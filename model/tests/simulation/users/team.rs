@@ -5,7 +5,7 @@ use std::sync::Arc;
 use fleet_model::{
     Command, Time,
     cluster::ssh::SshKey,
-    command::{ChannelChange, KeyChange, TeamChange, TokenChange},
+    command::{ChannelChange, KeyChange, ProblemChange, TeamChange, TokenChange},
     team::{
         Credential, DashboardSettings, Grant, Identity, Provider, Role, Scope, Token, TokenKind,
         UserKind,
@@ -116,7 +116,23 @@ pub fn channel(dice: &mut Dice<'_>) -> Option<Command> {
         dice.word(&["a", "b"]),
         dice.any([Topic::Deploys, Topic::Operations])?,
     );
-    let change = match dice.roll(6) {
+    let change = match dice.roll(8) {
+        6 => {
+            let key = dice.any(dice.state.team.incidents.keys()).cloned();
+            let key =
+                key.or_else(|| fleet_model::team::problem::Key::parse("backup-failed").ok())?;
+            return Some(
+                ProblemChange::Mute {
+                    key,
+                    span: dice.seconds(&[0, 60, 3_600]),
+                }
+                .into(),
+            );
+        }
+        7 => {
+            let url = (dice.roll(4) > 0).then(|| "https://monitor.example.org".to_owned());
+            return Some(ProblemChange::SetHeartbeat { url }.into());
+        }
         0..3 => {
             let channel = Channel {
                 format: Format::Webhook,

@@ -33,6 +33,17 @@ pub struct Stored {
     pub already_stored: bool,
 }
 
+impl std::io::Write for Upload {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        Upload::write(self, bytes).map_err(std::io::Error::other)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
 impl Upload {
     pub(super) fn begin(store: Store, path: PathBuf) -> Result<Self, Error> {
         let file = File::options()

@@ -8,6 +8,7 @@ use fleet_model::{
     Command, State,
     cluster::{format::FormatLevel, node::Role},
     status::network::indirect_paths,
+    status::problems::slow_notes,
 };
 use fleet_proto::v1::{self, cluster_server::Cluster};
 use tonic::{Code, Request, Status};
@@ -105,14 +106,13 @@ impl Cluster for Api {
         let applied = state.index.max(*context.consensus.applied().borrow());
         // Both read all frontends.
         let copy = state.clone();
-        let slow = tokio::task::spawn_blocking(move || {
-            (codec::hash(&copy), fleet_model::status::losses::note(&copy))
-        });
+        let slow = tokio::task::spawn_blocking(move || (codec::hash(&copy), slow_notes(&copy)));
         let (hash, losses) = slow
             .await
             .map_err(|error| tonic::Status::internal(error.to_string()))?;
         let leader = leadership.leader;
-        let problems = problems::current(self, &state);
+        let all = [self.problems(&state), losses].concat();
+        let problems = problems::of_cluster(&state, &all);
         reply(v1::ClusterStatusResponse {
             cluster_id: state.cluster.id.clone(),
             node_id: self.id().0,
@@ -128,11 +128,7 @@ impl Cluster for Api {
             format_level: state.format_level().0,
             problems: problems.iter().map(|p| p.message.clone()).collect(),
             problem_details: problems,
-            notes: fleet_model::status::offsite::notes(&state)
-                .into_iter()
-                .chain(losses)
-                .chain(fleet_model::status::supported::notes(&state))
-                .collect(),
+            notes: problems::notes(&all),
             network: state.privacy().as_str().to_owned(),
             indirect_paths: indirect_paths(&state, &self.monitor().gateways.reports()),
             version: fleet_local::version::get().to_owned(),

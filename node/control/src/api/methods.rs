@@ -198,6 +198,7 @@ pub(super) const METHODS: &[Method] = methods! {
         Test: read(Somewhere(Admin)).on(Leader),
         Send: change(Cluster(Admin)),
         SetMailServer: change(Cluster(Admin)).on(Leader),
+        SetHeartbeat: change(Cluster(Admin)).on(Leader),
     }
     offsite_server::OffsiteServer as Offsite {
         GetBucket: read(Cluster(Admin)),
@@ -213,6 +214,8 @@ pub(super) const METHODS: &[Method] = methods! {
     overview_server::OverviewServer as Overview {
         GetOverview: read(Visible).on(LeaderIfAny),
         Explain: read(Visible).on(LeaderIfAny),
+        ListProblems: read(Visible).on(LeaderIfAny),
+        MuteProblem: change(Somewhere(Deployer)).on(Leader),
     }
     previews_server::PreviewsServer as Previews {
         Enable: change(WholeApp(Admin)),

@@ -201,7 +201,7 @@ impl Api {
                 .keys()
                 .map(|id| (*id, membership::raft_role(context, *id)))
                 .collect(),
-            problems: self.problems(),
+            problems: self.node_problems(),
             clock_offsets: monitor::clock_offsets(context, state),
         })
     }

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use fleet_model::{
     State,
-    command::ChannelChange,
+    command::{ChannelChange, ProblemChange},
     rules::{notifications::Notification, permission::Need},
     team::Role,
     team::channel::{Channel, Format, MailServer, Progress, Topic},
@@ -17,6 +17,7 @@ use super::{Api, Reply, message, or_empty, reply, resolve, strings};
 use crate::{
     auth::authority::digest,
     errors::{failed_precondition, invalid, invalid_field, not_found, rejected},
+    leader::heartbeat,
     notify::{self, mail},
     outbound,
     workers::exec::random_id,
@@ -71,7 +72,14 @@ impl Notifications for Api {
         call: Request<v1::ListChannelsRequest>,
     ) -> Reply<v1::ListChannelsResponse> {
         let state = self.read(message(call).stale).await?;
+        let heartbeat = state
+            .team
+            .heartbeat
+            .as_ref()
+            .filter(|_| self.is_cluster_admin());
         reply(v1::ListChannelsResponse {
+            heartbeat: or_empty(heartbeat.map(|it| host(&it.url))),
+            heartbeat_failure: or_empty(heartbeat.and_then(|it| it.failure.as_ref())),
             channels: self
                 .channels(&state)
                 .map(|(id, it)| to_api(id, it))
@@ -125,6 +133,27 @@ impl Notifications for Api {
         .await
     }
 
+    async fn set_heartbeat(
+        &self,
+        call: Request<v1::SetHeartbeatRequest>,
+    ) -> Reply<v1::ChangeResponse> {
+        let request = message(call);
+        let url = Some(request.url.trim().to_owned()).filter(|it| !it.is_empty());
+        if let Some(url) = &url {
+            self.set_detail(&format!("target={}", host(url)));
+            heartbeat::send(url).await.map_err(|error| {
+                let message = format!("the heartbeat was not delivered: {error}");
+                failed_precondition(
+                    "NOT_DELIVERED",
+                    message,
+                    "nothing was changed; check the URL",
+                )
+            })?;
+        }
+        self.change(&request.request_id, ProblemChange::SetHeartbeat { url })
+            .await
+    }
+
     async fn set_mail_server(
         &self,
         call: Request<v1::SetMailServerRequest>,
@@ -148,7 +177,9 @@ impl Notifications for Api {
                 "see: fleet notifications smtp --help",
             )
         };
-        mail::check(&server).await.map_err(refused)?;
+        mail::check(&self.local_state(), &server)
+            .await
+            .map_err(refused)?;
         self.change(&request_id, ChannelChange::SetMailServer(server))
             .await
     }
@@ -251,7 +282,7 @@ impl Api {
         sent.map_err(|error| {
             failed_precondition(
                 "NOT_DELIVERED",
-                format!("the test message was not delivered: {error}"),
+                format!("the test message was not delivered: {}", error.reason),
                 hint,
             )
         })
@@ -302,13 +333,18 @@ fn topics(names: &[String]) -> Result<Option<BTreeSet<Topic>>, Status> {
 fn shown_target(channel: &Channel) -> String {
     match channel.format {
         Format::Email => channel.target.clone(),
-        _ => or_empty(
-            outbound::parse(&channel.target)
-                .ok()
-                .as_ref()
-                .and_then(|url| url.host_str()),
-        ),
+        _ => host(&channel.target),
     }
+}
+
+/// The rest of a URL is a secret.
+fn host(url: &str) -> String {
+    or_empty(
+        outbound::parse(url)
+            .ok()
+            .as_ref()
+            .and_then(|url| url.host_str()),
+    )
 }
 
 fn to_api(id: &str, channel: &Channel) -> v1::NotificationChannel {

@@ -57,7 +57,10 @@ impl offsite_server::Offsite for Api {
             }),
             next: offsite::next_backup_at(&state).map(|at| instant(at.max(now))),
             problem: or_empty(status::offsite::problem(&state, now).map(|it| it.detail)),
-            notes: status::offsite::notes(&state),
+            notes: status::offsite::advice(&state)
+                .into_iter()
+                .map(|it| it.detail)
+                .collect(),
             drills: Some(drills::summary(offsite)),
         })
     }

@@ -3,14 +3,16 @@
 //!
 //! A request with `stale` asks for this node's local state, without the leader or a quorum.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use fleet_model::{
     State,
     app::environment::Environment,
+    history::visits::Visits,
     ids::EnvironmentKey,
-    rules::reference,
+    rules::{reference, report::Waiting},
     scaling::Signals,
+    status::Problem,
     status::overview::explain::{Explanation, Subject},
     status::overview::{self, RATE_WINDOW},
 };
@@ -41,25 +43,60 @@ impl Overview for Api {
             .environments
             .values()
             .filter(|e| selected(Some(&e.key)));
-        // The rows of the environments have these.
-        let mut problems = problems::current(self, &state);
-        problems
-            .retain(|it| it.kind != fleet_model::status::ProblemKind::DatabaseUnprotected.as_str());
-
+        let (all, mut rows, mut others) = (
+            self.problems(&state),
+            BTreeMap::<_, Vec<_>>::new(),
+            Vec::new(),
+        );
+        let sees_cluster = self.sees_cluster();
+        for problem in &all {
+            let key = problem
+                .environment
+                .as_ref()
+                .filter(|it| state.environments.contains_key(*it));
+            match key.filter(|_| problems::is_in_row(problem, sees_cluster)) {
+                Some(key) => rows.entry(key).or_default().push(problem.detail.clone()),
+                None => others.push(problem),
+            }
+        }
+        let visits = self.observations().collector().visits();
         reply(v1::GetOverviewResponse {
             environments: environments
-                .map(|e| self.row(&state, &signals, e))
+                .map(|it| v1::EnvironmentOverview {
+                    problems: rows.remove(&it.key).unwrap_or_default(),
+                    ..self.row(&state, (&signals, &visits), it)
+                })
                 .collect(),
-            problems,
-            notes: match self.sees_cluster() {
-                true => fleet_model::status::offsite::notes(&state),
-                false => Vec::new(),
-            },
+            problems: problems::of_cluster(&state, others),
+            notes: problems::notes(&all),
             drills: (state.backups.offsite.as_ref())
                 .filter(|_| self.sees_cluster())
                 .map(super::offsite::drills::summary),
             stale,
         })
+    }
+
+    async fn list_problems(
+        &self,
+        call: Request<v1::ListProblemsRequest>,
+    ) -> Reply<v1::ListProblemsResponse> {
+        let request = message(call);
+        let (state, stale) = self.read_or_stale(request.stale).await;
+        let selected = filter(&state, &request.app, &request.environment)?;
+        // Those of the cluster concern every app.
+        let keep = |it: &Problem| it.environment.is_none() || selected(it.environment.as_ref());
+        reply(v1::ListProblemsResponse {
+            problems: problems::list(self, &state, keep).await?,
+            stale,
+        })
+    }
+
+    async fn mute_problem(
+        &self,
+        call: Request<v1::MuteProblemRequest>,
+    ) -> Reply<v1::ChangeResponse> {
+        let receipt = Some(problems::mute(self, &message(call)).await?);
+        reply(v1::ChangeResponse { receipt })
     }
 
     async fn explain(&self, call: Request<v1::ExplainRequest>) -> Reply<v1::ExplainResponse> {
@@ -68,7 +105,12 @@ impl Overview for Api {
         let selected = filter(&state, &request.app, &request.environment)?;
         let subject = Subject::find(&state, &request.subject).map_err(rejected)?;
         let limit = page::size(request.limit, DEFAULT_LIMIT, MAX_LIMIT);
-        let (waiting, problems) = (self.waiting().borrow().clone(), self.problems());
+        let (waiting, problems) = (self.waiting().borrow().clone(), self.problems(&state));
+        let is_visible = |it: &&Waiting| match &it.environment {
+            Some(key) => state.environments.contains_key(key),
+            None => self.sees_cluster(),
+        };
+        let waiting = Vec::from_iter(waiting.iter().filter(is_visible).cloned());
         let current = subject.current(&state, &waiting, &problems, self.now());
         let explanations = (current.into_iter().chain(subject.past(&state)))
             .filter(|item| selected(item.environment.as_ref()))
@@ -96,17 +138,14 @@ impl Api {
     fn row(
         &self,
         state: &State,
-        signals: &Signals,
+        (signals, visits): (&Signals, &Visits),
         environment: &Environment,
     ) -> v1::EnvironmentOverview {
         let (key, active) = (&environment.key, environment.active.as_ref());
         let readiness = overview::readiness(state, environment);
-        let traffic = overview::traffic(state, signals, key, self.now());
+        let traffic = overview::traffic(signals, visits, key, self.now());
         let rate = |count: u64| count as f64 * 1000.0 / RATE_WINDOW.0 as f64;
         let rollout = state.rollouts.get(key);
-        let mut problems = overview::problems(state, &self.waiting().borrow(), environment);
-        let report = |volume: &_| self.observations().volume_size(volume);
-        problems.extend(fleet_model::status::sizes::problems(state, key, report));
         let loaded = resolve::active_key(environment).and_then(|key| state.loaded.get(&key));
         let main = loaded.and_then(|it| overview::linked_service(&it.manifest));
         let url = main.and_then(|(name, it)| {
@@ -131,7 +170,7 @@ impl Api {
             deployed: rollout.map(|rollout| instant(rollout.started)),
             deployed_by: or_empty(rollout.map(|rollout| &rollout.user)),
             deploying: rollout.is_some_and(|rollout| !rollout.phase.has_ended()),
-            problems,
+            problems: Vec::new(),
         }
     }
 }

@@ -1,10 +1,22 @@
-//! Converts cluster problems to API messages.
+//! Lists and mutes problems, and selects those of the older fields of the API.
 
 use fleet_local::clock;
-use fleet_model::{State, status::Problem};
+use fleet_model::{
+    State, Time,
+    command::ProblemChange,
+    rules::{permission::Need, reference},
+    status::{
+        Problem, ProblemKind,
+        problems::{merged, slow_notes},
+    },
+    team::{Role, problem::Key},
+    time::Millis,
+};
 use fleet_proto::v1;
+use tonic::Status;
 
-use crate::api::Api;
+use super::{Api, instant, or_empty};
+use crate::errors::rejected;
 
 pub(super) fn to_api(state: &State, problem: &Problem) -> v1::Problem {
     let unix_ms = clock::unix_ms().saturating_sub(problem.age.0);
@@ -16,7 +28,96 @@ pub(super) fn to_api(state: &State, problem: &Problem) -> v1::Problem {
     }
 }
 
-pub(super) fn current(api: &Api, state: &State) -> Vec<v1::Problem> {
-    let problems = api.problems();
-    problems.iter().map(|p| to_api(state, p)).collect()
+/// Selects what fails `fleet cluster status --check`.
+pub(super) fn of_cluster<'a>(
+    state: &State,
+    all: impl IntoIterator<Item = &'a Problem>,
+) -> Vec<v1::Problem> {
+    Vec::from_iter(all.into_iter().filter_map(|it| {
+        let kind = it.kind.in_cluster_status()?.as_str().to_owned();
+        Some(v1::Problem {
+            kind,
+            ..to_api(state, it)
+        })
+    }))
+}
+
+/// Selects the other problems of no environment.
+pub(super) fn notes(all: &[Problem]) -> Vec<String> {
+    let others = all
+        .iter()
+        .filter(|it| it.environment.is_none() && it.kind.in_cluster_status().is_none());
+    others.map(|it| it.detail.clone()).collect()
+}
+
+/// Whether the status shows it in the row of its environment, and not with those of the cluster.
+pub(super) fn is_in_row(problem: &Problem, sees_cluster: bool) -> bool {
+    problem.environment.is_some() && !(sees_cluster && problem.kind == ProblemKind::SnapshotFailed)
+}
+
+pub(super) async fn list(
+    api: &Api,
+    state: &State,
+    keep: impl Fn(&Problem) -> bool,
+) -> Result<Vec<v1::ListedProblem>, Status> {
+    let mut all = api.problems(state);
+    if api.sees_cluster() {
+        let copy = state.clone();
+        let notes = tokio::task::spawn_blocking(move || slow_notes(&copy)).await;
+        all.extend(notes.map_err(|error| Status::internal(error.to_string()))?);
+    }
+    all.retain(keep);
+    Ok(merged(all)
+        .iter()
+        .map(|it| listed(state, it, api.now()))
+        .collect())
+}
+
+fn listed(state: &State, problem: &Problem, now: Time) -> v1::ListedProblem {
+    let (key, environment) = (problem.key(), problem.environment.as_ref());
+    v1::ListedProblem {
+        key: key.to_string(),
+        kind: key.kind.clone(),
+        severity: problem.severity.as_str().to_owned(),
+        app: or_empty(environment.map(|it| &it.app)),
+        environment: or_empty(environment.map(|it| &it.name)),
+        subject: key.subject.clone(),
+        message: problem.message(state),
+        since: Some(instant(now.minus(problem.age))),
+        remedy: key.remedy(),
+        guide: key.guide(),
+        muted_until: state.muted_until(&key, now).map(instant),
+    }
+}
+
+pub(super) async fn mute(
+    api: &Api,
+    request: &v1::MuteProblemRequest,
+) -> Result<v1::Receipt, Status> {
+    let (key, state) = (
+        Key::parse(&request.key).map_err(rejected)?,
+        api.quorum_read().await?,
+    );
+    let is_listed = api.problems(&state).iter().any(|it| it.key() == key);
+    // Found data can belong to an environment that does not exist.
+    if let Some(environment) = key.environment.as_ref().filter(|_| !is_listed) {
+        reference::environment(&state, environment).map_err(rejected)?;
+    }
+    let role = if key.environment.is_some() {
+        Role::Deployer
+    } else {
+        Role::Admin
+    };
+    api.require(Need::All(role, key.scope()))?;
+    api.set_detail(&format!("key={key} for_ms={}", request.for_ms));
+    let span = Millis(request.for_ms);
+    let mut receipt = api
+        .commit_for_receipt(&request.request_id, ProblemChange::Mute { key, span })
+        .await?;
+    if !is_listed && span > Millis(0) {
+        receipt
+            .notices
+            .push("no current problem has this key; the mute applies if one begins".to_owned());
+    }
+    Ok(receipt)
 }

@@ -31,7 +31,7 @@ impl Upgrades for Api {
         let ingress = |node| self.observations().is_ingress_connected(node);
         let view = UpgradeView {
             leader: self.id(),
-            problems: &self.problems(),
+            problems: &self.node_problems(),
             report: &report,
             has_ingress: &ingress,
         };

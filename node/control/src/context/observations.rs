@@ -12,10 +12,7 @@ use bytes::Bytes;
 use fleet_model::{
     State, Time,
     cluster::node::{LOST_AFTER, SUSPECT_AFTER},
-    data::{
-        resource::Resource,
-        volume::{Volume, size},
-    },
+    data::{resource::Resource, volume::size},
     history::Collector,
     ids::{BuildId, FrontendId, MoveId, NodeId},
     plan::{IngressObservation, Observations},
@@ -244,13 +241,6 @@ impl ObservationStore {
         if before.iter().map(essence).ne(reports.iter().map(essence)) {
             self.changed.notify_one();
         }
-    }
-
-    /// Returns what the node of a volume last reported about its size.
-    pub(crate) fn volume_size(&self, volume: &Volume) -> Option<size::Report> {
-        let reports = self.lock();
-        let mut of_node = reports.data.volume_sizes.get(&volume.node?)?.iter();
-        of_node.find(|it| it.volume == volume.id).cloned()
     }
 
     /// Returns what a worker last reported about a volume.

@@ -9,7 +9,7 @@ use fleet_local::clock::BootTime;
 use fleet_model::{
     State,
     ids::NodeId,
-    status::{self as model, Report, Source},
+    status::{self as model, Report, Source, problems::Tracker},
     time::Millis,
 };
 use tokio::sync::oneshot;
@@ -18,12 +18,17 @@ use tokio::sync::oneshot;
 #[derive(Default)]
 pub(crate) struct Monitor {
     reports: Mutex<model::Monitor>,
+    tracker: Mutex<Tracker>,
     pub(crate) gateways: super::gateways::Gateways,
     /// The agents that are asked to restart in the response to their next report.
     restarts: Mutex<BTreeMap<NodeId, oneshot::Sender<()>>>,
 }
 
 impl Monitor {
+    pub(crate) fn tracker(&self) -> MutexGuard<'_, Tracker> {
+        self.tracker.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// The latest report of a process; `None` if it has sent none in the last 10 s.
     pub(crate) fn report(&self, node: NodeId, source: Source) -> Option<Report> {
         self.lock().report(node, source, now())

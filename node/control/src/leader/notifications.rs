@@ -10,15 +10,16 @@ use fleet_model::{
     rules::notifications,
     team::channel::{Channel, Progress, Topic},
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{context::Context, notify, store::audit};
 
 /// Slack accepts about one message per second.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(300);
-/// Merged repeats become due without a change of the state.
-const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(3_600);
+/// Merged repeats and the ends of mutes become due without a change of the state.
+const IDLE_INTERVAL: Duration = Duration::from_secs(15);
 /// Progress over events without a notification is committed long before they are dropped.
 const MAX_LAG: u64 = event::KEPT as u64 / 5;
 
@@ -46,11 +47,16 @@ pub(crate) async fn run(context: Arc<Context>) {
 
 async fn serve(context: Arc<Context>, id: Arc<str>) {
     let (mut states, mut pause) = (context.state.clone(), MIN_PAUSE);
+    let mut limited_since = None;
     // A new leader may not have applied the last deliveries yet.
     let _ = context.quorum_read().await;
     loop {
         let state = states.borrow_and_update().clone();
-        let channel = state.team.channels.get(&id).filter(|_| !state.is_paused());
+        let channel = state
+            .team
+            .channels
+            .get(&id)
+            .filter(|it| !state.is_paused() && !notify::is_given_up(it));
         let result = match channel {
             Some(channel) => deliver(&context, &state, channel).await.transpose(),
             None => None,
@@ -60,6 +66,17 @@ async fn serve(context: Arc<Context>, id: Arc<str>) {
             let _ = timeout(IDLE_INTERVAL, states.changed()).await;
             continue;
         };
+        let retry_after = result.as_ref().err().and_then(|it| it.retry_after);
+        limited_since = retry_after.map(|_| limited_since.unwrap_or_else(Instant::now));
+        let asked = retry_after
+            .unwrap_or_default()
+            .clamp(MIN_PAUSE, MAX_RETRY_AFTER);
+        // A limit of the rate is a failure only if it lasts.
+        if limited_since.is_some_and(|it| it.elapsed() + asked < MAX_PAUSE) {
+            sleep(asked).await;
+            continue;
+        }
+        let result = result.map_err(|it| it.reason);
         pause = if result.is_ok() {
             MIN_PAUSE
         } else {
@@ -75,7 +92,7 @@ async fn serve(context: Arc<Context>, id: Arc<str>) {
                 tracing::warn!(%error, channel = %id, "cannot record a delivery");
             }
         }
-        sleep(pause).await;
+        sleep(pause.max(asked)).await;
     }
 }
 
@@ -84,7 +101,7 @@ async fn deliver(
     context: &Context,
     state: &State,
     channel: &Channel,
-) -> Result<Option<Progress>, String> {
+) -> Result<Option<Progress>, notify::Undelivered> {
     let (stored, mut progress) = (&channel.progress, channel.progress.clone());
     if let Some(notification) = notifications::next(state, channel, &mut progress, context.now()) {
         Box::pin(notify::send(state, channel, &notification)).await?;
@@ -98,7 +115,7 @@ async fn deliver(
         Box::pin(notify::forward_audit(state, channel, &records)).await?;
         return Ok(Some(progress));
     }
-    let is_due = progress.open != stored.open
+    let is_due = (&progress.open, &progress.told) != (&stored.open, &stored.told)
         || progress.event > stored.event + MAX_LAG
         || channel.failure.is_some();
     Ok(is_due.then_some(progress))

@@ -3,7 +3,11 @@
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use fleet_metrics::{Family, Kind, Page, Process};
-use fleet_model::{State, process::frontend::Phase};
+use fleet_model::{
+    State,
+    process::frontend::Phase,
+    status::{Problem, problems::merged},
+};
 use fleet_raft::Leadership;
 
 use crate::context::Context;
@@ -80,6 +84,12 @@ const BACKUP_FAILURES: Family = Family::new(
     &[],
     "attempts that have failed since the last off-site backup",
 );
+const PROBLEM: Family = Family::new(
+    Kind::Gauge,
+    "fleet_problem",
+    &["kind", "severity", "app", "environment", "subject"],
+    "1 for each current problem, as far as this node knows it",
+);
 
 const PHASES: [Phase; 9] = [
     Phase::Assigned,
@@ -101,6 +111,7 @@ struct LocalMetrics {
     snapshot: Option<u64>,
     fsyncs: u64,
     sent_bytes: u64,
+    problems: Vec<Problem>,
 }
 
 /// Returns the metrics address of the control process: the port after the metrics port of the
@@ -120,7 +131,7 @@ pub(crate) async fn run(context: Arc<Context>) {
     let process = Process::start();
     let alarms = context.alarms.clone();
     let page = move || {
-        let consensus = &context.consensus;
+        let (consensus, state) = (&context.consensus, context.local_state());
         let values = LocalMetrics {
             leadership: consensus.leadership().borrow().clone(),
             applied: *consensus.applied().borrow(),
@@ -130,8 +141,9 @@ pub(crate) async fn run(context: Arc<Context>) {
                 .blobs
                 .sent_bytes()
                 .load(std::sync::atomic::Ordering::Relaxed),
+            problems: merged(super::problems::list(&context, &state)),
         };
-        page(&values, &context.local_state(), &process)
+        page(&values, &state, &process)
     };
     fleet_metrics::serve(address(ingress), page, move || alarms.reasons_not_ready()).await;
 }
@@ -165,6 +177,23 @@ fn page(local: &LocalMetrics, state: &State, process: &Process) -> String {
         &BACKUP_FAILURES,
         failure.map_or(0, |it| u64::from(it.count)),
     );
+    let mut problems = page.family(&PROBLEM);
+    for it in &local.problems {
+        let (app, environment) = it
+            .environment
+            .as_ref()
+            .map_or(("", ""), |key| (key.app.as_str(), key.name.as_str()));
+        problems.add(
+            &[
+                it.kind.as_str(),
+                it.severity.as_str(),
+                app,
+                environment,
+                &it.subject,
+            ],
+            1_u64,
+        );
+    }
     process.write(&mut page);
     page.into_text()
 }
@@ -176,7 +205,7 @@ mod tests {
     use super::*;
 
     /// The metrics of the control process, without those that every process has.
-    const CONTROL: [Family; 12] = [
+    const CONTROL: [Family; 13] = [
         TERM,
         LEADER,
         APPLIED,
@@ -189,12 +218,19 @@ mod tests {
         BACKUP_BYTES,
         BACKUP_COMPLETE,
         BACKUP_FAILURES,
+        PROBLEM,
     ];
 
     #[test]
     fn every_family_is_shown_and_documented() {
         let text = page(
-            &LocalMetrics::default(),
+            &LocalMetrics {
+                problems: vec![Problem::of_cluster(
+                    fleet_model::status::ProblemKind::NoLeader,
+                    "",
+                )],
+                ..LocalMetrics::default()
+            },
             &State::default(),
             &Process::start(),
         );

@@ -20,9 +20,9 @@ pub(crate) fn mailbox(address: &str) -> Result<Mailbox, String> {
 }
 
 /// Connects and signs in.
-pub(crate) async fn check(server: &MailServer) -> Result<(), String> {
+pub(crate) async fn check(state: &State, server: &MailServer) -> Result<(), String> {
     mailbox(&server.from)?;
-    limited(transport(server)?.test_connection()).await
+    limited(transport(state, server)?.test_connection()).await
 }
 
 pub(super) async fn send(
@@ -44,10 +44,10 @@ pub(super) async fn send(
         .to(mailbox(to)?)
         .subject(subject)
         .singlepart(SinglePart::plain(format!("{}\n\n{}\n", it.title, it.body)));
-    limited(transport(server)?.send(message.map_err(|error| error.to_string())?)).await
+    limited(transport(state, server)?.send(message.map_err(|error| error.to_string())?)).await
 }
 
-fn transport(server: &MailServer) -> Result<Transport, String> {
+fn transport(state: &State, server: &MailServer) -> Result<Transport, String> {
     let url = outbound::parse(&server.url)?;
     if !url.username().is_empty() || url.password().is_some() {
         return Err("the URL must not have a user or password; use --username".to_owned());
@@ -59,7 +59,14 @@ fn transport(server: &MailServer) -> Result<Transport, String> {
         "smtp+plain" => Ok(Transport::builder_dangerous(host)),
         _ => return Err("the URL must begin with smtps://, smtp:// or smtp+plain://".to_owned()),
     };
-    let mut builder = builder.map_err(|error| error.to_string())?;
+    // Relays such as Google's refuse the default, which is `[127.0.0.1]`, and names without a dot.
+    let domain = &state.cluster.domain;
+    let name = match domain.contains('.') && !domain.ends_with(".localhost") {
+        true => domain.clone(),
+        false => mailbox(&server.from)?.email.domain().to_owned(),
+    };
+    let builder = builder.map_err(|error| error.to_string())?;
+    let mut builder = builder.hello_name(smtp::extension::ClientId::Domain(name));
     if let Some(port) = url.port() {
         builder = builder.port(port);
     }

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use fleet_local::duties::Duties;
 use fleet_model::{
     cluster::node::Role,
-    ids::{AppName, EnvironmentKey, EnvironmentName, FrontendId, NodeId},
+    ids::{AppName, EnvironmentKey, EnvironmentName, FrontendId, NodeId, ServiceName},
     plan::IngressObservation,
     scaling::FrontendTraffic,
 };
@@ -151,7 +151,7 @@ async fn receive_reports(
         let counts = traffic(&status);
         observations
             .collector()
-            .record_traffic(&state, now, &counts);
+            .record_traffic(&state, now, &counts, &unanswered(&status));
         observations.measure(|signals| signals.record_traffic(&state, node, process, now, &counts));
         observations.record_ingress_status(node, process, observation);
     }
@@ -214,6 +214,7 @@ fn traffic(status: &IngressStatus) -> Vec<FrontendTraffic> {
         FrontendTraffic {
             frontend: FrontendId(load.frontend_id),
             requests: load.sent,
+            responses: load.requests,
             server_errors: load.server_errors,
             connection_errors: load.connection_errors,
             in_flight: load.in_flight,
@@ -221,6 +222,16 @@ fn traffic(status: &IngressStatus) -> Vec<FrontendTraffic> {
         }
     };
     status.load.iter().map(convert).collect()
+}
+
+fn unanswered(status: &IngressStatus) -> Vec<(EnvironmentKey, ServiceName, u64)> {
+    Vec::from_iter(status.unanswered.iter().filter_map(|it| {
+        Some((
+            parse_key(&it.app, &it.environment)?,
+            ServiceName::parse(&it.service).ok()?,
+            it.count,
+        ))
+    }))
 }
 
 /// Returns, for each environment, the oldest route version that a request in flight still uses.

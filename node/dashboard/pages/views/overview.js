@@ -27,23 +27,18 @@ const MAX_PROBLEMS = 12;
 
 /** @type {import("../view.js").Page} */
 export async function page(view) {
-  const { environments, problems, notes } = await read("Overview/GetOverview", { app: view.scope.app });
+  const [{ environments }, { problems }] = await Promise.all([
+    read("Overview/GetOverview", { app: view.scope.app }),
+    read("Overview/ListProblems", { app: view.scope.app }),
+  ]);
   const matching = environments.filter((it) => name(it).includes(view.query("find").trim().toLowerCase()));
   const first = Number(view.query("page")) || 0;
-  const all = [
-    ...problems.map((it) => [link("/nodes", "Cluster"), prose(it.message)]),
-    ...environments.flatMap((it) => it.problems.map((text) => [link(`/apps/${name(it)}`, name(it)), prose(text)])),
-  ];
+  const all = problems.filter((it) => it.severity !== "note");
+  const notes = problems.filter((it) => it.severity === "note").map((it) => it.message);
   const list = html`<ul class="rows problems">
-      ${all.slice(0, MAX_PROBLEMS).map(
-        ([where, text]) =>
-          html`<li>
-            ${where}
-            <p>${text}</p>
-          </li>`,
-      )}
+      ${all.slice(0, MAX_PROBLEMS).map(problem)}
     </ul>
-    ${all.length > MAX_PROBLEMS ? html`<footer>${all.length - MAX_PROBLEMS} more: ${code("fleet why")}</footer>` : ""}`;
+    ${all.length > MAX_PROBLEMS ? html`<footer>${all.length - MAX_PROBLEMS} more: ${code("fleet problems")}</footer>` : ""}`;
   const rows = [
     environmentTable(matching.slice(first, first + PAGE_SIZE)),
     pager(view, first + PAGE_SIZE < matching.length ? `${first + PAGE_SIZE}` : ""),
@@ -57,7 +52,19 @@ export async function page(view) {
   ];
 }
 
-/** @param {v1.EnvironmentOverview} it */
+/** @param {v1.ListedProblem} it */
+function problem(it) {
+  return html`<li>
+    ${it.app ? link(`/apps/${name(it)}`, name(it)) : link("/nodes", "Cluster")}
+    <p>
+      ${badge(it.severity === "critical" ? "bad" : "warn", it.muted_until ? `${it.severity}, muted` : it.severity)}
+      ${prose(it.app ? it.message.slice(name(it).length + 2) : it.message)} · began ${time(it.since)} ·
+      ${code(it.remedy)}
+    </p>
+  </li>`;
+}
+
+/** @param {{ app: string, environment: string }} it */
 const name = (it) => `${it.app}/${it.environment}`;
 
 /** @param {v1.EnvironmentOverview} it */

@@ -162,7 +162,20 @@ impl Proxy {
             client: client.address.ip(),
         };
         let response = attempts.run(&outgoing, body, record).await;
-        let mut response = response.map_err(|failure| failure_page(failure, &outgoing.headers))?;
+        let mut response = response.map_err(|failure| {
+            let page = failure_page(failure, &outgoing.headers);
+            if page.status().is_server_error()
+                && failure != ForwardError::Maintenance
+                && let Some(route) = self
+                    .router
+                    .current
+                    .load()
+                    .find(attempts.host, attempts.path)
+            {
+                route.environment.count_unanswered(route.pool);
+            }
+            page
+        })?;
         response.exchange.set_permit(permit);
         if response.head.status == StatusCode::SWITCHING_PROTOCOLS {
             let tunnel = self.start_tunnel(client, target, response, upgrade, record);

@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use fleet_network::Address;
 use fleet_proto::internal::backend::Protocol;
-use fleet_proto::internal::{Admitted, Backend, EnvironmentRoutes, ReleasePool, RouteLimit};
+use fleet_proto::internal::{
+    Admitted, Backend, EnvironmentRoutes, ReleasePool, RouteLimit, Unanswered,
+};
 use tokio_util::sync::CancellationToken;
 
 use super::affinity::AffinityCookies;
@@ -65,6 +67,7 @@ pub(super) struct Pool<C> {
     pub(super) split: Option<Split>,
     /// Counts the requests that the ingress answers itself, for example with an error page.
     pub(super) stats: Arc<RequestStats>,
+    unanswered: AtomicU64,
 }
 
 /// The upstreams that new routes can reuse, with their connections and counters.
@@ -120,6 +123,7 @@ impl<C: Connections> Environment<C> {
                 upstreams,
                 allowlist,
                 stats: stats(release),
+                unanswered: AtomicU64::new(0),
             });
         }
         let host_pools = parse_hosts(&key, &mut routes)?;
@@ -145,6 +149,26 @@ impl<C: Connections> Environment<C> {
 }
 
 impl<C> Environment<C> {
+    /// Counts a request or connection that has failed because no upstream of a pool answered.
+    pub(crate) fn count_unanswered(&self, pool: usize) {
+        self.pools[pool].unanswered.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns those counts, and resets them.
+    pub(super) fn take_unanswered(&self) -> impl Iterator<Item = Unanswered> {
+        all_pools(&self.routes)
+            .zip(&self.pools)
+            .filter_map(|(routes, pool)| {
+                let count = pool.unanswered.swap(0, Ordering::Relaxed);
+                (count > 0).then(|| Unanswered {
+                    app: self.key.app.clone(),
+                    environment: self.key.environment.clone(),
+                    service: routes.service.clone(),
+                    count,
+                })
+            })
+    }
+
     /// Returns whether a client with this address may reach a pool.
     pub(crate) fn allows(&self, pool: usize, client: IpAddr) -> bool {
         self.pools[pool].allowlist.allows(client)

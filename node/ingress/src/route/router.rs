@@ -288,6 +288,10 @@ impl<C: Connections> Router<C> {
             .filter_map(|upstream| upstream.take_load(now_ms));
         status.load.extend(loads);
         status.load.sort_unstable_by_key(|load| load.frontend_id);
+        let revisions = state.environments.values().chain(&state.superseded);
+        status
+            .unanswered
+            .extend(revisions.flat_map(|it| it.take_unanswered()));
         // A request records its outcome before it ends. So if a withdrawn upstream was idle above,
         // its final counters have just been taken.
         let is_busy = |id| status.busy.binary_search(&id).is_ok();

@@ -63,7 +63,12 @@ async fn serve(
     let header = header.map_err(|_| Admission::Forbidden)?;
     let address = header.map_or(peer, |header| header.client.ip());
     let _permits = forwarder.admit(address)?;
-    let (guard, upstream) = connect(forwarder, address).await?;
+    let (guard, upstream) = connect(forwarder, address).await.inspect_err(|refusal| {
+        let table = forwarder.proxy.router.current.load();
+        if let (Admission::Unavailable, Some(route)) = (refusal, table.ports.get(&forwarder.port)) {
+            route.environment.count_unanswered(route.pool);
+        }
+    })?;
     let _open = forwarder.stats.count_forwarded();
     let (stats, idle) = (&forwarder.stats, IdleTimer::new());
     let count = |sender: usize, progress| {

@@ -73,10 +73,8 @@ impl Alarms {
 
     pub fn problems(&self, node: NodeId) -> Vec<Problem> {
         let problem = |((kind, _), alarm): (&(ProblemKind, _), &Alarm)| Problem {
-            node: Some(node),
-            kind: *kind,
-            detail: alarm.detail.clone(),
             age: Millis::seconds(alarm.since.elapsed().as_secs()),
+            ..Problem::new(node, *kind, &alarm.detail)
         };
         self.active().iter().map(problem).collect()
     }

@@ -47,9 +47,8 @@ pub(super) fn encode(source: Source, report: Report) -> NodeReport {
 pub fn decode(message: NodeReport) -> (Source, Report) {
     let problem = |problem: node_report::Problem| Problem {
         node: problem.node_id.map(NodeId),
-        kind: ProblemKind::parse(&problem.kind),
-        detail: problem.detail,
         age: Millis(problem.age_ms),
+        ..Problem::of_cluster(ProblemKind::parse(&problem.kind), problem.detail)
     };
     let source = match message.from_control {
         true => Source::Control,

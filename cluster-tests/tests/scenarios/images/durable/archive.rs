@@ -248,10 +248,9 @@ fn each_missing_or_damaged_object_is_reported_unless_a_restore_does_without_it()
             Ok(())
         })
         .await?;
-        let cli = backup.with_keys(&Cli::new(
-            &binaries()?.fleet,
-            &backup.s3.directory().with_file_name("home"),
-        ));
+        let home = backup.s3.directory().with_file_name("home");
+        std::fs::create_dir_all(&home)?;
+        let cli = backup.with_keys(&Cli::new(&binaries()?.fleet, &home));
         old.end()?;
 
         let (url, endpoint) = (backup.s3.url(), backup.s3.endpoint());

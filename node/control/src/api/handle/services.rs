@@ -127,10 +127,21 @@ impl Api {
         )
     }
 
-    /// The problems of the cluster can name any app, so most callers get none.
-    pub(in crate::api) fn problems(&self) -> Vec<Problem> {
+    /// Returns the problems in the part of the state that the caller sees. Those of no environment
+    /// can name any app, so most callers get none of them.
+    pub(in crate::api) fn problems(&self, state: &State) -> Vec<Problem> {
+        let (mut all, sees_cluster) = (
+            monitor::problems::list(&self.0.context, state),
+            self.sees_cluster(),
+        );
+        all.retain(|it| sees_cluster || it.environment.is_some());
+        all
+    }
+
+    /// A part of [`Self::problems`] that takes less time.
+    pub(in crate::api) fn node_problems(&self) -> Vec<Problem> {
         match self.sees_cluster() {
-            true => monitor::problems(&self.0.context),
+            true => monitor::of_nodes(&self.0.context),
             false => Vec::new(),
         }
     }

@@ -74,7 +74,10 @@ async fn call(method: Method, url: Url, token: &str, body: Option<Value>) -> Res
         .map_err(|it| anyhow!(outbound::describe(it)))?;
     let status = response.status();
     let body: Value = serde_json::from_slice(&response.bytes().await?).unwrap_or_default();
-    let message = body["errors"][0]["message"].as_str().unwrap_or_default();
+    let error = &body["errors"][0];
+    let causes =
+        std::iter::once(error).chain(error["error_chain"].as_array().into_iter().flatten());
+    let message = Vec::from_iter(causes.filter_map(|it| it["message"].as_str())).join(": ");
     ensure!(
         status.is_success() && body["success"] != false,
         "Cloudflare responded with {status}: {message}"

@@ -1,0 +1,110 @@
+//! Finds the problems that belong to no environment.
+
+use super::{Problem, ProblemKind as Kind, Scene};
+use crate::{
+    State, Time,
+    cluster::format::FormatLevel,
+    status::{losses, offsite, restored, supported},
+    traffic::certificate::{Certificate, days_until},
+};
+
+pub(super) fn problems(
+    Scene {
+        state,
+        observed,
+        now,
+        ..
+    }: Scene<'_>,
+) -> Vec<Problem> {
+    let mut all = Vec::from_iter(observed.nodes.iter().map(|problem| {
+        let node = problem.node.and_then(|id| state.nodes.get(&id));
+        let problem = problem
+            .clone()
+            .about(node.map_or(&problem.subject, |it| &it.name));
+        // A drained node has no work, and may be off for its maintenance.
+        problem.noted_if(
+            node.is_some_and(|it| it.draining && state.volumes_on(it.id).next().is_none()),
+        )
+    }));
+    all.extend(offsite::problem(state, now));
+    all.extend(offsite::advice(state));
+    let backups = &state.backups;
+    let failure = backups.last.as_ref().and_then(|it| it.failure.as_ref());
+    all.extend(
+        failure
+            .filter(|_| backups.schedule.is_some())
+            .map(|reason| {
+                Problem::of_cluster(
+                    Kind::BackupFileFailed,
+                    format!("the last scheduled backup failed: {reason}"),
+                )
+            }),
+    );
+    all.extend(restored::problems(state));
+    all.extend(
+        state
+            .certificates
+            .values()
+            .filter_map(|it| expiry(state, it, now)),
+    );
+    all.extend(of_channels(state));
+    all.extend(supported::notes(state).map(|it| Problem::of_cluster(Kind::LargeCluster, it)));
+    all
+}
+
+/// Returns the notes that take too long for every evaluation, because they simulate losses.
+#[must_use]
+pub fn slow_notes(state: &State) -> Vec<Problem> {
+    Vec::from_iter(losses::note(state).map(|it| Problem::of_cluster(Kind::SinglePoint, it)))
+}
+
+fn expiry(state: &State, certificate: &Certificate, now: Time) -> Option<Problem> {
+    let (name, end) = (
+        &certificate.name,
+        certificate.issued.as_ref()?.earliest_expiry(),
+    );
+    certificate.last_warning_days?;
+    let is_used = || state.environments_with_certificate(name).next().is_some();
+    let kind = match days_until(end, now) <= 1 && is_used() {
+        true => Kind::CertificateExpired,
+        false => Kind::CertificateExpiring,
+    };
+    let detail = format!("certificate {name} is valid only until {}", end.utc());
+    Some(Problem::of_cluster(kind, detail).about(name))
+}
+
+fn of_channels(state: &State) -> Vec<Problem> {
+    let team = &state.team;
+    let mut all = Vec::from_iter(team.channels.iter().filter_map(|(id, it)| {
+        let reason = it.failure.as_ref()?;
+        let detail =
+            format!("channel {id} receives no notifications: {reason}; see: fleet notifications");
+        Some(Problem::of_cluster(Kind::NotificationFailed, detail).about(id))
+    }));
+    let failure = team.heartbeat.as_ref().and_then(|it| it.failure.as_ref());
+    all.extend(failure.map(|reason| {
+        Problem::of_cluster(
+            Kind::HeartbeatFailed,
+            format!("the outside monitor receives no heartbeat: {reason}"),
+        )
+    }));
+    let advice = if team.channels.is_empty() {
+        Some((
+            Kind::NoChannel,
+            "nobody is told when an app is down; add a channel: fleet notifications add ADDRESS",
+        ))
+    } else if state.format_level() < FormatLevel::V4 {
+        Some((
+            Kind::NoChannel,
+            "channels hear of apps that are down only after: fleet cluster upgrade --finish",
+        ))
+    } else {
+        let detail = "nobody is told if the whole cluster fails; use an outside monitor: fleet notifications heartbeat URL";
+        team.heartbeat
+            .is_none()
+            .then_some((Kind::NoHeartbeat, detail))
+    };
+    let advice = advice.filter(|_| state.environments.values().any(|it| it.active.is_some()));
+    all.extend(advice.map(|(kind, detail)| Problem::of_cluster(kind, detail)));
+    all
+}

@@ -1,0 +1,60 @@
+//! Evaluates the list of problems, and on the leader commits their beginnings and ends.
+
+use std::{sync::Arc, time::Duration};
+
+use fleet_model::{
+    State,
+    history::visits::Visits,
+    plan::Observations,
+    status::{
+        Problem,
+        problems::{Observed, Tracker},
+    },
+};
+
+use crate::context::Context;
+
+/// Followers evaluate it too, so that they know how long each problem has lasted.
+pub(crate) async fn run(context: Arc<Context>) {
+    loop {
+        tokio::time::sleep(Duration::from_millis(Tracker::INTERVAL.0)).await;
+        let (state, mut tracker) = (context.local_state(), context.monitor.tracker().clone());
+        let change = observe(&context, |observed| {
+            tracker.update(&state, observed, context.now())
+        });
+        *context.monitor.tracker() = tracker;
+        if let Some(change) = change
+            && let Err(error) = context.propose(&change.into()).await
+        {
+            tracing::warn!(%error, "cannot record the problems");
+        }
+    }
+}
+
+/// `state` may be the part that a caller sees.
+pub(crate) fn list(context: &Context, state: &State) -> Vec<Problem> {
+    let tracker = context.monitor.tracker().clone();
+    observe(context, |observed| {
+        tracker.list(state, observed, context.now())
+    })
+}
+
+fn observe<T>(context: &Context, evaluate: impl FnOnce(Observed<'_>) -> T) -> T {
+    let is_leader = context.is_leader();
+    // A former leader still has its last reports.
+    let (waiting, observations, visits) = match is_leader {
+        true => {
+            let (waiting, observations) = (context.waiting.borrow().clone(), &context.observations);
+            let visits = observations.collector().visits();
+            (waiting, observations.snapshot(), visits)
+        }
+        false => (Arc::default(), Observations::default(), Visits::default()),
+    };
+    evaluate(Observed {
+        nodes: &super::of_nodes(context),
+        is_leader,
+        waiting: &waiting,
+        observations: &observations,
+        visits: &visits,
+    })
+}

@@ -407,15 +407,19 @@ impl Cluster {
     }
 
     fn end_nodes(&mut self) -> Result<()> {
+        const MOUNTS: [&str; 2] = ["worker/mounts", "volumes"];
         let outcomes: Vec<Result<()>> = self.nodes.iter_mut().map(Node::end).collect();
         // A killed node leaves its volumes with a size mounted, and the tmpfs of its processes.
         for line in std::fs::read_to_string("/proc/self/mounts")?.lines() {
             let point = Path::new(line.split(' ').nth(1).unwrap_or_default());
-            let is_own = |node: &Node| {
-                let parents = ["worker/mounts", "volumes"].map(|name| node.dir.join(name));
-                parents.iter().any(|parent| point.starts_with(parent))
-            };
-            if self.nodes.iter().any(is_own) {
+            // The directory can be that of a node that was removed from `nodes`.
+            let in_node = point
+                .strip_prefix(&self.path)
+                .into_iter()
+                .flat_map(|it| it.iter().skip(1));
+            let in_node = PathBuf::from_iter(in_node);
+            let is_own = |node: &Node| MOUNTS.iter().any(|it| point.starts_with(node.dir.join(it)));
+            if self.nodes.iter().any(is_own) || MOUNTS.iter().any(|it| in_node.starts_with(it)) {
                 rustix::mount::unmount(point, rustix::mount::UnmountFlags::DETACH)?;
             }
         }

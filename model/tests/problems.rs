@@ -3,7 +3,10 @@
 use fleet_model::{
     State,
     command::{ChannelChange, ProblemChange},
-    history::visits::{Traffic, Visits},
+    history::{
+        Collector, Metric, series_prefix,
+        visits::{Traffic, Visits},
+    },
     plan::plan,
     process::frontend::Phase,
     rules::notifications::{self, Notification},
@@ -19,7 +22,7 @@ use fleet_model::{
     time::Millis,
 };
 
-use crate::common::{Fleet, app, count, prod, service};
+use crate::common::{Fleet, app, count, environment, prod, service};
 
 /// A cluster with its leader's memory, and a default channel.
 struct Watched {
@@ -282,6 +285,52 @@ fn a_lost_node_hides_its_effects_from_a_channel_that_hears_of_it() {
         let titles = Vec::from_iter(it.sent.iter().map(|it| it.title.clone()));
         assert_eq!(titles, [title.clone(), format!("Resolved: {title}")]);
     }
+}
+
+#[test]
+fn a_dead_node_with_50_apps_is_one_message() {
+    let mut it = Watched::new();
+    let node = it.lose_node();
+    for (number, kind) in (0..50)
+        .flat_map(|it| [Kind::ResourceLost, Kind::Down, Kind::TimerFailed].map(|kind| (it, kind)))
+    {
+        it.injected.push(Problem {
+            environment: Some(environment(&format!("app{number}/prod"))),
+            ..Problem::of_cluster(kind, "")
+        });
+    }
+    it.pass(3_600);
+    assert_eq!(it.state().team.incidents.len(), 151);
+    assert_eq!(
+        Vec::from_iter(it.sent.into_iter().map(|it| it.title)),
+        [format!("Node {node} is lost")]
+    );
+}
+
+#[test]
+fn the_errors_of_the_ingress_count_in_the_status_and_in_the_history() {
+    let it = Watched::new();
+    let (state, start) = (it.state(), it.fleet.now);
+    let (mut collector, end) = (Collector::new(start), start.plus(Millis::seconds(10)));
+    collector.record_traffic(state, start, &[], &[]);
+    collector.record_traffic(state, end, &[], &[(prod(), service("web"), 40)]);
+    let visits = collector.visits();
+    let counted = Vec::from_iter(
+        visits
+            .of(&prod())
+            .map(|(_, it)| it.over(Millis::seconds(10), end)),
+    );
+    assert_eq!(
+        counted,
+        [Traffic {
+            requests: 40,
+            errors: 40
+        }]
+    );
+    let batch = collector.tick(state, &[], end).remove(0);
+    let errors =
+        batch.records[&(series_prefix(state, &prod()) + "web")].gauge(Metric::MillierrorsPerSecond);
+    assert_eq!(errors.map(|it| it.max), Some(4_000));
 }
 
 #[test]

@@ -17,6 +17,11 @@ pub(super) async fn status(session: &mut Session, check: bool) -> Result {
     let (view, now_ms) = (fetch(session).await?, session.invocation.now_ms);
     session.console.print(&view, |view| view.text(now_ms))?;
     session.console.notes(&view.notes);
+    if view.has_problems() && session.console.stdout_is_terminal && !check {
+        session
+            .console
+            .notes(&["see what helps: fleet problems".to_owned()]);
+    }
     match check {
         true => super::problems::check(session).await,
         false => Ok(()),

@@ -16,7 +16,7 @@ pub(super) async fn run(session: &mut Session, verb: ProblemVerb) -> Result {
     let (key, for_ms, message) = match verb {
         ProblemVerb::List => {
             let (list, now_ms) = (
-                ProblemList::new(fetch(session).await?),
+                ProblemList::new(fetch(session, false).await?),
                 session.invocation.now_ms,
             );
             return session.console.print(&list, |it| it.text(now_ms));
@@ -38,7 +38,7 @@ pub(super) async fn run(session: &mut Session, verb: ProblemVerb) -> Result {
 }
 
 pub(super) async fn check(session: &mut Session) -> Result {
-    let problems = fetch(session).await?.problems;
+    let problems = fetch(session, true).await?.problems;
     let message = match problems.iter().filter(|it| it.severity != "note").count() {
         0 => return Ok(()),
         1 => "there is 1 problem".to_owned(),
@@ -47,11 +47,12 @@ pub(super) async fn check(session: &mut Session) -> Result {
     Err(Failure::new(Exit::Failed, "UNHEALTHY", message).hint("see what helps: fleet problems"))
 }
 
-async fn fetch(session: &mut Session) -> Result<ListProblemsResponse> {
+async fn fetch(session: &mut Session, quick: bool) -> Result<ListProblemsResponse> {
     let request = ListProblemsRequest {
         app: session.globals.app.clone().unwrap_or_default(),
         environment: session.environment(),
         stale: session.globals.stale,
+        quick,
     };
     session.read(OverviewClient::list_problems, request).await
 }

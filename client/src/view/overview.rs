@@ -106,6 +106,10 @@ impl OverviewView {
         }
     }
 
+    pub(crate) fn has_problems(&self) -> bool {
+        !self.problems.is_empty() || self.environments.iter().any(|it| !it.problems.is_empty())
+    }
+
     pub(crate) fn text(&self, now_ms: u64) -> String {
         let rows = &self.environments;
         let rate = |rate: Option<f64>| rate.map_or("-".to_owned(), |rate| format!("{rate:.1}"));

@@ -22,14 +22,17 @@ async fn an_outage_is_listed_sent_and_hidden_from_other_apps() -> Result<()> {
     let url = servers::http(move |_, request| {
         received
             .send_modify(|all| all.push(format!("{} {}", request.uri().path(), request.body())));
-        (
-            if request.uri().path() == "/gone" {
-                410
-            } else {
-                200
-            },
-            Value::Null,
-        )
+        let is_first = received
+            .borrow()
+            .iter()
+            .filter(|it| it.starts_with("/busy"))
+            .count()
+            == 1;
+        match request.uri().path() {
+            "/gone" => (410, Value::Null),
+            "/busy" if is_first => (429, Value::Null),
+            _ => (200, Value::Null),
+        }
     })
     .await?;
     let count = |path: &str, text: &str| {
@@ -53,7 +56,7 @@ async fn an_outage_is_listed_sent_and_hidden_from_other_apps() -> Result<()> {
     shop.cli.line("deploy").await?;
     project(&cluster, "blog", "services: {}").await?;
     let (blogger, _) = invite(&cluster, "blogger", "admin", "blog").await?;
-    for arguments in ["/all", "/blog --scope blog", "/gone"] {
+    for arguments in ["/all", "/blog --scope blog", "/gone", "/busy"] {
         cli.line(&format!("notifications add {url}{arguments}"))
             .await?;
     }
@@ -116,6 +119,7 @@ async fn an_outage_is_listed_sent_and_hidden_from_other_apps() -> Result<()> {
         "{:?}",
         inbox.borrow()
     );
+    ensure!(count("/busy", KEY) >= 2, "{:?}", inbox.borrow());
     cluster.end()
 }
 

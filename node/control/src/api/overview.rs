@@ -86,7 +86,7 @@ impl Overview for Api {
         // Those of the cluster concern every app.
         let keep = |it: &Problem| it.environment.is_none() || selected(it.environment.as_ref());
         reply(v1::ListProblemsResponse {
-            problems: problems::list(self, &state, keep).await?,
+            problems: problems::list(self, &state, request.quick, keep).await?,
             stale,
         })
     }

@@ -58,10 +58,11 @@ pub(super) fn is_in_row(problem: &Problem, sees_cluster: bool) -> bool {
 pub(super) async fn list(
     api: &Api,
     state: &State,
+    is_quick: bool,
     keep: impl Fn(&Problem) -> bool,
 ) -> Result<Vec<v1::ListedProblem>, Status> {
     let mut all = api.problems(state);
-    if api.sees_cluster() {
+    if api.sees_cluster() && !is_quick {
         let copy = state.clone();
         let notes = tokio::task::spawn_blocking(move || slow_notes(&copy)).await;
         all.extend(notes.map_err(|error| Status::internal(error.to_string()))?);

@@ -29,7 +29,7 @@ const MAX_PROBLEMS = 12;
 export async function page(view) {
   const [{ environments }, { problems }] = await Promise.all([
     read("Overview/GetOverview", { app: view.scope.app }),
-    read("Overview/ListProblems", { app: view.scope.app }),
+    read("Overview/ListProblems", { app: view.scope.app, quick: true }),
   ]);
   const matching = environments.filter((it) => name(it).includes(view.query("find").trim().toLowerCase()));
   const first = Number(view.query("page")) || 0;

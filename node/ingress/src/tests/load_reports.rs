@@ -78,6 +78,28 @@ async fn load_during_a_control_plane_outage_is_reported_afterwards() {
     panic!("a status was lost in every outage");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_no_upstream_answers_is_reported_for_its_service() {
+    let mut routes = table(1, &[]);
+    routes.environments[0].settings = Some(wire::RouteSettings {
+        hold_ms: 1,
+        response_timeout_ms: 5_000,
+    });
+    let (control, ingress) = start_ingress(routes).await;
+    let before = control.next_status(|_| true).await;
+    assert_eq!(ingress.get(HOST, "/").await.0, 503);
+    // The next statuses can have been taken before the request.
+    for _ in 0..3 {
+        control.next_status(|_| true).await;
+    }
+    let statuses = control.statuses_since(before.sequence);
+    let reported = statuses.iter().flat_map(|it| &it.unanswered);
+    assert_eq!(
+        Vec::from_iter(reported.map(|it| (it.service.as_str(), it.count))),
+        [("www", 1)]
+    );
+}
+
 fn upstream_load(status: &wire::IngressStatus) -> Option<&wire::FrontendLoad> {
     status.load.iter().find(|load| load.frontend_id == 1)
 }

@@ -72,7 +72,11 @@ async fn an_outage_is_listed_sent_and_hidden_from_other_apps() -> Result<()> {
 
     is_up.send_replace(false);
     wait::until_within("the message", DEADLINE, async || {
-        ensure!(count("/all", KEY) == 1, "{:?}", inbox.borrow());
+        ensure!(
+            count("/all", KEY) == 1 && count("/busy", KEY) == 2,
+            "{:?}",
+            inbox.borrow()
+        );
         prints(cli, "problems", &[KEY, "is added again"]).await
     })
     .await?;
@@ -119,7 +123,6 @@ async fn an_outage_is_listed_sent_and_hidden_from_other_apps() -> Result<()> {
         "{:?}",
         inbox.borrow()
     );
-    ensure!(count("/busy", KEY) >= 2, "{:?}", inbox.borrow());
     cluster.end()
 }
 

@@ -12,9 +12,9 @@ use fleet_model::{
     ids::EnvironmentKey,
     rules::{reference, report::Waiting},
     scaling::Signals,
-    status::Problem,
     status::overview::explain::{Explanation, Subject},
     status::overview::{self, RATE_WINDOW},
+    status::{Problem, ProblemKind},
 };
 use fleet_proto::v1::{self, overview_server::Overview};
 use tonic::{Request, Status};
@@ -43,22 +43,18 @@ impl Overview for Api {
             .environments
             .values()
             .filter(|e| selected(Some(&e.key)));
-        let (all, mut rows, mut others) = (
-            self.problems(&state),
-            BTreeMap::<_, Vec<_>>::new(),
-            Vec::new(),
-        );
-        let sees_cluster = self.sees_cluster();
-        for problem in &all {
-            let key = problem
-                .environment
-                .as_ref()
-                .filter(|it| state.environments.contains_key(*it));
-            match key.filter(|_| problems::is_in_row(problem, sees_cluster)) {
-                Some(key) => rows.entry(key).or_default().push(problem.detail.clone()),
-                None => others.push(problem),
-            }
+        let (all, mut rows) = (self.problems(&state), BTreeMap::<_, Vec<_>>::new());
+        for (key, problem) in all
+            .iter()
+            .filter_map(|it| Some((it.environment.as_ref()?, it)))
+        {
+            rows.entry(key).or_default().push(problem.detail.clone());
         }
+        let sees_cluster = self.sees_cluster();
+        // The rows of the environments have those of databases.
+        let others = all.iter().filter(|it| {
+            sees_cluster && it.kind.in_cluster_status() != Some(ProblemKind::DatabaseUnprotected)
+        });
         let visits = self.observations().collector().visits();
         reply(v1::GetOverviewResponse {
             environments: environments

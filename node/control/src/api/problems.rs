@@ -6,7 +6,7 @@ use fleet_model::{
     command::ProblemChange,
     rules::{permission::Need, reference},
     status::{
-        Problem, ProblemKind,
+        Problem,
         problems::{merged, slow_notes},
     },
     team::{Role, problem::Key},
@@ -48,11 +48,6 @@ pub(super) fn notes(all: &[Problem]) -> Vec<String> {
         .iter()
         .filter(|it| it.environment.is_none() && it.kind.in_cluster_status().is_none());
     others.map(|it| it.detail.clone()).collect()
-}
-
-/// Whether the status shows it in the row of its environment, and not with those of the cluster.
-pub(super) fn is_in_row(problem: &Problem, sees_cluster: bool) -> bool {
-    problem.environment.is_some() && !(sees_cluster && problem.kind == ProblemKind::SnapshotFailed)
 }
 
 pub(super) async fn list(

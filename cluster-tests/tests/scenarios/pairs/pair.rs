@@ -17,7 +17,7 @@ pub(super) const ORDERS_OF_A_ROUND: usize = 6;
 /// An operation that may wait for the end of its condition has this many orders to get that far.
 const ORDERS_OF_A_DELAY: usize = 24;
 
-/// The conditions and operations that nobody has planned.
+/// The conditions and operations that are faults.
 const FAULTS: [&str; 2] = ["dead_node", "kill_leader"];
 
 const DROP_PENDING: &str =

@@ -1,4 +1,4 @@
-//! Compares the problems that a channel has heard of with those that the cluster has.
+//! Compares the problems that a channel has received with those that the cluster has.
 
 use std::collections::BTreeSet;
 

@@ -91,15 +91,15 @@ fn of_channels(state: &State) -> Vec<Problem> {
     let advice = if team.channels.is_empty() {
         Some((
             Kind::NoChannel,
-            "nobody is told when an app is down; add a channel: fleet notifications add ADDRESS",
+            "no alert is sent if an app is down; add a channel: fleet notifications add ADDRESS",
         ))
     } else if state.format_level() < FormatLevel::V4 {
         Some((
             Kind::NoChannel,
-            "channels hear of apps that are down only after: fleet cluster upgrade --finish",
+            "channels get the outages of apps only after: fleet cluster upgrade --finish",
         ))
     } else {
-        let detail = "nobody is told if the whole cluster fails; use an outside monitor: fleet notifications heartbeat URL";
+        let detail = "no alert is sent if the whole cluster fails; use an outside monitor: fleet notifications heartbeat URL";
         team.heartbeat
             .is_none()
             .then_some((Kind::NoHeartbeat, detail))

@@ -75,7 +75,7 @@ const DISK: &str = "a-disk-or-volume-is-full";
 const CERTIFICATE: &str = "the-browser-rejects-the-certificate";
 const NODE: &str = "a-node-is-down-or-faulty";
 const CONTROL: &str = "commands-fail-or-time-out";
-const SILENCE: &str = "nobody-is-told";
+const SILENCE: &str = "no-notifications-arrive";
 
 const DESCRIBE: &str = "fleet node describe {subject}";
 const CLUSTER: &str = "fleet cluster status";
@@ -121,8 +121,8 @@ kinds! {
         CertificateExpired "CERTIFICATE_EXPIRED" Critical 0 CERTIFICATE "Certificate {subject} expires within a day, or has expired" "fleet cert list";
         NotificationFailed "NOTIFICATION_FAILED" Warning 120 SILENCE "Channel {subject} receives no notifications" "fleet notifications";
         HeartbeatFailed "HEARTBEAT_FAILED" Warning 0 SILENCE "The outside monitor receives no heartbeat" "fleet notifications heartbeat";
-        NoChannel "NO_CHANNEL" Note 0 SILENCE "Nobody is told of problems" "fleet notifications add --help";
-        NoHeartbeat "NO_HEARTBEAT" Note 0 SILENCE "Nobody is told if the cluster fails" "fleet notifications heartbeat --help";
+        NoChannel "NO_CHANNEL" Note 0 SILENCE "No channel receives problems" "fleet notifications add --help";
+        NoHeartbeat "NO_HEARTBEAT" Note 0 SILENCE "The cluster has no heartbeat" "fleet notifications heartbeat --help";
         BackupAdvice "BACKUP_ADVICE" Note 0 BACKUP "The off-site backups can be improved" "fleet cluster backup bucket --help";
         SinglePoint "SINGLE_POINT" Note 0 NODE "The cluster would not survive the loss of a node" "fleet node list";
         LargeCluster "LARGE_CLUSTER" Note 0 CONTROL "The cluster is larger than those that were tested" CLUSTER;
@@ -185,7 +185,7 @@ impl ProblemKind {
         self.row().of == Of::Environment
     }
 
-    /// Channels of the type `development` hear of apps, and those of `operations` of all but timers.
+    /// Channels of the type `development` get those of apps, and `operations` all but timers.
     #[must_use]
     pub fn topics(self) -> &'static [Topic] {
         match self {

@@ -1,4 +1,4 @@
-//! Calls an outside monitor every minute, so that it notices a cluster that can tell nobody.
+//! Calls an outside monitor every minute, so that it notices a cluster that sends nothing.
 
 use std::{sync::Arc, time::Duration};
 

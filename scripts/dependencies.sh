@@ -131,7 +131,7 @@ ensure_proxies() {
     haproxy -v >/dev/null 2>&1 || install_libraries_of haproxy
 }
 
-# For the scenario of DNS-01.
+# For the scenarios of DNS.
 ensure_name_servers() {
     is_packaged knot || return 0
     ensure_program knotd knot

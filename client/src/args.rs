@@ -44,11 +44,11 @@ pub use audit::AuditArgs;
 pub use autoscaling::{AutoscalingVerb, Policy, Target, TargetOptions};
 pub use balancer::BalancerVerb;
 pub use bucket::{BackupSourceArgs, BucketAccessArgs, BucketArgs};
-pub use certificate::{CertificateAdd, CertificateVerb, Challenge};
+pub use certificate::{CertificateAdd, CertificateVerb, Challenge, DnsAccess};
 pub use check::{CheckArgs, InitArgs};
 pub use cluster::{
-    BackupArgs, BackupInterval, BackupVerb, CaVerb, ClusterKeyVerb, ClusterRestoreArgs,
-    ClusterVerb, OperatorTokenVerb, RecoverFrom,
+    BackupArgs, BackupInterval, BackupVerb, CaVerb, ClusterDnsArgs, ClusterKeyVerb,
+    ClusterRestoreArgs, ClusterVerb, OperatorTokenVerb, ProtectArgs, RecoverFrom,
 };
 pub use domain::{DomainAdd, DomainVerb};
 pub use environment::{

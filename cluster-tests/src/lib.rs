@@ -32,6 +32,7 @@ pub mod lifetimes;
 pub mod live_output;
 pub mod load_chart;
 pub mod logs_bench;
+pub mod mirror_bench;
 pub mod netns;
 pub mod node;
 pub mod peers;

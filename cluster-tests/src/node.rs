@@ -26,6 +26,8 @@ pub struct Node {
     /// The data directory. The harness finds the node's processes by this path.
     pub dir: PathBuf,
     pub ports: PortBlock,
+    /// Replaces the HTTP port at the next start. The node or the test must have its own network.
+    pub http_port: Option<u16>,
     /// Further environment variables of the agent.
     pub variables: Vec<(&'static str, std::ffi::OsString)>,
     /// The ports that the node assigns to frontends; initially `ports.frontends()`. A change takes
@@ -65,7 +67,12 @@ impl Node {
             frontend_ports: ports.frontends(),
             frontend_uids: ports.uids(),
             ports,
-            variables: Vec::new(),
+            http_port: None,
+            variables: Vec::from_iter(
+                lan_host
+                    .iter()
+                    .map(|it| ("FLEETD_PUBLIC_ADDRESSES", it.address.to_string().into())),
+            ),
             cgroup_names: BTreeSet::new(),
             lan_host,
             config: None,
@@ -102,9 +109,10 @@ impl Node {
 
     /// Returns the HTTP address of the ingress.
     pub fn http(&self) -> SocketAddr {
-        self.in_namespace(match self.ports_moved {
-            true => self.ports.spare(),
-            false => self.ports.http(),
+        self.in_namespace(match (self.http_port, self.ports_moved) {
+            (Some(port), _) => SocketAddr::from(([0, 0, 0, 0], port)),
+            (None, true) => self.ports.spare(),
+            (None, false) => self.ports.http(),
         })
     }
 
@@ -152,6 +160,11 @@ impl Node {
 
     /// Returns the value of a series, with its labels, from the metrics of the control process.
     pub async fn control_metric(&self, series: &str) -> Result<usize> {
+        Ok(self.control_value(series).await? as usize)
+    }
+
+    /// Like [`Self::control_metric`], for a value with a fraction.
+    pub async fn control_value(&self, series: &str) -> Result<f64> {
         let address = SocketAddr::new(self.metrics().ip(), self.metrics().port() + 1);
         let page = crate::workload::get(address, "localhost", "/metrics").await;
         let value = page

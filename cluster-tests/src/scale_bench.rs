@@ -50,12 +50,22 @@ pub async fn measure(workers: usize, print: impl Fn(&str)) -> Result<()> {
     ));
 
     large.quiet().await?;
-    let before = cpu(&processes)?;
+    let leader = &large.cluster.nodes[large.leader];
+    let of_list = async || {
+        leader
+            .control_value("fleet_control_problems_cpu_seconds_total")
+            .await
+    };
+    let (list_before, before) = (of_list().await?, cpu(&processes)?);
     wait::holds_for("idleness", IDLE, async || Ok(())).await?;
     print(&format!(
         "  idle, % of a core: {}; the leader has {:.0} MB",
         used(&processes, &before, 100.0 / IDLE.as_secs_f64())?,
         proportional_bytes(&processes[0])? / 1e6
+    ));
+    let share = (of_list().await? - list_before) * 100.0 / IDLE.as_secs_f64();
+    print(&format!(
+        "  of the leader's share, the list of problems takes {share:.2}"
     ));
     print(&format!(
         "  small deploy beside the other apps: {}",

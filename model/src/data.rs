@@ -3,6 +3,7 @@
 pub mod cloning;
 pub mod found;
 pub mod kept;
+pub mod mirror;
 pub mod moves;
 pub mod pending;
 pub mod resource;

@@ -6,6 +6,7 @@ pub(crate) mod choice;
 pub mod drain;
 mod frontends;
 pub(crate) mod jobs;
+pub(crate) mod mirrors;
 pub(crate) mod moves;
 pub(crate) mod resources;
 mod sizes;

@@ -11,6 +11,7 @@
 //! - Observations that a new leader still lacks can delay an action, but never cause one.
 
 mod acme;
+pub mod addresses;
 pub mod balance;
 pub mod builds;
 mod canary;
@@ -28,6 +29,7 @@ pub mod lease;
 pub mod loading;
 mod mass_failure;
 pub mod membership;
+pub mod mirrors;
 mod moves;
 pub(crate) mod pending_data;
 mod prerequisites;
@@ -60,7 +62,7 @@ use crate::{
     State, Time,
     command::{Action, Command, Placement, Step},
     data::volume::size,
-    ids::{EnvironmentKey, FrontendId, LoadedKey, MoveId, NodeId},
+    ids::{EnvironmentKey, FrontendId, LoadedKey, MoveId, NodeId, VolumeId},
     placement::Placer,
     process::frontend::Frontend,
     rules::report::{Reason, Waiting},
@@ -93,6 +95,8 @@ pub struct Observations {
     pub disks: BTreeMap<NodeId, Disk>,
     /// The last report of each worker about the sizes of its volumes.
     pub volume_sizes: BTreeMap<NodeId, Arc<[size::Report]>>,
+    /// The space that the files of each volume take.
+    pub used_bytes: imbl::OrdMap<VolumeId, u64>,
     /// For each worker whose volumes are on a full file system: the bytes that it lacks.
     pub volume_shortages: BTreeMap<NodeId, u64>,
     /// The last reports of each worker about its servers of durable databases.
@@ -177,6 +181,7 @@ pub fn plan(state: &State, observations: &Observations, now: Time) -> Plan {
     transfers::plan(state, &mut draft);
     pending_data::plan(state, &mut draft);
     moves::plan(state, observations, &ingresses, &mut draft);
+    mirrors::plan(state, observations, &mut draft);
     git::plan(state, &mut draft);
     cloning::plan(state, &mut draft);
     trust::plan(state, &mut draft);
@@ -246,6 +251,14 @@ impl Draft {
     pub(crate) fn wake(&mut self, at: Time) {
         let at = at.max(self.now.plus(Millis(1)));
         self.next_wake = Some(self.next_wake.map_or(at, |before| before.min(at)));
+    }
+
+    /// Whether `time` has come. If not, requests a plan for then.
+    fn has_come(&mut self, time: Time) -> bool {
+        if self.now < time {
+            self.wake(time);
+        }
+        time <= self.now
     }
 
     fn finish(self) -> Plan {

@@ -14,6 +14,7 @@ mod group;
 mod jobs;
 mod kept;
 mod lifetimes;
+mod mirrors;
 mod moves;
 mod pause;
 mod privacy;
@@ -52,6 +53,7 @@ use crate::{
     cluster::ssh::SshKey,
     cluster::trust::Trust,
     data::kept::KeptVolume,
+    data::mirror::Mirror,
     data::moves::{Move, MoveId},
     data::resource::{Resource, ResourceKey},
     data::snapshot::{self, Snapshot},
@@ -63,6 +65,7 @@ use crate::{
     process::frontend::Frontend,
     process::job::Jobs,
     team::{Team, audit},
+    traffic::addresses::AddressRecords,
     traffic::certificate::{Certificate, Tls},
     traffic::{access::Whitelist, certificate::acme::Account},
 };
@@ -110,6 +113,7 @@ pub struct State {
     pub restores: OrdMap<RestoreId, Restore>,
     /// The running moves of data, and the last one of each volume.
     pub moves: OrdMap<MoveId, Move>,
+    pub mirrors: OrdMap<VolumeId, Mirror>,
     /// Named lists of the client networks that may reach an environment.
     pub whitelists: OrdMap<Arc<str>, Whitelist>,
     pub certificates: OrdMap<Arc<str>, Certificate>,
@@ -182,6 +186,11 @@ pub struct Cluster {
     /// Earlier values of `domain`, whose hosts are still routed.
     #[wire(3600)]
     pub former_domains: Vec<String>,
+    /// The policy of `fleet cluster protect`.
+    #[wire(5500)]
+    pub is_protected: bool,
+    #[wire(5501)]
+    pub dns: Option<AddressRecords>,
 }
 
 /// Where a restored cluster comes from.

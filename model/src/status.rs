@@ -13,6 +13,7 @@ pub mod notes;
 pub mod offsite;
 pub mod overview;
 pub mod problems;
+pub mod protection;
 mod replication;
 pub mod restored;
 mod scaling;
@@ -69,6 +70,8 @@ pub struct Report {
     pub listeners: std::sync::Arc<[Listener]>,
     /// Only a node's agent sets this.
     pub load: Option<crate::history::NodeLoad>,
+    /// At which visitors reach its ingress. Only a node's agent sets this.
+    pub public_addresses: Vec<std::net::IpAddr>,
 }
 
 /// A socket of any program that other machines can connect to.

@@ -6,6 +6,7 @@
 //! `CheckedState` checks after every command, the simulated machines must show that:
 //!
 //! 1. An acknowledged write stays readable or kept, unless a user accepts its loss ([`ledger`]).
+//!    A mirror takes over with all but the last writes, and only when its sources have no writer.
 //! 2. No two primaries or singletons run, and a timer fires at most once per time ([`checks`]).
 //! 3. Without faults, no request fails outside a documented pause ([`ingress`]).
 //! 4. A command changes no environment that it does not name.
@@ -45,6 +46,7 @@ use self::{
 };
 
 const FIXED_SEEDS: u64 = 64;
+const FIXED_PROTECTION_SEEDS: u64 = 16;
 const NEW_SEEDS: u64 = 2_000;
 
 #[test]
@@ -54,6 +56,9 @@ fn fixed_seeds_keep_the_invariants_and_accept_every_command() {
         Some(seeds) => drop(campaign::run_seeds(seeds)),
         None => {
             let mut stats = campaign::run_seeds(0..FIXED_SEEDS);
+            stats +=
+                campaign::run_seeds((0..FIXED_PROTECTION_SEEDS).map(|n| Topic::Protection.seed(n)));
+            assert!(stats.mirror_failovers > 0);
             // Any change of the planner changes the histories, and so which seed has a rare command.
             for seed in FIXED_SEEDS..5 * FIXED_SEEDS {
                 let missing = commands::never_accepted(&stats.accepted);
@@ -74,12 +79,19 @@ fn a_found_volume_is_never_saved_as_empty() {
 }
 
 #[test]
+fn a_mirror_does_not_take_over_from_a_volume_that_was_found_again() {
+    campaign::run_seeds([135, 154].map(|n| Topic::Protection.seed(n)));
+}
+
+#[test]
 #[ignore = "long"]
 fn new_seeds_keep_the_invariants_and_accept_every_command() {
     let first = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() * NEW_SEEDS;
     let seeds = campaign::requested_seeds().unwrap_or(first..first + NEW_SEEDS);
     eprintln!("seeds {seeds:?}");
-    campaign::check_coverage(&campaign::run_seeds(seeds));
+    let mut stats = campaign::run_seeds(seeds);
+    stats += campaign::run_seeds((first..first + NEW_SEEDS / 8).map(|n| Topic::Protection.seed(n)));
+    campaign::check_coverage(&stats);
 }
 
 #[test]
@@ -149,6 +161,8 @@ flaws_are_found! {
     a_kept_volume_that_is_deleted: KeptVolumeIsDeleted, Backups, 0, "lacks an acknowledged write";
     a_growth_that_never_ends: OfflineGrowthNeverEnds, Volumes, 0, "does not converge";
     a_rename_that_leaves_the_data: RenameLeavesData, Volumes, 3, "is deleted by Rename";
+    a_mirror_without_a_fence: MirrorLacksFence, Protection, 0, "second writer";
+    a_mirror_that_claims_newer_data: MirrorClaimsNewerData, Protection, 0, "lacks an acknowledged write";
     a_singleton_that_outlives_its_lease: LeaseNeverEnds, Processes, 17, "singleton";
     a_stateful_service_that_runs_twice: StoppingCountsAsStopped, Processes, 0, "stateful";
     a_timer_that_fires_twice: TimerForgetsItsRun, Processes, 0, "runs twice";

@@ -70,8 +70,17 @@ pub struct CertificateAdd {
     )]
     pub challenge: Challenge,
     /// Publish the records of dns-01 with this API
-    #[arg(long, value_name = "PROVIDER", value_parser = ["cloudflare", "rfc2136"], requires_all = ["acme", "dns_secret_file"])]
+    #[arg(long, value_name = "PROVIDER", value_parser = DNS_PROVIDERS, requires_all = ["acme", "dns_secret_file"])]
     pub dns: Option<String>,
+    #[command(flatten)]
+    pub dns_access: DnsAccess,
+}
+
+pub(super) const DNS_PROVIDERS: [&str; 2] = ["cloudflare", "rfc2136"];
+
+/// The options that go with `--dns`.
+#[derive(Debug, Args)]
+pub struct DnsAccess {
     /// A file with the API token or the TSIG key
     #[arg(long, value_name = "FILE", requires = "dns")]
     pub dns_secret_file: Option<PathBuf>,

@@ -16,6 +16,17 @@ pub enum ClusterVerb {
         #[arg(long)]
         check: bool,
     },
+    /// Make apps and their data survive the loss of any one node
+    #[command(
+        after_help = "Shows what each loss would stop and what protection costs, asks, and waits until \
+                            it holds. Later apps are covered too. See docs/reference/protection.md."
+    )]
+    Protect(ProtectArgs),
+    /// Keep the addresses of working nodes in DNS, or show them
+    #[command(
+        after_help = "Changes only A and AAAA records that point at nodes. See docs/reference/protection.md."
+    )]
+    Dns(ClusterDnsArgs),
     /// Back up the cluster to a bucket or a file
     Backup(Box<BackupArgs>),
     /// Create a cluster on this machine from a backup
@@ -73,6 +84,31 @@ pub enum ClusterVerb {
         #[arg(long, requires = "name")]
         forget: bool,
     },
+}
+
+#[derive(Debug, Args)]
+pub struct ProtectArgs {
+    /// Only show the losses and the second copies
+    #[arg(long, conflicts_with = "off")]
+    pub dry_run: bool,
+    /// Remove the second copies, except those of databases with durable: true
+    #[arg(long)]
+    pub off: bool,
+    /// Do not ask for confirmation
+    #[arg(long, visible_alias = "yes")]
+    pub no_confirm: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct ClusterDnsArgs {
+    /// Change the records with this API
+    #[arg(long, value_name = "PROVIDER", value_parser = super::certificate::DNS_PROVIDERS, requires = "dns_secret_file")]
+    pub dns: Option<String>,
+    #[command(flatten)]
+    pub access: super::DnsAccess,
+    /// Stop changing the records; they stay as they are
+    #[arg(long, conflicts_with = "dns")]
+    pub off: bool,
 }
 
 #[derive(Debug, Subcommand)]

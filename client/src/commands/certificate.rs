@@ -131,15 +131,23 @@ async fn remove(session: &mut Session, name: String) -> Result {
 }
 
 fn dns_provider(session: &Session, options: &CertificateAdd) -> Result<Option<DnsProvider>> {
-    const MAX_BYTES: u64 = 16 << 10;
-    let Some((name, path)) = options.dns.clone().zip(options.dns_secret_file.as_ref()) else {
-        return Ok(None);
-    };
-    if options.challenge != Challenge::Dns {
+    if options.dns.is_some() && options.challenge != Challenge::Dns {
         return Err(
             Failure::usage("--dns is only for the challenge dns-01").hint("omit --challenge")
         );
     }
+    read_provider(session, options.dns.clone(), &options.dns_access)
+}
+
+pub(super) fn read_provider(
+    session: &Session,
+    name: Option<String>,
+    options: &crate::args::DnsAccess,
+) -> Result<Option<DnsProvider>> {
+    const MAX_BYTES: u64 = 16 << 10;
+    let Some((name, path)) = name.zip(options.dns_secret_file.as_ref()) else {
+        return Ok(None);
+    };
     let bytes =
         crate::local_file::read_limited(&session.invocation.directory.join(path), MAX_BYTES)
             .map_err(|it| Failure::unreadable(path, &it))?;

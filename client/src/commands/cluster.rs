@@ -6,6 +6,7 @@ mod bucket_access;
 mod bucket_restore;
 mod drill;
 mod offsite;
+mod protection;
 mod recovery;
 mod secrets;
 mod upgrade;
@@ -26,6 +27,8 @@ use crate::view::ClusterView;
 pub(super) async fn run(session: &mut Session, verb: ClusterVerb) -> Result {
     match verb {
         ClusterVerb::Status { check } => status(session, check).await,
+        ClusterVerb::Protect(options) => protection::protect(session, &options).await,
+        ClusterVerb::Dns(options) => protection::dns(session, options).await,
         ClusterVerb::Domain { name, forget } => {
             super::domains::of_cluster(session, name, forget).await
         }

@@ -23,7 +23,7 @@ pub(crate) struct KeptView {
     size_bytes: Option<u64>,
     since: Time,
     until: Time,
-    /// The period of the writes that the snapshot which has replaced it lacks.
+    /// The period of the writes that the snapshot or mirror which has replaced it lacks.
     writes_from: Time,
     writes_until: Time,
     note: String,
@@ -53,7 +53,7 @@ impl KeptView {
     fn until(&self) -> String {
         match self.until.0 {
             Some(_) => self.until.to_the_second(),
-            None if self.reason == "found" => "purged".to_owned(),
+            None if ["found", "failed_over"].contains(&self.reason.as_str()) => "purged".to_owned(),
             None => "after its node returns".to_owned(),
         }
     }

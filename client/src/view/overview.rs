@@ -8,7 +8,7 @@ use super::{
     problem::{self, ProblemView, STALE_NOTE},
     replication::ReplicationView,
 };
-use crate::output::{Table, Time};
+use crate::output::{Table, Time, escape};
 
 /// The maximum number of problems that the text shows for one environment.
 const MAX_PROBLEMS: usize = 3;
@@ -21,6 +21,8 @@ pub(crate) struct OverviewView {
     pub(crate) notes: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     drills: Option<DrillsView>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    protection: String,
     stale: bool,
 }
 
@@ -102,6 +104,7 @@ impl OverviewView {
             problems: response.problems.iter().map(Into::into).collect(),
             notes: response.notes,
             drills: response.drills.as_ref().map(Into::into),
+            protection: response.protection,
             stale: response.stale,
         }
     }
@@ -139,9 +142,12 @@ impl OverviewView {
             .drills
             .iter()
             .map(|it| format!("\nRestore drills: {}\n", it.summary(now_ms)));
+        let protection = (!self.protection.is_empty())
+            .then(|| format!("\nProtection: {}\n", escape(&self.protection)));
         table
             + &ReplicationView::table(&Vec::from_iter(databases), now_ms)
             + &String::from_iter(drills)
+            + &String::from_iter(protection)
             + &problem::section(&self.problems, &problems)
             + if self.stale { STALE_NOTE } else { "" }
     }

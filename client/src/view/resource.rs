@@ -29,6 +29,8 @@ pub(crate) struct ResourceView {
     size: Option<SizeView>,
     node: String,
     node_lost: bool,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    mirror_node: String,
     /// The number of copies of its data, not counting snapshots: 1, or 0 if it keeps none.
     copies: u32,
     /// The name of its process for `fleet exec`; empty if it has none.
@@ -61,6 +63,7 @@ impl From<&Resource> for ResourceView {
             size: resource.size.as_ref().map(SizeView::from),
             node: resource.node,
             node_lost: resource.node_lost,
+            mirror_node: resource.mirror_node,
             copies: resource.copies,
             process: resource.process,
             address: resource.address,
@@ -94,6 +97,7 @@ impl ResourceView {
             Some(replication) => replication.add_rows(&mut block),
             None => {
                 block.optional_row("Node", self.node());
+                block.optional_row("Mirror", &self.mirror_node);
             }
         }
         if self.copies > 0 {
@@ -129,7 +133,10 @@ impl ResourceList {
             0 => "(keeps no data)".to_owned(),
             1 => resource.node.clone(),
             _ => {
-                let standby = resource.replication.as_ref().map_or("", |it| &it.standby);
+                let standby = resource
+                    .replication
+                    .as_ref()
+                    .map_or(&resource.mirror_node, |it| &it.standby);
                 format!("{}, {standby}", resource.node)
             }
         };

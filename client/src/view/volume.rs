@@ -21,6 +21,8 @@ pub(crate) struct VolumeView {
     name: String,
     kind: String,
     node: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    mirror_node: String,
     status: String,
     /// Why the data is unavailable, or empty. The text continues the volume's name as a sentence.
     reason: String,
@@ -40,6 +42,7 @@ impl From<&Volume> for VolumeView {
             name: volume.name.clone(),
             kind: enum_name(volume.kind().as_str_name(), "VOLUME_KIND_").to_lowercase(),
             node: volume.node.clone(),
+            mirror_node: volume.mirror_node.clone(),
             status: enum_name(volume.status().as_str_name(), "VOLUME_STATUS_"),
             reason: volume.reason.clone(),
             services: volume.services.clone(),
@@ -59,6 +62,8 @@ impl VolumeList {
             .column("ID", |volume| volume.id)
             .column("KIND", |volume| &volume.kind)
             .column("NODE", |volume| &volume.node)
+            .column("MIRROR", |volume| &volume.mirror_node)
+            .only_if(self.has_mirrors())
             .column("STATUS", |volume| volume.status.to_lowercase())
             .column("USED", |volume| or_empty(volume.used_bytes.map(HumanBytes)))
             .column("SIZE", |volume| SizeView::cell(volume.size.as_ref()))
@@ -66,12 +71,25 @@ impl VolumeList {
         table.render() + &self.reasons() + &self.moves()
     }
 
+    fn has_mirrors(&self) -> bool {
+        self.0.iter().any(|it| !it.mirror_node.is_empty())
+    }
+
     /// Returns the section of `env describe`, which is empty without volumes.
     pub(super) fn section(&self) -> String {
         let table = Table::ruled(&self.0)
             .column("name", |volume| &volume.name)
             .column("status", |volume| &volume.status)
-            .column("only copy on", |volume| &volume.node)
+            .column(
+                if self.has_mirrors() {
+                    "node"
+                } else {
+                    "only copy on"
+                },
+                |volume| &volume.node,
+            )
+            .column("mirror on", |volume| &volume.mirror_node)
+            .only_if(self.has_mirrors())
             .column("last snapshot", |volume| {
                 SnapshotSummaryView::cell(volume.snapshots.as_ref())
             })

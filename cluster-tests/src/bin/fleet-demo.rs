@@ -1,6 +1,7 @@
 //! `./dev demo` starts three nodes on this machine and releases an app three times under constant
 //! load. Meanwhile it kills processes and doubles the load to show autoscaling. Then it kills the
-//! node of a database, and deploys `examples/orders` under load. It prints the result of each step,
+//! node of a database, deploys `examples/orders` under load, protects the cluster and kills the node
+//! of that app's files. It prints the result of each step,
 //! and fails if a request failed or a job was lost.
 //!
 //! *The load* is the demo's requests, and is unrelated to loading a release.
@@ -128,7 +129,7 @@ async fn demo(arguments: &Arguments) -> Result<()> {
         &format!("{} requests sent", history.sent()),
     );
     containers::database(&mut cluster, &mut table).await?;
-    containers::orders(&cluster, &mut table).await?;
+    containers::orders(&mut cluster, &mut table).await?;
     table.end();
     summary(&history, &rollback);
     let result = check_history(&history);

@@ -22,6 +22,7 @@ mod moves;
 mod network;
 mod offsite;
 mod prebuilt;
+mod protection;
 mod queues;
 mod rehearsals;
 mod resources;

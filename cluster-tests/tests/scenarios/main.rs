@@ -7,6 +7,7 @@
 mod access;
 mod acme;
 mod activations;
+mod addresses;
 mod advice;
 mod agent_frozen;
 mod agent_killed;
@@ -56,6 +57,7 @@ mod logs;
 mod manual_changes;
 mod many_nodes;
 mod moves;
+mod name_servers;
 mod node_stop;
 mod nodes_replaced;
 mod offsite;

@@ -8,7 +8,9 @@
 
 mod checker;
 mod flaws;
+mod losses;
 mod pair;
+mod problems;
 mod procedures;
 mod releases;
 mod results;
@@ -27,7 +29,7 @@ use self::table::{CONDITIONS, OPERATIONS};
 use self::world::{Form, IMAGES, World};
 
 /// The pairs of the default tier.
-const SOME_PAIRS: [(Form, &str, &str); 8] = [
+const SOME_PAIRS: [(Form, &str, &str); 9] = [
     (Form::Compose, "moving_data", "change_variables"),
     (Form::Compose, "asleep", "run_job"),
     (Form::Compose, "snapshot", "restore"),
@@ -35,6 +37,7 @@ const SOME_PAIRS: [(Form, &str, &str); 8] = [
     (Form::Manifest, "rollout", "scale"),
     (Form::Manifest, "paused_canary", "kill_leader"),
     (Form::Manifest, "drained_node", "switch_over"),
+    (Form::Manifest, "protected", "change_variables"),
     (Form::Manifest, "clone", "deploy"),
 ];
 
@@ -78,7 +81,8 @@ all_pairs!(
     moving_data,
     snapshot,
     drained_node,
-    dead_node
+    dead_node,
+    protected
 );
 
 #[test]

@@ -1,10 +1,23 @@
-//! The invariants of moves.
+//! The invariants of moves and mirrors.
 
 use std::collections::BTreeSet;
 
 use crate::{State, data::moves::Phase, data::volume::Kind, rules::moves};
 
 pub(super) fn violations(state: &State, problems: &mut Vec<String>) {
+    let mut mirrored = BTreeSet::new();
+    for it in state.mirrors.values() {
+        let node = it.node(state).map(|it| it.id);
+        for item in &it.items {
+            let copy = state.volumes.get(&item.copy).map(|it| (it.kind, it.node));
+            if node.is_none()
+                || copy != Some((Kind::Temporary, node))
+                || !mirrored.insert(item.source)
+            {
+                problems.push(format!("mirror {} lacks a copy, or shares a volume", it.id));
+            }
+        }
+    }
     let mut sources = BTreeSet::new();
     for it in state.moves.values() {
         let mut require = |holds: bool, problem: &str| {

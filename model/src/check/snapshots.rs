@@ -69,7 +69,7 @@ pub(super) fn snapshots_are_consistent(state: &State, problems: &mut Vec<String>
 
 /// Each restore has an environment, which has at most one restore besides trial restores. Running
 /// restores have their snapshots. Every temporary resource or volume, into which a snapshot is
-/// loaded, belongs to a restore, or is the copy of a move.
+/// loaded, belongs to a restore, or is the copy of a move or a mirror.
 pub(super) fn restores_are_consistent(state: &State, problems: &mut Vec<String>) {
     let (mut environments, mut instances) = (BTreeSet::new(), BTreeSet::new());
     let mut volumes = BTreeSet::new();
@@ -113,7 +113,7 @@ pub(super) fn restores_are_consistent(state: &State, problems: &mut Vec<String>)
     let moves = state.moves.values().filter(|it| it.is_undecided());
     volumes.extend(moves.flat_map(|it| &it.items).map(|item| item.copy));
     for volume in state.volumes.values().filter(|v| v.kind == Kind::Temporary) {
-        if !volumes.contains(&volume.id) {
+        if !volumes.contains(&volume.id) && !state.is_mirror_copy(volume.id) {
             problems.push(format!("temporary volume {} has no restore", volume.id));
         }
     }

@@ -210,6 +210,7 @@ impl State {
             Command::Volume(command) => super::volume::apply(self, command, actor),
             Command::Kept(command) => super::kept::apply(self, command, actor),
             Command::MoveData(command) => super::moves::apply(self, command, actor),
+            Command::Protection(change) => super::protection::apply(self, *change, actor),
             Command::Snapshot(command) => super::snapshot::apply(self, *command, actor),
             Command::Found { node, findings } => super::found::apply(self, node, findings),
             Command::Rename(rename) => super::rename::apply(self, &rename, actor),

@@ -316,6 +316,8 @@ pub enum Command {
     /// Moves volumes and the data of resources to another node.
     #[wire(2500)]
     MoveData(super::MoveCommand),
+    #[wire(5500)]
+    Protection(Box<super::ProtectionChange>),
     #[wire(2510)]
     Rename(super::Rename),
     #[wire(3600)]

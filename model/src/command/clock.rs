@@ -131,6 +131,7 @@ fn shift_timeouts(state: &mut State, shift: Shift) {
         shift.apply(&mut it.delayed_since);
         shift.apply(&mut it.paused_at);
     });
+    update(&mut state.mirrors, |it| shift.apply(&mut it.fenced_at));
     update(&mut state.acme_accounts, |account| {
         shift.apply([&mut account.window_start]);
     });

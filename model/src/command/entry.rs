@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::{
-    ChannelChange, Command, OffsiteCommand, ProblemChange, Rotation, SnapshotCommand, TeamChange,
-    TokenChange,
+    ChannelChange, Command, OffsiteCommand, ProblemChange, ProtectionChange, Rotation,
+    SnapshotCommand, TeamChange, TokenChange,
 };
 use crate::{Time, ids::RequestId, state::RequestFingerprint, team::audit};
 
@@ -47,6 +47,7 @@ boxed!(
     Token(TokenChange),
     Channel(ChannelChange),
     Problem(ProblemChange),
+    Protection(ProtectionChange),
     Rotate(Rotation),
     Audit(audit::Record)
 );

@@ -180,6 +180,7 @@ pub(super) fn unload_all(state: &mut State, key: &EnvironmentKey, actor: &Arc<st
 /// Removes an environment and everything that belongs only to it.
 pub(super) fn forget(state: &mut State, key: &EnvironmentKey) {
     super::moves::forget_environment(state, key);
+    super::protection::mirrors::forget_environment(state, key);
     super::restore::forget_environment(state, key);
     super::restore::delete_clone_snapshot(state, key);
     super::git::forget_environment(state, key);

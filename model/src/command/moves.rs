@@ -7,6 +7,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use fleet_wire::Wire;
 
 pub use self::steps::MoveStep;
+pub(super) use self::steps::{create_copy, inherit, keep_copy};
 use super::{Code, Detail, Rejection, checks::find_node};
 use crate::{
     State,
@@ -331,7 +332,7 @@ pub(super) fn abandon_all(state: &mut State) {
     let before = state.clone();
     let undecided = before.running_moves().filter(|it| it.is_undecided());
     for item in undecided.flat_map(|it| &it.items) {
-        steps::keep_copy(state, item);
+        keep_copy(state, item.source, item.copy);
     }
     fail_all(state, "the cluster returned to an earlier state", |_| true);
 }

@@ -193,6 +193,7 @@ pub(super) fn recover(
     super::job::cancel_pending(state);
     super::moves::abandon_all(state);
     node::forget(state, &others);
+    super::protection::mirrors::distrust_all(state);
     distrust_resources(state);
     fail_builds_without_replicas(state);
     build::complete_all(state);

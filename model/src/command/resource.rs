@@ -247,6 +247,39 @@ pub(super) fn adopt(
     }
 }
 
+/// Continues with the temporary `volume`, which is a copy of the data on a lost node.
+pub(super) fn take_over(state: &mut State, key: &ResourceKey, volume: VolumeId) {
+    if let Some(volume) = state.volumes.get_mut(&volume) {
+        volume.kind = volume::Kind::Resource;
+    }
+    replace_volume(state, key, volume, Reason::FailedOver);
+}
+
+/// Gives each PostgreSQL server a standby or takes it away, after a change of the cluster's policy.
+pub(super) fn follow_policy(state: &mut State) {
+    let before = state.clone();
+    let all = before.resources.values();
+    for resource in all.filter(|it| !it.temporary && it.definition.is_postgres()) {
+        let (key, spec) = (&resource.key, before.spec_of(resource));
+        let is_declared = match spec {
+            Some(spec) => spec.is_durable() == Some(true),
+            None => resource.definition.durable,
+        };
+        let durable =
+            is_declared || before.adds_standby(&key.environment, spec, &resource.definition);
+        if durable != resource.definition.durable && before.protects(&key.environment) == durable {
+            let (mut resource, old) = (resource.clone(), resource.definition.clone());
+            resource
+                .fallback
+                .iter_mut()
+                .for_each(|it| it.durable = durable);
+            standby::redefine(state, &mut resource, Definition { durable, ..old });
+            put(state, resource);
+            stop(state, key, "the protection of the cluster has changed");
+        }
+    }
+}
+
 /// Starts a resource again on `volume`. Its old data is kept for `reason`.
 pub(super) fn replace_volume(
     state: &mut State,

@@ -220,11 +220,16 @@ fn jobs_using<'a>(
 /// If the node has a volume other than those of agent services, whose data is specific to the node.
 pub fn refuse_if_node_has_volumes(state: &State, node: NodeId) -> Result<(), Rejection> {
     let is_spare = |id| {
-        state.resources.values().any(|it| {
-            it.replication.standby.volume == Some(id)
-                && it.replication.mode != Mode::Comparing
-                && it.primary.status(state) == resource_status::Status::Running
-        })
+        let mut mirrors = state
+            .mirrors
+            .values()
+            .filter(|it| it.fenced_since(state).is_none());
+        mirrors.any(|it| it.items.iter().any(|it| it.copy == id))
+            || state.resources.values().any(|it| {
+                it.replication.standby.volume == Some(id)
+                    && it.replication.mode != Mode::Comparing
+                    && it.primary.status(state) == resource_status::Status::Running
+            })
     };
     let mut volumes = state
         .volumes_on(node)

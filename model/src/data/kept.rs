@@ -44,7 +44,7 @@ pub struct KeptVolume {
     /// Its node was lost before its users had stopped, so they may have continued to write.
     #[wire(7)]
     pub was_away: bool,
-    /// If a snapshot has replaced it: when that was taken. Only this volume has the later writes.
+    /// If a snapshot or a mirror has replaced it: the time of that copy. Only this volume has the later writes.
     #[wire(8)]
     pub snapshot_taken: Option<Time>,
     /// `None` until its worker has reported that the last user has stopped.
@@ -81,6 +81,9 @@ pub enum Reason {
     /// A major upgrade has copied it. It brings its version back with it.
     #[wire(7)]
     Upgraded,
+    /// Its node was lost, and its mirror has taken over.
+    #[wire(8)]
+    FailedOver,
 }
 
 /// Why a [found](super::found) volume was not attached.

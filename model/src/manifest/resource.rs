@@ -107,6 +107,11 @@ impl ResourceSpec {
         }
     }
 
+    /// Whether `options.durable` is false, and not just absent.
+    pub(crate) fn refuses_copy(&self) -> bool {
+        !self.durable.trim().is_empty() && self.is_durable() == Some(false)
+    }
+
     /// Returns the options whose variables are replaced when a release is loaded.
     pub(crate) fn variable_options(&mut self) -> [&mut String; 4] {
         [

@@ -171,7 +171,7 @@ impl<'a> VolumeGroup<'a> {
         Some(why.into())
     }
 
-    /// Chooses among the other nodes, or checks `only`. It prefers a node that can enforce the
+    /// Chooses among the other nodes, or checks `only`. It prefers a node without its mirror, then one that can enforce the
     /// size, then the most volumes of the environment's services, which a later release may mount
     /// together, then the affinity of the services, then the fewest volumes.
     ///
@@ -192,10 +192,14 @@ impl<'a> VolumeGroup<'a> {
                 self.resource.is_none()
                     && volume.environment == *self.environment
                     && matches!(volume.kind, Kind::Local | Kind::Shared | Kind::Temporary)
+                    && !state.is_mirror_copy(volume.id)
             });
             let weights = self.services().map(|(.., it)| affinity(Some(it), node).0);
             let has_size = self.volumes.iter().any(|volume| volume.size.is_some());
+            let mirror = state.mirror_of(self.volumes[0].id);
             (
+                // The data would have no second copy for a time.
+                mirror.is_some_and(|it| it.node(state).is_some_and(|it| it.id == node.id)),
                 has_size && !node.supports(SIZES_CAPABILITY),
                 Reverse(related.count()),
                 Reverse(weights.fold(0, u32::saturating_add)),

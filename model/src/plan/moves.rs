@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::{Draft, Observations, ingress::Ingresses, loading};
 use crate::{
-    Command, State, Time,
+    Command, State,
     app::environment::LoadedStatus,
     command::{MoveCommand, MoveStep},
     data::moves::{Move, PAUSE_DEADLINE, Phase},
@@ -73,30 +73,24 @@ pub(super) fn plan(
     }
 }
 
-/// Whether `time` has come. If not, requests a plan for then.
-fn is_due(time: Time, draft: &mut Draft) -> bool {
-    if draft.now < time {
-        draft.wake(time);
-    }
-    time <= draft.now
-}
-
 fn failure(state: &State, it: &Move, draft: &mut Draft) -> Option<MoveStep> {
     if !it.is_undecided() {
         return None;
     }
     let reason = moves::failure(state, it).or_else(|| {
-        is_due(it.paused_at?.plus(PAUSE_DEADLINE), draft).then(|| match it.writer(state) {
-            Some(name) => format!("{name} did not stop within {PAUSE_DEADLINE}"),
-            None => format!("the last changes were not copied within {PAUSE_DEADLINE}"),
-        })
+        draft
+            .has_come(it.paused_at?.plus(PAUSE_DEADLINE))
+            .then(|| match it.writer(state) {
+                Some(name) => format!("{name} did not stop within {PAUSE_DEADLINE}"),
+                None => format!("the last changes were not copied within {PAUSE_DEADLINE}"),
+            })
     })?;
     Some(MoveStep::Failed { reason })
 }
 
 fn may_copy(state: &State, it: &Move, draft: &mut Draft) -> bool {
     it.delayed_since.is_none_or(|since| {
-        is_due(since.plus(MAX_DELAY), draft);
+        draft.has_come(since.plus(MAX_DELAY));
         moves::obstacle(state, it, draft.now).is_none()
     })
 }
@@ -110,14 +104,14 @@ fn is_idle(
     draft: &mut Draft,
 ) -> bool {
     if !ingresses.unconfirmed(route_version).is_empty() {
-        return is_due(it.since.plus(CONFIRM_TIME), draft);
+        return draft.has_come(it.since.plus(CONFIRM_TIME));
     }
     let is_busy = state.loaded_in(&it.environment).any(|(key, loaded)| {
         let held = state.held_services(key, loaded);
         let mut frontends = state.frontends_of(key);
         frontends.any(|frontend| held.contains(&frontend.service) && ingresses.busy(frontend.id))
     });
-    !is_busy || is_due(it.since.plus(IN_FLIGHT_TIME), draft)
+    !is_busy || draft.has_come(it.since.plus(IN_FLIGHT_TIME))
 }
 
 /// Ends a move when its resource and each restarted service of the active release can serve, or
@@ -128,10 +122,10 @@ fn started(state: &State, it: &Move, draft: &mut Draft) -> Option<MoveStep> {
     if let Some(outage) = volumes.find_map(|volume| state.volume_outage(volume)) {
         return end(Some(format!("it {outage}")));
     }
-    let is_late = is_due(it.since.plus(START_DEADLINE), draft);
+    let is_late = draft.has_come(it.since.plus(START_DEADLINE));
     if let Some(resource) = it.resource_key().and_then(|key| state.resources.get(&key)) {
         match (resource.healthy_process(), resource.failure(state)) {
-            (Some(process), _) if is_due(process.observed.since.plus(LINK_TIME), draft) => {}
+            (Some(process), _) if draft.has_come(process.observed.since.plus(LINK_TIME)) => {}
             (_, Some(failure)) => return end(Some(failure)),
             (None, _) if is_late => {
                 return end(resource.reason(state).map(|it| format!("it {it}")));

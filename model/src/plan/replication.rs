@@ -159,11 +159,7 @@ pub(super) fn step(
 impl Planner<'_> {
     /// Whether `span` has passed since `start`. If not, the planner runs again when it has.
     fn has_lasted(&mut self, start: Time, span: Millis) -> bool {
-        let end = start.plus(span);
-        if self.draft.now < end {
-            self.draft.wake(end);
-        }
-        end <= self.draft.now
+        self.draft.has_come(start.plus(span))
     }
 
     /// A server that has not started yet does not count, because its recovery can take long.

@@ -167,6 +167,9 @@ pub struct Assignment {
     /// the node's heartbeats.
     #[wire(80)]
     pub singleton: bool,
+    /// It writes to the source of a mirror, and runs under the same lease. This can change while it runs.
+    #[wire(5500)]
+    pub is_fenced: bool,
     /// The command is final, and the program gets no variables besides `variables`.
     #[wire(3600)]
     pub exact: bool,
@@ -191,6 +194,12 @@ pub struct Assignment {
 }
 
 impl Assignment {
+    /// Whether it may run only while the leader confirms the node's heartbeats.
+    #[must_use]
+    pub fn needs_lease(&self) -> bool {
+        self.singleton || self.is_fenced
+    }
+
     /// Returns an assignment to run `artefact`, with all other fields empty.
     #[must_use]
     pub fn new(id: FrontendId, artefact: Artefact) -> Self {
@@ -249,6 +258,7 @@ impl Assignment {
             stateful: false,
             duty: None,
             has_fixed_count: false,
+            is_fenced: false,
         }
     }
 

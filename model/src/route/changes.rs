@@ -114,6 +114,17 @@ impl<'a> Search<'a> {
             self.add_environment(&job.spec.environment, Extent::Targets);
             self.add_processes(job.node.map(|node| (node, job.id)));
         }
+        // The users of a mirror's sources are fenced.
+        let items = changed_values(&old.mirrors, &new.mirrors).flat_map(|it| &it.items);
+        let sources = items.flat_map(|it| [old, new].map(|state| state.volumes.get(&it.source)));
+        let replaced = changed_values(&old.volumes, &new.volumes);
+        let replaced = replaced.filter(|it| old.mirror_of(it.id).is_some());
+        for source in sources.flatten().chain(replaced) {
+            self.add_environment(&source.environment, Extent::Anything);
+            if let Some(node) = source.node {
+                self.nodes.entry(node).or_default().volumes = true;
+            }
+        }
         for resource in changed_values(&old.resources, &new.resources) {
             self.add_environment(&resource.key.environment, Extent::Anything);
             self.add_processes(

@@ -7,6 +7,7 @@ use crate::{
     cluster::format::FormatLevel,
     data::{
         kept::KeptVolume,
+        mirror::Phase,
         resource::{
             Resource,
             archive::{Moment, Replay},
@@ -30,6 +31,8 @@ pub struct Newest<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin<'a> {
     Standby(&'a Resource),
+    /// fleet is about to open it. It then takes over, or is kept.
+    Mirror,
     /// The copy that a move or a former standby has left.
     Kept(&'a KeptVolume),
     /// Only a replay shows where the archive ends. The snapshot is used if that is newer after all.
@@ -62,12 +65,17 @@ pub fn of<'a>(
             && state.volume_outage(&kept.volume).is_none()
     });
     let standby = resource.and_then(|it| Some((it, standby_until(state, it)?)));
+    let mirror = mirror_until(state, key, source).map(|until| {
+        let origin = Origin::Mirror;
+        (state.now, Newest { origin, until })
+    });
     // Of equal times, the last wins.
     let all = (snapshot.zip(taken).into_iter())
         .map(|(it, taken)| ranked(Origin::Snapshot(it), taken))
         .chain(archive)
         .chain(copies.map(|it| ranked(Origin::Kept(it), it.complete_until.unwrap_or(it.since))))
-        .chain(standby.map(|(it, until)| ranked(Origin::Standby(it), until)));
+        .chain(standby.map(|(it, until)| ranked(Origin::Standby(it), until)))
+        .chain(mirror);
     all.max_by_key(|(rank, _)| *rank).map(|(_, it)| it)
 }
 
@@ -79,6 +87,23 @@ fn may_be_longer(state: &State, resource: &Resource, replay: &Replay) -> bool {
         .open()
         .is_some_and(|it| it.directory == replay.directory);
     is_open && archives.wal_failure.is_none() || !replay.directory.starts_with(&state.cluster.id)
+}
+
+/// Only the mirror's node knows the time of its last round.
+fn mirror_until(state: &State, key: &EnvironmentKey, source: &SourceName) -> Option<Time> {
+    let volume = state
+        .snapshot_sources(key)
+        .into_iter()
+        .find(|it| it.name == *source)?
+        .volume;
+    let mirror = state
+        .mirror_of(volume)
+        .filter(|it| it.phase != Phase::Filling)?;
+    let copy = state
+        .volumes
+        .get(&mirror.id)
+        .filter(|it| state.volume_outage(it).is_none())?;
+    mirror.fenced_since(state).map(|_| copy.created)
 }
 
 fn standby_until(state: &State, resource: &Resource) -> Option<Time> {
@@ -99,7 +124,7 @@ impl Newest<'_> {
                 alternative: *alternative,
                 ..Item::new(Input::Archive(replay.clone()), source)
             }),
-            Origin::Standby(_) | Origin::Kept(_) => None,
+            Origin::Standby(_) | Origin::Mirror | Origin::Kept(_) => None,
         }
     }
 
@@ -109,6 +134,7 @@ impl Newest<'_> {
         let name = &source.name;
         match &self.origin {
             Origin::Standby(_) => format!("resources switchover {name} --force"),
+            Origin::Mirror => "status".to_owned(),
             Origin::Kept(kept) => format!("kept restore {}", kept.volume.id),
             Origin::Archive(..) if state.format_level() < FormatLevel::V4 => {
                 format!("snapshot restore --lost --at latest --only {name}")
@@ -135,6 +161,7 @@ impl fmt::Display for Newest<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.origin {
             Origin::Standby(_) => f.write_str("its standby"),
+            Origin::Mirror => return f.write_str("its mirror, which fleet opens within a minute"),
             Origin::Kept(kept) => {
                 write!(f, "the copy that is kept on node {}", kept.volume.node_name)
             }

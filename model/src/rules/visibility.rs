@@ -63,6 +63,9 @@ pub fn view(principal: &Principal<'_>, role: Role) -> State {
         snapshot_histories: select(&all.snapshot_histories, |key, _| has(key)),
         restores: select(&all.restores, |_, restore| has(&restore.environment)),
         moves: select(&all.moves, |_, it| has(&it.environment)),
+        mirrors: select(&all.mirrors, |id, _| {
+            all.volumes.get(id).is_some_and(|it| has(&it.environment))
+        }),
         route_changes: select(&all.route_changes, |key, _| has(key)),
         events: select(&all.events, |_, event| has_event(event)),
         ssh_keys: select(&all.ssh_keys, |_, key| {

@@ -64,6 +64,10 @@ impl State {
             Some(_) if kept.reason == Reason::Standby => format!(
                 "the copy of {source} on node {name} is outdated, and is kept for at most {period}"
             ),
+            Some(_) if kept.reason == Reason::FailedOver => format!(
+                "the old data of {source} is kept on node {name}, with any writes that its mirror \
+                 lacked; see fleet kept"
+            ),
             Some(Lease::Lost) => format!(
                 "the old data of {source} is kept for {period} after node {name} returns; see \
                  fleet kept"
@@ -169,7 +173,13 @@ impl State {
 impl KeptVolume {
     /// Whether it may be the newest data that is left. Only a user can then delete it.
     pub(crate) fn may_be_newest(&self, state: &State) -> bool {
-        self.reason == Reason::Found || self.is_copy_of_lost_data(state)
+        matches!(self.reason, Reason::Found | Reason::FailedOver)
+            || self.is_copy_of_lost_data(state)
+    }
+
+    /// Whether it may have writes that the snapshot or mirror which has replaced it lacks.
+    fn has_later_writes(&self) -> bool {
+        (self.released).is_none_or(|it| Some(it.last_write) > self.snapshot_taken)
     }
 
     pub(crate) fn is_copy_of_lost_data(&self, state: &State) -> bool {
@@ -190,20 +200,24 @@ impl KeptVolume {
     pub fn missed_writes(&self, state: &State) -> Option<String> {
         let last_write = self.released.map(|released| released.last_write);
         let has_writes = self.was_away
-            && matches!(self.reason, Reason::Destroyed | Reason::Replaced)
-            && last_write.is_none_or(|at| Some(at) > self.snapshot_taken);
+            && matches!(
+                self.reason,
+                Reason::Destroyed | Reason::Replaced | Reason::FailedOver
+            )
+            && self.has_later_writes();
         if !has_writes || state.volume_outage(&self.volume).is_some() {
             return None;
         }
         let (id, node, source) = (self.volume.id, &self.volume.node_name, self.source());
         let from = self.snapshot_taken.map(|at| format!(" from {}", at.utc()));
         let until = last_write.map(|at| format!(" until {}", at.utc()));
+        let end = self.expires(state).map(Time::utc);
         Some(format!(
             "node {node} has returned with writes{}{} that {source} lacks; they are kept until {}; \
              to read them: fleet kept restore {id} --to rescue",
             from.unwrap_or_default(),
             until.unwrap_or_default(),
-            self.until.utc(),
+            end.unwrap_or_else(|| format!("fleet kept purge {id}")),
         ))
     }
 }

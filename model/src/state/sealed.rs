@@ -37,7 +37,13 @@ impl State {
             let logs = &it.settings.logs;
             logs.otlp.iter().any(|it| selected(&it.sealed_headers))
         });
+        let dns = self
+            .cluster
+            .dns
+            .iter()
+            .filter(|it| selected(&it.provider.sealed_secret));
         (certificates.map(|(name, _)| format!("certificate {name}")))
+            .chain(dns.map(|_| "the secret of fleet cluster dns".to_owned()))
             .chain(registries.map(|(host, _)| format!("the login of registry {host}")))
             .chain(forges.map(|(app, _)| format!("the token for the previews of {app}")))
             .chain(collectors.map(|(key, _)| format!("the log collector of {key}")))
@@ -52,6 +58,12 @@ impl State {
             .iter_mut()
             .map(|it| &mut it.bucket.sealed_secret_key);
         (tickets.chain(bucket))
+            .chain(
+                self.cluster
+                    .dns
+                    .iter_mut()
+                    .map(|it| &mut it.provider.sealed_secret),
+            )
             .chain(&mut self.backups.sealed_recovery_key)
             .chain(&mut self.trust.sealed_operator)
             .for_each(&mut visit);

@@ -11,6 +11,15 @@ use crate::{
 };
 
 impl State {
+    /// Whether the outside monitor gets its heartbeats. Their absence is the alarm if no channel works.
+    /// A paused cluster is a rehearsal, which must not hide an outage of the real one.
+    #[must_use]
+    pub fn sends_heartbeats(&self) -> bool {
+        let channels = &self.team.channels;
+        !self.is_paused()
+            && (channels.is_empty() || channels.values().any(|it| it.failure.is_none()))
+    }
+
     pub(crate) fn team_mut(&mut self) -> &mut Team {
         Arc::make_mut(&mut self.team)
     }

@@ -4,6 +4,7 @@ use super::State;
 use crate::{
     Time,
     cluster::node::Lease,
+    data::mirror::Phase,
     data::snapshot::SourceKind,
     data::volume::{Kind, NFS_SERVER_CAPABILITY, Volume},
     ids::{EnvironmentKey, NodeId, VolumeId},
@@ -70,7 +71,13 @@ impl State {
             Some(_) => return None,
         };
         let node = &volume.node_name;
-        Some(format!("has its only copy on node {node}, which {problem}"))
+        let phase = self.mirror_of(volume.id).map(|it| it.phase);
+        Some(match phase {
+            Some(Phase::Current | Phase::Closing { was_current: true }) => {
+                format!("waits for its mirror to take over from node {node}, which {problem}")
+            }
+            _ => format!("has its only copy on node {node}, which {problem}"),
+        })
     }
 
     /// Returns until when a node is expected back, if it is lost. Before that time, no hint may

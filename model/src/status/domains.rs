@@ -4,6 +4,7 @@ use crate::traffic::certificate::{Certificate, acme::Method};
 use crate::{
     State,
     ids::EnvironmentKey,
+    plan::addresses,
     rules::dashboard,
     traffic::domain::{Action, Domain, Pattern},
 };
@@ -119,13 +120,29 @@ pub fn after_changing_cluster_domain(state: &State, old: &str) -> Vec<String> {
     notes
 }
 
-/// Returns what a certificate needs whose DNS challenges the ingresses answer.
+/// Returns the records that a certificate with DNS challenges needs.
 #[must_use]
-pub fn delegations(certificate: &Certificate) -> Vec<String> {
-    let managed = certificate
-        .managed
-        .iter()
-        .filter(|it| it.method == Method::Dns && it.dns.is_none());
-    managed.map(|it| { let host = it.domains.first().map_or("HOST", |it| it.trim_start_matches("*."));
-format!("each host needs an NS record, as for _acme-challenge.{host}, that names ingresses with the setting dns_listen") }).collect()
+pub fn needed_records(state: &State, certificate: &Certificate) -> Vec<String> {
+    let managed = certificate.managed.as_ref();
+    let Some(managed) = managed.filter(|it| it.method == Method::Dns) else {
+        return Vec::new();
+    };
+    let mut all = Vec::from_iter(managed.dns.is_none().then(|| {
+        let host = managed.domains.first();
+        let host = host.map_or("HOST", |it| it.trim_start_matches("*."));
+        format!("each host needs an NS record, as for _acme-challenge.{host}, that names ingresses with the setting dns_listen")
+    }));
+    let guards = addresses::guards(state, certificate);
+    if !guards.is_empty() && state.cluster.dns.is_none() {
+        let (domain, guards) = (&state.cluster.domain, guards.join(", "));
+        all.push(match managed.dns {
+            Some(_) => format!("during each order, fleet copies the address records of *.{domain} to {guards}; if the key may only change TXT records, add them yourself, or hosts of apps do not resolve meanwhile"),
+            None => format!("that record hides *.{domain} from hosts of apps; first give {guards} the same address records, or let fleet do that: fleet cluster dns"),
+        });
+    }
+    let mut hosts = managed.domains.iter().map(|it| it.trim_start_matches("*."));
+    all.extend(hosts.find(|it| !state.is_under_cluster_domain(it)).map(|host| {
+        format!("the challenge's record hides a higher wildcard from {host} and the hosts below it; if only that resolves them, give them address records of their own")
+    }));
+    all
 }

@@ -52,7 +52,7 @@ pub(crate) fn repair(state: &State, resource: &Resource) -> Option<Repair> {
     })
 }
 
-fn of_standby(state: &State, resource: &Resource) -> Option<String> {
+pub(super) fn of_standby(state: &State, resource: &Resource) -> Option<String> {
     let (replication, standby) = (&resource.replication, &resource.replication.standby);
     if let Some(obstacle) = &replication.obstacle {
         return Some(obstacle.clone());
@@ -94,7 +94,7 @@ fn of_standby(state: &State, resource: &Resource) -> Option<String> {
 }
 
 /// Both a fail-over and the release of the primary are commands, which need a quorum.
-fn of_quorum(state: &State) -> Option<String> {
+pub(super) fn of_quorum(state: &State) -> Option<String> {
     let voters = || {
         state
             .nodes_with(Role::Control)
@@ -193,8 +193,8 @@ pub fn warnings(state: &State, key: &EnvironmentKey, loaded: &Loaded) -> Vec<Str
             let resource = state.declared_resource(key, name)?;
             let problem = match spec.is_durable() {
                 None => "is not protected: options.durable is neither true nor false".to_owned(),
-                Some(true) if !resource.definition.is_postgres() => {
-                    "is not protected: only PostgreSQL gets a standby".to_owned()
+                Some(true) if !resource.definition.is_postgres() && !state.protects(key) => {
+                    "is not protected: only PostgreSQL gets a standby, and other data a mirror with fleet cluster protect".to_owned()
                 }
                 _ => unprotected(state, resource)?,
             };

@@ -8,7 +8,7 @@ use std::{
 use crate::{
     State,
     cluster::node::{Lease, Node, Role, Vote},
-    data::{resource::Resource, volume::Kind},
+    data::{mirror::Phase, resource::Resource, volume::Kind},
     ids::{EnvironmentKey, LoadedKey, NodeId, ServiceName},
     manifest::Compute,
     placement::{self, Placer, capacity},
@@ -32,6 +32,21 @@ pub struct Effect {
     pub text: String,
     /// fleet repairs it without the lost nodes.
     pub is_temporary: bool,
+    /// The user has declined a second copy.
+    pub is_accepted: bool,
+}
+
+impl Effect {
+    #[must_use]
+    pub fn describe(&self, loss: &Loss) -> String {
+        let place = self.environment.as_ref().map(|it| format!(" ({it})"));
+        format!(
+            "without {}, {}{}",
+            loss.of,
+            self.text,
+            place.unwrap_or_default()
+        )
+    }
 }
 
 /// Returns the losses of nodes, and then those of zones, that would have an effect.
@@ -58,9 +73,12 @@ pub fn note(state: &State) -> Option<String> {
     let (of, effect) = of_nodes(state)
         .take_while(|_| state.nodes.len() > 1)
         .find_map(|it| Some((it.of, it.effects.into_iter().find(|it| !it.is_temporary)?)))?;
-    let details = effect
-        .environment
-        .map(|it| format!("; see fleet plan -a {} -e {}", it.app, it.name));
+    let details = match state.nodes.len() {
+        ..3 => {
+            (effect.environment).map(|it| format!("; see fleet plan -a {} -e {}", it.app, it.name))
+        }
+        _ => Some("; to change that: fleet cluster protect".to_owned()),
+    };
     Some(format!(
         "the cluster would not survive the loss of {of}: {}{}",
         effect.text,
@@ -68,7 +86,7 @@ pub fn note(state: &State) -> Option<String> {
     ))
 }
 
-fn of_nodes(state: &State) -> impl Iterator<Item = Loss> {
+pub fn of_nodes(state: &State) -> impl Iterator<Item = Loss> {
     let mut nodes = Vec::from_iter(state.nodes.values().filter(|it| is_up(it)));
     if nodes.len() > MAX_NODES {
         nodes.sort_by_cached_key(|it| {
@@ -104,6 +122,7 @@ fn loss(before: &State, of: String, lost: &BTreeSet<NodeId>) -> Option<Loss> {
         environment: environment.cloned(),
         text,
         is_temporary: false,
+        is_accepted: false,
     };
     if !state.nodes.values().any(is_up) {
         return Some(Loss {
@@ -128,12 +147,28 @@ fn loss(before: &State, of: String, lost: &BTreeSet<NodeId>) -> Option<Loss> {
         (has_ingress(before) && !has_ingress(&state))
             .then(|| lasting(None, "no ingress is left".to_owned())),
     );
+    let is_lost = |node: Option<NodeId>| node.is_some_and(|it| lost.contains(&it));
+    let current = before.mirrors.values().filter(|it| {
+        let node = it.node(&state).filter(|it| is_up(it));
+        has_quorum && it.phase == Phase::Current && node.is_some()
+    });
+    for item in Vec::from_iter(current).into_iter().flat_map(|it| &it.items) {
+        let source = before.volumes.get(&item.source);
+        if let Some(source) = source.filter(|it| is_lost(it.node)) {
+            state.volumes[&item.source].node = before.volumes.get(&item.copy)?.node;
+            let text = format!("{} loses its last seconds of writes", source.source_name());
+            effects.push(Effect {
+                is_temporary: true,
+                ..lasting(Some(&source.environment), text)
+            });
+        }
+    }
     let mut after = Aftermath {
+        before,
         state: &state,
         placer: None,
         has_quorum,
     };
-    let is_lost = |node: Option<NodeId>| node.is_some_and(|it| lost.contains(&it));
     effects.extend(
         before
             .resources
@@ -141,7 +176,7 @@ fn loss(before: &State, of: String, lost: &BTreeSet<NodeId>) -> Option<Loss> {
             .filter(|it| !it.temporary && is_lost(it.primary.node))
             .map(|it| after.resource(it)),
     );
-    let shared = before
+    let shared = state
         .volumes
         .values()
         .filter(|it| it.kind == Kind::Shared && is_lost(it.node));
@@ -166,6 +201,7 @@ fn loss(before: &State, of: String, lost: &BTreeSet<NodeId>) -> Option<Loss> {
 
 /// The cluster without the lost nodes, and the replacements that it has placed so far.
 struct Aftermath<'a> {
+    before: &'a State,
     state: &'a State,
     placer: Option<Placer<'a>>,
     has_quorum: bool,
@@ -179,8 +215,9 @@ impl<'a> Aftermath<'a> {
 
     fn resource(&mut self, resource: &Resource) -> Effect {
         let (state, standby) = (self.state, &resource.replication.standby);
-        let has_standby =
-            resource.is_durable() && standby.volume.is_some() && standby.outage(state).is_none();
+        let has_standby = resource.is_durable()
+            && standby.outage(state).is_none()
+            && super::durability::of_standby(self.before, resource).is_none();
         let (is_temporary, what) = match (self.has_quorum, has_standby, resource.primary.volume) {
             (true, true, _) => (true, "pauses until its standby has taken over"),
             (true, _, None)
@@ -191,6 +228,12 @@ impl<'a> Aftermath<'a> {
             {
                 (true, "starts again without its data")
             }
+            (true, _, Some(_)) if resource.outage(state).is_none() => {
+                match self.placer().place_instance(resource, Member::Primary) {
+                    Ok(_) => (true, "is down until its mirror has taken over"),
+                    Err(_) => (false, "stops, because the node of its mirror has no room"),
+                }
+            }
             (true, _, Some(_)) => (false, "stops, because no other node has its data"),
             _ => (false, "stops"),
         };
@@ -198,6 +241,7 @@ impl<'a> Aftermath<'a> {
             environment: Some(resource.key.environment.clone()),
             text: format!("resource {} {what}", resource.key.name),
             is_temporary,
+            is_accepted: state.refuses_copy(resource),
         }
     }
 
@@ -242,6 +286,7 @@ impl<'a> Aftermath<'a> {
             environment: Some(key.environment.clone()),
             text,
             is_temporary: replaced == lost,
+            is_accepted: false,
         })
     }
 }

@@ -227,6 +227,11 @@ pub fn data_of_removed_node(before: &State, node: NodeId) -> Option<String> {
     let volumes = before.volumes_on(node);
     let volumes =
         volumes.filter(|it| !matches!(it.kind, Kind::PerNode | Kind::Temporary | Kind::Standby));
+    let volumes = volumes.filter(|it| {
+        before
+            .mirror_of(it.id)
+            .is_none_or(|it| it.phase != crate::data::mirror::Phase::Current)
+    });
     let names = list(volumes.map(|it| format!("{} of {}", it.source_name(), it.environment)))?;
     Some(format!(
         "the users of {names} wait, because the only copy stays on the node's disk; it is used \

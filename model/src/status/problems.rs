@@ -4,11 +4,12 @@
 mod cluster;
 mod data;
 mod services;
+mod status;
 mod tracker;
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
-pub use self::{cluster::slow_notes, tracker::Tracker};
+pub use self::{cluster::slow_notes, status::Sections, tracker::Tracker};
 use super::{Problem, ProblemKind, Severity};
 use crate::{
     State, Time, history::visits::Visits, ids::EnvironmentKey, plan::Observations,

@@ -288,4 +288,5 @@ pub fn check_encoding(state: &State) {
     check(state.snapshots.values());
     check(state.restores.values());
     check(state.moves.values());
+    check(state.mirrors.values());
 }

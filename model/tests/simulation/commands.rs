@@ -81,7 +81,7 @@ catalogue! {
             Offsite.0: OffsiteCommand, ChangeNode.change: NodeChange, Trust.0: TrustChange,
             Certificate.0: CertificateChange, Access.0: AccessChange, Key.0: KeyChange,
             Team.0: TeamChange, Token.0: TokenChange, Channel.0: ChannelChange, Rotate.0: Rotation,
-            Problem.0: ProblemChange,
+            Problem.0: ProblemChange, Protection.0: ProtectionChange,
             SqlScript.1: SqlScriptChange, Git.1: GitChange, Set.0: Setting, Volume.0: VolumeCommand,
             SetAutoscaling.change: AutoscalingChange, Kept.0: KeptCommand, MoveData.0: MoveCommand,
             Domain.0: DomainChange, Timer.0: TimerCommand, Snapshot.0: SnapshotCommand,
@@ -115,6 +115,7 @@ catalogue! {
     KeptCommand { User: Restore Purge; Node: Release; Leader: Expire FreeSpace; }
     KeyChange { User: Add Remove; }
     LoadResult { Leader: Running Failed Gone; }
+    MirrorStep { Leader: Copied Lagging Close Closed Discard; }
     MoveCommand { User: Begin Evacuate Cancel; [nested Step.step: MoveStep] }
     MoveStep { Leader: Copy Copied Stop Stopped Switch Started Interrupted Failed; }
     NodeChange {
@@ -127,6 +128,11 @@ catalogue! {
         [nested Drill.0: DrillCommand]
     }
     ProblemChange { User: Mute SetHeartbeat; Leader: Record RecordHeartbeat; }
+    ProtectionChange {
+        User: Set SetDns;
+        Leader: BeginMirror RecordDns;
+        [nested Mirror.step: MirrorStep]
+    }
     PreviewCommand {
         User: Enable Disable Create Rehearse Destroy Reset RequestSync;
         Leader: Sync Reported ForgeFailed Start Expire;

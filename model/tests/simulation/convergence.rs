@@ -361,12 +361,32 @@ fn unfinished(state: &State) -> Option<String> {
     let is_listed = |node| state.nodes.contains_key(&node);
     first(state.rollouts.values().filter(|it| !it.phase.has_ended()))
         .or_else(|| first(state.running_moves()))
+        .or_else(|| {
+            let copies = fleet_model::status::protection::copies(state, &Space::default());
+            let is_pending = |it: &fleet_model::status::protection::SecondCopy| {
+                it.gap.as_ref().is_some_and(|it| it.is_pending)
+            };
+            first(
+                copies
+                    .into_iter()
+                    .filter(|it| state.cluster.is_protected && is_pending(it)),
+            )
+        })
+        .or_else(|| {
+            first(
+                state
+                    .mirrors
+                    .values()
+                    .filter(|it| it.phase != fleet_model::data::mirror::Phase::Current),
+            )
+        })
         .or_else(|| first(state.transfers()))
         .or_else(|| first(state.jobs.active()))
         .or_else(|| first(state.environments.values().filter(|it| it.destroying)))
         .or_else(|| {
             first(volumes.filter(|it| {
-                it.kind == Kind::Temporary || it.is_growing() && it.node.is_some_and(is_listed)
+                it.kind == Kind::Temporary && !state.is_mirror_copy(it.id)
+                    || it.is_growing() && it.node.is_some_and(is_listed)
             }))
         })
         .or_else(|| {

@@ -90,6 +90,38 @@ impl World {
         }
     }
 
+    /// Lets the node of a mirror, or more often that of its sources, fail for about as long as a
+    /// fail-over takes.
+    pub fn cut_off_mirror(&mut self) {
+        use Health::{Isolated, Off, Paused, WithoutLeader};
+        let (state, random) = (&self.checked.state, &mut self.random);
+        let mirror = random
+            .pick(&Vec::from_iter(state.mirrors.values()))
+            .copied();
+        let node = mirror.and_then(|it| {
+            if random.one_in(4) {
+                it.node(state)
+            } else {
+                it.source_node(state)
+            }
+        });
+        if let Some(machine) = node.and_then(|it| self.machine_of(it.id)) {
+            let health = *self
+                .random
+                .pick(&[Off, Paused, Isolated, WithoutLeader])
+                .unwrap();
+            let until = self.after(20_000, 90_000);
+            self.note(|| {
+                format!(
+                    "  machine {machine} is {health:?} until {}",
+                    until.0 / 1_000
+                )
+            });
+            self.set_health(machine, health, until);
+            self.run_for(Millis::seconds(20));
+        }
+    }
+
     /// Gives the servers of a machine a setting that prevents synchronous replication, for a while.
     pub fn make_server_unsafe(&mut self) {
         let machine = self.victim();

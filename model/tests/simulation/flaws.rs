@@ -28,6 +28,8 @@ pub enum Flaw {
     KeptVolumeIsDeleted,
     OfflineGrowthNeverEnds,
     RenameLeavesData,
+    MirrorLacksFence,
+    MirrorClaimsNewerData,
     // Processes and traffic.
     LeaseNeverEnds,
     StoppingCountsAsStopped,

@@ -2,6 +2,7 @@
 
 mod chores;
 mod copies;
+mod mirrors;
 mod problems;
 
 use std::{collections::BTreeMap, rc::Rc};
@@ -53,6 +54,7 @@ pub struct Leader {
     /// The CPU time of each frontend, in microseconds.
     cpu_usec: u64,
     watch: problems::Watch,
+    rounds: mirrors::All,
 }
 
 impl Leader {
@@ -79,6 +81,7 @@ impl Leader {
             sent: BTreeMap::new(),
             cpu_usec: 0,
             watch: problems::Watch::default(),
+            rounds: BTreeMap::new(),
         }
     }
 
@@ -110,6 +113,7 @@ impl World {
             self.watch_problems();
         }
         self.copy_data();
+        self.copy_mirrors();
         let is_due = self
             .leader
             .next_wake
@@ -168,7 +172,7 @@ impl World {
         let is_delayed = self.setup.has_late_plans && !is_urgent && self.fails(2 * odds);
         if !is_delayed {
             // The pause of a move stops all users of its data, after a while also during a deploy.
-            let keeps_counts = !matches!(command, Command::MoveData(_));
+            let keeps_counts = !matches!(command, Command::MoveData(_) | Command::Protection(_));
             self.commit_plan(command, keeps_counts);
         }
         !is_delayed

@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_model::{
-    Command, State,
+    Command, State, Time,
     command::{
-        KeptCommand, MoveCommand, MoveStep, NodeChange, ReplicationStep, ResourceCommand,
-        SnapshotCommand, VolumeCommand,
+        KeptCommand, MirrorStep, MoveCommand, MoveStep, NodeChange, ProtectionChange,
+        ReplicationStep, ResourceCommand, SnapshotCommand, VolumeCommand,
     },
     data::{
         restore::Input,
@@ -26,6 +26,8 @@ use super::{worker::directory, world::World};
 #[derive(Default)]
 pub struct Ledger {
     last_write: u64,
+    /// The first write of each true time.
+    times: BTreeMap<u64, Time>,
     /// The writes in ascending order, by the id of the cluster and of the volume.
     pub owed: BTreeMap<(String, VolumeId), Vec<u64>>,
     /// The volume that has taken the place of another, with all its data.
@@ -40,6 +42,14 @@ impl Ledger {
     pub fn next_write(&mut self) -> u64 {
         self.last_write += 1;
         self.last_write
+    }
+
+    /// Returns when a write was acknowledged.
+    pub fn time_of(&self, write: u64) -> Time {
+        self.times
+            .range(..=write)
+            .next_back()
+            .map_or(Time(0), |it| *it.1)
     }
 
     fn current(&self, volume: VolumeId) -> VolumeId {
@@ -85,6 +95,8 @@ fn replaces_data(before: &State, command: &Command) -> bool {
             _ => false,
         },
         Command::Rename(rename) => rename.replace,
+        // `check_fail_over` decides what a mirror owes.
+        Command::Protection(_) => true,
         Command::Kept(KeptCommand::Restore { .. })
         | Command::Volume(VolumeCommand::Destroy { .. })
         | Command::Resource(_, ResourceCommand::Destroy { .. }) => true,
@@ -122,6 +134,14 @@ fn first_missing(owed: &[u64], stored: &[u64]) -> Option<u64> {
 
 impl World {
     pub fn acknowledge(&mut self, volume: VolumeId, write: u64) {
+        if self
+            .ledger
+            .times
+            .last_key_value()
+            .is_none_or(|it| *it.0 < write && *it.1 < self.now)
+        {
+            self.ledger.times.insert(write, self.now);
+        }
         let current = self.ledger.current(volume);
         if listed(self.state(), current).is_some() && !self.ledger.abandoned.contains(&current) {
             let key = directory(self.state(), current);
@@ -186,6 +206,16 @@ impl World {
             !is_gone
         });
         match command {
+            Command::Protection(change) => {
+                if let ProtectionChange::Mirror {
+                    id,
+                    step: MirrorStep::Closed { .. },
+                    ..
+                } = **change
+                {
+                    self.check_fail_over(before, id);
+                }
+            }
             Command::MoveData(MoveCommand::Step {
                 step: MoveStep::Switch,
                 ..

@@ -36,6 +36,7 @@ pub fn facts() -> Facts {
         COPY_CAPABILITY,
         GATEWAY_CAPABILITY,
         JOBS_CAPABILITY,
+        fleet_model::data::mirror::MIRROR_CAPABILITY,
         NFS_CLIENT_CAPABILITY,
         NFS_SERVER_CAPABILITY,
         PORTS_CAPABILITY,

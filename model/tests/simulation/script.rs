@@ -27,10 +27,14 @@ pub enum Topic {
     Database,
     Sources,
     Administration,
+    /// Its seeds are a range of their own, and its actions are in no other topic.
+    Protection,
 }
 
+const PROTECTION_SEEDS: u64 = 9_000_000_000_000_000;
+
 impl Topic {
-    pub const ALL: [Self; 8] = [
+    const MIXED: [Self; 8] = [
         Self::Releases,
         Self::Processes,
         Self::Sleep,
@@ -43,7 +47,10 @@ impl Topic {
 
     /// Returns the `n`th seed with this topic.
     pub fn seed(self, n: u64) -> u64 {
-        n * Self::ALL.len() as u64 + self as u64
+        match self {
+            Self::Protection => PROTECTION_SEEDS + n,
+            _ => n * Self::MIXED.len() as u64 + self as u64,
+        }
     }
 }
 
@@ -145,17 +152,23 @@ const ACTIONS: &[Action] = {
         action("suspend the leader", &[], 1, Fault(World::suspend_leader)),
         action("restore the cluster", &[Backups], 1, Fault(World::restore_cluster)),
         action("recover the cluster", &[], 1, Fault(World::recover_cluster)),
+        action("protect", &[Protection], 2, Cluster(cluster::protection)),
+        action("cut off a side of a mirror", &[Protection], 8, Fault(World::cut_off_mirror)),
     ]
 };
 
 impl Setup {
     pub fn new(seed: u64) -> Self {
-        let topic = Topic::ALL[seed as usize % Topic::ALL.len()];
+        let topic = match seed {
+            PROTECTION_SEEDS.. => Topic::Protection,
+            _ => Topic::MIXED[seed as usize % Topic::MIXED.len()],
+        };
         let mut random = Random::new(!seed);
         let level = match topic {
             Topic::Releases => {
                 FormatLevel(1 + random.between(0, FormatLevel::LATEST.0.into()) as u32)
             }
+            Topic::Protection => FormatLevel::LATEST,
             Topic::Processes | Topic::Backups if random.one_in(5) => FormatLevel::V2,
             _ if random.one_in(5) => FormatLevel::V3,
             _ => FormatLevel::LATEST,
@@ -181,7 +194,10 @@ impl Setup {
         let mut random = Random::new(self.seed);
         let mut urn = Vec::new();
         for action in ACTIONS {
-            let factor = match action.topics.contains(&self.topic) {
+            let is_frequent = action.topics.contains(&self.topic)
+                || self.topic == Topic::Protection && action.topics.contains(&Topic::Volumes);
+            let factor = match is_frequent {
+                false if action.topics == [Topic::Protection] => 0,
                 _ if matches!(action.run, Run::Fault(_)) && !self.has_faults => 0,
                 true => random.between(2, 12),
                 false => u64::from(random.one_in(3)),
@@ -228,7 +244,9 @@ fn parts(topic: Topic, level: FormatLevel, random: &mut Random) -> Vec<Part> {
         (BuildStep, v1, &[Topic::Sources]),
     ];
     let chosen = all.into_iter().filter(|(part, needed, topics)| {
-        let is_likely = topics.contains(&topic);
+        let is_likely = topics.contains(&topic)
+            || topic == Topic::Protection
+                && matches!(part, Stateful | Volume | Postgres | Cache | Timers);
         let is_drawn = if is_likely {
             !random.one_in(4)
         } else {

@@ -61,8 +61,13 @@ impl World {
             options: EnvironmentOptions::default(),
         };
         self.submit(staging).unwrap();
-        if self.setup.parts.contains(&Part::Durable) {
+        let is_protected = self.setup.topic == Topic::Protection;
+        if self.setup.parts.contains(&Part::Durable) || is_protected {
             self.submit(Command::MakePrivate).unwrap();
+        }
+        if is_protected && !self.random.one_in(4) {
+            self.submit(fleet_model::command::ProtectionChange::Set { on: true }.into())
+                .unwrap();
         }
         if self.setup.parts.contains(&Part::Sleep) {
             self.submit(Command::Set(Setting::SleepAfter(

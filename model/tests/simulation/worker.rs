@@ -113,7 +113,7 @@ impl Worker {
         for it in self.processes.values_mut().filter(|it| it.is_running()) {
             if it.phase == Phase::Stopping {
                 it.end(Phase::Stopped, None);
-            } else if it.program.role == Role::Job || it.program.needs_lease || fails() {
+            } else if it.program.role == Role::Job || it.program.needs_lease() || fails() {
                 it.end(Phase::Failed, Some(1));
             } else {
                 (it.phase, it.server) = (Phase::Starting, None);
@@ -153,6 +153,11 @@ impl World {
             if must_stop || is_withdrawn && process.phase == Phase::Assigned {
                 process.stop(stop_at);
             }
+        }
+        for it in worker.processes.values_mut() {
+            let mut volumes = it.program.volumes.iter();
+            it.program.is_fenced = volumes.any(|it| state.mirror_of(it.0).is_some())
+                && self.flaw != Some(Flaw::MirrorLacksFence);
         }
         worker.orders = state;
         self.store_labels(machine);
@@ -201,7 +206,7 @@ impl World {
     /// The supervisor of a machine that continues after a pause first kills what is overdue.
     pub fn enforce_leases(&mut self, machine: usize) {
         let mut processes = std::mem::take(&mut self.machines[machine].worker.processes);
-        for process in processes.values_mut().filter(|it| it.program.needs_lease) {
+        for process in processes.values_mut().filter(|it| it.program.needs_lease()) {
             self.enforce_lease(machine, process);
             if process.phase == Phase::Stopping && process.transition_at <= self.now {
                 process.end(Phase::Stopped, None);
@@ -211,7 +216,7 @@ impl World {
     }
 
     fn enforce_lease(&mut self, machine: usize, process: &mut Process) {
-        let is_enforced = process.program.needs_lease && self.flaw != Some(Flaw::LeaseNeverEnds);
+        let is_enforced = process.program.needs_lease() && self.flaw != Some(Flaw::LeaseNeverEnds);
         if is_enforced && process.is_running() && !self.has_lease(machine, SINGLETONS_STOP_AFTER) {
             let from = self.machines[machine].worker.lease_from.unwrap_or_default();
             process.stop(from.plus(SINGLETONS_KILLED_AFTER));
@@ -266,7 +271,7 @@ impl World {
             .jobs
             .get(id)
             .is_some_and(|it| it.started.is_none());
-        let awaits_lease = program.needs_lease && !self.has_lease(machine, SINGLETONS_STOP_AFTER);
+        let awaits_lease = program.needs_lease() && !self.has_lease(machine, SINGLETONS_STOP_AFTER);
         // The supervisor refuses a second exclusive claim of a volume.
         let has_claim = |it: &Process| it.is_running() && it.program.volumes == program.volumes;
         let awaits_volume = program.role == Role::Resource

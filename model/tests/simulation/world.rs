@@ -98,6 +98,7 @@ pub struct Stats {
     pub writes: u64,
     pub failovers: u64,
     pub moves: u64,
+    pub mirror_failovers: u64,
 }
 
 impl std::ops::AddAssign for Stats {
@@ -108,6 +109,7 @@ impl std::ops::AddAssign for Stats {
         self.writes += other.writes;
         self.failovers += other.failovers;
         self.moves += other.moves;
+        self.mirror_failovers += other.mirror_failovers;
     }
 }
 

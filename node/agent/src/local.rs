@@ -92,6 +92,9 @@ impl Local for Service {
             cluster_id: node.identity.cluster_id.clone(),
             node_id: node.identity.node_id,
             name: node.identity.name.clone(),
+            notes: Vec::from_iter((!address.is_empty() && node.control_addresses().len() == 3).then(|| {
+                "with three servers, apps and their data can survive the loss of any one: fleet cluster protect".to_owned()
+            })),
             address,
         }))
     }

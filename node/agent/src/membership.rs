@@ -125,6 +125,9 @@ pub(super) fn become_member(
     first_start
         .write(paths)
         .map_err(MembershipError::FirstStart)?;
+    if let Err(error) = std::fs::File::create(paths.ipv6_default()) {
+        tracing::warn!(%error, "the node will listen on IPv6 only with the setting ipv6");
+    }
     // Record the machine id and the inode, so that a copy of the data directory does not start.
     DataDirLocation::record(paths)?;
     identity.write(paths)?;

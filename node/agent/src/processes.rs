@@ -11,7 +11,9 @@ use fleet_network::gateway::LISTENER as GATEWAY_LISTENER;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Mutex;
 
-use super::{executable::is_outdated, gateway_port, proxy::Proxy, upgrade::Upgrades};
+use super::{
+    executable::is_outdated, gateway_port, ingress_ports, proxy::Proxy, upgrade::Upgrades,
+};
 use fleet_local::config::{Node, write_atomic};
 use fleet_local::status::Alarms;
 use fleet_supervisor::{
@@ -27,10 +29,6 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The CPU weight of the managed processes. It is ten times that of a frontend,
 /// because all requests pass through the ingress, and a slow Raft leader loses its leadership.
 const CPU_WEIGHT: u32 = 10 * Limits::CPU_WEIGHT;
-
-/// The names under which the ingress receives the public sockets.
-const HTTP: &str = "http";
-const HTTPS: &str = "https";
 
 const CONTROL_ID: &str = "control";
 
@@ -120,11 +118,13 @@ impl ManagedProcesses {
                 .context("failed starting control")?;
         }
         if node.settings.roles.has(Role::Ingress) {
-            self.listen(node).await?;
-            self.ensure_proxy(Proxy::INGRESS, |number| self.ingress_spec(node, number))
-                .await
-                .context("failed starting the ingress")?;
-            self.close_unused_https_port(node).await;
+            let ports = ingress_ports::open(&self.supervisor, &node.settings).await?;
+            self.ensure_proxy(Proxy::INGRESS, |number| {
+                self.ingress_spec(node, &ports, number)
+            })
+            .await
+            .context("failed starting the ingress")?;
+            ingress_ports::close_others(&self.supervisor, &ports).await;
         }
         if node.settings.roles.has(Role::Control) {
             // Control exits without the key, and only its own log would have the reason.
@@ -137,9 +137,9 @@ impl ManagedProcesses {
     /// the new one once it is ready.
     pub(super) async fn replace_ingress(&self, node: &Node) -> anyhow::Result<ProcessInfo> {
         let _lock = self.change_lock.lock().await;
-        self.listen(node).await?;
+        let ports = ingress_ports::open(&self.supervisor, &node.settings).await?;
         let processes = self.supervisor.list().await?;
-        let next = self.ingress_spec(node, Proxy::INGRESS.next_number(&processes))?;
+        let next = self.ingress_spec(node, &ports, Proxy::INGRESS.next_number(&processes))?;
         let started = match Proxy::INGRESS.serving(&processes) {
             Some(old) => self.supervisor.replace(&old.id, next).await,
             None => self.start_proxy(Proxy::INGRESS, next, &processes).await,
@@ -147,7 +147,7 @@ impl ManagedProcesses {
         let started =
             started.context("the new ingress did not become ready; the old one keeps serving")?;
         self.forget_exited().await;
-        self.close_unused_https_port(node).await;
+        ingress_ports::close_others(&self.supervisor, &ports).await;
         Ok(started)
     }
 
@@ -274,28 +274,6 @@ impl ManagedProcesses {
         }
     }
 
-    async fn listen(&self, node: &Node) -> anyhow::Result<()> {
-        let address = node.settings.http_listen;
-        let bound = self.supervisor.listen(HTTP, address).await;
-        bound.with_context(|| format!("failed listening on {address}"))?;
-        if let Some(address) = node.settings.https_listen {
-            let bound = self.supervisor.listen(HTTPS, address).await;
-            bound.with_context(|| {
-                format!("failed listening on {address} (https_listen = \"off\" disables HTTPS)")
-            })?;
-        }
-        Ok(())
-    }
-
-    /// Closes a port that is no longer served, so that its clients are refused instead of waiting.
-    async fn close_unused_https_port(&self, node: &Node) {
-        if node.settings.https_listen.is_none()
-            && let Err(error) = self.supervisor.close_listener(HTTPS).await
-        {
-            tracing::warn!(%error, "cannot close the HTTPS port");
-        }
-    }
-
     /// Deletes the records of exited proxies. A failure is retried on the next call.
     async fn forget_exited(&self) {
         let processes = self.supervisor.list().await.unwrap_or_default();
@@ -307,11 +285,14 @@ impl ManagedProcesses {
         }
     }
 
-    fn ingress_spec(&self, node: &Node, number: u64) -> anyhow::Result<ProcessSpec> {
+    fn ingress_spec(
+        &self,
+        node: &Node,
+        ports: &[String],
+        number: u64,
+    ) -> anyhow::Result<ProcessSpec> {
         let mut spec = self.proxy_spec(node, Proxy::INGRESS, number)?;
-        spec.listeners = vec![HTTP.to_owned()];
-        let https = node.settings.https_listen.map(|_| HTTPS.to_owned());
-        spec.listeners.extend(https);
+        spec.listeners = ports.to_vec();
         Ok(spec)
     }
 
@@ -389,8 +370,8 @@ pub(super) async fn drain_ingresses(supervisor: &fleet_supervisor::Client) {
             .filter_map(|it| Some(supervisor.stop(&it.id, Proxy::INGRESS.grace_of(it)?)));
         futures::future::try_join_all(stops).await?;
         // Otherwise new clients would wait until the frontends have stopped.
-        supervisor.close_listener(HTTP).await?;
-        supervisor.close_listener(HTTPS).await
+        ingress_ports::close_others(supervisor, &[]).await;
+        Ok::<_, fleet_supervisor::Error>(())
     };
     if let Err(error) = drain.await {
         tracing::warn!(%error, "cannot drain the ingress");

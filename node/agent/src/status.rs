@@ -18,10 +18,17 @@ const STABLE_AFTER: Duration = Duration::from_secs(10);
 /// Sends status reports until the future is dropped.
 pub(super) async fn publish(node: &Node, alarms: &Alarms, upgrades: &Upgrades) {
     let next = || {
+        let listeners = listeners::public(&node.settings).unwrap_or_default();
+        let has_ipv6 = listeners
+            .iter()
+            .any(|it| it.purpose == "HTTP" && it.address.starts_with('['));
+        let mut public_addresses = node.settings.public_addresses();
+        public_addresses.retain(|it| it.is_ipv4() || has_ipv6);
         let report = Report {
+            public_addresses,
             upgrade: upgrades.state(),
             load: crate::load::measure(),
-            listeners: listeners::public(&node.settings).unwrap_or_default().into(),
+            listeners: listeners.into(),
             ..status::report(node, alarms)
         };
         (report, node.control_addresses())

@@ -50,6 +50,8 @@ pub(super) fn spawn(context: &Arc<Context>, stopped: &watch::Receiver<bool>) -> 
         "retention of artefacts" => blobs::retention::run [stopped];
         "snapshots and restores" => leader::data_snapshots::run;
         "moves" => leader::moves::run;
+        "mirrors" => leader::mirrors::run;
+        "address records" => leader::addresses::run;
         "lost artefacts" => leader::lost_blobs::run;
         "WAL archives" => leader::archives::run;
         "inspections of databases" => leader::inspections::run;

@@ -5,7 +5,11 @@ pub(crate) mod metrics;
 pub(crate) mod problems;
 mod service;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use fleet_local::status;
 use fleet_model::{
@@ -22,6 +26,8 @@ pub(super) use self::service::service;
 
 /// Pause after a failed quorum read.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+const QUORUM_LOST_AFTER: Duration = Duration::from_secs(3);
 
 /// Reports to the other control nodes and checks the quorum, until dropped.
 pub(super) fn run(context: Arc<Context>) -> impl Future<Output = ()> {
@@ -51,15 +57,20 @@ pub(super) fn run(context: Arc<Context>) -> impl Future<Output = ()> {
 /// be dead or partitioned. A quorum read proves that a majority responds and that this node applies
 /// the log.
 async fn check_quorum(context: &Context) {
+    let mut failing_since = None;
     loop {
         let pause = match context.quorum_read().await {
             Ok(_) => {
                 context.alarms.clear(ProblemKind::NoQuorum);
+                failing_since = None;
                 status::INTERVAL
             }
             Err(error) => {
                 let detail = format!("quorum reads fail: {error}");
                 context.alarms.raise(ProblemKind::NoQuorum, detail);
+                if failing_since.get_or_insert_with(Instant::now).elapsed() >= QUORUM_LOST_AFTER {
+                    context.monitor.quorum_lost.notify_waiters();
+                }
                 RETRY_DELAY
             }
         };

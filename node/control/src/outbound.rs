@@ -7,6 +7,7 @@ use std::{
 };
 
 use fleet_model::State;
+use fleet_model::traffic::addresses::is_private;
 use fleet_trust::WebConnector;
 use reqwest::{Client, ClientBuilder, Url};
 
@@ -66,19 +67,6 @@ pub(crate) async fn public_addresses(state: &State, url: &Url) -> Result<Vec<Soc
             "{host} has a private address, which needs the role admin on *"
         )),
         false => Ok(found),
-    }
-}
-
-fn is_private(address: IpAddr) -> bool {
-    match address {
-        // 100.64.0.0/10 is the shared address space of RFC 6598.
-        IpAddr::V4(ip) => {
-            ip.is_private()
-                || ip.is_link_local()
-                || matches!(ip.octets(), [0 | 127 | 224.., ..] | [100, 64..128, ..])
-        }
-        // All public unicast addresses are in 2000::/3.
-        IpAddr::V6(ip) => ip.segments()[0] >> 13 != 1,
     }
 }
 

@@ -87,12 +87,38 @@ pub(crate) fn xattrs(path: &Path, buffer: &mut [u8]) -> io::Result<Vec<(String, 
 
 /// Visits `root` and everything below it, each directory before its entries.
 pub fn walk(root: &Path, mut visit: impl FnMut(&Node<'_>) -> io::Result<()>) -> io::Result<()> {
-    descend(&File::open(root)?, Path::new(""), &mut visit)
+    descend(&File::open(root)?, Path::new(""), true, &mut visit)
+}
+
+/// Visits `path` if it exists below `root`, and with `is_deep` also everything below it.
+pub(crate) fn walk_at(
+    root: &File,
+    path: &Path,
+    is_deep: bool,
+    mut visit: impl FnMut(&Node<'_>) -> io::Result<()>,
+) -> io::Result<()> {
+    let handle = match path.parent().zip(path.file_name()) {
+        Some((parent, name)) => {
+            open_directory(root, parent).and_then(|it| Ok(open_entry(&it, name)?))
+        }
+        None => root.try_clone(),
+    };
+    match handle {
+        Err(error) if is_gone(&error) => Ok(()),
+        handle => descend(&handle?, path, is_deep, &mut visit),
+    }
+}
+
+/// Whether a path was not opened because it, or one of its directories, was removed or replaced.
+pub(crate) fn is_gone(error: &io::Error) -> bool {
+    let errno = Errno::from_io_error(error);
+    matches!(errno, Some(Errno::NOENT | Errno::NOTDIR | Errno::LOOP))
 }
 
 fn descend(
     handle: &File,
     path: &Path,
+    is_deep: bool,
     visit: &mut impl FnMut(&Node<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
     let metadata = &handle.metadata()?;
@@ -103,7 +129,7 @@ fn descend(
     };
     let add_path = |error| add_path(path, error);
     visit(&node).map_err(add_path)?;
-    if !metadata.is_dir() {
+    if !is_deep || !metadata.is_dir() {
         return Ok(());
     }
     if path.iter().count() > MAX_DEPTH {
@@ -113,7 +139,7 @@ fn descend(
         let name = entry?.file_name();
         match open_entry(handle, &name) {
             Err(Errno::NOENT) => {}
-            child => descend(&child?, &path.join(name), visit)?,
+            child => descend(&child?, &path.join(name), true, visit)?,
         }
     }
     Ok(())

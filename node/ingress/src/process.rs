@@ -115,6 +115,8 @@ async fn run_ingress(node: &Node, duplicate: DuplicateFd) -> anyhow::Result<()> 
     descriptors::raise_limit();
     let [http, https] = ["http", "https"].map(|name| inherited.listeners(name));
     let mut listeners = Listeners { http, https };
+    listeners.http.extend(inherited.listeners("http6"));
+    listeners.https.extend(inherited.listeners("https6"));
     if listeners.http.is_empty() && listeners.https.is_empty() {
         let bind = |address| {
             TcpListener::bind(address).with_context(|| format!("failed listening on {address}"))
@@ -333,6 +335,7 @@ impl Ingress {
             connections: self.server.connections.clone(),
             balancers: Arc::clone(&self.balancers),
             control_status,
+            leader_seen_ms: self.proxy.health.leader_seen_ms.clone(),
             started: self.proxy.started,
             fence: stored.obeyed.unwrap_or_default(),
             report_state: ReportState::default(),

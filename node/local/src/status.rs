@@ -30,6 +30,7 @@ pub fn report(node: &Node, alarms: &Alarms) -> Report {
         upgrade: Upgrade::Complete,
         load: None,
         listeners: Default::default(),
+        public_addresses: Vec::new(),
         problems: alarms.problems(NodeId(node.identity.node_id)),
     }
 }

@@ -22,6 +22,7 @@ pub mod handoff;
 pub mod local;
 mod pool;
 mod protocol;
+mod reach;
 pub mod relay;
 pub mod sockets;
 mod stream;
@@ -31,7 +32,9 @@ pub mod unix_socket;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub use self::{address::Address, datagrams::Datagrams, dialer::Dialer, stream::Stream};
+pub use self::{
+    address::Address, datagrams::Datagrams, dialer::Dialer, reach::Reach, stream::Stream,
+};
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)

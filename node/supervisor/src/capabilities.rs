@@ -61,6 +61,9 @@ pub struct Capabilities {
     /// [`Tmpfs`](super::Tmpfs). A supervisor of version 0.1.0 would ignore them.
     #[wire(2150)]
     pub claims: bool,
+    /// The supervisor can put the processes with a claim under the singleton lease.
+    #[wire(5500)]
+    pub fences: bool,
     /// Why cgroups are not used. Empty if they are used.
     #[wire(12)]
     pub cgroup_problem: String,

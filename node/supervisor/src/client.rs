@@ -111,10 +111,19 @@ impl Client {
     }
 
     /// Extends the lease of the [singletons](ProcessSpec::singleton). A time before the current end
-    /// of the lease has no effect.
-    pub async fn renew_lease(&self, until: BootTime) -> Result<(), Error> {
+    /// of the lease has no effect. Each process with a claim in `fenced` counts as a singleton too.
+    pub async fn renew_lease(&self, until: BootTime, fenced: Vec<String>) -> Result<(), Error> {
         let until_boot_ms = until.0;
-        expect_done(self.call(Request::Renew { until_boot_ms }, TIMEOUT).await?)
+        expect_done(
+            self.call(
+                Request::Renew {
+                    until_boot_ms,
+                    fenced,
+                },
+                TIMEOUT,
+            )
+            .await?,
+        )
     }
 
     /// Binds `address` under `name` and returns the bound address. Repeating the call returns the

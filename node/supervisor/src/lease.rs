@@ -20,7 +20,10 @@ use rustix::time::{
     timerfd_settime,
 };
 
-use super::record::{self, LeaseRecord};
+use super::{
+    record::{self, LeaseRecord},
+    spec::ProcessSpec,
+};
 use fleet_local::clock::BootTime;
 
 /// The time from expiry to SIGKILL. It overrides the grace period of the process.
@@ -28,6 +31,8 @@ const GRACE: Millis = Millis(SINGLETONS_KILLED_AFTER.0 - SINGLETONS_STOP_AFTER.0
 
 pub(super) struct Lease {
     until: BootTime,
+    /// The claims whose processes count as singletons.
+    fenced: Vec<String>,
     path: PathBuf,
     boot_id: String,
     timer: OwnedFd,
@@ -47,6 +52,7 @@ impl Lease {
         let flags = TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK;
         let mut lease = Self {
             until: BootTime(0),
+            fenced: Vec::new(),
             boot_id: boot_id.to_owned(),
             timer: timerfd_create(TimerfdClockId::Boottime, flags)?,
             path,
@@ -56,7 +62,7 @@ impl Lease {
         if let Ok(stored) = LeaseRecord::decode(stored.as_slice())
             && stored.boot_id == boot_id
         {
-            lease.until = BootTime(stored.until_boot_ms);
+            (lease.until, lease.fenced) = (BootTime(stored.until_boot_ms), stored.fenced);
         }
         lease.arm_timer(BootTime::now())?;
         Ok(lease)
@@ -69,11 +75,17 @@ impl Lease {
     }
 
     /// Extends the lease. An earlier time has no effect.
-    pub(super) fn renew(&mut self, until: BootTime, now: BootTime) -> io::Result<()> {
-        if until > self.until {
+    pub(super) fn renew(
+        &mut self,
+        until: BootTime,
+        fenced: Vec<String>,
+        now: BootTime,
+    ) -> io::Result<()> {
+        if until >= self.until {
             let stored = LeaseRecord {
                 boot_id: self.boot_id.clone(),
                 until_boot_ms: until.0,
+                fenced,
             };
             // Write first, so that the next supervisor does not stop singletons early. No sync is
             // needed, because a power failure ends all processes. A failed write is not fatal: the
@@ -81,9 +93,17 @@ impl Lease {
             if let Err(error) = record::replace(&self.path, &stored.encode()) {
                 tracing::warn!(%error, "the singleton lease was renewed but cannot be saved");
             }
-            self.until = until;
+            (self.until, self.fenced) = (until, stored.fenced);
         }
         self.arm_timer(now)
+    }
+
+    pub(super) fn fences(&self, claim: &String) -> bool {
+        self.fenced.contains(claim)
+    }
+
+    pub(super) fn covers(&self, spec: &ProcessSpec) -> bool {
+        spec.singleton || spec.claims.iter().any(|it| self.fences(&it.name))
     }
 
     pub(super) fn state(&self, now: BootTime) -> LeaseState {
@@ -142,9 +162,15 @@ mod tests {
             LeaseState::Expired(Millis(0)),
             "a lease that was never renewed is expired"
         );
-        open("one").renew(now.plus(Millis(60_000)), now).unwrap();
+        let volume = "volume 1".to_owned();
+        open("one")
+            .renew(now.plus(Millis(60_000)), vec![volume.clone()], now)
+            .unwrap();
         assert_eq!(open("one").state(now), LeaseState::Valid);
-        open("one").renew(now.plus(Millis(1)), now).unwrap();
+        open("one")
+            .renew(now.plus(Millis(1)), Vec::new(), now)
+            .unwrap();
+        assert!(open("one").fences(&volume));
         assert_eq!(
             open("one").state(now),
             LeaseState::Valid,
@@ -158,7 +184,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut lease = Lease::open(dir.path().join("missing/lease"), "one").unwrap();
         let now = BootTime::now();
-        lease.renew(now.plus(Millis(60_000)), now).unwrap();
+        lease
+            .renew(now.plus(Millis(60_000)), Vec::new(), now)
+            .unwrap();
         assert_eq!(lease.state(now), LeaseState::Valid);
     }
 }

@@ -84,7 +84,8 @@ impl Listeners {
     }
 
     /// Binds `requested` under `name`, or returns the existing socket's address. A previous socket
-    /// with that name stays open until a process that has the new one is ready.
+    /// with that name stays open until a process that has the new one is ready. With a name that ends
+    /// in `6`, an IPv6 socket leaves IPv4 to another.
     pub(super) fn listen(
         &mut self,
         name: &str,
@@ -122,7 +123,7 @@ impl Listeners {
             }
             _ => Error::Bind { address, source },
         };
-        let fd = bind(address).map_err(failed)?;
+        let fd = bind(address, name.ends_with('6')).map_err(failed)?;
         let bound = local_address(&fd).map_err(failed)?;
         let socket = Socket {
             requested,
@@ -237,7 +238,7 @@ impl Listeners {
 }
 
 /// Returns a non-blocking listening TCP socket.
-fn bind(address: SocketAddr) -> io::Result<OwnedFd> {
+fn bind(address: SocketAddr, is_ipv6_only: bool) -> io::Result<OwnedFd> {
     let family = if address.is_ipv4() {
         AddressFamily::INET
     } else {
@@ -247,6 +248,9 @@ fn bind(address: SocketAddr) -> io::Result<OwnedFd> {
     let fd = rustix::net::socket_with(family, SocketType::STREAM, flags, None)?;
     // Connections in TIME_WAIT must not block the port.
     sockopt::set_socket_reuseaddr(&fd, true)?;
+    if is_ipv6_only && address.is_ipv6() {
+        sockopt::set_ipv6_v6only(&fd, true)?;
+    }
     rustix::net::bind(&fd, &address)?;
     rustix::net::listen(&fd, BACKLOG)?;
     Ok(fd)

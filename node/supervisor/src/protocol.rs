@@ -100,6 +100,9 @@ pub(crate) enum Request {
     Renew {
         #[wire(1)]
         until_boot_ms: u64,
+        /// Each process with one of these claims counts as a singleton, also if it already runs.
+        #[wire(2)]
+        fenced: Vec<String>,
     },
     #[wire(81)]
     CloseListener {
@@ -115,6 +118,18 @@ pub(crate) enum Request {
     },
     #[wire(2151)]
     Thaw,
+    /// Like `Freeze`, but for several claims, and also for processes that are stopping.
+    #[wire(5500)]
+    FreezeBriefly {
+        #[wire(1)]
+        claims: Vec<String>,
+    },
+    /// Lists the processes with these claims, and their descendants. The claims must be fenced.
+    #[wire(5501)]
+    FencedUsers {
+        #[wire(1)]
+        claims: Vec<String>,
+    },
 }
 
 /// A message from the supervisor.
@@ -171,6 +186,11 @@ pub(crate) enum Response {
         #[wire(1)]
         usages: Vec<Usage>,
     },
+    #[wire(5500)]
+    Pids {
+        #[wire(1)]
+        pids: Vec<u32>,
+    },
 }
 
 /// The response to a ping.
@@ -210,7 +230,8 @@ pub enum Refusal {
     /// The process could not be started.
     #[wire(4)]
     Spawn,
-    /// A replacement exited or timed out before it was ready, or a freeze is not complete yet.
+    /// A replacement exited or timed out before it was ready, a freeze is not complete yet, or a
+    /// claim is not fenced yet.
     #[wire(5)]
     NotReady,
     /// The address could not be bound.

@@ -96,6 +96,8 @@ pub(crate) struct LeaseRecord {
     /// In milliseconds since boot.
     #[wire(2)]
     pub(crate) until_boot_ms: u64,
+    #[wire(3)]
+    pub(crate) fenced: Vec<String>,
 }
 
 pub(super) struct Records {

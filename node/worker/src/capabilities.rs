@@ -10,6 +10,7 @@ use fleet_model::{
     build::image::{BUILDER_CAPABILITY, CONTAINERS_CAPABILITY},
     cluster::network::{GATEWAY_CAPABILITY, PORT_FILTER_CAPABILITY},
     cluster::node::GPU_CAPABILITY,
+    data::mirror::MIRROR_CAPABILITY,
     data::resource::engine::Engine,
     data::volume::{
         COPY_CAPABILITY, NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY, size::SIZES_CAPABILITY,
@@ -77,12 +78,14 @@ fn static_capabilities(
     settings: &ContainerSettings,
 ) -> Vec<wire::Capability> {
     // Volumes need a supervisor that records which processes use them (claims).
-    let volumes = match supervisor.claims {
-        true => Ok("volumes, empty directories and files".into()),
+    let if_supported = |is_supported, detail: &str| match is_supported {
+        true => Ok(detail.to_owned()),
         false => Err(
             "the supervisor is from an older version; run fleetd stop and start it again".into(),
         ),
     };
+    let volumes = if_supported(supervisor.claims, "volumes, empty directories and files");
+    let mirrors = if_supported(supervisor.fences, "second copies of volumes");
     let privileged = match settings.allow_privileged {
         true => Ok("privileged containers and host paths are allowed".into()),
         false => Err("the setting allow_privileged is off".into()),
@@ -91,6 +94,7 @@ fn static_capabilities(
     let copies = volumes.clone().map(|_| "to and from other nodes".into());
     all.push(capability_from_result(COPY_CAPABILITY, copies));
     all.push(capability_from_result(VOLUMES_CAPABILITY, volumes));
+    all.push(capability_from_result(MIRROR_CAPABILITY, mirrors));
     all.push(capability_from_result(PRIVILEGED_CAPABILITY, privileged));
     all
 }

@@ -7,7 +7,10 @@ use std::{
     time::Duration,
 };
 
-use fleet_images::volume::copy::{Destination, Source};
+use fleet_images::volume::copy::{
+    Destination, Source,
+    mirror::{MirrorDestination, MirrorSource},
+};
 use fleet_model::ids::VolumeId;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -17,7 +20,7 @@ use crate::error::blocking;
 /// After this time without a pass, a copy counts as abandoned, and its temporary files are freed.
 const IDLE: Duration = Duration::from_hours(1);
 
-/// The latest pass of each volume.
+/// The latest pass of each volume, or round of each mirror.
 #[derive(Default)]
 pub(crate) struct Copies(Mutex<HashMap<VolumeId, Turn>>);
 
@@ -25,6 +28,8 @@ pub(crate) struct Copies(Mutex<HashMap<VolumeId, Turn>>);
 pub(crate) struct Sides {
     pub(crate) source: Source,
     pub(crate) destination: Destination,
+    pub(crate) mirror_source: MirrorSource,
+    pub(crate) mirror_destination: MirrorDestination,
 }
 
 /// The right of one pass to use the state of a copy.

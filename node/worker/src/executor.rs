@@ -63,6 +63,11 @@ pub(crate) trait Executor: Send + Sync + 'static {
     /// the agent is dead.
     fn renew(&self, until: BootTime) -> impl Future<Output = Result<(), String>> + Send;
 
+    /// Whether a volume is fenced, or was at the last renewal. The lease is then needed without a singleton.
+    fn has_fences(&self) -> bool {
+        false
+    }
+
     /// Allows a frontend that has no processes to be started again.
     fn reset(&self, id: FrontendId) -> impl Future<Output = Result<(), String>> + Send;
 

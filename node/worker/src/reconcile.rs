@@ -342,7 +342,7 @@ impl<E: Executor> EventLoop<E> {
     /// Passes the renewed lease to the runtime, which enforces it even if the agent dies. The state
     /// records the lease only after the runtime has accepted it.
     fn renew(&mut self, until: BootTime) {
-        if !self.state.has_singletons() {
+        if !self.state.has_singletons() && !self.executor.has_fences() {
             return;
         }
         let (executor, renewed) = (self.executor.clone(), self.renewal_sender.clone());

@@ -25,6 +25,7 @@ mod inventory;
 mod isolation;
 mod launcher;
 mod limits;
+pub(crate) mod mirrors;
 mod mounts;
 mod names;
 mod ports;
@@ -43,7 +44,6 @@ use std::{
 };
 
 use fleet_container::{exec, proxy::LinkFile};
-use fleet_local::clock::BootTime;
 use fleet_model::ids::FrontendId;
 use fleet_proto::internal::FrontendUsage;
 use fleet_supervisor::{
@@ -108,6 +108,7 @@ pub struct Runtime {
     containers: Arc<Containers>,
     mounts: Mounts,
     pub(crate) copies: Copies,
+    pub(crate) fences: tokio::sync::watch::Sender<mirrors::Fences>,
     /// Held while the processes that use a volume are paused for its export.
     freezing: tokio::sync::Mutex<()>,
     /// Held from choosing GPUs until their container has started.
@@ -155,6 +156,7 @@ impl Runtime {
             directories,
             mounts,
             copies: Copies::default(),
+            fences: tokio::sync::watch::Sender::default(),
             freezing: tokio::sync::Mutex::default(),
             choosing_gpus: tokio::sync::Mutex::default(),
             sessions: Arc::new(sessions),
@@ -290,12 +292,6 @@ impl Runtime {
         self.containers.remove(id).await?;
         self.release_uid(Owner::Frontend(id)).await;
         Ok(())
-    }
-
-    /// Extends the time until which singletons, frontends that must never run twice in the cluster,
-    /// may run on this node.
-    pub(crate) async fn renew_lease(&self, until: BootTime) -> Result<(), RuntimeError> {
-        Ok(self.supervisor.renew_lease(until).await?)
     }
 
     /// Returns the resource usage of the running frontends among `ids`.

@@ -4,6 +4,7 @@
 mod copy;
 mod found;
 mod kept;
+mod mirror;
 mod pipe;
 mod service;
 mod sizes;
@@ -50,6 +51,7 @@ pub(crate) struct Volumes {
     pub(crate) exports: watch::Sender<Exports>,
     exported: watch::Sender<Option<Vec<u64>>>,
     pub(crate) found: found::Found,
+    pub(crate) fences: watch::Sender<crate::runtime::mirrors::Fences>,
     pub(crate) report: watch::Sender<WorkerVolumes>,
 }
 
@@ -57,6 +59,7 @@ impl Volumes {
     pub(crate) fn start(runtime: Arc<Runtime>, node: &Identity) -> Self {
         let volumes = Self {
             found: found::Found::start(runtime.volumes()),
+            fences: runtime.fences.clone(),
             ..Self::default()
         };
         let (deletions, report) = (&volumes.deletions, &volumes.report);

@@ -61,8 +61,12 @@ pub(super) async fn join(session: &mut Session, options: JoinArgs) -> Result {
         labels: parse_labels(&options.labels)?,
     };
     let daemon = session.daemon().await?;
-    let view = JoinedView::from(&daemon.call(LocalClient::join, request).await?);
-    session.console.print(&view, JoinedView::text)
+    let response = daemon.call(LocalClient::join, request).await?;
+    session
+        .console
+        .print(&JoinedView::from(&response), JoinedView::text)?;
+    session.console.notes(&response.notes);
+    Ok(())
 }
 
 pub(super) async fn leave(session: &mut Session, force: bool, no_confirm: bool) -> Result {

@@ -49,6 +49,34 @@ impl cluster_server::Cluster for Fake {
         Err(Status::unimplemented("not in the fake"))
     }
 
+    async fn get_protection(
+        &self,
+        _: Request<fleet_proto::v1::GetProtectionRequest>,
+    ) -> RpcResult<fleet_proto::v1::Protection> {
+        Err(Status::unimplemented("not in the fake"))
+    }
+
+    async fn set_protection(
+        &self,
+        _: Request<fleet_proto::v1::SetProtectionRequest>,
+    ) -> RpcResult<fleet_proto::v1::Protection> {
+        Err(Status::unimplemented("not in the fake"))
+    }
+
+    async fn get_dns(
+        &self,
+        _: Request<fleet_proto::v1::GetDnsRequest>,
+    ) -> RpcResult<fleet_proto::v1::ClusterDns> {
+        Err(Status::unimplemented("not in the fake"))
+    }
+
+    async fn set_dns(
+        &self,
+        _: Request<fleet_proto::v1::SetDnsRequest>,
+    ) -> RpcResult<fleet_proto::v1::ClusterDns> {
+        Err(Status::unimplemented("not in the fake"))
+    }
+
     async fn backup(&self, request: Request<BackupRequest>) -> RpcResult<Self::BackupStream> {
         let artefacts = u64::from(request.into_inner().with_artefacts);
         let fail_after_chunks = self

@@ -13,8 +13,8 @@ use clap::Parser;
 use fleet_cluster_tests::programs::installed;
 use fleet_cluster_tests::{
     binaries, commits_bench, dashboard_bench, data_bench, durable, failover, idle_bench, images,
-    images_bench, ingress_bench, logs_bench, netns, peers, planning, releases, scale_bench,
-    scheduler_bench, team_bench,
+    images_bench, ingress_bench, logs_bench, mirror_bench, netns, peers, planning, releases,
+    scale_bench, scheduler_bench, team_bench,
 };
 use fleet_sim::campaign::{self, Campaign};
 use fleet_sim::contender::Contender;
@@ -45,6 +45,7 @@ async fn main() -> Result<()> {
             let size = size.context("the size in GB")?;
             Box::pin(durable::restore_bench::measure(size, |it| println!("{it}"))).await
         }
+        Some("mirrors") => Box::pin(mirrors()).await,
         Some("idle") => idle().await,
         Some("scale") => {
             let workers = std::env::args()
@@ -62,6 +63,26 @@ async fn main() -> Result<()> {
         Some("logs") => logs().await,
         _ => bail!("name a benchmark; ./dev help lists them"),
     }
+}
+
+async fn mirrors() -> Result<()> {
+    images::check_machine()?;
+    let arguments = Vec::from_iter(std::env::args().skip(1));
+    let arguments = Vec::from_iter(arguments.iter().map(String::as_str));
+    let cases = match arguments[1..] {
+        [] => vec![("files", 100_000), ("sqlite", 100)],
+        [store, size] => vec![(store, size.parse().context("the size")?)],
+        _ => bail!("name a store and a size, as in: mirrors sqlite 1000"),
+    };
+    for image in ["python:3.11", "mariadb:11.4"] {
+        images::base_image(image)?;
+    }
+    if !netns::rerun_isolated(&arguments)? {
+        for (store, size) in cases {
+            Box::pin(mirror_bench::measure(store, size, |it| println!("{it}"))).await?;
+        }
+    }
+    Ok(())
 }
 
 async fn idle() -> Result<()> {

@@ -2,12 +2,13 @@
 
 use std::time::Instant;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::{
     cluster::Cluster,
     durable::{self, Database},
     images::{self, Project, Registry},
     ledger::{Ledger, Outcome},
+    wait,
 };
 
 use super::table::Table;
@@ -62,7 +63,7 @@ assert store.queue.llen('jobs') == 0
 for order, in store.sql('SELECT id FROM orders WHERE worker IS NOT NULL'): print(order)";
 
 /// Deploys `examples/orders`, then a change of one line under load.
-pub(super) async fn orders(cluster: &Cluster, table: &mut Table) -> Result<()> {
+pub(super) async fn orders(cluster: &mut Cluster, table: &mut Table) -> Result<()> {
     const STEP: &str = "deploy an app with a Dockerfile";
     if let Err(reason) = images::check_machine() {
         table.row(STEP, &format!("skipped: {reason}"));
@@ -102,5 +103,58 @@ pub(super) async fn orders(cluster: &Cluster, table: &mut Table) -> Result<()> {
     let result = format!("{failed} of {sent} requests failed; {lost} of {jobs} jobs lost");
     table.row("change one line and deploy under load", &result);
     ensure!(failed == 0 && lost == 0, "{result}");
+    Box::pin(lose_node(cluster, &app, table)).await
+}
+
+/// Protects the cluster, and kills the node with the volume of the app under load.
+async fn lose_node(cluster: &mut Cluster, app: &Project, table: &mut Table) -> Result<()> {
+    app.cli.line("cluster protect --yes").await?;
+    table.row("fleet cluster protect", "the cluster survives any one node");
+    let described = cluster.api(0)?.environment("orders", "prod").await?;
+    let name = described.volumes.first().context("no volume")?.node.clone();
+    let victim = cluster.index_of(&name)?;
+    let mut ledger = Ledger::new("later");
+    ledger.route_to(vec![cluster.nodes[(victim + 1) % 3].http()]);
+    ledger.start(app.host("web"));
+    ledger.until_acknowledged(20).await?;
+    let start = Instant::now();
+    durable::kill(&cluster.nodes[victim]).await?;
+    let exec = |code| ["exec", "worker", "--", "python3", "-c", code];
+    let api = cluster.api((victim + 1) % 3)?;
+    wait::until_within("the fail-over", images::DEADLINE, async || {
+        let described = api.environment("orders", "prod").await?;
+        ensure!(described.volumes.iter().all(|it| it.node != name));
+        app.cli.ok(&exec("import store; store.queue.ping()")).await
+    })
+    .await?;
+    let took = start.elapsed();
+    ledger.until_acknowledged(3).await?;
+    ledger.stop().await?;
+    let files = app.cli.retry(&exec(RECEIPTS)).await?.stdout;
+    let mut orders = ledger.entries();
+    orders.retain(|it| it.outcome == Outcome::Acknowledged);
+    let count = orders.len();
+    orders.retain(|it| !files.lines().any(|id| id == it.id));
+    let span = orders
+        .iter()
+        .map(|it| start.saturating_duration_since(it.sent))
+        .max()
+        .unwrap_or_default();
+    let result = format!(
+        "the worker runs again after {took:.0?}; {} of {count} receipts, from the last {span:.0?}, are missing",
+        orders.len()
+    );
+    table.row(&format!("kill -9 all of {name}, with the volume"), &result);
+    ensure!(span.as_secs() < 60, "{result}");
+
+    cluster.nodes[victim].start().await?;
+    cluster.wait_until_ready().await?;
+    app.cli.line("cluster protect").await?;
+    table.row("start it again", "protected again; its old data is kept");
     Ok(())
 }
+
+/// Prints the orders that have a receipt. Fails while jobs are queued.
+const RECEIPTS: &str = "import os, store
+assert store.queue.llen('jobs') == 0
+print('\\n'.join(os.listdir('/receipts')))";

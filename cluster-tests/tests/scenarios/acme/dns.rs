@@ -1,23 +1,19 @@
 //! Certificates of added domains, and DNS-01, with Knot for the zone and Unbound as the resolver.
 
-use std::{fs, path::Path, process::Command};
+use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
-use fleet_cluster_tests::programs::{installed, run};
+use fleet_cluster_tests::programs::installed;
 use fleet_cluster_tests::{netns, wait};
 
 use super::pebble::Pebble;
 use crate::domains::{curl, deploy};
+use crate::name_servers::{NameServers, knotc};
 
-const SECRET: &str = "dGhlIGtleSBvZiBhIHRlc3QsIG9mIDMyIGJ5dGVzLi4=";
-const ZONE: &str = "$ORIGIN example.org.
-$TTL 1
-@ SOA ns hostmaster 1 60 60 60 1
-@ NS ns
-ns A 127.0.0.2
-ingress A 127.0.0.4
+const RECORDS: &str = "ingress A 127.0.0.4
 shop A 127.0.0.1
+*.apps A 127.0.0.1
 _acme-challenge.delegated NS ingress
 _acme-challenge.alias CNAME proofs
 _acme-challenge.updated TXT \"of another program\"
@@ -40,15 +36,18 @@ fn wildcards_and_added_domains_get_certificates() -> Result<()> {
     tokio::runtime::Runtime::new()?.block_on(async {
         let cluster = Cluster::start_configured(1, "dns_listen = \"127.0.0.4:53\"\n").await?;
         let (dir, node) = (cluster.path(), &cluster.nodes[0]);
-        let mut pebble =
+        let pebble =
             Pebble::with_resolver(dir, node.http(), node.https(), 86_400, Some("127.0.0.3:53"))
                 .await?;
-        start_servers(dir, &mut pebble).await?;
+        let _servers = NameServers::start(dir, [127, 0, 0, 2].into(), RECORDS).await?;
         fs::write(dir.join("root.pem"), pebble.root().await?)?;
         Box::pin(order_wildcards(&cluster, &pebble))
             .await
             .with_context(|| pebble.log())?;
         Box::pin(add_domains(&cluster))
+            .await
+            .with_context(|| pebble.log())?;
+        Box::pin(keep_hosts(&cluster, &pebble))
             .await
             .with_context(|| pebble.log())?;
         drop(pebble);
@@ -58,9 +57,7 @@ fn wildcards_and_added_domains_get_certificates() -> Result<()> {
 
 async fn order_wildcards(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
     let dir = cluster.path();
-    fs::write(dir.join("key"), format!("hmac-sha256:fleet:{SECRET}\n"))?;
     fs::write(dir.join("wrong"), "hmac-sha256:fleet:YWJj\n")?;
-    fs::write(dir.join("token"), "the-token\r\n")?;
     let update = "--dns rfc2136 --dns-server 127.0.0.2 --dns-secret-file";
     let methods = [
         ("delegated", "--challenge dns-01"),
@@ -163,61 +160,34 @@ async fn add_domains(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-fn program(name: &str) -> Result<Command> {
-    installed(name)
-        .map(Command::new)
-        .context("it is not installed")
-}
-
-fn knotc(dir: &Path, line: &str) -> Result<String> {
-    run(program("knotc")?
-        .arg("-s")
-        .arg(dir.join("knot.sock"))
-        .args(line.split(' ')))
-}
-
-async fn start_servers(dir: &Path, pebble: &mut Pebble) -> Result<()> {
-    let path = dir.display();
-    let knot = format!(
-        "server:\n  rundir: {path}\n  listen: 127.0.0.2@53\ndatabase:\n  storage: {path}\n\
-         key:\n  - id: fleet\n    algorithm: hmac-sha256\n    secret: {SECRET}\n\
-         acl:\n  - id: update\n    key: fleet\n    action: update\n\
-         zone:\n  - domain: example.org\n    file: {path}/zone\n    acl: update\n"
-    );
-    let unbound = "server:\n interface: 127.0.0.3\n username: \"\"\n chroot: \"\"\n pidfile: \"\"\n directory: \"\"\n \
-                   use-syslog: no\n do-not-query-localhost: no\n module-config: iterator\n cache-max-ttl: 1\n use-caps-for-id: yes\n\
-                   stub-zone:\n name: example.org\n stub-addr: 127.0.0.2\n";
-    for (name, text) in [
-        ("zone", ZONE),
-        ("knot.conf", &knot),
-        ("unbound.conf", unbound),
-        ("resolv.conf", "nameserver 127.0.0.3\n"),
-    ] {
-        fs::write(dir.join(name), text)?;
-    }
-    // The test has its own mounts.
-    run(Command::new("mount")
-        .arg("--bind")
-        .arg(dir.join("resolv.conf"))
-        .arg("/etc/resolv.conf"))?;
-    pebble.run(program("knotd")?.arg("-c").arg(dir.join("knot.conf")))?;
-    pebble.run(
-        program("unbound")?
-            .args(["-d", "-c"])
-            .arg(dir.join("unbound.conf")),
-    )?;
-    pebble.run(
-        Command::new("/usr/bin/python3")
-            .args(["fixtures/cloudflare_api.py", "81"])
-            .args(installed("knotc"))
-            .arg(dir.join("knot.sock")),
-    )?;
-    wait::until("the servers", async || {
-        knotc(dir, "zone-read example.org")?;
-        Ok(tokio::net::TcpStream::connect("shop.example.org:81")
-            .await
-            .map(drop)?)
+/// The record of a challenge would hide the cluster's wildcard from all hosts of the app.
+async fn keep_hosts(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
+    let cli = cluster.cli.in_dir(cluster.path());
+    cli.line("cluster domain apps.example.org").await?;
+    let (directory, ca) = (pebble.directory(), pebble.server_ca.display());
+    cli.line(&format!(
+        "cert add below --acme --directory {directory} --directory-ca {ca} --domain *.prod.shop.apps.example.org \
+         --dns rfc2136 --dns-server 127.0.0.2 --dns-secret-file key"
+    ))
+    .await?;
+    let mut has_failed = false;
+    wait::until("the certificate, and the zone as it was", async || {
+        for environment in ["prod", "staging"] {
+            has_failed |=
+                tokio::net::lookup_host(format!("web.{environment}.shop.apps.example.org:80"))
+                    .await
+                    .is_err();
+        }
+        ensure!(
+            cli.line("cert show below")
+                .await?
+                .contains("BEGIN CERTIFICATE")
+        );
+        let zone = knotc(cluster.path(), "zone-read example.org")?;
+        ensure!(!zone.contains("shop.apps"), "{zone}");
+        Ok(())
     })
-    .await
-    .with_context(|| pebble.log())
+    .await?;
+    ensure!(!has_failed, "a host did not resolve during the order");
+    Ok(())
 }

@@ -127,7 +127,7 @@ impl Pebble {
         Ok(pebble)
     }
 
-    pub(super) fn run(&mut self, command: &mut Command) -> Result<()> {
+    fn run(&mut self, command: &mut Command) -> Result<()> {
         let log = File::options()
             .create(true)
             .append(true)

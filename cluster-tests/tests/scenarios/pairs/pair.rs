@@ -1,10 +1,11 @@
 //! Runs one operation during one condition under load, and collects the evidence.
 
 use std::collections::BTreeSet;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::cli::Output;
+use fleet_cluster_tests::ledger::{Entry, Outcome};
 
 use super::checker::{Comparison, Evidence, Pause, Window};
 use super::step::{State, Step};
@@ -19,6 +20,9 @@ const ORDERS_OF_A_DELAY: usize = 24;
 
 /// The conditions and operations that are faults.
 const FAULTS: [&str; 2] = ["dead_node", "kill_leader"];
+
+/// Orders that fail for so long must have a problem.
+const LASTING: Duration = Duration::from_secs(60);
 
 const DROP_PENDING: &str =
     "releases create-from --use-active-release-build --use-active-release-env";
@@ -94,6 +98,11 @@ impl Pair {
             has_lost_node || condition.name != "dead_node",
             "the dead node was no problem: {new_alarms:?}"
         );
+        let outage = longest_outage(&evidence.entries, began);
+        ensure!(
+            outage < LASTING || !new_alarms.is_empty(),
+            "all orders have failed for {outage:?} without a problem"
+        );
         evidence.refusal = refusal;
         evidence.other_environment = Comparison {
             before: clone_before,
@@ -160,6 +169,13 @@ impl Pair {
         let left = perform(world, self.condition.leave).await;
         left.context("leaving the condition")
     }
+}
+
+fn longest_outage(entries: &[Entry], since: Instant) -> Duration {
+    let has_failed = |it: &Entry| it.outcome != Outcome::Acknowledged && it.sent >= since;
+    let runs = entries.chunk_by(|a, b| has_failed(a) && has_failed(b));
+    let spans = runs.filter_map(|it| Some(it.last()?.ended - it.first()?.ended));
+    spans.max().unwrap_or_default()
 }
 
 /// Returns the events of critical problems.

@@ -51,6 +51,8 @@ pub(super) enum Step {
     Rotate,
     /// Sets up a bucket, or uploads another backup to it.
     BackUp,
+    /// Protects the cluster. That need not succeed while a node is out of service.
+    Protect,
     KillLeader,
     /// Makes the node with the least data that has no second copy the victim.
     ChooseVictim,
@@ -202,6 +204,19 @@ impl Step {
                     .await?
                     .context("rclone is not installed")?;
                 world.backup = Some(Backup::set_up(&world.cluster, server).await?);
+            }
+            Self::Protect => {
+                let output = world.cli().run(&["cluster", "protect", "--yes"]).await?;
+                let is_protected = output.stdout.contains("survives any one node");
+                let is_possible = if is_protected {
+                    !world.has_dead_node()
+                } else {
+                    world.victim.is_some()
+                };
+                ensure!(
+                    is_possible && is_protected == (output.code == 0),
+                    "{output}"
+                );
             }
             Self::KillLeader => {
                 let node = &world.cluster.nodes[world.cluster.leader().await?];

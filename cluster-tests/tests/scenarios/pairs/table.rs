@@ -155,6 +155,11 @@ pub(super) const OPERATIONS: &[Operation] = &[
         steps: &[Step::Upgrade],
         ..OPERATION
     },
+    Operation {
+        name: "protect",
+        steps: &[Step::Protect, Fleet("cluster protect --off --yes")],
+        ..OPERATION
+    },
 ];
 
 const CONDITION: Condition = Condition {
@@ -271,6 +276,13 @@ pub(super) const CONDITIONS: &[Condition] = &[
         pause: Pause::All,
         leave: &[Step::ReleaseVictim, Until(NodesReady)],
         refuses: &[("upgrade_fleet", 1)],
+        ..CONDITION
+    },
+    // The second `Protect` waits until the protection holds again.
+    Condition {
+        name: "protected",
+        enter: &[Step::Protect],
+        leave: &[Step::Protect, Fleet("cluster protect --off --yes")],
         ..CONDITION
     },
 ];

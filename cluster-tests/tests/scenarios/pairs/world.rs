@@ -79,11 +79,22 @@ impl World {
     pub(super) async fn start(form: Form) -> Result<Self> {
         let daemon = InstalledDaemon::new(&binaries()?.fleetd)?;
         let cluster = Cluster::start_with_daemon(3, &daemon.path()).await?;
-        let registry = Registry::start_mirror(&cluster, IMAGES[0]).await?;
-        for image in &IMAGES[1..] {
-            registry.add_base(image)?;
-        }
+        let registry = registry(&cluster).await?;
         Self::deploy(form, cluster, daemon, registry).await
+    }
+
+    /// Uses a cluster whose nodes have network namespaces. They reach the registry through the tasks.
+    pub(super) async fn start_in_lan(
+        form: Form,
+        cluster: Cluster,
+    ) -> Result<(Self, tokio::task::JoinSet<()>)> {
+        let registry = registry(&cluster).await?;
+        let forwarding = cluster.lan()?.forward(registry.address())?;
+        let daemon = InstalledDaemon::new(&binaries()?.fleetd)?;
+        Ok((
+            Self::deploy(form, cluster, daemon, registry).await?,
+            forwarding,
+        ))
     }
 
     /// Replaces the app with its other form. A new cluster would have to unpack the images again,
@@ -307,6 +318,14 @@ impl World {
             "active {active:?}\nincoming {incoming:?}\nlimits {limits}\nnewest release {newest:?} {variables:?}"
         ))
     }
+}
+
+async fn registry(cluster: &Cluster) -> Result<Registry> {
+    let registry = Registry::start_mirror(cluster, IMAGES[0]).await?;
+    for image in &IMAGES[1..] {
+        registry.add_base(image)?;
+    }
+    Ok(registry)
 }
 
 pub(super) fn is_moving(volume: &v1::Volume) -> bool {

@@ -81,6 +81,8 @@ async fn an_outage_is_listed_sent_and_hidden_from_other_apps() -> Result<()> {
     })
     .await?;
     prints(cli, "status", &["web has no healthy frontend"]).await?;
+    let gauge = r#"fleet_problem{kind="DOWN",severity="critical",app="shop",environment="prod",subject="web"}"#;
+    ensure!(cluster.nodes[0].control_metric(gauge).await? == 1);
     cli.expect_failure(1, &["fleet problems"], &["status", "--check"])
         .await?;
     for line in ["problems", "status --check", "why", "events -a blog"] {

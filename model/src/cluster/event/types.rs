@@ -33,7 +33,7 @@ types! {
     cluster: Cluster {
         created(), restored(from), recovered(node), format_raised(level), clock_set(direction, by),
         rebalancing_changed(per_minute), mass_failure(), resumed(), made_private(),
-        key_rotated(compromised), domain_changed(domain),
+        key_rotated(compromised), domain_changed(domain), protection_changed(on), dns_changed(on),
     }
     backup: Cluster {
         schedule_changed(), taken(node, path), failed(node, reason), bucket_set(url),
@@ -86,6 +86,7 @@ types! {
         created(node), destroyed(), renamed(from), attached(node),
         size_requested(bytes), size_unmet(bytes), grown(bytes),
         moving(from, to), moved(from, to, pause_ms), move_failed(reason),
+        mirrored(node), failed_over(from, to, until_ms),
     }
     kept: Environment { added(id), found(id, node), newer_data(id), restored(id), purged(id, cause) }
     timer: Environment { started_manually(), missed(), failed(reason) }

@@ -12,7 +12,7 @@ use crate::{
     data::kept::{Doubt, Reason},
     data::moves::{Item, Move, PAUSE_DEADLINE, Phase, Space},
     data::volume::{Attachment, Directory, Kind, Volume},
-    ids::NodeId,
+    ids::{NodeId, VolumeId},
     maps::update,
     placement::{moves::VolumeGroup, volumes::ties_to_node},
     process::frontend::Desired,
@@ -109,10 +109,19 @@ const FIRST_PASS: Phase = Phase::Copying {
 };
 
 /// Creates the temporary volume that receives the data of `source`.
-pub(super) fn add_item(state: &mut State, it: &mut Move, source: &Volume) {
-    let copy = state.create_volume(&it.environment, &source.name, Kind::Temporary);
+pub(in crate::command) fn create_copy(
+    state: &mut State,
+    source: &Volume,
+    node: NodeId,
+) -> VolumeId {
+    let copy = state.create_volume(&source.environment, &source.name, Kind::Temporary);
     state.request_size(copy, source.size_for_copy());
-    state.bind_volume(copy, it.to.node);
+    state.bind_volume(copy, node);
+    copy
+}
+
+pub(super) fn add_item(state: &mut State, it: &mut Move, source: &Volume) {
+    let copy = create_copy(state, source, it.to.node);
     it.items.push(Item {
         name: source.name.clone(),
         source: source.id,
@@ -195,12 +204,11 @@ fn conflict(state: &State, it: &Move) -> Option<String> {
 fn switch(state: &mut State, mut it: Move) {
     for item in &it.items {
         let source = state.volumes.get(&item.source).cloned();
-        if let Some((source, copy)) = source.zip(state.volumes.get_mut(&item.copy)) {
-            (copy.kind, copy.created) = (source.kind, source.created);
-            // The source may have got another size during the move.
-            state.request_size(item.copy, source.size_for_copy());
+        if let Some(source) = source
+            && inherit(state, &source, item.copy).is_some()
+        {
+            state.volumes[&item.copy].kind = source.kind;
         }
-        redirect_snapshots(state, item, it.to.node);
         state.keep_volume(item.source, Reason::Moved);
         let resource = it.resource_key();
         if let Some(resource) = resource.and_then(|key| state.resources.get_mut(&key)) {
@@ -213,11 +221,26 @@ fn switch(state: &mut State, mut it: Move) {
     start_users(state, it);
 }
 
+/// Prepares a copy to take the place of its source, and returns it.
+pub(in crate::command) fn inherit(
+    state: &mut State,
+    source: &Volume,
+    id: VolumeId,
+) -> Option<Volume> {
+    let copy = state.volumes.get_mut(&id)?;
+    // The source may have got another name or size since the copy began.
+    (copy.name, copy.created) = (source.name.clone(), source.created);
+    state.request_size(id, source.size_for_copy());
+    let copy = state.volumes.get(&id)?.clone();
+    redirect(state, source.id, id, copy.node?);
+    Some(copy)
+}
+
 /// Makes a copy a kept volume, which could replace its source.
-pub(super) fn keep_copy(state: &mut State, item: &Item) {
-    let source = state.volumes.get(&item.source).cloned();
+pub(in crate::command) fn keep_copy(state: &mut State, source: VolumeId, copy: VolumeId) {
+    let source = state.volumes.get(&source).cloned();
     if let Some(source) = source
-        && let Some(copy) = state.volumes.remove(&item.copy)
+        && let Some(copy) = state.volumes.remove(&copy)
     {
         let resource = state.resource_with_volume(&source);
         let resource = resource.map(|it| (it.definition.clone(), it.password.clone()));
@@ -247,18 +270,26 @@ pub(super) fn keep_copy(state: &mut State, item: &Item) {
     }
 }
 
-/// Lets the snapshots in progress, and the record of the last restore, follow the data.
-fn redirect_snapshots(state: &mut State, item: &Item, node: NodeId) {
+/// Lets its mirror, the snapshots in progress and the record of the last restore follow the data.
+fn redirect(state: &mut State, source: VolumeId, copy: VolumeId, node: NodeId) {
+    let (index, mirror) = (state.index, state.mirror_of(source).map(|it| it.id));
+    if let Some(mirror) = mirror.and_then(|id| state.mirrors.get_mut(&id)) {
+        let items = mirror.items.iter_mut();
+        items
+            .filter(|it| it.source == source)
+            .for_each(|it| it.source = copy);
+        mirror.revision = index;
+    }
     update(&mut state.snapshots, |snapshot| {
         let pending = snapshot.parts.iter_mut().filter(|part| part.data.is_none());
-        for part in pending.filter(|part| part.source.volume == item.source) {
-            (part.source.volume, part.source.node) = (item.copy, node);
+        for part in pending.filter(|part| part.source.volume == source) {
+            (part.source.volume, part.source.node) = (copy, node);
         }
     });
     update(&mut state.snapshot_histories, |history| {
         update(&mut history.restored, |record| {
-            if record.volume == item.source {
-                record.volume = item.copy;
+            if record.volume == source {
+                record.volume = copy;
             }
         });
     });

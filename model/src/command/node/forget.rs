@@ -13,6 +13,7 @@ use crate::{
 /// Removes nodes regardless of what runs on them.
 pub(in crate::command) fn forget(state: &mut State, nodes: &BTreeSet<NodeId>) {
     crate::command::moves::forget_nodes(state, nodes);
+    crate::command::protection::mirrors::forget_nodes(state, nodes);
     let frontends: Vec<_> = state
         .frontends
         .values()

@@ -30,7 +30,10 @@ pub(in crate::command) fn declare(
             environment: environment.clone(),
             name: name.clone(),
         };
-        let definition = Definition::resolve(&build, name, spec)?;
+        let definition = Definition::resolve(&build, name, spec)?.map(|mut it| {
+            it.durable |= state.adds_standby(environment, Some(spec), &it.clone().examined(state));
+            it
+        });
         match (
             state.declared_resource(environment, name).cloned(),
             definition,

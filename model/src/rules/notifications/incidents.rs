@@ -140,7 +140,9 @@ fn causes<'a>(state: &'a State, channel: &Channel, now: Time) -> Vec<Cause<'a>> 
     Vec::from_iter(received.filter_map(|(key, incident)| {
         let rank = rank(key.kind())?;
         let volumes = state.volumes.values().take_while(|_| rank == 0);
-        let on_node = volumes.filter(|it| it.node_name == key.subject && it.kind != Kind::Standby);
+        let on_node = volumes.filter(|it| {
+            it.node_name == key.subject && !matches!(it.kind, Kind::Standby | Kind::Temporary)
+        });
         let data = on_node.map(|it| &it.environment).collect();
         Some(Cause {
             key,
@@ -155,7 +157,9 @@ impl Cause<'_> {
     fn hides(&self, key: &Key, effect: &Incident, now: Time) -> bool {
         let is_near = self.incident.since.0.abs_diff(effect.since.0) <= RELATED_WITHIN.0;
         let is_related = match (&self.key.environment, &key.environment) {
-            (None, None) => self.key.subject == key.subject,
+            (None, None) => {
+                self.key.subject == key.subject || key.kind() == ProblemKind::Unprotected
+            }
             (None, Some(environment)) => is_near || self.data.contains(environment),
             (own, other) => own == other && (is_near || self.key.subject == key.subject),
         };

@@ -80,6 +80,7 @@ const ROWS: &[Row] = &[
     row("resource.lost", Operations, Opens(RESOURCE), "{subject} of {scope} is lost with its node"),
     row("resource.ready", Operations, Ends(RESOURCE), "{subject} of {scope} is ready"),
     row("resource.failed_over", Operations, Informs, "{subject} of {scope} has failed over to its standby"),
+    row("volume.failed_over", Operations, Informs, "{subject} of {scope} has failed over to its mirror, without its last writes"),
     row("resource.switched_over", Operations, Informs, "{subject} of {scope} has switched over to its standby"),
     row("resource.unprotected", Operations, Opens(STANDBY), "{subject} of {scope} runs without a standby"),
     row("resource.in_sync", Operations, Ends(STANDBY), "{subject} of {scope} has a standby again"),

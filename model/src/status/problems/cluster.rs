@@ -4,7 +4,7 @@ use super::{Problem, ProblemKind as Kind, Scene};
 use crate::{
     State, Time,
     cluster::format::FormatLevel,
-    status::{losses, offsite, restored, supported},
+    status::{losses, offsite, protection, restored, supported},
     traffic::certificate::{Certificate, days_until},
 };
 
@@ -22,9 +22,12 @@ pub(super) fn problems(
             .clone()
             .about(node.map_or(&problem.subject, |it| &it.name));
         // A drained node has no work, and may be off for its maintenance.
-        problem.noted_if(
-            node.is_some_and(|it| it.draining && state.volumes_on(it.id).next().is_none()),
-        )
+        problem.noted_if(node.is_some_and(|it| {
+            it.draining
+                && state
+                    .volumes_on(it.id)
+                    .all(|it| state.is_mirror_copy(it.id))
+        }))
     }));
     all.extend(offsite::problem(state, now));
     all.extend(offsite::advice(state));
@@ -47,6 +50,16 @@ pub(super) fn problems(
             .values()
             .filter_map(|it| expiry(state, it, now)),
     );
+    all.extend(protection::problem(state, || observed.observations.space()));
+    let failure = state
+        .cluster
+        .dns
+        .as_ref()
+        .and_then(|it| it.failure.as_ref());
+    all.extend(failure.map(|reason| {
+        let detail = format!("the address records in DNS are not up to date: {reason}");
+        Problem::of_cluster(Kind::DnsFailed, detail)
+    }));
     all.extend(of_channels(state));
     all.extend(supported::notes(state).map(|it| Problem::of_cluster(Kind::LargeCluster, it)));
     all
@@ -55,7 +68,11 @@ pub(super) fn problems(
 /// Returns the notes that take too long for every evaluation, because they simulate losses.
 #[must_use]
 pub fn slow_notes(state: &State) -> Vec<Problem> {
-    Vec::from_iter(losses::note(state).map(|it| Problem::of_cluster(Kind::SinglePoint, it)))
+    let note = (!state.cluster.is_protected).then(|| losses::note(state));
+    Vec::from_iter(
+        note.flatten()
+            .map(|it| Problem::of_cluster(Kind::SinglePoint, it)),
+    )
 }
 
 fn expiry(state: &State, certificate: &Certificate, now: Time) -> Option<Problem> {

@@ -75,6 +75,8 @@ const DISK: &str = "a-disk-or-volume-is-full";
 const CERTIFICATE: &str = "the-browser-rejects-the-certificate";
 const NODE: &str = "a-node-is-down-or-faulty";
 const CONTROL: &str = "commands-fail-or-time-out";
+const PROTECTION: &str = "the-cluster-is-not-protected";
+const DNS: &str = "dns-has-the-address-of-a-dead-node";
 const SILENCE: &str = "no-notifications-arrive";
 
 const DESCRIBE: &str = "fleet node describe {subject}";
@@ -121,10 +123,12 @@ kinds! {
         CertificateExpired "CERTIFICATE_EXPIRED" Critical 0 CERTIFICATE "Certificate {subject} expires within a day, or has expired" "fleet cert list";
         NotificationFailed "NOTIFICATION_FAILED" Warning 120 SILENCE "Channel {subject} receives no notifications" "fleet notifications";
         HeartbeatFailed "HEARTBEAT_FAILED" Warning 0 SILENCE "The outside monitor receives no heartbeat" "fleet notifications heartbeat";
+        Unprotected "UNPROTECTED" Warning 120 PROTECTION "The cluster would not survive the loss of a node" "fleet cluster protect --dry-run";
+        DnsFailed "DNS_FAILED" Warning 30 DNS "The address records in DNS cannot be changed" "fleet cluster dns";
         NoChannel "NO_CHANNEL" Note 0 SILENCE "No channel receives problems" "fleet notifications add --help";
         NoHeartbeat "NO_HEARTBEAT" Note 0 SILENCE "The cluster has no heartbeat" "fleet notifications heartbeat --help";
         BackupAdvice "BACKUP_ADVICE" Note 0 BACKUP "The off-site backups can be improved" "fleet cluster backup bucket --help";
-        SinglePoint "SINGLE_POINT" Note 0 NODE "The cluster would not survive the loss of a node" "fleet node list";
+        SinglePoint "SINGLE_POINT" Note 0 PROTECTION "The cluster would not survive the loss of a node" "fleet cluster protect --dry-run";
         LargeCluster "LARGE_CLUSTER" Note 0 CONTROL "The cluster is larger than those that were tested" CLUSTER;
     }
     Environment {
@@ -230,6 +234,7 @@ impl ProblemKind {
             | Self::ClusterPaused
             | Self::DataNotLoaded
             | Self::NotificationFailed
+            | Self::DnsFailed
             | Self::DatabaseUnprotected
             | Self::SnapshotFailed
             | Self::VolumeFound => Some(self),

@@ -44,7 +44,11 @@ pub(super) fn are_found(before: &State, after: &State, context: &str) {
             (
                 Vec::from_iter(found::labels(state, node)),
                 Vec::from_iter(state.volumes_to_delete(node)),
-                Vec::from_iter(state.volumes_on(node).map(|it| state.is_exported(it))),
+                Vec::from_iter(
+                    state
+                        .volumes_on(node)
+                        .map(|it| (state.is_exported(it), state.mirror_of(it.id).is_some())),
+                ),
             )
         };
         assert!(
@@ -54,7 +58,7 @@ pub(super) fn are_found(before: &State, after: &State, context: &str) {
     }
 }
 
-fn processes(state: &State, node: NodeId) -> BTreeMap<FrontendId, ([bool; 3], Connections)> {
+fn processes(state: &State, node: NodeId) -> BTreeMap<FrontendId, ([bool; 4], Connections)> {
     let (mut all, exports) = (BTreeMap::new(), allow::exports(state));
     for it in state.frontends_on(node) {
         let (key, loaded) = (&it.loaded, &state.loaded[&it.loaded]);
@@ -75,6 +79,7 @@ fn processes(state: &State, node: NodeId) -> BTreeMap<FrontendId, ([bool; 3], Co
             .map(|build| group.connections(state, &exports, build, release));
         let flags = [
             it.desired == Desired::Stop,
+            state.is_fenced(it.id),
             state.is_private(),
             state.is_autoscaled(key, &it.service),
         ];
@@ -88,6 +93,7 @@ fn processes(state: &State, node: NodeId) -> BTreeMap<FrontendId, ([bool; 3], Co
                     it.stop_reason.is_some(),
                     state.is_private(),
                     it.started.is_some(),
+                    state.is_fenced(it.id),
                 ],
                 Connections::default(),
             ),
@@ -102,6 +108,7 @@ fn processes(state: &State, node: NodeId) -> BTreeMap<FrontendId, ([bool; 3], Co
         let flags = [
             it.stop_reason.is_some(),
             state.is_private(),
+            state.is_fenced(it.id),
             state.is_closing(&resource.key.environment),
         ];
         all.insert(

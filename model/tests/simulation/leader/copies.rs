@@ -105,12 +105,12 @@ impl World {
     }
 
     /// Returns the machine of a node, if the leader can reach it.
-    fn reach(&self, node: NodeId) -> Option<usize> {
+    pub(super) fn reach(&self, node: NodeId) -> Option<usize> {
         self.machine_of(node).filter(|it| self.reaches_leader(*it))
     }
 
     /// Returns the files of a volume, if its node responds and has it.
-    fn read(&self, node: NodeId, volume: VolumeId) -> Option<Files> {
+    pub(super) fn read(&self, node: NodeId, volume: VolumeId) -> Option<Files> {
         let (state, machine) = (self.state(), &self.machines[self.reach(node)?]);
         let stored = machine.worker.disk.files.get(&directory(state, volume));
         let is_empty = state.volumes.get(&volume)?.is_empty_if_absent();

@@ -85,6 +85,21 @@ pub fn backup(dice: &mut Dice<'_>) -> Option<Command> {
     Some(command.into())
 }
 
+pub fn protection(dice: &mut Dice<'_>) -> Option<Command> {
+    use fleet_model::{command::ProtectionChange, traffic::certificate::acme::dns};
+    let provider = dns::Provider {
+        api: dns::Api::Cloudflare { url: String::new() },
+        sealed_secret: [5].into(),
+        resolver: String::new(),
+    };
+    Some(Command::from(match dice.roll(6) {
+        0 => ProtectionChange::SetDns {
+            provider: dice.flip().then_some(provider),
+        },
+        roll => ProtectionChange::Set { on: roll > 1 },
+    }))
+}
+
 pub fn setting(dice: &mut Dice<'_>) -> Option<Command> {
     let server = dice.word(&["a.example.org", "b.example.org"]);
     let token = NewOperatorToken {

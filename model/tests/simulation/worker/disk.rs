@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_model::{
-    Command, State,
+    Command, State, Time,
     build::Build,
     command::{BuildReport, BuildStepResult, KeptCommand, VolumeCommand},
     data::{
@@ -31,6 +31,8 @@ pub struct Disk {
     labels: BTreeMap<(String, VolumeId), Label>,
     /// The enforced sizes, and the last request that could not be fulfilled.
     pub sizes: BTreeMap<VolumeId, (u64, Option<(u64, Obstacle)>)>,
+    /// For each mirror, when its last round began: in the time of the cluster, and in true time.
+    pub rounds: BTreeMap<(String, VolumeId), (Time, Time)>,
     /// The log index of the orders for which nothing is left to do.
     pub tidy_at: u64,
 }

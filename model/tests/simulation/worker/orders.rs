@@ -35,13 +35,21 @@ pub struct Program {
     pub volumes: Vec<(VolumeId, NodeId)>,
     /// Whether clients write to a server that has no standby.
     pub admits_clients: bool,
-    pub needs_lease: bool,
+    is_singleton: bool,
+    /// The supervisor knows that one of its volumes has a mirror.
+    pub is_fenced: bool,
     /// The names under which other processes can exclude it.
     pub identities: BTreeSet<String>,
     /// It must not start while a process with one of these identities runs.
     pub excludes: BTreeSet<String>,
     /// The timer of a job, and the time at which that was due.
     pub timer_run: Option<(String, Time)>,
+}
+
+impl Program {
+    pub fn needs_lease(&self) -> bool {
+        self.is_singleton || self.is_fenced
+    }
 }
 
 /// Returns the processes of a node, each with whether it must stop.
@@ -82,7 +90,7 @@ fn of_frontend(state: &State, frontend: &Frontend) -> Program {
             frontend.node,
         ),
         admits_clients: true,
-        needs_lease: service.singleton,
+        is_singleton: service.singleton,
         ..Program::default()
     };
     if service.is_stateful() {
@@ -121,7 +129,7 @@ fn of_job(state: &State, job: &Job, node: NodeId) -> Program {
             node,
         ),
         admits_clients: true,
-        needs_lease: job.spec.options.singleton,
+        is_singleton: job.spec.options.singleton,
         ..Program::default()
     };
     if let Origin::Timer {

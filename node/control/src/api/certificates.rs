@@ -2,7 +2,7 @@
 //! to accept them.
 
 pub(super) mod acme;
-mod dns;
+pub(super) mod dns;
 
 use fleet_model::{
     Command, Rejection, State,
@@ -49,7 +49,7 @@ impl Certificates for Api {
         let notices = added.map(|added| {
             [
                 warnings(&state, added),
-                fleet_model::status::domains::delegations(added),
+                fleet_model::status::domains::needed_records(&state, added),
             ]
             .concat()
         });

@@ -1,6 +1,8 @@
 //! The gRPC service `fleet.v1.Cluster`.
 
+mod addresses;
 mod backup;
+pub(super) mod protection;
 mod restored;
 mod upgrade;
 
@@ -8,7 +10,7 @@ use fleet_model::{
     Command, State,
     cluster::{format::FormatLevel, node::Role},
     status::network::indirect_paths,
-    status::problems::slow_notes,
+    status::problems::{Sections, slow_notes},
 };
 use fleet_proto::v1::{self, cluster_server::Cluster};
 use tonic::{Code, Request, Status};
@@ -50,6 +52,28 @@ impl Cluster for Api {
             self.commit(&id, Command::ResumeCluster).await?;
         }
         reply(v1::ResumeClusterResponse {})
+    }
+
+    async fn get_protection(
+        &self,
+        _call: Request<v1::GetProtectionRequest>,
+    ) -> Reply<v1::Protection> {
+        reply(protection::get(self).await?)
+    }
+
+    async fn set_protection(
+        &self,
+        call: Request<v1::SetProtectionRequest>,
+    ) -> Reply<v1::Protection> {
+        reply(protection::set(self, &message(call)).await?)
+    }
+
+    async fn get_dns(&self, _call: Request<v1::GetDnsRequest>) -> Reply<v1::ClusterDns> {
+        reply(addresses::get(self).await?)
+    }
+
+    async fn set_dns(&self, call: Request<v1::SetDnsRequest>) -> Reply<v1::ClusterDns> {
+        reply(addresses::set(self, &message(call)).await?)
     }
 
     async fn get_config(
@@ -112,7 +136,8 @@ impl Cluster for Api {
             .map_err(|error| tonic::Status::internal(error.to_string()))?;
         let leader = leadership.leader;
         let all = [self.problems(&state), losses].concat();
-        let problems = problems::of_cluster(&state, &all);
+        let sections = Sections::of(&all);
+        let problems = problems::of_cluster(&state, &sections);
         reply(v1::ClusterStatusResponse {
             cluster_id: state.cluster.id.clone(),
             node_id: self.id().0,
@@ -128,7 +153,7 @@ impl Cluster for Api {
             format_level: state.format_level().0,
             problems: problems.iter().map(|p| p.message.clone()).collect(),
             problem_details: problems,
-            notes: problems::notes(&all),
+            notes: sections.notes,
             network: state.privacy().as_str().to_owned(),
             indirect_paths: indirect_paths(&state, &self.monitor().gateways.reports()),
             version: fleet_local::version::get().to_owned(),

@@ -187,6 +187,7 @@ fn reason(reason: Reason) -> KeptReason {
         Reason::Moved => KeptReason::Moved,
         Reason::Standby => KeptReason::Standby,
         Reason::Upgraded => KeptReason::Upgraded,
+        Reason::FailedOver => KeptReason::FailedOver,
         Reason::Found => KeptReason::Found,
     }
 }

@@ -95,6 +95,10 @@ pub(super) const METHODS: &[Method] = methods! {
         Upgrade: audited(Cluster(Admin)),
         GetRestoredData: read(Cluster(Admin)),
         Resume: change(Cluster(Admin)),
+        GetProtection: read(Cluster(Admin)).on(Leader),
+        SetProtection: change(Cluster(Admin)).on(Leader),
+        GetDns: read(Cluster(Admin)).on(Leader),
+        SetDns: change(Cluster(Admin)).on(Leader),
     }
     configs_server::ConfigsServer as Configs {
         List: read(Environment(Viewer)),

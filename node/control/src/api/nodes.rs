@@ -84,7 +84,13 @@ impl Nodes for Api {
         let request = message(call);
         let deadline = request.deadline_ms.map(Millis);
         let change = NodeChange::Drain { deadline };
-        if request.move_data {
+        let state = self.quorum_read().await?;
+        // Otherwise the mirrors would take over during the maintenance, without the last writes.
+        let has_mirrored_data = resolve::node(&state, &request.node).is_ok_and(|node| {
+            let mut copying = state.mirrors.values().filter(|it| it.can_copy(&state));
+            copying.any(|it| it.source_node(&state).is_some_and(|it| it.id == node))
+        });
+        if request.move_data || has_mirrored_data {
             return Box::pin(self.drain_with_data(request, change)).await;
         }
         self.change_node(&request.request_id, &request.node, change)

@@ -3,7 +3,7 @@
 //!
 //! A request with `stale` asks for this node's local state, without the leader or a quorum.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use fleet_model::{
     State,
@@ -14,7 +14,7 @@ use fleet_model::{
     scaling::Signals,
     status::overview::explain::{Explanation, Subject},
     status::overview::{self, RATE_WINDOW},
-    status::{Problem, ProblemKind},
+    status::{Problem, problems::Sections},
 };
 use fleet_proto::v1::{self, overview_server::Overview};
 use tonic::{Request, Status};
@@ -43,28 +43,24 @@ impl Overview for Api {
             .environments
             .values()
             .filter(|e| selected(Some(&e.key)));
-        let (all, mut rows) = (self.problems(&state), BTreeMap::<_, Vec<_>>::new());
-        for (key, problem) in all
-            .iter()
-            .filter_map(|it| Some((it.environment.as_ref()?, it)))
-        {
-            rows.entry(key).or_default().push(problem.detail.clone());
-        }
-        let sees_cluster = self.sees_cluster();
-        // The rows of the environments have those of databases.
-        let others = all.iter().filter(|it| {
-            sees_cluster && it.kind.in_cluster_status() != Some(ProblemKind::DatabaseUnprotected)
-        });
+        let (all, sees_cluster) = (self.problems(&state), self.sees_cluster());
+        let mut sections = Sections::of(&all).for_overview(sees_cluster);
+        let protection = match sees_cluster && state.cluster.is_protected && !stale {
+            true => super::cluster::protection::summary(self, &state).await?,
+            false => String::new(),
+        };
+        sections.notes.retain(|it| *it != protection);
         let visits = self.observations().collector().visits();
         reply(v1::GetOverviewResponse {
             environments: environments
                 .map(|it| v1::EnvironmentOverview {
-                    problems: rows.remove(&it.key).unwrap_or_default(),
+                    problems: sections.rows.remove(&it.key).unwrap_or_default(),
                     ..self.row(&state, (&signals, &visits), it)
                 })
                 .collect(),
-            problems: problems::of_cluster(&state, others),
-            notes: problems::notes(&all),
+            problems: problems::of_cluster(&state, &sections),
+            notes: sections.notes,
+            protection,
             drills: (state.backups.offsite.as_ref())
                 .filter(|_| self.sees_cluster())
                 .map(super::offsite::drills::summary),

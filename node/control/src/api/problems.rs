@@ -1,4 +1,4 @@
-//! Lists and mutes problems, and selects those of the older fields of the API.
+//! Lists and mutes problems.
 
 use fleet_local::clock;
 use fleet_model::{
@@ -7,7 +7,7 @@ use fleet_model::{
     rules::{permission::Need, reference},
     status::{
         Problem,
-        problems::{merged, slow_notes},
+        problems::{Sections, merged, slow_notes},
     },
     team::{Role, problem::Key},
     time::Millis,
@@ -28,26 +28,11 @@ pub(super) fn to_api(state: &State, problem: &Problem) -> v1::Problem {
     }
 }
 
-/// Selects what fails `fleet cluster status --check`.
-pub(super) fn of_cluster<'a>(
-    state: &State,
-    all: impl IntoIterator<Item = &'a Problem>,
-) -> Vec<v1::Problem> {
-    Vec::from_iter(all.into_iter().filter_map(|it| {
-        let kind = it.kind.in_cluster_status()?.as_str().to_owned();
-        Some(v1::Problem {
-            kind,
-            ..to_api(state, it)
-        })
+pub(super) fn of_cluster(state: &State, sections: &Sections<'_>) -> Vec<v1::Problem> {
+    Vec::from_iter(sections.of_cluster.iter().map(|(kind, it)| v1::Problem {
+        kind: kind.as_str().to_owned(),
+        ..to_api(state, it)
     }))
-}
-
-/// Selects the other problems of no environment.
-pub(super) fn notes(all: &[Problem]) -> Vec<String> {
-    let others = all
-        .iter()
-        .filter(|it| it.environment.is_none() && it.kind.in_cluster_status().is_none());
-    others.map(|it| it.detail.clone()).collect()
 }
 
 pub(super) async fn list(

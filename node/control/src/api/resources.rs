@@ -271,6 +271,7 @@ pub(super) fn list(api: &Api, state: &State, key: &EnvironmentKey) -> Vec<v1::Re
 fn to_api(api: &Api, state: &State, resource: &Resource) -> v1::Resource {
     let (definition, condition) = (&resource.definition, resource.status(state));
     let data = resource.data(state).filter(|volume| volume.node.is_some());
+    let mirror_node = data.and_then(|it| super::volumes::mirror_node(state, it));
     let node = || {
         resource
             .primary
@@ -307,7 +308,8 @@ fn to_api(api: &Api, state: &State, resource: &Resource) -> v1::Resource {
         node_lost: condition == Condition::Lost,
         // There is one copy of its data, or none if it keeps no data.
         copies: u32::from(definition.keeps_data())
-            + u32::from(resource.replication.mode == Mode::InSync),
+            + u32::from(resource.replication.mode == Mode::InSync || mirror_node.is_some()),
+        mirror_node: mirror_node.unwrap_or_default(),
         replication: postgres::replication(api, state, resource),
         archive: postgres::archive(state, resource),
         process: or_empty(resource.process_name()),

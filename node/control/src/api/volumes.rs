@@ -165,7 +165,14 @@ fn to_api(state: &State, volume: &Volume) -> Option<v1::Volume> {
         snapshots: super::snapshots::view::summary(state, volume),
         created: Some(instant(volume.created)),
         size: size(volume),
+        mirror_node: mirror_node(state, volume).unwrap_or_default(),
     })
+}
+
+pub(super) fn mirror_node(state: &State, volume: &Volume) -> Option<String> {
+    let mirror = state.mirror_of(volume.id)?;
+    let is_current = fleet_model::status::protection::of_mirror(state, mirror).is_none();
+    Some(mirror.node(state).filter(|_| is_current)?.name.clone())
 }
 
 pub(super) fn size(volume: &Volume) -> Option<v1::VolumeSize> {

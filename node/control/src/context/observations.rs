@@ -14,12 +14,13 @@ use fleet_model::{
     cluster::node::{LOST_AFTER, SUSPECT_AFTER},
     data::{resource::Resource, volume::size},
     history::Collector,
-    ids::{BuildId, FrontendId, MoveId, NodeId},
+    ids::{BuildId, FrontendId, MoveId, NodeId, VolumeId},
     plan::{IngressObservation, Observations},
     process::replication,
     rollout::comparison::{ResponseCounts, Sample},
     scaling::Signals,
     scaling::latency_bound,
+    time::Millis,
 };
 use fleet_proto::internal::VolumeStatus;
 use tokio::sync::{Notify, watch};
@@ -55,6 +56,8 @@ struct Reports {
     /// The last report of each worker about its volumes.
     volumes: BTreeMap<NodeId, Vec<VolumeStatus>>,
     route_failures: RouteFailures,
+    /// When the last complete round of each mirror began, and for how long it paused the users.
+    rounds: BTreeMap<VolumeId, (Time, Millis)>,
 }
 
 /// Identifies one run of the agent on one machine.
@@ -195,7 +198,17 @@ impl ObservationStore {
     }
 
     pub(crate) fn record_volumes(&self, node: NodeId, volumes: Vec<VolumeStatus>) {
-        self.lock().volumes.insert(node, volumes);
+        let reports = &mut *self.lock();
+        let used = &mut reports.data.used_bytes;
+        for old in reports.volumes.remove(&node).unwrap_or_default() {
+            used.remove(&VolumeId(old.volume_id));
+        }
+        used.extend(
+            volumes
+                .iter()
+                .filter_map(|it| Some((VolumeId(it.volume_id), it.used_bytes?))),
+        );
+        reports.volumes.insert(node, volumes);
     }
 
     pub(crate) fn record_databases(
@@ -248,6 +261,17 @@ impl ObservationStore {
         let reports = self.lock();
         let mut all = reports.volumes.values().flatten();
         all.find(|volume| volume.volume_id == id).copied()
+    }
+
+    /// `None` removes the record.
+    pub(crate) fn record_round(&self, mirror: VolumeId, round: Option<(Time, Millis)>) {
+        let rounds = &mut self.lock().rounds;
+        rounds.remove(&mirror);
+        rounds.extend(round.map(|it| (mirror, it)));
+    }
+
+    pub(crate) fn last_round(&self, mirror: VolumeId) -> Option<(Time, Millis)> {
+        self.lock().rounds.get(&mirror).copied()
     }
 
     /// Records the progress of a move's pass. `None` removes it.

@@ -19,6 +19,10 @@ use tokio::sync::oneshot;
 pub(crate) struct Monitor {
     reports: Mutex<model::Monitor>,
     tracker: Mutex<Tracker>,
+    /// The CPU time of the periodic evaluations of the list of problems.
+    pub(crate) tracker_micros: std::sync::atomic::AtomicU64,
+    /// Notified after each quorum read that fails, once they have failed for some seconds.
+    pub(crate) quorum_lost: tokio::sync::Notify,
     pub(crate) gateways: super::gateways::Gateways,
     /// The agents that are asked to restart in the response to their next report.
     restarts: Mutex<BTreeMap<NodeId, oneshot::Sender<()>>>,

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fleet_model::{State, command::ProblemChange};
+use fleet_model::command::ProblemChange;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::{context::Context, outbound};
@@ -23,7 +23,12 @@ async fn beat(context: &Context) {
         let Ok(state) = context.quorum_read().await else {
             continue;
         };
-        let Some(heartbeat) = state.team.heartbeat.as_ref().filter(|_| can_tell(&state)) else {
+        let Some(heartbeat) = state
+            .team
+            .heartbeat
+            .as_ref()
+            .filter(|_| state.sends_heartbeats())
+        else {
             continue;
         };
         let failure = send(&heartbeat.url).await.err();
@@ -37,12 +42,6 @@ async fn beat(context: &Context) {
             );
         }
     }
-}
-
-/// A paused cluster is a rehearsal, which must not hide an outage of the real one.
-fn can_tell(state: &State) -> bool {
-    let channels = &state.team.channels;
-    !state.is_paused() && (channels.is_empty() || channels.values().any(|it| it.failure.is_none()))
 }
 
 /// Only an admin of the cluster sets the URL, so it may be private. An error never has it.

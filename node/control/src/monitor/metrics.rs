@@ -90,6 +90,12 @@ const PROBLEM: Family = Family::new(
     &["kind", "severity", "app", "environment", "subject"],
     "1 for each current problem, as far as this node knows it",
 );
+const PROBLEMS_CPU: Family = Family::new(
+    Kind::Counter,
+    "fleet_control_problems_cpu_seconds_total",
+    &[],
+    "CPU time of the periodic evaluation of the list of problems",
+);
 
 const PHASES: [Phase; 9] = [
     Phase::Assigned,
@@ -112,6 +118,7 @@ struct LocalMetrics {
     fsyncs: u64,
     sent_bytes: u64,
     problems: Vec<Problem>,
+    problems_micros: u64,
 }
 
 /// Returns the metrics address of the control process: the port after the metrics port of the
@@ -140,6 +147,8 @@ pub(crate) async fn run(context: Arc<Context>) {
             sent_bytes: context
                 .blobs
                 .sent_bytes()
+                .load(std::sync::atomic::Ordering::Relaxed),
+            problems_micros: (context.monitor.tracker_micros)
                 .load(std::sync::atomic::Ordering::Relaxed),
             problems: merged(super::problems::list(&context, &state)),
         };
@@ -177,6 +186,7 @@ fn page(local: &LocalMetrics, state: &State, process: &Process) -> String {
         &BACKUP_FAILURES,
         failure.map_or(0, |it| u64::from(it.count)),
     );
+    page.write_unlabelled(&PROBLEMS_CPU, local.problems_micros as f64 / 1e6);
     let mut problems = page.family(&PROBLEM);
     for it in &local.problems {
         let (app, environment) = it
@@ -205,7 +215,7 @@ mod tests {
     use super::*;
 
     /// The metrics of the control process, without those that every process has.
-    const CONTROL: [Family; 13] = [
+    const CONTROL: [Family; 14] = [
         TERM,
         LEADER,
         APPLIED,
@@ -219,7 +229,43 @@ mod tests {
         BACKUP_COMPLETE,
         BACKUP_FAILURES,
         PROBLEM,
+        PROBLEMS_CPU,
     ];
+
+    #[test]
+    fn every_kind_of_problem_is_in_the_gauge_and_in_both_kinds_of_status() {
+        use fleet_model::status::{ProblemKind, problems::Sections};
+        let (app, name) = (
+            fleet_model::ids::AppName::parse("shop").unwrap(),
+            fleet_model::ids::EnvironmentName::parse("prod").unwrap(),
+        );
+        let key = fleet_model::ids::EnvironmentKey { app, name };
+        for &kind in ProblemKind::ALL {
+            let problems = vec![Problem {
+                environment: kind.is_of_environment().then(|| key.clone()),
+                ..Problem::of_cluster(kind, "the detail")
+            }];
+            let of_cluster = Sections::of(&problems);
+            let status = of_cluster.clone().for_overview(true);
+            let is_shown =
+                |it: &Sections<'_>| !it.of_cluster.is_empty() || it.notes == ["the detail"];
+            match kind.is_of_environment() {
+                true => assert_eq!(status.rows[&key], ["the detail"]),
+                false => assert!(is_shown(&status) && is_shown(&of_cluster), "{kind:?}"),
+            }
+            let values = LocalMetrics {
+                problems,
+                ..LocalMetrics::default()
+            };
+            let text = page(&values, &State::default(), &Process::start());
+            let series = format!("fleet_problem{{kind=\"{}\"", kind.as_str());
+            assert!(
+                text.lines()
+                    .any(|it| it.starts_with(&series) && it.ends_with(" 1")),
+                "{series}"
+            );
+        }
+    }
 
     #[test]
     fn every_family_is_shown_and_documented() {

@@ -18,17 +18,25 @@ use crate::context::Context;
 pub(crate) async fn run(context: Arc<Context>) {
     loop {
         tokio::time::sleep(Duration::from_millis(Tracker::INTERVAL.0)).await;
+        let began = thread_micros();
         let (state, mut tracker) = (context.local_state(), context.monitor.tracker().clone());
         let change = observe(&context, |observed| {
             tracker.update(&state, observed, context.now())
         });
         *context.monitor.tracker() = tracker;
+        let spent = thread_micros().saturating_sub(began);
+        (context.monitor.tracker_micros).fetch_add(spent, std::sync::atomic::Ordering::Relaxed);
         if let Some(change) = change
             && let Err(error) = context.propose(&change.into()).await
         {
             tracing::warn!(%error, "cannot record the problems");
         }
     }
+}
+
+fn thread_micros() -> u64 {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    Duration::try_from(time).map_or(0, |it| it.as_micros() as u64)
 }
 
 /// `state` may be the part that a caller sees.
@@ -39,6 +47,14 @@ pub(crate) fn list(context: &Context, state: &State) -> Vec<Problem> {
     })
 }
 
+/// Returns the leader's observations with the disks of the nodes.
+pub(crate) fn with_disks(context: &Context) -> Observations {
+    Observations {
+        disks: context.monitor.disks(&context.local_state()),
+        ..context.observations.snapshot()
+    }
+}
+
 fn observe<T>(context: &Context, evaluate: impl FnOnce(Observed<'_>) -> T) -> T {
     let is_leader = context.is_leader();
     // A former leader still has its last reports.
@@ -46,7 +62,7 @@ fn observe<T>(context: &Context, evaluate: impl FnOnce(Observed<'_>) -> T) -> T 
         true => {
             let (waiting, observations) = (context.waiting.borrow().clone(), &context.observations);
             let visits = observations.collector().visits();
-            (waiting, observations.snapshot(), visits)
+            (waiting, with_disks(context), visits)
         }
         false => (Arc::default(), Observations::default(), Visits::default()),
     };

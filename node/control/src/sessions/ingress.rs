@@ -82,6 +82,8 @@ impl Sessions {
             let mut clean_exit = false;
             let end = tokio::select! {
                 status = wait_until_deposed(&context, term) => Some(status),
+                // A leader that is cut off is not deposed, and its ingress must notice that.
+                () = context.monitor.quorum_lost.notified() => Some(Status::unavailable("the leader has no quorum")),
                 status = wait_until_removed(&context, node) => Some(status),
                 status = receive_reports(&context, node, &hello, reports, &full_table_requested, &mut clean_exit) => status,
                 () = send_orders(&context, &feed, &hello, &full_table_requested, orders.clone()) => None,

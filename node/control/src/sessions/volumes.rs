@@ -38,6 +38,10 @@ impl SentVolumes {
             delete: state.volumes_to_delete(node).map(|id| id.0).collect(),
             nfs_clients: clients.map(|client| client.host().to_owned()).collect(),
             export,
+            mirrored: (state.volumes_on(node))
+                .filter(|it| state.mirror_of(it.id).is_some())
+                .map(|it| it.id.0)
+                .collect(),
             labels: super::found::labels(state, node),
             take_over: super::found::take_overs(state, node),
             grow: state.volumes_on(node).filter_map(growth_order).collect(),

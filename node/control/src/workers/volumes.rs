@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
-pub(crate) use self::copy::{Pass, PassReport, Transfer, copy};
+pub(crate) use self::copy::{Pass, PassReport, Transfer, connect, copy};
 use crate::Context;
 
 const CHUNK_BYTES: usize = 256 << 10;

@@ -34,7 +34,11 @@ fn singleton(name: &str, script: &str) -> ProcessSpec {
 
 async fn renew(supervisor: &Supervisor, span: Millis) -> BootTime {
     let until = BootTime::now().plus(span);
-    supervisor.client.renew_lease(until).await.unwrap();
+    supervisor
+        .client
+        .renew_lease(until, Vec::new())
+        .await
+        .unwrap();
     until
 }
 

@@ -17,6 +17,7 @@ mod destination;
 mod editor;
 mod index;
 mod listing;
+pub mod mirror;
 mod protocol;
 mod source;
 mod spool;
@@ -26,6 +27,7 @@ mod tests;
 use std::{
     io,
     sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    time::{Duration, Instant},
 };
 
 pub use self::{
@@ -49,8 +51,10 @@ pub enum CopyError {
     /// The next pass repairs the destination.
     #[error("the verification of the copy failed: {0}")]
     Mismatch(String),
-    #[error("the volume changed during the final pass of its copy")]
+    #[error("the volume changed while its users were stopped")]
     SourceChanged,
+    #[error("reading the files that keep changing would pause their users for more than {0:?}")]
+    TooBusy(Duration),
     #[error("the destination already has a volume with this id and other files")]
     Published,
     #[error(transparent)]
@@ -84,7 +88,11 @@ pub struct Progress {
     pub changed_bytes: AtomicU64,
     /// The part of `changed_bytes` that is done.
     pub done_bytes: AtomicU64,
+    /// For how long a round has paused the users, in milliseconds.
+    pub paused_ms: AtomicU64,
     is_cancelled: AtomicBool,
+    /// When the users were paused, and for how long they may be.
+    limit: Option<(Instant, Duration)>,
 }
 
 impl Progress {
@@ -95,9 +103,12 @@ impl Progress {
 
     fn step(&self) -> io::Result<()> {
         self.steps.fetch_add(1, Relaxed);
-        match self.is_cancelled.load(Relaxed) {
-            true => Err(CopyError::Interrupted.into()),
-            false => Ok(()),
+        match self.limit {
+            _ if self.is_cancelled.load(Relaxed) => Err(CopyError::Interrupted.into()),
+            Some((start, limit)) if start.elapsed() > limit => {
+                Err(CopyError::TooBusy(limit).into())
+            }
+            _ => Ok(()),
         }
     }
 }

@@ -5,6 +5,7 @@
 //! acknowledged, so it survives a crash. If storing fails, the acknowledgement includes the error.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use fleet_local::leader;
@@ -62,6 +63,8 @@ pub(crate) struct Session {
     /// The listeners of the TCP and UDP ports. Their errors are part of the status report.
     pub(crate) balancers: Arc<BalancerListeners>,
     pub(crate) control_status: watch::Sender<ControlStatus>,
+    /// When a session was last known to be open, counted from `started`.
+    pub(crate) leader_seen_ms: Arc<AtomicU64>,
     pub(crate) started: Instant,
     /// The highest fencing token of any accepted order. An order with a lower one is rejected. The
     /// token is stored and reported as `obeyed`.
@@ -162,28 +165,33 @@ impl Session {
         let mut phase = self.lifecycle.watch();
         let mut heartbeat = tokio::time::interval(HEARTBEAT);
         heartbeat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let router = Arc::clone(&self.router);
+        let (router, mut has_order) = (Arc::clone(&self.router), false);
         loop {
-            tokio::select! {
-                order = orders.message() => {
-                    let order = order.map_err(Box::new)?.ok_or(SessionEnd::Closed)?;
-                    let is_full = matches!(order.routes, Some(RouteUpdate::Full(_)));
-                    self.apply_order(order).await?;
-                    // Record the success only after `apply_order` has checked the fence, so that a
-                    // deposed leader is not tried first again.
-                    self.addresses.succeeded(address);
-                    // If a full table was invalid, request the next one only with the next
-                    // heartbeat. An immediate request would return the same table in a busy loop.
-                    if is_full && self.report_state.wants_full {
-                        continue;
-                    }
-                }
-                _ = heartbeat.tick() => if self.report_state.unsaved {
-                    self.save().await;
-                },
-                () = router.report_due() => {}
-                Ok(()) = phase.changed() => {}
+            if has_order {
+                self.leader_seen_ms
+                    .store(now_ms(self.started), Ordering::Relaxed);
             }
+            tokio::select! {
+                           order = orders.message() => {
+                               let order = order.map_err(Box::new)?.ok_or(SessionEnd::Closed)?;
+                               let is_full = matches!(order.routes, Some(RouteUpdate::Full(_)));
+                               self.apply_order(order).await?;
+                               // Record the success only after `apply_order` has checked the fence, so that a
+                               // deposed leader is not tried first again.
+                               self.addresses.succeeded(address);
+            has_order = true;
+                               // If a full table was invalid, request the next one only with the next
+                               // heartbeat. An immediate request would return the same table in a busy loop.
+                               if is_full && self.report_state.wants_full {
+                                   continue;
+                               }
+                           }
+                           _ = heartbeat.tick() => if self.report_state.unsaved {
+                               self.save().await;
+                           },
+                           () = router.report_due() => {}
+                           Ok(()) = phase.changed() => {}
+                       }
             let status = Report::Status(self.status());
             let sent = reports_sender.send(wire::IngressReport {
                 report: Some(status),

@@ -1,5 +1,6 @@
 //! The health check for load balancers in front of the ingress.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use http::header::CACHE_CONTROL;
@@ -14,6 +15,9 @@ use crate::protocol::HEALTH_PATH;
 /// interval.
 const LOAD_BALANCER_PRESENT_MS: u64 = 120_000;
 
+/// Longer than an election.
+const LEADERLESS_MS: u64 = 5_000;
+
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     /// The process is stopping, and no other process takes over its sockets.
@@ -21,6 +25,8 @@ pub(crate) struct Health {
     /// The time until which a load balancer counts as present, in milliseconds since
     /// `Proxy::started`.
     load_balancer_present_until_ms: AtomicU64,
+    /// When the ingress last had a session with a leader, on the same clock.
+    pub(crate) leader_seen_ms: Arc<AtomicU64>,
 }
 
 /// OPTIONS is accepted because haproxy uses it for checks by default.
@@ -39,6 +45,8 @@ impl Health {
         } else if proxy.router.current.load().epoch == 0 {
             // The epoch counts the route tables that this process has applied.
             (StatusCode::SERVICE_UNAVAILABLE, "no route table\n")
+        } else if self.is_cut_off(proxy) {
+            (StatusCode::SERVICE_UNAVAILABLE, "cut off\n")
         } else {
             (StatusCode::OK, "ready\n")
         };
@@ -46,6 +54,16 @@ impl Health {
         let headers = response.headers_mut();
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         response
+    }
+
+    /// The lack of a leader alone would turn a lost quorum into an outage. An unreachable service
+    /// alone would let one app take every node out of the load balancer.
+    fn is_cut_off(&self, proxy: &Proxy) -> bool {
+        if now_ms(proxy.started) < self.leader_seen_ms.load(Ordering::Relaxed) + LEADERLESS_MS {
+            return false;
+        }
+        let reach = proxy.dialer.reach();
+        !reach.has_all_destinations() || !proxy.router.serves_all(|it| reach.has(it))
     }
 
     /// Fails all further checks. Returns whether a load balancer has checked recently. `now_ms`

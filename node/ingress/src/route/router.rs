@@ -305,6 +305,18 @@ impl<C: Connections> Router<C> {
         self.state().in_flight()
     }
 
+    /// Whether each pool that has upstreams has one that `is_reachable`.
+    pub(crate) fn serves_all(
+        &self,
+        is_reachable: impl Fn(&fleet_network::Address) -> bool,
+    ) -> bool {
+        let state = self.state();
+        let mut pools = state.environments.values().flat_map(|it| &it.pools);
+        pools.all(|it| {
+            it.upstreams.is_empty() || it.upstreams.iter().any(|it| is_reachable(&it.address))
+        })
+    }
+
     /// Returns all upstreams that may have open connections.
     pub(crate) fn upstreams(&self) -> Vec<Arc<Upstream<C>>> {
         self.state().all_upstreams().cloned().collect()

@@ -28,6 +28,8 @@ pub enum SettingsError {
         setting: &'static str,
         value: String,
     },
+    #[error("public_addresses has {0:?}, which is not an IP address such as 192.0.2.7")]
+    PublicAddress(String),
     #[error("{setting} needs a fixed port, because its clients must know it")]
     PortZero { setting: &'static str },
     #[error(

@@ -17,6 +17,8 @@ pub(super) struct File {
     pub api_listen: Option<String>,
     pub advertise: Option<String>,
     pub http_listen: Option<String>,
+    pub ipv6: Option<bool>,
+    pub public_addresses: Option<Vec<String>>,
     pub proxy_protocol_from: Option<Vec<String>>,
     pub trusted_proxies: Option<Vec<String>>,
     pub connections_per_address: Option<u32>,

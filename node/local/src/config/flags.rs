@@ -85,8 +85,8 @@ pub struct Flags {
     pub advertise: Option<String>,
     /// Address of the ingress for HTTP [default: 0.0.0.0:80, with --dev 127.0.0.1:8080]
     ///
-    /// `[::]:80` serves IPv4 and IPv6. It overlaps the default, so to switch on a running node,
-    /// drain the node, run `fleetd stop` and start it again.
+    /// `[::]:80` serves IPv4 and IPv6 with one socket. It overlaps the default, so a running node
+    /// uses --ipv6 instead.
     #[arg(
         long,
         global = true,
@@ -94,6 +94,29 @@ pub struct Flags {
         value_name = "ADDRESS:PORT"
     )]
     pub http_listen: Option<String>,
+    /// Also serve HTTP and HTTPS on `[::]` if they are on 0.0.0.0 [default: true, but false on a node
+    /// that joined its cluster with an older version]
+    #[arg(
+        long,
+        global = true,
+        env = "FLEETD_IPV6",
+        value_name = "BOOL",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    pub ipv6: Option<bool>,
+    /// Addresses at which visitors reach the ingress, for `fleet cluster dns` [default: that of
+    /// --advertise, if it is public]
+    ///
+    /// Comma-separated. In the file, a list.
+    #[arg(
+        long,
+        global = true,
+        env = "FLEETD_PUBLIC_ADDRESSES",
+        value_name = "ADDRESSES"
+    )]
+    pub public_addresses: Option<String>,
     /// Load balancers whose connections to the ingress must start with a PROXY header [default:
     /// none]
     ///

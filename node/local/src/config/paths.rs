@@ -79,6 +79,11 @@ impl Paths {
         self.root.join("first-start.toml")
     }
 
+    /// An empty file. If it exists, the setting `ipv6` is on by default.
+    pub fn ipv6_default(&self) -> PathBuf {
+        self.root.join("ipv6")
+    }
+
     /// The request id of a join request that has no response yet.
     pub fn join_attempt(&self) -> PathBuf {
         self.root.join("join-attempt")

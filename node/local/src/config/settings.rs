@@ -25,6 +25,10 @@ pub struct Settings {
     /// host.
     pub advertise: Endpoint,
     pub http_listen: SocketAddr,
+    /// See [`Self::ipv6_address`].
+    pub ipv6: Option<bool>,
+    /// See [`Self::public_addresses`].
+    pub configured_public_addresses: Option<Vec<IpAddr>>,
     /// The load balancers whose connections to the ingress start with a PROXY header.
     pub proxy_protocol_from: Vec<Network>,
     /// The proxies whose `X-Forwarded-*` headers are trusted.
@@ -112,6 +116,9 @@ impl Settings {
             api_listen: Some(self.api_listen.to_string()),
             advertise: Some(self.advertise.to_string()),
             http_listen: Some(self.http_listen.to_string()),
+            ipv6: self.ipv6,
+            public_addresses: (self.configured_public_addresses.as_ref())
+                .map(|all| all.iter().map(ToString::to_string).collect()),
             proxy_protocol_from: Some(network_strings(&self.proxy_protocol_from)),
             trusted_proxies: Some(network_strings(&self.trusted_proxies)),
             connections_per_address: self.connections_per_address.map(NonZeroU32::get),
@@ -163,6 +170,23 @@ impl Settings {
         Paths::new(&self.data_dir)
     }
 
+    /// Returns the IPv6 address at which the ingress listens in addition to `address`. An upgraded
+    /// node has none by default, because its firewall may cover only IPv4.
+    pub fn ipv6_address(&self, address: SocketAddr) -> Option<SocketAddr> {
+        let is_wanted = self
+            .ipv6
+            .unwrap_or_else(|| self.paths().ipv6_default().exists());
+        (is_wanted && address.ip() == IpAddr::from([0_u8; 4]) && address.port() != 0)
+            .then(|| SocketAddr::from(([0_u16; 8], address.port())))
+    }
+
+    /// Returns the addresses at which visitors reach the ingress.
+    pub fn public_addresses(&self) -> Vec<IpAddr> {
+        let advertised = self.advertise.host().parse().ok();
+        let advertised = advertised.filter(|it| !fleet_model::traffic::addresses::is_private(*it));
+        (self.configured_public_addresses.clone()).unwrap_or_else(|| Vec::from_iter(advertised))
+    }
+
     /// Whether machines other than this one can reach the API.
     pub fn api_is_exposed(&self) -> bool {
         !self.api_listen.ip().is_loopback()
@@ -206,6 +230,11 @@ impl Settings {
             api_listen,
             advertise: advertise.parse().map_err(SettingsError::Advertise)?,
             http_listen,
+            ipv6: flags.ipv6.or(file.ipv6),
+            configured_public_addresses: (flags.public_addresses.clone())
+                .or(file.public_addresses.map(|all| all.join(",")))
+                .map(|text| ip_addresses(&text))
+                .transpose()?,
             ssh_listen: ssh_address(flags.ssh_listen.clone().or(file.ssh_listen), http_listen)?,
             proxy_protocol_from: networks(
                 "proxy_protocol_from",
@@ -279,6 +308,15 @@ fn address(setting: &'static str, value: &str) -> Result<SocketAddr, SettingsErr
         setting,
         value: value.to_owned(),
     })
+}
+
+fn ip_addresses(text: &str) -> Result<Vec<IpAddr>, SettingsError> {
+    let all = text.split(',').map(str::trim).filter(|it| !it.is_empty());
+    all.map(|it| {
+        it.parse()
+            .map_err(|_| SettingsError::PublicAddress(it.to_owned()))
+    })
+    .collect()
 }
 
 fn fixed_address(setting: &'static str, value: &str) -> Result<SocketAddr, SettingsError> {

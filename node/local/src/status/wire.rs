@@ -40,6 +40,11 @@ pub(super) fn encode(source: Source, report: Report) -> NodeReport {
             .iter()
             .map(|it| it.encode().into())
             .collect(),
+        public_addresses: report
+            .public_addresses
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
         problems: report.problems.into_iter().map(problem).collect(),
     }
 }
@@ -74,6 +79,11 @@ pub fn decode(message: NodeReport) -> (Source, Report) {
             .listeners
             .iter()
             .filter_map(|it| Listener::decode(it).ok())
+            .collect(),
+        public_addresses: message
+            .public_addresses
+            .iter()
+            .filter_map(|it| it.parse().ok())
             .collect(),
         problems: message.problems.into_iter().map(problem).collect(),
     };

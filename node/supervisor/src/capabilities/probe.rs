@@ -43,6 +43,7 @@ pub(in super::super) fn probe(hierarchy: &Result<Hierarchy, CgroupError>) -> Cap
         }),
         // Recording which volumes and GPUs a process uses needs no kernel feature.
         claims: true,
+        fences: true,
         cgroup_problem: hierarchy
             .as_ref()
             .err()

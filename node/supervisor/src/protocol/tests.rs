@@ -153,7 +153,13 @@ fn calls_have_a_stable_encoding() {
         "08015a050a03662d31",
     );
     check(&call(Request::ShutDown { grace }), "08016203088827");
-    check(&call(Request::Renew { until_boot_ms: 9 }), "08018205020809");
+    check(
+        &call(Request::Renew {
+            until_boot_ms: 9,
+            fenced: Vec::new(),
+        }),
+        "08018205020809",
+    );
     check(
         &call(Request::CloseListener { name: name() }),
         "08018a05060a0468747470",
@@ -189,6 +195,7 @@ fn replies_and_events_have_a_stable_encoding() {
             exit_status_after_adoption: true,
             port_redirect: true,
             claims: false,
+            fences: false,
             cgroup_problem: "none".into(),
         },
     };
@@ -277,6 +284,7 @@ fn files_have_a_stable_encoding() {
         }],
     };
     let lease = LeaseRecord {
+        fenced: Vec::new(),
         boot_id: "boot".into(),
         until_boot_ms: 9,
     };

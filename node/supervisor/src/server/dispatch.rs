@@ -92,14 +92,24 @@ fn execute(
         Request::Usage { ids } => Some(Response::Usages {
             usages: table.usage(&ids),
         }),
-        Request::Renew { until_boot_ms } => {
-            table.renew(BootTime(until_boot_ms), now)?;
+        Request::Renew {
+            until_boot_ms,
+            fenced,
+        } => {
+            table.renew(BootTime(until_boot_ms), fenced, now)?;
             Some(Response::Done)
         }
         Request::Freeze { claim } => {
-            table.freeze(&claim, caller.connection, now)?;
+            table.freeze(&[claim], false, caller.connection, now)?;
             Some(Response::Done)
         }
+        Request::FreezeBriefly { claims } => {
+            table.freeze(&claims, true, caller.connection, now)?;
+            Some(Response::Done)
+        }
+        Request::FencedUsers { claims } => Some(Response::Pids {
+            pids: table.fenced_users(&claims)?,
+        }),
         Request::Thaw => {
             table.thaw(caller.connection)?;
             Some(Response::Done)

@@ -19,12 +19,16 @@ impl Table {
     /// that is already ending, the refusal is `Refusal::Internal`, so that the client tries again.
     pub(super) fn check_claims(&self, spec: &ProcessSpec) -> Result<(), Refused> {
         for claim @ Claim { name, exclusive } in &spec.claims {
-            if self.freeze.as_ref().is_some_and(|it| it.claim == *name) {
+            if self
+                .freeze
+                .as_ref()
+                .is_some_and(|it| it.claims.contains(name))
+            {
                 let text = format!("the users of {name} are frozen");
                 return Err(refuse(Refusal::Internal, text));
             }
             let conflicts = |other: &&Process| *exclusive && other.spec.claims.contains(claim);
-            if let Some(other) = self.claimants(name).find(conflicts) {
+            if let Some(other) = self.claimants(std::slice::from_ref(name)).find(conflicts) {
                 let kind = match other.phase {
                     Phase::Stopping | Phase::Clearing => Refusal::Internal,
                     _ => Refusal::Invalid,
@@ -36,10 +40,18 @@ impl Table {
         Ok(())
     }
 
-    /// Returns the processes that claim `name` and have not exited.
-    pub(super) fn claimants<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Process> {
+    /// Returns the processes that claim any of `names` and have not exited.
+    pub(super) fn claimants<'a>(
+        &'a self,
+        names: &'a [String],
+    ) -> impl Iterator<Item = &'a Process> {
         self.processes.values().filter(move |process| {
-            process.phase != Phase::Exited && process.spec.claims.iter().any(|it| it.name == name)
+            process.phase != Phase::Exited
+                && process
+                    .spec
+                    .claims
+                    .iter()
+                    .any(|it| names.contains(&it.name))
         })
     }
 }

@@ -13,7 +13,7 @@ use super::{
 };
 
 pub(super) struct Freeze {
-    pub(super) claim: String,
+    pub(super) claims: Vec<String>,
     connection: u64,
     pub(super) until: Instant,
 }
@@ -23,29 +23,39 @@ impl Table {
     /// frozen.
     pub(in super::super) fn freeze(
         &mut self,
-        claim: &str,
+        claims: &[String],
+        is_brief: bool,
         connection: u64,
         now: Now,
     ) -> Result<(), Refused> {
         let wait = |text: String| Err(refuse(Refusal::NotReady, text));
         match &self.freeze {
-            Some(freeze) if freeze.connection == connection && freeze.claim == claim => {}
-            Some(freeze) => return wait(format!("the users of {} are frozen", freeze.claim)),
+            Some(freeze) if freeze.connection == connection && freeze.claims == claims => {}
+            Some(freeze) => {
+                return wait(format!(
+                    "the users of {} are frozen",
+                    freeze.claims.join(", ")
+                ));
+            }
             None => {
                 // A starting or stopping process has a deadline, which would keep running while it
-                // is frozen.
-                if let Some(busy) = self.claimants(claim).find(|it| it.phase != Phase::Running) {
+                // is frozen. But a stop can take hours, and a brief freeze takes little of that.
+                let is_busy = |it: &&Process| match it.phase {
+                    Phase::Stopping | Phase::Clearing => !is_brief,
+                    phase => phase != Phase::Running,
+                };
+                if let Some(busy) = self.claimants(claims).find(is_busy) {
                     return wait(format!("process {} is starting or stopping", busy.spec.id));
                 }
                 self.freeze = Some(Freeze {
-                    claim: claim.to_owned(),
+                    claims: claims.to_vec(),
                     connection,
                     until: now.mono + MAX_FREEZE,
                 });
             }
         }
         let mut result = Ok(());
-        for process in self.claimants(claim) {
+        for process in self.claimants(claims) {
             let id = &process.spec.id;
             match self.set_frozen(process, true) {
                 Ok(true) => {}
@@ -78,13 +88,13 @@ impl Table {
 
     pub(in super::super) fn end_freeze(&mut self) {
         if let Some(freeze) = self.freeze.take() {
-            self.resume(self.claimants(&freeze.claim));
+            self.resume(self.claimants(&freeze.claims));
         }
     }
 
     /// Ends the freeze if it includes this process.
     pub(super) fn end_freeze_of(&mut self, id: &ProcessId) {
-        let includes = |freeze: &Freeze| self.claimants(&freeze.claim).any(|it| it.spec.id == *id);
+        let includes = |freeze: &Freeze| self.claimants(&freeze.claims).any(|it| it.spec.id == *id);
         if self.freeze.as_ref().is_some_and(includes) {
             self.end_freeze();
         }

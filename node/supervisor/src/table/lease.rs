@@ -4,15 +4,20 @@
 use std::time::Duration;
 
 use super::{
-    super::{clock::Now, lease::LeaseState, spec::ProcessId},
+    super::{clock::Now, lease::LeaseState, spec::ProcessSpec, tree},
     Refusal, Refused, Table, refuse,
 };
 use fleet_local::clock::BootTime;
 
 impl Table {
     /// Extends the singleton lease.
-    pub(in super::super) fn renew(&mut self, until: BootTime, now: Now) -> Result<(), Refused> {
-        self.lease.renew(until, now.boot).map_err(|error| {
+    pub(in super::super) fn renew(
+        &mut self,
+        until: BootTime,
+        fenced: Vec<String>,
+        now: Now,
+    ) -> Result<(), Refused> {
+        self.lease.renew(until, fenced, now.boot).map_err(|error| {
             let text = format!("cannot set the timer of the singleton lease: {error}");
             refuse(Refusal::Internal, text)
         })
@@ -21,7 +26,9 @@ impl Table {
     /// Stops all singletons if the lease has expired.
     pub(in super::super) fn check_lease(&mut self, now: Now) {
         if let LeaseState::Expired(grace) = self.lease.state(now.boot) {
-            for id in self.ids_where(|process| process.spec.singleton && process.main.is_some()) {
+            for id in
+                self.ids_where(|process| self.lease.covers(&process.spec) && process.main.is_some())
+            {
                 tracing::warn!(%id, "the singleton lease expired; stopping the process");
                 if let Some(process) = self.processes.get_mut(&id) {
                     process.lease_expired = true;
@@ -34,15 +41,28 @@ impl Table {
         }
     }
 
+    /// Returns all processes that use `claims`, if those are fenced.
+    pub(in super::super) fn fenced_users(&self, claims: &[String]) -> Result<Vec<u32>, Refused> {
+        if let Some(claim) = claims.iter().find(|it| !self.lease.fences(it)) {
+            return Err(refuse(
+                Refusal::NotReady,
+                format!("the users of {claim} are not fenced yet"),
+            ));
+        }
+        let pids = self.claimants(claims).flat_map(|it| match &it.cgroup {
+            Some(cgroup) => cgroup.pids(),
+            None => tree::pids(&tree::mark(&self.node, &it.spec.id), it.pid()),
+        });
+        Ok(pids.collect())
+    }
+
     /// Refuses to start a singleton without a valid lease.
-    pub(super) fn require_valid_lease(
-        &self,
-        id: &ProcessId,
-        singleton: bool,
-        now: Now,
-    ) -> Result<(), Refused> {
-        if singleton && self.lease.state(now.boot) != LeaseState::Valid {
-            let text = format!("process {id} may not run: the singleton lease has expired");
+    pub(super) fn require_valid_lease(&self, spec: &ProcessSpec, now: Now) -> Result<(), Refused> {
+        if self.lease.covers(spec) && self.lease.state(now.boot) != LeaseState::Valid {
+            let text = format!(
+                "process {} may not run: the singleton lease has expired",
+                spec.id
+            );
             return Err(refuse(Refusal::LeaseExpired, text));
         }
         Ok(())

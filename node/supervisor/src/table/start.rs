@@ -68,7 +68,7 @@ impl Table {
     fn insert(&mut self, process: Process, now: Now) -> Result<(), Refused> {
         let id = process.spec.id.clone();
         // A singleton may run only during a lease that the agent renews.
-        self.require_valid_lease(&id, process.spec.singleton, now)?;
+        self.require_valid_lease(&process.spec, now)?;
         self.check_claims(&process.spec)?;
         self.check_descriptors(&process.spec)?;
         if process.spec.listeners.len() > MAX_LISTENERS {

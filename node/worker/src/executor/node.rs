@@ -208,6 +208,10 @@ impl Executor for NodeExecutor {
             .map_err(|e| error_chain(&e))
     }
 
+    fn has_fences(&self) -> bool {
+        self.runtime.fences.borrow().needs_renewal()
+    }
+
     async fn reset(&self, id: FrontendId) -> Result<(), String> {
         self.runtime.reset(id).await.map_err(|e| error_chain(&e))
     }

@@ -28,7 +28,7 @@ pub(crate) fn waits_for_lease(
     now: Instant,
 ) -> bool {
     desired == DesiredState::Run
-        && assignment.singleton
+        && assignment.needs_lease()
         && matches!(stage, Stage::Fetched | Stage::Initialised)
         && lease.is_none_or(|until| until <= now)
 }

@@ -113,7 +113,7 @@ fn stage(
             _ => End::failed("ended when its node went down".to_owned(), None),
         });
     }
-    if was_interrupted && !assignment.singleton {
+    if was_interrupted && !assignment.needs_lease() {
         return Stage::Interrupted {
             restart_at: now.instant + WAIT_FOR_CONTROL,
         };

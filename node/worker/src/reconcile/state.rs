@@ -267,7 +267,7 @@ impl WorkerState {
         let ended = |frontend: &Frontend| frontend.stage().end().is_some();
         self.frontends
             .values()
-            .any(|frontend| frontend.assignment.singleton && !ended(frontend))
+            .any(|frontend| frontend.assignment.needs_lease() && !ended(frontend))
     }
 
     /// Returns the frontends that have a process but no assignment. Each is returned once.

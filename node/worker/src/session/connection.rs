@@ -145,6 +145,16 @@ async fn receive_orders(
                 return error.to_string();
             }
         }
+        if let Some(orders) = &volumes {
+            let claims = orders
+                .mirrored
+                .iter()
+                .map(|id| crate::volume_store::claim(fleet_model::ids::VolumeId(*id)));
+            session
+                .volumes
+                .fences
+                .send_modify(|it| it.wanted = claims.collect());
+        }
         // `confirmed` is the number of a heartbeat that the leader has acknowledged. It extends the
         // lease. Extend it only after applying the order. Otherwise a singleton that is waiting for
         // the lease could start although this order stops it.

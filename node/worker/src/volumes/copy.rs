@@ -27,9 +27,9 @@ pub(super) type Responses = ReceiverStream<Result<CopyResponse, Status>>;
 pub(super) async fn send(
     runtime: Arc<Runtime>,
     mut exported: Exported,
-    mut requests: Streaming<CopyRequest>,
+    start: &CopyStart,
+    requests: Streaming<CopyRequest>,
 ) -> Result<Responses, Status> {
-    let start = read_start(&mut requests).await?;
     let (id, store) = (VolumeId(start.volume_id), runtime.volumes());
     let pass = match start.is_final {
         true => Pass::Final,
@@ -54,13 +54,13 @@ pub(super) async fn send(
     }))
 }
 
-pub(super) async fn receive(
+pub(super) fn receive(
     runtime: Arc<Runtime>,
-    mut requests: Streaming<CopyRequest>,
-) -> Result<Responses, Status> {
-    let start = read_start(&mut requests).await?;
+    start: CopyStart,
+    requests: Streaming<CopyRequest>,
+) -> Responses {
     let (id, store) = (VolumeId(start.volume_id), runtime.volumes());
-    Ok(spawn(runtime, id, requests, move |sides, link| {
+    spawn(runtime, id, requests, move |sides, link| {
         let root = match store.open_unfinished(id, start.size_bytes) {
             Err(VolumeError::Exists(_)) => {
                 copy::confirm(&store.find(id)?, link)?;
@@ -79,15 +79,15 @@ pub(super) async fn receive(
             store.publish_unfinished(id)?;
         }
         Ok(pass)
-    }))
+    })
 }
 
-async fn read_start(requests: &mut Streaming<CopyRequest>) -> Result<CopyStart, Status> {
+pub(super) async fn read_start(requests: &mut Streaming<CopyRequest>) -> Result<CopyStart, Status> {
     let start = requests.message().await?.and_then(|first| first.start);
     start.ok_or_else(|| Status::invalid_argument("the first message names no volume"))
 }
 
-fn spawn(
+pub(super) fn spawn(
     runtime: Arc<Runtime>,
     id: VolumeId,
     requests: Streaming<CopyRequest>,
@@ -110,7 +110,7 @@ fn spawn(
     ReceiverStream::new(stream)
 }
 
-fn status(error: VolumeError) -> Status {
+pub(super) fn status(error: VolumeError) -> Status {
     match error {
         // The caller may take `NOT_FOUND` for an empty volume.
         VolumeError::Deleted(_) => Status::data_loss(error.to_string()),

@@ -86,6 +86,7 @@ async fn send(mut from_work: mpsc::Receiver<Bytes>, responses: &Responses, progr
             files: progress.files.load(Relaxed),
             changed_files: progress.changed_files.load(Relaxed),
             changed_bytes: progress.changed_bytes.load(Relaxed),
+            paused_ms: progress.paused_ms.load(Relaxed),
             done_bytes: progress.done_bytes.load(Relaxed),
         };
         let sent = responses.send_timeout(Ok(response), ABANDONED).await;

@@ -8,8 +8,8 @@ use std::{
 use bytes::{Buf as _, Bytes};
 use fleet_model::ids::VolumeId;
 use fleet_proto::internal::{
-    CopyRequest, ExportVolumeRequest, ImportVolumeRequest, ImportVolumeResponse, VolumeChunk,
-    node_volumes_server::NodeVolumes,
+    ClosedMirror, CopyRequest, ExportVolumeRequest, ImportVolumeRequest, ImportVolumeResponse,
+    MirrorRound, VolumeChunk, node_volumes_server::NodeVolumes,
 };
 use futures::{
     StreamExt as _,
@@ -18,7 +18,7 @@ use futures::{
 use tokio::runtime::Handle;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{copy, status::status};
+use super::{copy, mirror, status::status};
 use crate::{error::blocking, nfs::server::Exported, runtime::Runtime};
 
 const CHUNK_BYTES: u64 = 256 << 10;
@@ -77,16 +77,32 @@ impl NodeVolumes for Service {
         request: Request<Streaming<CopyRequest>>,
     ) -> Result<Response<copy::Responses>, Status> {
         let (runtime, exported) = (self.runtime.clone(), self.exported.clone());
-        let responses = copy::send(runtime, exported, request.into_inner());
-        responses.await.map(Response::new)
+        let mut requests = request.into_inner();
+        let start = copy::read_start(&mut requests).await?;
+        Ok(Response::new(match &start.round {
+            Some(round) => mirror::send(runtime, round, requests).await?,
+            None => copy::send(runtime, exported, &start, requests).await?,
+        }))
     }
 
     async fn receive_copy(
         &self,
         request: Request<Streaming<CopyRequest>>,
     ) -> Result<Response<copy::Responses>, Status> {
-        let responses = copy::receive(self.runtime.clone(), request.into_inner());
-        responses.await.map(Response::new)
+        let (runtime, mut requests) = (self.runtime.clone(), request.into_inner());
+        let start = copy::read_start(&mut requests).await?;
+        Ok(Response::new(match start.round {
+            Some(round) => mirror::receive(runtime, round, requests),
+            None => copy::receive(runtime, start, requests),
+        }))
+    }
+
+    async fn close_mirror(
+        &self,
+        request: Request<MirrorRound>,
+    ) -> Result<Response<ClosedMirror>, Status> {
+        let until_unix_ms = mirror::close(self.runtime.clone(), request.get_ref()).await?;
+        Ok(Response::new(ClosedMirror { until_unix_ms }))
     }
 }
 

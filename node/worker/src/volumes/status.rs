@@ -13,6 +13,7 @@ pub(super) fn status(error: VolumeError) -> Status {
         VolumeError::Missing { .. } => Code::DataLoss,
         VolumeError::Exists(_) => Code::AlreadyExists,
         VolumeError::Copy(CopyError::Published) => Code::AlreadyExists,
+        VolumeError::Copy(CopyError::TooBusy(_)) => Code::OutOfRange,
         VolumeError::Copy(
             CopyError::Interrupted | CopyError::Mismatch(_) | CopyError::SourceChanged,
         ) => Code::Aborted,

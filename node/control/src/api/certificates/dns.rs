@@ -1,4 +1,4 @@
-//! Reads the DNS provider of a certificate.
+//! Reads the DNS provider of a certificate or of the cluster.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use fleet_model::traffic::certificate::acme::dns::{Api, Provider};
@@ -10,7 +10,7 @@ use crate::{certificates::dns::algorithm, errors::invalid, outbound};
 const CLOUDFLARE: &str = "https://api.cloudflare.com/client/v4";
 const MAX_BYTES: usize = 2048;
 
-pub(super) fn parse(
+pub(in crate::api) fn parse(
     options: &v1::DnsProvider,
     seal: impl Fn(&[u8]) -> Vec<u8>,
 ) -> Result<Provider, Status> {

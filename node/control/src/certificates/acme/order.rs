@@ -25,7 +25,7 @@ use super::{
     http::{format_problem, is_temporary},
     renewal_info,
 };
-use crate::certificates::dns::{Publisher, SECRET_PURPOSE};
+use crate::certificates::dns::{Client, Publisher, addresses};
 use crate::certificates::encrypt_key;
 
 /// How the CA is polled unless it sends `Retry-After`. The timeout is long because a CA validates
@@ -36,6 +36,28 @@ const POLLING: RetryPolicy = RetryPolicy::new()
     .timeout(Duration::from_secs(10 * 60));
 
 impl AcmeClient {
+    /// Keeps the hosts of apps in DNS while the records of a challenge exist. Adds the names to
+    /// `temporary` that are to be removed afterwards, because they would not follow the wildcard.
+    async fn guard(
+        &self,
+        pending: &PendingOrder,
+        own: &Client,
+        temporary: &mut Vec<String>,
+    ) -> anyhow::Result<()> {
+        let state = self.context.local_state();
+        let certificate = state.certificates.get(&pending.name);
+        let guards = certificate.map_or_else(Vec::new, |it| {
+            fleet_model::plan::addresses::guards(&state, it)
+        });
+        match &state.cluster.dns {
+            Some(dns) => {
+                let client = Client::new(&dns.provider, &self.context.cluster_key()).await?;
+                addresses::guard(&client, &state, guards, &mut Vec::new()).await
+            }
+            None => addresses::guard(own, &state, guards, temporary).await,
+        }
+    }
+
     /// Places an order and generates its key. Returns a change with the encrypted key and the
     /// challenge responses that the ingresses must serve.
     pub(super) async fn place(
@@ -86,22 +108,27 @@ impl AcmeClient {
         let mut order = client.check(client.account.order(placed.url.clone()).await)?;
         let publisher = match &managed.dns {
             Some(provider) => {
-                let secret = client
-                    .cluster_key
-                    .open(SECRET_PURPOSE, &provider.sealed_secret);
-                let secret = secret.map_err(|_| {
-                    AcmeError::order_failed(
-                        "cannot decrypt the secret of the DNS provider; add the certificate again",
-                    )
-                })?;
+                let dns = Client::new(provider, &client.cluster_key)
+                    .await
+                    .map_err(dns_failed)?;
                 Some(
-                    Publisher::new(provider, secret, &placed.challenges)
+                    Publisher::new(dns, &placed.challenges)
                         .await
                         .map_err(dns_failed)?,
                 )
             }
             None => None,
         };
+        let mut guards = Vec::new();
+        if let Some(publisher) = &publisher
+            && let Err(error) = Box::pin(self.guard(pending, &publisher.client, &mut guards)).await
+        {
+            // The key may be limited to TXT records, which `cert add` has warned of.
+            tracing::warn!(
+                error = format!("{error:#}"),
+                "cannot keep the hosts of apps in DNS"
+            );
+        }
         let validated = match order.state().status {
             OrderStatus::Pending => {
                 Box::pin(validate(
@@ -124,6 +151,13 @@ impl AcmeClient {
             )
         {
             publisher.withdraw().await;
+            if let Err(error) = Box::pin(addresses::remove_guards(&publisher.client, &guards)).await
+            {
+                tracing::warn!(
+                    error = format!("{error:#}"),
+                    "cannot remove the address records of an order"
+                );
+            }
         }
         validated?;
         match order.state().status {
@@ -265,7 +299,7 @@ async fn validate(
     client: &AccountClient,
     order: &mut Order,
     method: Method,
-    publisher: Option<&Publisher<'_>>,
+    publisher: Option<&Publisher>,
 ) -> Result<(), AcmeError> {
     if let Some(publisher) = publisher {
         publisher.publish().await.map_err(dns_failed)?;

@@ -1,86 +1,139 @@
-//! Changes a record with version 4 of Cloudflare's API.
+//! Changes records with version 4 of Cloudflare's API.
+
+use std::{collections::BTreeSet, net::IpAddr};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use reqwest::{Method, Url};
 use serde_json::{Value, json};
 
-use super::record::{Record, TTL_SECONDS};
+use super::record::{Addresses, Record, TTL_SECONDS};
 use crate::outbound;
 
-pub(super) async fn set(api: &str, token: &[u8], record: &Record, present: bool) -> Result<()> {
-    let token = std::str::from_utf8(token)?;
-    let url = |path: &str, query: &[(&str, &str)]| {
-        Url::parse_with_params(&format!("{api}/{path}"), query)
-    };
-    let zones = call(
-        Method::GET,
-        url("zones", &[("name", &record.zone)])?,
-        token,
-        None,
-    )
-    .await?;
-    let zone = zones[0]["id"]
-        .as_str()
-        .with_context(|| format!("the token cannot read the zone {}", record.zone))?;
-    let path = format!("zones/{zone}/dns_records");
-    let all = call(
-        Method::GET,
-        url(&path, &[("type", "TXT"), ("name", &record.name)])?,
-        token,
-        None,
-    )
-    .await?;
-    let is_own = |it: &&Value| {
-        it["content"]
-            .as_str()
-            .is_some_and(|it| it.trim_matches('"') == record.value)
-    };
-    let id = all
-        .as_array()
-        .into_iter()
-        .flatten()
-        .find(is_own)
-        .and_then(|it| it["id"].as_str());
-    let body = json!({"type": "TXT", "name": record.name, "content": format!("\"{}\"", record.value), "ttl": TTL_SECONDS});
-    match (id, present) {
-        (None, true) => call(Method::POST, url(&path, &[])?, token, Some(body))
-            .await
-            .map(drop),
-        (Some(id), false) => call(
-            Method::DELETE,
-            url(&format!("{path}/{id}"), &[])?,
-            token,
-            None,
-        )
-        .await
-        .map(drop),
-        _ => Ok(()),
-    }
+/// The record exists already, or is gone already. Another leader may have made the same change.
+const NOTHING_TO_DO: [u64; 3] = [81057, 81058, 81044];
+
+pub(super) struct Api<'a> {
+    pub(super) url: &'a str,
+    pub(super) token: &'a [u8],
 }
 
-async fn call(method: Method, url: Url, token: &str, body: Option<Value>) -> Result<Value> {
-    let mut request = outbound::client()
-        .map_err(|it| anyhow!(it))?
-        .request(method, url)
-        .bearer_auth(token);
-    if let Some(body) = body {
-        request = request
-            .header("content-type", "application/json")
-            .body(body.to_string());
+impl Api<'_> {
+    pub(super) async fn set(&self, record: &Record, present: bool) -> Result<()> {
+        let path = self.records_of(&record.zone).await?;
+        let path =
+            path.with_context(|| format!("the token cannot read the zone {}", record.zone))?;
+        let all = self
+            .list(&path, &[("type", "TXT"), ("name", &record.name)])
+            .await?;
+        let is_own = |it: &&Value| {
+            it["content"]
+                .as_str()
+                .is_some_and(|it| it.trim_matches('"') == record.value)
+        };
+        let id = all.iter().find(is_own).and_then(|it| it["id"].as_str());
+        let body = json!({"type": "TXT", "name": record.name, "content": format!("\"{}\"", record.value), "ttl": TTL_SECONDS});
+        match (id, present) {
+            (None, true) => self.change(Method::POST, &path, Some(body)).await,
+            (Some(id), false) => {
+                self.change(Method::DELETE, &format!("{path}/{id}"), None)
+                    .await
+            }
+            _ => Ok(()),
+        }
     }
-    let response = request
-        .send()
-        .await
-        .map_err(|it| anyhow!(outbound::describe(it)))?;
-    let status = response.status();
-    let body: Value = serde_json::from_slice(&response.bytes().await?).unwrap_or_default();
-    let error = &body["errors"][0];
-    let causes =
-        std::iter::once(error).chain(error["error_chain"].as_array().into_iter().flatten());
-    let message = Vec::from_iter(causes.filter_map(|it| it["message"].as_str())).join(": ");
-    ensure!(
-        status.is_success() && body["success"] != false,
-        "Cloudflare responded with {status}: {message}"
-    );
-    Ok(body["result"].clone())
+
+    /// Returns the path of the records of a zone. Several accounts can have one of that name.
+    pub(super) async fn records_of(&self, zone: &str) -> Result<Option<String>> {
+        let zones = self.list("zones", &[("name", zone)]).await?;
+        let zone = zones.iter().min_by_key(|it| it["status"] != "active");
+        Ok(zone.and_then(|it| Some(format!("zones/{}/dns_records", it["id"].as_str()?))))
+    }
+
+    /// Returns `None` for an alias.
+    pub(super) async fn read(&self, path: String, name: &str) -> Result<Option<Addresses>> {
+        let all = self.list(&path, &[("name", name)]).await?;
+        let mut found = Addresses {
+            zone: path,
+            name: name.to_owned(),
+            ..Addresses::default()
+        };
+        for it in &all {
+            let address = it["content"].as_str().and_then(|it| it.parse().ok());
+            match (it["type"].as_str(), address.zip(it["id"].as_str())) {
+                (Some("CNAME"), _) => return Ok(None),
+                (Some("A" | "AAAA"), Some((address, id))) => {
+                    found.records.insert(address, id.to_owned());
+                    found.is_own = true;
+                    found.is_proxied |= it["proxied"] == true;
+                    // 1 stands for 300 s.
+                    found.has_long_ttl |= it["ttl"]
+                        .as_u64()
+                        .is_none_or(|it| !(2..=TTL_SECONDS.into()).contains(&it));
+                }
+                _ => {}
+            }
+        }
+        // The TTL of a proxied record is fixed.
+        found.has_long_ttl &= !found.is_proxied;
+        Ok(Some(found))
+    }
+
+    /// Adds before it removes. Without `proxied`, a new record would expose its node once it is the last.
+    pub(super) async fn write(&self, old: &Addresses, new: &BTreeSet<IpAddr>) -> Result<()> {
+        let (path, ttl) = (&old.zone, if old.is_proxied { 1 } else { TTL_SECONDS });
+        for address in new.iter().filter(|it| !old.records.contains_key(it)) {
+            let kind = if address.is_ipv4() { "A" } else { "AAAA" };
+            let body = json!({"type": kind, "name": old.name, "content": address, "ttl": ttl, "proxied": old.is_proxied});
+            self.change(Method::POST, path, Some(body)).await?;
+        }
+        for (address, id) in &old.records {
+            let path = format!("{path}/{id}");
+            if !new.contains(address) {
+                self.change(Method::DELETE, &path, None).await?;
+            } else if old.has_long_ttl {
+                self.change(Method::PATCH, &path, Some(json!({"ttl": ttl})))
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn list(&self, path: &str, query: &[(&str, &str)]) -> Result<Vec<Value>> {
+        let url = Url::parse_with_params(&format!("{}/{path}", self.url), query)?;
+        let result = self.call(Method::GET, url, None).await?;
+        Ok(result.as_array().cloned().unwrap_or_default())
+    }
+
+    async fn change(&self, method: Method, path: &str, body: Option<Value>) -> Result<()> {
+        let url = Url::parse(&format!("{}/{path}", self.url))?;
+        self.call(method, url, body).await.map(drop)
+    }
+
+    async fn call(&self, method: Method, url: Url, body: Option<Value>) -> Result<Value> {
+        let mut request = outbound::client()
+            .map_err(|it| anyhow!(it))?
+            .request(method, url)
+            .bearer_auth(std::str::from_utf8(self.token)?);
+        if let Some(body) = body {
+            request = request
+                .header("content-type", "application/json")
+                .body(body.to_string());
+        }
+        let response = request
+            .send()
+            .await
+            .map_err(|it| anyhow!(outbound::describe(it)))?;
+        let status = response.status();
+        let body: Value = serde_json::from_slice(&response.bytes().await?).unwrap_or_default();
+        let error = &body["errors"][0];
+        let causes =
+            std::iter::once(error).chain(error["error_chain"].as_array().into_iter().flatten());
+        let message = Vec::from_iter(causes.filter_map(|it| it["message"].as_str())).join(": ");
+        ensure!(
+            status.is_success() && body["success"] != false
+                || NOTHING_TO_DO.iter().any(|it| error["code"] == *it),
+            "Cloudflare responded with {status}: {message}"
+        );
+        Ok(body["result"].clone())
+    }
 }

@@ -1,8 +1,11 @@
-//! Changes a record with a dynamic update (RFC 2136), signed with TSIG (RFC 8945).
+//! Changes records with a dynamic update (RFC 2136), signed with TSIG (RFC 8945).
 
-use std::net::SocketAddr;
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, SocketAddr},
+};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use fleet_network::dns::{
     self,
     message::{
@@ -12,7 +15,7 @@ use fleet_network::dns::{
 };
 use ring::hmac;
 
-use super::record::{Record, TTL_SECONDS};
+use super::record::{Addresses, Record, TTL_SECONDS};
 
 const TSIG: [u8; 2] = [0, 250];
 /// The class ANY and a TTL of 0.
@@ -43,35 +46,136 @@ pub(super) async fn set(
     record: &Record,
     present: bool,
 ) -> Result<()> {
+    let text = RData::TXT(TXT::new().with_string(&record.value)?);
+    let change = change(&record.name, text, present);
+    update(server, key, &record.zone, Vec::new(), vec![change])
+        .await
+        .map(drop)
+}
+
+/// Returns `None` for an alias, and for a name that the server has no zone for.
+pub(super) async fn read(
+    server: SocketAddr,
+    key: &Key<'_>,
+    name: &str,
+) -> Result<Option<Addresses>> {
+    let ask = async |kind| {
+        dns::query(server, name, kind)
+            .await
+            .with_context(|| server.to_string())
+    };
+    let all = [
+        ask(TYPE::A).await?,
+        ask(TYPE::AAAA).await?,
+        ask(TYPE::SOA).await?,
+    ]
+    .concat();
+    let mut found = Addresses {
+        name: name.to_owned(),
+        ..Addresses::default()
+    };
+    for record in all {
+        let address = match record.rdata {
+            RData::CNAME(_) => return Ok(None),
+            RData::A(it) => IpAddr::V4(it.address.into()),
+            RData::AAAA(it) => IpAddr::V6(it.address.into()),
+            RData::SOA(_) => {
+                found.zone = record.name.to_string();
+                continue;
+            }
+            _ => continue,
+        };
+        found.records.insert(address, String::new());
+        found.has_long_ttl |= record.ttl > TTL_SECONDS;
+    }
+    if found.zone.is_empty() {
+        return Ok(None);
+    }
+    // In an update, a wildcard matches only itself (RFC 2136, section 1.1.3).
+    found.is_own = !found.records.is_empty()
+        && update(server, key, &found.zone, exactly(&found), Vec::new()).await?;
+    Ok(Some(found))
+}
+
+/// Replaces all values in one message, which also sets their TTL. It requires the values that were
+/// read, so that a former leader cannot remove the last address.
+pub(super) async fn write(
+    server: SocketAddr,
+    key: &Key<'_>,
+    old: &Addresses,
+    new: &BTreeSet<IpAddr>,
+) -> Result<()> {
+    let required = if old.is_own { exactly(old) } else { Vec::new() };
+    let removals = old
+        .records
+        .keys()
+        .map(|it| change(&old.name, data(*it), false));
+    let additions = new.iter().map(|it| change(&old.name, data(*it), true));
+    update(
+        server,
+        key,
+        &old.zone,
+        required,
+        removals.chain(additions).collect(),
+    )
+    .await?;
+    // A server ignores some changes without an error.
+    let stored = read(server, key, &old.name).await?.filter(|it| it.is_own);
+    let stored = stored.map(|it| it.values()).unwrap_or_default();
+    ensure!(
+        stored == *new,
+        "{server} has other addresses after the change"
+    );
+    Ok(())
+}
+
+fn exactly(addresses: &Addresses) -> Vec<ResourceRecord<'_>> {
+    let name = || Name::new_unchecked(&addresses.name);
+    let values = addresses.records.keys();
+    values
+        .map(|it| ResourceRecord::new(name(), CLASS::IN, 0, data(*it)))
+        .collect()
+}
+
+fn data(address: IpAddr) -> RData<'static> {
+    match address {
+        IpAddr::V4(it) => RData::A(it.into()),
+        IpAddr::V6(it) => RData::AAAA(it.into()),
+    }
+}
+
+fn change<'a>(name: &'a str, data: RData<'a>, present: bool) -> ResourceRecord<'a> {
+    let (class, ttl) = match present {
+        true => (CLASS::IN, TTL_SECONDS),
+        false => (CLASS::NONE, 0),
+    };
+    ResourceRecord::new(Name::new_unchecked(name), class, ttl, data)
+}
+
+/// Returns false, and changes nothing, if the zone lacks the `required` records.
+async fn update<'a>(
+    server: SocketAddr,
+    key: &Key<'_>,
+    zone: &'a str,
+    required: Vec<ResourceRecord<'a>>,
+    changes: Vec<ResourceRecord<'a>>,
+) -> Result<bool> {
     let mut update = Packet::new_query(rand::random());
     *update.opcode_mut() = OPCODE::Update;
-    update.questions.push(Question::new(
-        Name::new_unchecked(&record.zone),
-        TYPE::SOA.into(),
-        CLASS::IN.into(),
-        false,
-    ));
-    let (class, ttl) = if present {
-        (CLASS::IN, TTL_SECONDS)
-    } else {
-        (CLASS::NONE, 0)
-    };
-    let text = RData::TXT(TXT::new().with_string(&record.value)?);
-    update.name_servers.push(ResourceRecord::new(
-        Name::new_unchecked(&record.name),
-        class,
-        ttl,
-        text,
-    ));
+    let (kind, class) = (TYPE::SOA.into(), CLASS::IN.into());
+    update
+        .questions
+        .push(Question::new(Name::new_unchecked(zone), kind, class, false));
+    (update.answers, update.name_servers) = (required, changes);
     let response = dns::exchange_tcp(server, &signed(update.build_bytes_vec()?, key)?)
         .await
         .with_context(|| server.to_string())?;
     match response.get(3).context("the response is too short")? & 0xf {
-        0 => Ok(()),
+        0 => Ok(true),
+        8 => Ok(false),
         5 | 9 => bail!(
-            "{server} refuses the key {} for the zone {}; check the secret, the rights of the key and the clocks",
+            "{server} refuses the key {} for the zone {zone}; check the secret, the rights of the key and the clocks",
             key.name,
-            record.zone
         ),
         code => bail!("{server} responded with the code {code}"),
     }

@@ -1,21 +1,35 @@
-//! Lists the code and images that the users of moving data need on its new node.
+//! Lists the code and images that the users of data need on the node to which it moves or is mirrored.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use fleet_model::{State, build::Build, build::image::Image, data::moves::Move};
+use fleet_model::{
+    State, app::environment::Loaded, build::Build, build::image::Image, data::moves::Move,
+    data::resource::Resource, ids::ServiceName,
+};
 use fleet_proto::internal::PrefetchRequest;
 use fleet_wire::Wire as _;
 
 use super::{artefact, assigned_image, code};
 
 pub(crate) fn request(state: &State, it: &Move) -> PrefetchRequest {
+    let resource = it.resource_key().and_then(|key| state.resources.get(&key));
+    let services = it
+        .restarted_services(state)
+        .map(|(_, loaded, name)| (loaded, name));
+    of_users(state, (resource, services.collect()))
+}
+
+pub(crate) fn of_users(
+    state: &State,
+    (resource, services): (Option<&Resource>, Vec<(&Loaded, &ServiceName)>),
+) -> PrefetchRequest {
     let (mut archives, mut layers) = (BTreeSet::new(), BTreeSet::new());
     let mut add_image = |build: &Build, image: &Image| {
         let image = assigned_image(state, build, image);
         layers.extend(image.layers.iter().map(|layer| layer.encode()));
     };
-    if let Some(resource) = it.resource_key().and_then(|key| state.resources.get(&key)) {
+    if let Some(resource) = resource {
         let build = state.builds.get(&resource.definition.build);
         match (build, resource.definition.image(state)) {
             (Some(build), Some(image)) => add_image(build, image),
@@ -25,7 +39,7 @@ pub(crate) fn request(state: &State, it: &Move) -> PrefetchRequest {
             (None, _) => {}
         }
     } else {
-        for (_, loaded, service) in it.restarted_services(state) {
+        for (loaded, service) in services {
             let build = state.builds.get(&loaded.build);
             let Some(build) = build.filter(|_| loaded.status.wants_frontends()) else {
                 continue;

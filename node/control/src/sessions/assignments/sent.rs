@@ -31,6 +31,7 @@ struct Changeable {
     private: bool,
     has_fixed_count: bool,
     has_long_grace: bool,
+    is_fenced: bool,
     duty: Option<Duty>,
     connections: Arc<Connections>,
 }
@@ -84,6 +85,7 @@ impl Changeable {
                 private: state.is_private() && !state.is_closing(&resource.key.environment),
                 has_fixed_count: true,
                 has_long_grace: false,
+                is_fenced: state.is_fenced(id),
                 duty,
                 connections: Arc::new(Connections {
                     destinations,
@@ -100,6 +102,7 @@ impl Changeable {
             private: state.is_private(),
             has_fixed_count: group.are_jobs || !state.is_autoscaled(&group.release, &group.service),
             has_long_grace: state.frontends.get(&id).is_some_and(|it| it.has_long_grace),
+            is_fenced: state.is_fenced(id),
             duty: None,
             connections: groups
                 .entry(group)
@@ -124,6 +127,7 @@ impl Changeable {
             aliases,
             private: self.private,
             duty: self.duty,
+            is_fenced: self.is_fenced,
             has_fixed_count: self.has_fixed_count,
             long_grace: match self.has_long_grace {
                 true => LONG_GRACE.into(),

@@ -60,6 +60,8 @@ pub(crate) struct PassReport {
     pub(crate) done_bytes: u64,
     /// The compressed bytes of both directions.
     pub(crate) sent_bytes: u64,
+    /// For how long a round has paused the users.
+    pub(crate) paused_ms: u64,
 }
 
 /// Sends what has changed since the previous pass, and verifies and syncs the destination. After a
@@ -75,7 +77,26 @@ pub(crate) async fn copy(
     pass: Pass,
     progress: impl FnMut(PassReport) + Send,
 ) -> Result<PassReport, Status> {
-    let open = async |(node, volume): (NodeId, VolumeId), is_source| {
+    let start = |(node, volume): (NodeId, VolumeId)| {
+        let start = CopyStart {
+            volume_id: volume.0,
+            is_final: pass == Pass::Final,
+            size_bytes: transfer.size_bytes,
+            round: None,
+        };
+        (node, start)
+    };
+    connect(context, start(transfer.from), start(transfer.to), progress).await
+}
+
+/// Starts both sides of a pass or a round, and passes their data on until they end.
+pub(crate) async fn connect(
+    context: &Context,
+    from: (NodeId, CopyStart),
+    to: (NodeId, CopyStart),
+    progress: impl FnMut(PassReport) + Send,
+) -> Result<PassReport, Status> {
+    let open = async |(node, start): (NodeId, CopyStart), is_source| {
         let state = context.local_state();
         let name = state
             .nodes
@@ -83,11 +104,7 @@ pub(crate) async fn copy(
             .map_or_else(|| node.to_string(), |it| it.name.clone());
         let mut worker = NodeVolumesClient::new(context.workers.channel(node).await?);
         let start = CopyRequest {
-            start: Some(CopyStart {
-                volume_id: volume.0,
-                is_final: pass == Pass::Final,
-                size_bytes: transfer.size_bytes,
-            }),
+            start: Some(start),
             ..CopyRequest::default()
         };
         let (requests, rest) = mpsc::channel(2);
@@ -104,8 +121,8 @@ pub(crate) async fn copy(
             responses,
         })
     };
-    let source = open(transfer.from, true).await?;
-    relay(source, open(transfer.to, false).await?, LIMITS, progress).await
+    let source = open(from, true).await?;
+    relay(source, open(to, false).await?, LIMITS, progress).await
 }
 
 /// The call to one worker.
@@ -151,6 +168,7 @@ async fn relay<S: Stream<Item = Result<CopyResponse, Status>> + Unpin>(
             changed_bytes: from.changed_bytes,
             done_bytes: from.done_bytes,
             sent_bytes: forth + back,
+            paused_ms: from.paused_ms,
         };
         if let Ok(result) = ended {
             return result.map(|_| report);

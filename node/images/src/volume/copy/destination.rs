@@ -23,7 +23,7 @@ const RECEIPT: &str = "copied";
 
 const WRITEBACK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Where a copy is written. No other process may use these directories.
+/// The directories of a volume. If a copy is written there, no other process may use them.
 #[derive(Clone, Copy)]
 pub struct Target<'a> {
     /// The directory of the files. A pass also creates a directory next to it.
@@ -63,7 +63,7 @@ impl Destination {
         output.flush()?;
         let mut changes = Changes {
             editor: Editor::new(target.root, seal, previous.is_some())?,
-            input,
+            input: &mut || input.receive(),
             reserve: Reserve::of(target)?,
             seed: begin.seed,
             progress: link.progress,
@@ -73,12 +73,12 @@ impl Destination {
             Some(_) => changes.apply_all()?,
             None => with_writeback(target.root, || changes.apply_all())?,
         };
-        let (mut editor, mut input) = (changes.editor, changes.input);
+        let mut editor = changes.editor;
         editor.finish()?;
         let seal = editor.seal;
         std::thread::scope(|scope| {
             let sync = scope.spawn(|| editor.sync());
-            let verified = verify(target, digests, seal, link.progress);
+            let verified = verify(target, digests, Some(seal), link.progress);
             let synced = sync
                 .join()
                 .unwrap_or_else(|it| std::panic::resume_unwind(it));
@@ -101,7 +101,10 @@ impl Destination {
 
 /// Runs `work` while its writes go to disk. The kernel would let gigabytes accumulate, and the link
 /// would be idle during the sync at the end.
-fn with_writeback<T>(root: &Path, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+pub(super) fn with_writeback<T>(
+    root: &Path,
+    work: impl FnOnce() -> io::Result<T>,
+) -> io::Result<T> {
     let (root, (running, ended)) = (File::open(root)?, mpsc::channel::<()>());
     std::thread::scope(|scope| {
         scope.spawn(move || {
@@ -116,7 +119,7 @@ fn with_writeback<T>(root: &Path, work: impl FnOnce() -> io::Result<T>) -> io::R
 }
 
 /// Sends all entries with the hashes of their blocks. Returns the seal of the tree.
-fn send_inventory(
+pub(super) fn send_inventory(
     target: Target<'_>,
     seed: u64,
     output: &mut Sender<'_>,
@@ -148,13 +151,18 @@ fn send_inventory(
     Ok(listing.seal)
 }
 
-fn verify(target: Target<'_>, expected: Digests, seal: u64, progress: &Progress) -> io::Result<()> {
+pub(super) fn verify(
+    target: Target<'_>,
+    expected: Digests,
+    seal: Option<u64>,
+    progress: &Progress,
+) -> io::Result<()> {
     let found = listing::list(target.root, target.state, progress)?;
     let problem = if found.digests.layout != expected.layout {
         "names, sizes, times or links differ from the source"
     } else if found.digests.access != expected.access && rustix::process::geteuid().is_root() {
         "owners or modes differ from the source"
-    } else if found.seal != seal {
+    } else if seal.is_some_and(|it| it != found.seal) {
         "another process has changed a file at the destination"
     } else {
         return Ok(());
@@ -163,21 +171,21 @@ fn verify(target: Target<'_>, expected: Digests, seal: u64, progress: &Progress)
 }
 
 /// Applies the changes of one pass.
-struct Changes<'a> {
-    editor: Editor,
-    input: Receiver<'a>,
-    reserve: Reserve<'a>,
-    seed: u64,
-    progress: &'a Progress,
-    buffer: Vec<u8>,
+pub(super) struct Changes<'a> {
+    pub(super) editor: Editor,
+    pub(super) input: &'a mut dyn FnMut() -> io::Result<Change>,
+    pub(super) reserve: Reserve<'a>,
+    pub(super) seed: u64,
+    pub(super) progress: &'a Progress,
+    pub(super) buffer: Vec<u8>,
 }
 
 impl Changes<'_> {
     /// Returns the digests that the tree must then have.
-    fn apply_all(&mut self) -> io::Result<Digests> {
+    pub(super) fn apply_all(&mut self) -> io::Result<Digests> {
         loop {
             self.progress.step()?;
-            let change = self.input.receive()?;
+            let change = (self.input)()?;
             let (path, applied) = match &change {
                 Change::Verify(digests) => return Ok(*digests),
                 Change::Grow(bytes) => {
@@ -214,7 +222,7 @@ impl Changes<'_> {
         let mut blocks = Blocks::new(&file, size, self.seed, &mut self.buffer);
         let digest = loop {
             self.progress.step()?;
-            match self.input.receive()? {
+            match (self.input)()? {
                 Change::Block { offset, data } if data.len() == length_at(offset)? => {
                     // Repeated for each block, because other processes write to the disk too.
                     if offset > 0 {
@@ -240,15 +248,15 @@ impl Changes<'_> {
 /// The directory in which the node's reserve must stay free. `None` if the volume has a file system
 /// of its own, which it may fill.
 #[derive(Clone, Copy)]
-struct Reserve<'a>(Option<&'a Path>);
+pub(super) struct Reserve<'a>(pub(super) Option<&'a Path>);
 
 impl<'a> Reserve<'a> {
-    fn of(Target { root, state }: Target<'a>) -> io::Result<Self> {
+    pub(super) fn of(Target { root, state }: Target<'a>) -> io::Result<Self> {
         let is_on_node_disk = root.metadata()?.dev() == state.metadata()?.dev();
         Ok(Self(is_on_node_disk.then_some(state)))
     }
 
-    fn ensure_space(self, bytes: u64) -> io::Result<()> {
+    pub(super) fn ensure_space(self, bytes: u64) -> io::Result<()> {
         let result = self.0.map_or(Ok(()), |path| space::ensure(path, bytes));
         result.map_err(io::Error::other)
     }
@@ -261,6 +269,6 @@ fn read_back(blocks: &mut Blocks<'_>, end: u64, progress: &Progress) -> io::Resu
     Ok(())
 }
 
-fn unexpected() -> io::Error {
+pub(super) fn unexpected() -> io::Error {
     invalid("the source has sent an unexpected message")
 }

@@ -69,7 +69,10 @@ impl Editor {
     }
 
     pub(super) fn remove(&mut self, path: &[u8]) -> io::Result<()> {
-        let (parent, name) = self.enter(path)?;
+        let (parent, name) = match self.enter(path) {
+            Err(error) if tree::is_gone(&error) => return Ok(()),
+            entered => entered?,
+        };
         let handle = match tree::open_entry(&parent, name) {
             Err(Errno::NOENT) => return Ok(()),
             handle => handle?,

@@ -60,9 +60,13 @@ pub(super) struct Hashes {
 }
 
 impl Hashes {
-    fn new(scratch: &Path) -> io::Result<Self> {
+    pub(super) fn new(scratch: &Path) -> io::Result<Self> {
         let file = Scratch::new(scratch)?;
         Ok(Self { file, start: 0 })
+    }
+
+    pub(super) fn len(&self) -> u64 {
+        self.file.len()
     }
 
     pub(super) fn push(&mut self, block: BlockHash) -> io::Result<()> {

@@ -82,7 +82,7 @@ pub(super) struct Record {
     #[wire(3)]
     pub(super) changed: Option<i64>,
     #[wire(4)]
-    has_links: bool,
+    pub(super) has_links: bool,
     /// The size without holes.
     #[wire(5)]
     pub(super) stored_bytes: u64,
@@ -125,7 +125,7 @@ pub(super) fn compare(a: &[u8], b: &[u8]) -> Ordering {
     }
 }
 
-fn sort_key(path: &[u8]) -> impl Iterator<Item = u8> {
+pub(super) fn sort_key(path: &[u8]) -> impl Iterator<Item = u8> {
     path.iter().map(|&byte| if byte == b'/' { 0 } else { byte })
 }
 
@@ -179,9 +179,18 @@ pub(super) fn version(root: &Path, progress: &Progress) -> io::Result<u64> {
 
 /// Lists `root`. The result describes a valid tree even if processes change `root` meanwhile.
 pub(super) fn list(root: &Path, scratch: &Path, progress: &Progress) -> io::Result<Listing> {
+    collect(scratch, progress, |visit| tree::walk(root, visit))
+}
+
+/// Lists what `walk` visits, which includes the directory of each entry.
+pub(super) fn collect(
+    scratch: &Path,
+    progress: &Progress,
+    walk: impl FnOnce(&mut dyn FnMut(&Node<'_>) -> io::Result<()>) -> io::Result<()>,
+) -> io::Result<Listing> {
     let mut listing = Listing::new(scratch)?;
     let mut by_path = Sorter::new(scratch)?;
-    tree::walk(root, |node| {
+    walk(&mut |node| {
         listing.version = listing.version.wrapping_add(version_of(node));
         listing.seal = listing.seal.wrapping_add(seal(node.metadata));
         if let Some(record) = Record::of(node)? {

@@ -5,6 +5,8 @@
 //! 3. The source sends [`Change`]s: all removals, so that their space is free, and then the entries
 //!    that are new or have changed, in the order of their paths.
 //!
+//! In a round of a mirror, step 2 covers all its volumes, and step 3 is repeated for each part.
+//!
 //! Nodes of different versions exchange these, so docs/formats.md applies.
 
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -15,7 +17,7 @@ use super::{
     CopyError,
     blocks::BlockHash,
     listing::{Digests, Entry},
-    spool::{decode, read_frame, write_frame},
+    spool::{Spool, decode, read_frame, write_frame},
 };
 use crate::stream::BUFFER;
 
@@ -97,12 +99,22 @@ pub(super) enum Change {
     #[wire(8)]
     Verify(Digests),
     /// Ends a final pass. It confirms that the source, which has this version, has not changed.
+    /// It also ends a round, and then has its id.
     #[wire(9)]
     Commit(u64),
     /// The file is complete up to this offset, so the destination can read it back that far while
     /// the source reads on.
     #[wire(10)]
     Reached(u64),
+    /// Begins a part of a round. Unless it covers the whole volume, its digests are of no use.
+    #[wire(11)]
+    Part {
+        /// The position in the list of the mirror's volumes.
+        #[wire(1)]
+        volume: u32,
+        #[wire(2)]
+        is_whole: bool,
+    },
 }
 
 /// Creates an entry, or updates a file or a directory.
@@ -118,6 +130,32 @@ pub(super) struct Put {
     /// Whether zeros in the file's blocks become holes.
     #[wire(4)]
     pub(super) is_sparse: bool,
+}
+
+/// Where changes go.
+pub(super) trait Sink {
+    fn send(&mut self, change: &Change) -> io::Result<()>;
+    fn flush(&mut self) -> io::Result<()>;
+}
+
+impl Sink for Sender<'_> {
+    fn send(&mut self, change: &Change) -> io::Result<()> {
+        Sender::send(self, change)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Sender::flush(self)
+    }
+}
+
+impl Sink for Spool<Change> {
+    fn send(&mut self, change: &Change) -> io::Result<()> {
+        self.push(change)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 pub(super) struct Sender<'a>(BufWriter<zstd::Encoder<'static, &'a mut dyn Write>>);

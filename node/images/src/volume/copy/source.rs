@@ -10,14 +10,12 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use rustix::io::Errno;
-
 use super::{
     CopyError, Link, Pass, Progress,
     blocks::{BLOCK, Blocks},
     index::{FileHashes, Hashes, Index, Pair, is_unchanged, join},
     listing::{self, Inode, Kind, Listing, Record, as_path, is_below, split},
-    protocol::{Begin, Change, Put, Receiver, Reply, Sender},
+    protocol::{Begin, Change, Put, Receiver, Reply, Sender, Sink},
     spool::Spool,
 };
 use crate::{tree, volume::pack::SETTLE_SECONDS};
@@ -55,13 +53,9 @@ impl Source {
         pass: Pass,
         link: Link<'_>,
     ) -> Result<(), CopyError> {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let now = i64::try_from(now.unwrap_or_default().as_nanos()).unwrap_or(0);
-        let settled = now - SETTLE_SECONDS * 1_000_000_000;
-        Ok(self.run(root, scratch, pass, link, settled)?)
+        Ok(self.run(root, scratch, pass, link, settled())?)
     }
 
-    /// A file that has changed before `settled` gets another change time if it changes again.
     pub(super) fn run(
         &mut self,
         root: &Path,
@@ -85,7 +79,10 @@ impl Source {
         let sees_all_writes = begin.is_final || watch_mapped_writes(&directory)?;
         let mut listing = listing::list(root, scratch, progress)?;
         progress.files.store(listing.count, Relaxed);
-        let Index { records, hashes } = match (input.receive()?, previous) {
+        let Index {
+            records,
+            mut hashes,
+        } = match (input.receive()?, previous) {
             (Reply::Published { version }, _) => {
                 let is_repeated = begin.is_final && version == Some(listing.version);
                 return Ok(is_repeated.then_some(()).ok_or(CopyError::Published)?);
@@ -93,20 +90,17 @@ impl Source {
             (Reply::Unchanged, Some(previous)) => previous.index,
             (reply, _) => Index::receive(reply, &mut input, scratch, progress)?,
         };
-        let mut changes = Changes {
-            root: directory,
-            parent: None,
-            output,
+        let settled = if sees_all_writes { settled } else { i64::MIN };
+        let mut changes = Changes::new(
+            directory,
+            &mut output,
             progress,
-            hashes,
-            set_aside: HashMap::new(),
-            seed: begin.seed,
-            settled: if sees_all_writes { settled } else { i64::MIN },
-            buffer: vec![0; tree::XATTR_BUFFER.max(BLOCK)],
-            has_missed_a_file: false,
-        };
+            &mut hashes,
+            begin.seed,
+            settled,
+        );
         let records = changes.send(records, &mut listing, scratch)?;
-        let (mut output, hashes) = (changes.output, changes.hashes);
+        let has_missed_a_file = changes.has_missed_a_file;
         self.previous = Some(Previous {
             pass: begin.pass,
             seed: begin.seed,
@@ -114,13 +108,20 @@ impl Source {
         });
         if begin.is_final {
             // The destination verifies its files meanwhile.
-            if changes.has_missed_a_file || listing::version(root, progress)? != listing.version {
+            if has_missed_a_file || listing::version(root, progress)? != listing.version {
                 return Err(CopyError::SourceChanged.into());
             }
             output.send(&Change::Commit(listing.version))?;
         }
         output.flush()
     }
+}
+
+/// Returns the time before which a changed file gets another change time if it changes again.
+pub(super) fn settled() -> i64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    let now = i64::try_from(now.unwrap_or_default().as_nanos()).unwrap_or(0);
+    now - SETTLE_SECONDS * 1_000_000_000
 }
 
 /// Makes the next write through any memory mapping update the change time of its file, which
@@ -138,24 +139,51 @@ struct SetAside {
 }
 
 /// Sends the changes of one pass.
-struct Changes<'a> {
+pub(super) struct Changes<'a> {
     root: File,
     /// The directory that was opened last, and its path.
     parent: Option<(Vec<u8>, File)>,
-    output: Sender<'a>,
+    output: &'a mut dyn Sink,
     progress: &'a Progress,
-    hashes: Hashes,
+    hashes: &'a mut Hashes,
+    pub(super) max_renames: usize,
     set_aside: HashMap<Inode, SetAside>,
     seed: u64,
     settled: i64,
     buffer: Vec<u8>,
     /// Whether a file was removed or replaced between the listing and its turn.
-    has_missed_a_file: bool,
+    pub(super) has_missed_a_file: bool,
+    /// Whether any entry or block differs from the index.
+    pub(super) has_differences: bool,
 }
 
-impl Changes<'_> {
+impl<'a> Changes<'a> {
+    pub(super) fn new(
+        root: File,
+        output: &'a mut dyn Sink,
+        progress: &'a Progress,
+        hashes: &'a mut Hashes,
+        seed: u64,
+        settled: i64,
+    ) -> Self {
+        Self {
+            root,
+            parent: None,
+            output,
+            progress,
+            hashes,
+            max_renames: MAX_RENAMES,
+            set_aside: HashMap::new(),
+            seed,
+            settled,
+            buffer: vec![0; tree::XATTR_BUFFER.max(BLOCK)],
+            has_missed_a_file: false,
+            has_differences: false,
+        }
+    }
+
     /// Returns the records of the new index.
-    fn send(
+    pub(super) fn send(
         &mut self,
         mut index: Spool<Record>,
         listing: &mut Listing,
@@ -199,11 +227,13 @@ impl Changes<'_> {
                 return Ok(());
             }
             files += 1;
+            self.has_differences |=
+                !matches!(&pair, (Some(old), Some(new)) if old.entry == new.entry);
             if let Some(new) = &pair.1 {
                 bytes = bytes.saturating_add(new.entry.size);
                 added = added.saturating_add(new.stored_bytes);
                 let is_large = new.entry.size >= BLOCK as u64;
-                if is_large && !is_same_file(&pair) && new_files.len() < MAX_RENAMES {
+                if is_large && !is_same_file(&pair) && new_files.len() < self.max_renames {
                     new_files.extend(new.inode);
                 }
             }
@@ -308,6 +338,7 @@ impl Changes<'_> {
             let offset = next.map_or(size, |(block, _)| block.offset);
             while let Some(gone) = old.next_before(offset)? {
                 self.output.send(&Change::Hole(gone.offset))?;
+                self.has_differences = true;
             }
             set_done(offset);
             let Some((block, data)) = next else { break };
@@ -319,6 +350,7 @@ impl Changes<'_> {
             if old.next_before(offset + 1)? != Some(block) {
                 let data = data.to_vec();
                 self.output.send(&Change::Block { offset, data })?;
+                self.has_differences = true;
             }
             self.hashes.push(block)?;
             self.progress.step()?;
@@ -330,7 +362,7 @@ impl Changes<'_> {
     /// Opens a file or directory of the listing. Returns `None` if its path now leads elsewhere.
     fn open(&mut self, record: &Record) -> io::Result<Option<File>> {
         let handle = match self.open_path(&record.entry.path) {
-            Err(error) if is_gone(&error) => return Ok(None),
+            Err(error) if tree::is_gone(&error) => return Ok(None),
             handle => handle?,
         };
         let found = handle.metadata()?;
@@ -367,9 +399,4 @@ fn is_same_file(pair: &Pair) -> bool {
         return false;
     };
     old.inode == new.inode && [old.entry.kind, new.entry.kind] == [Kind::File; 2]
-}
-
-fn is_gone(error: &io::Error) -> bool {
-    let errno = Errno::from_io_error(error);
-    matches!(errno, Some(Errno::NOENT | Errno::NOTDIR | Errno::LOOP))
 }

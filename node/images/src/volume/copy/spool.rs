@@ -125,9 +125,21 @@ impl<T: Wire> Spool<T> {
         write_frame(&mut self.0, &message.encode())
     }
 
+    /// Returns the position of the next message.
+    pub(super) fn len(&self) -> u64 {
+        self.0.len()
+    }
+
     pub(super) fn read(&mut self) -> io::Result<impl Iterator<Item = io::Result<T>> + use<T>> {
+        self.read_from(0)
+    }
+
+    pub(super) fn read_from(
+        &mut self,
+        position: u64,
+    ) -> io::Result<impl Iterator<Item = io::Result<T>> + use<T>> {
         self.0.flush()?;
-        let mut input = self.0.read(0..self.0.len());
+        let mut input = self.0.read(position..self.0.len());
         let frames = std::iter::from_fn(move || read_frame(&mut input).transpose());
         Ok(frames.map(|frame| decode(&frame?)))
     }

@@ -1,5 +1,5 @@
-mod harness;
-mod property;
+pub(super) mod harness;
+pub(super) mod property;
 
 use std::{
     fs::{self, File, Permissions},
@@ -346,7 +346,9 @@ fn no_path_leads_out_of_the_destination() {
             };
             let result = Destination::default().pass(Target { root, state }, link);
             let was_applied = matches!(result, Err(CopyError::Interrupted));
-            assert!(!was_applied || path == "link", "{change:?}");
+            // Nothing is below a symbolic link, so there is nothing to remove.
+            let is_absent = matches!(change, Change::Remove(_)) && path == "link/file";
+            assert!(!was_applied || path == "link" || is_absent, "{change:?}");
         }
     }
     let after = copy.from.join("file").metadata().unwrap();

@@ -16,6 +16,7 @@ use fleet_model::{
     cluster::ssh::SshKey,
     cluster::trust::Trust,
     data::kept::KeptVolume,
+    data::mirror::Mirror,
     data::moves::Move,
     data::snapshot::{History, Snapshot},
     data::{resource::Resource, restore::Restore, volume::Volume},
@@ -72,6 +73,8 @@ pub(in crate::store::codec) enum Record {
     Restore(Restore),
     #[wire(2500)]
     Move(Move),
+    #[wire(5500)]
+    Mirror(Mirror),
     #[wire(10)]
     Whitelist(Whitelist),
     #[wire(11)]
@@ -222,6 +225,7 @@ pub(super) fn split(state: &State) -> impl Iterator<Item = Record> {
         .chain(keyed(&state.snapshot_histories, Record::SnapshotHistory))
         .chain(each(&state.restores, Record::Restore))
         .chain(each(&state.moves, Record::Move))
+        .chain(each(&state.mirrors, Record::Mirror))
         .chain(each(&state.whitelists, Record::Whitelist))
         .chain(each(&state.certificates, Record::Certificate))
         .chain(each(&state.events, Record::Event))
@@ -247,7 +251,7 @@ impl Record {
             Self::Rollout(_) => 7,
             Self::Frontend(_) | Self::Job(_) | Self::Resource(_) => 8,
             Self::DataSnapshot(_) | Self::SnapshotHistory(..) | Self::Restore(_) => 8,
-            Self::Move(_) => 8,
+            Self::Move(_) | Self::Mirror(_) => 8,
             Self::Whitelist(_) => 9,
             Self::Certificate(_) => 10,
             Self::Event(_) => 11,
@@ -301,6 +305,7 @@ impl Record {
             }
             Self::Restore(restore) => append(&mut state.restores, restore.id, restore),
             Self::Move(new) => append(&mut state.moves, new.id, new),
+            Self::Mirror(new) => append(&mut state.mirrors, new.id, new),
             Self::Whitelist(list) => append(&mut state.whitelists, list.name.as_str().into(), list),
             Self::Certificate(cert) => append(&mut state.certificates, cert.name.clone(), cert),
             Self::Event(event) => append(&mut state.events, event.sequence, event),

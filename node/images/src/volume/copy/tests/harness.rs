@@ -18,29 +18,29 @@ use crate::{
     volume::copy::{CopyError, Destination, Link, Pass, Progress, Source, Target},
 };
 
-pub(super) struct Fixture {
-    pub(super) from: PathBuf,
-    pub(super) to: PathBuf,
-    pub(super) state: PathBuf,
+pub(crate) struct Fixture {
+    pub(crate) from: PathBuf,
+    pub(crate) to: PathBuf,
+    pub(crate) state: PathBuf,
     /// By default, all files that exist at the start of a pass count as settled.
-    pub(super) settled: Option<i64>,
-    pub(super) source: Source,
-    pub(super) destination: Destination,
-    pub(super) directory: TempDir,
+    pub(crate) settled: Option<i64>,
+    pub(crate) source: Source,
+    pub(crate) destination: Destination,
+    pub(crate) directory: TempDir,
 }
 
-pub(super) struct Outcome {
-    pub(super) source: Result<(), CopyError>,
-    pub(super) destination: Result<Pass, CopyError>,
+pub(crate) struct Outcome {
+    pub(crate) source: Result<(), CopyError>,
+    pub(crate) destination: Result<Pass, CopyError>,
     /// The bytes from the source, and to the source.
-    pub(super) sent: usize,
-    pub(super) replied: usize,
-    pub(super) changed_files: u64,
+    pub(crate) sent: usize,
+    pub(crate) replied: usize,
+    pub(crate) changed_files: u64,
 }
 
 /// Is called with the number of bytes that a side has sent, before it sends more. Returns how many
 /// of the next bytes get through; fewer than offered cut the connection.
-pub(super) type Hook<'a> = &'a mut (dyn FnMut(usize, usize) -> usize + Send);
+pub(crate) type Hook<'a> = &'a mut (dyn FnMut(usize, usize) -> usize + Send);
 
 struct Hooked<'a> {
     stream: &'a UnixStream,
@@ -66,7 +66,7 @@ impl Write for Hooked<'_> {
 }
 
 /// Returns the result of `side`, the bytes that it has sent, and its progress.
-pub(super) fn run_side<T>(
+pub(crate) fn run_side<T>(
     stream: UnixStream,
     hook: Hook<'_>,
     side: impl FnOnce(Link<'_>) -> T,
@@ -81,12 +81,12 @@ pub(super) fn run_side<T>(
     (result, output.sent, progress)
 }
 
-pub(super) fn cut_after(limit: usize) -> impl FnMut(usize, usize) -> usize + Send {
+pub(crate) fn cut_after(limit: usize) -> impl FnMut(usize, usize) -> usize + Send {
     move |sent, _| limit - sent
 }
 
 impl Fixture {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let [from, to] = ["from", "to/data"].map(|name| directory.path().join(name));
         fs::create_dir(&from).unwrap();
@@ -102,25 +102,25 @@ impl Fixture {
         }
     }
 
-    pub(super) fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+    pub(crate) fn write(&self, name: &str, content: impl AsRef<[u8]>) {
         let path = self.from.join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, content).unwrap();
     }
 
     /// Runs a pass that must succeed.
-    pub(super) fn pass(&mut self, pass: Pass) -> Outcome {
+    pub(crate) fn pass(&mut self, pass: Pass) -> Outcome {
         let outcome = self.attempt(pass);
         outcome.destination.as_ref().unwrap();
         outcome.source.as_ref().unwrap();
         outcome
     }
 
-    pub(super) fn attempt(&mut self, pass: Pass) -> Outcome {
+    pub(crate) fn attempt(&mut self, pass: Pass) -> Outcome {
         self.run(pass, &mut cut_after(usize::MAX), &mut cut_after(usize::MAX))
     }
 
-    pub(super) fn run(&mut self, pass: Pass, sending: Hook<'_>, replying: Hook<'_>) -> Outcome {
+    pub(crate) fn run(&mut self, pass: Pass, sending: Hook<'_>, replying: Hook<'_>) -> Outcome {
         let (state, (near, far)) = (&*self.state, UnixStream::pair().unwrap());
         let (root, settled) = (
             &self.to,
@@ -142,13 +142,13 @@ impl Fixture {
         })
     }
 
-    pub(super) fn assert_equal(&self) {
+    pub(crate) fn assert_equal(&self) {
         assert_eq!(describe(&self.to), describe(&self.from));
     }
 }
 
 /// Returns a change time that is later than that of all files, and not later than any future one.
-pub(super) fn next_change_time(directory: &Path) -> i64 {
+pub(crate) fn next_change_time(directory: &Path) -> i64 {
     let now = || {
         let file = tempfile::tempfile_in(directory).unwrap();
         // Recent kernels use their precise clock for a file whose times have been read.
@@ -161,14 +161,14 @@ pub(super) fn next_change_time(directory: &Path) -> i64 {
 }
 
 /// Returns incompressible bytes.
-pub(super) fn noise(length: usize) -> Vec<u8> {
+pub(crate) fn noise(length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
     rand::fill(&mut bytes[..]);
     bytes
 }
 
 /// Returns everything that a copy must keep, by path.
-fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
+pub(crate) fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
     let (mut all, mut buffer) = (BTreeMap::new(), vec![0; tree::XATTR_BUFFER]);
     let mut names: BTreeMap<u64, Vec<PathBuf>> = BTreeMap::new();
     tree::walk(root, |node| {

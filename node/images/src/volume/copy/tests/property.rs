@@ -16,7 +16,7 @@ use super::harness::{Fixture, cut_after, noise};
 use crate::volume::copy::{CopyError, Destination, Pass, Source, blocks::BLOCK, editor::punch};
 
 #[derive(Clone, Debug)]
-enum Edit {
+pub(crate) enum Edit {
     Write {
         offset: u64,
         length: usize,
@@ -45,7 +45,7 @@ enum Fault {
     CutAfter(usize),
 }
 
-type Edits = Vec<(PathBuf, Edit)>;
+pub(crate) type Edits = Vec<(PathBuf, Edit)>;
 
 /// Few names, so that edits meet. `a.` sorts between `a` and `a/a` as plain text.
 fn path() -> impl Strategy<Value = PathBuf> {
@@ -54,7 +54,7 @@ fn path() -> impl Strategy<Value = PathBuf> {
         .prop_map(PathBuf::from_iter)
 }
 
-fn edits(most: usize) -> impl Strategy<Value = Edits> {
+pub(crate) fn edits(most: usize) -> impl Strategy<Value = Edits> {
     let offset = || {
         prop_oneof![
             0..4 * BLOCK as u64,
@@ -88,7 +88,7 @@ fn fault() -> impl Strategy<Value = Fault> {
     ]
 }
 
-fn apply(root: &Path, (path, edit): &(PathBuf, Edit)) -> io::Result<()> {
+pub(crate) fn apply(root: &Path, (path, edit): &(PathBuf, Edit)) -> io::Result<()> {
     let path = root.join(path);
     let open = || {
         File::options()
@@ -148,7 +148,7 @@ fn depth(path: &Path) -> usize {
 }
 
 /// Many random edits are impossible, such as writing to a directory.
-fn apply_all(root: &Path, edits: &Edits) {
+pub(crate) fn apply_all(root: &Path, edits: &Edits) {
     edits.iter().for_each(|edit| drop(apply(root, edit)));
 }
 

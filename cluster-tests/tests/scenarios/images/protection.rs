@@ -1,0 +1,289 @@
+//! SQLite, Redis and MariaDB survive the loss of either side of their mirrors.
+//!
+//! The tests of `fleet-images` interrupt a round at each of its steps. Here the faults meet whichever
+//! step runs, and the engines check the result.
+
+#![allow(
+    clippy::print_stderr,
+    reason = "the tests show what each fault has cost"
+)]
+
+mod writers;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::images::{self, DEADLINE, Project, Registry};
+use fleet_cluster_tests::netns::Fault as Cut;
+use fleet_cluster_tests::programs::run;
+use fleet_cluster_tests::{durable, wait};
+use fleet_proto::v1;
+
+use self::writers::{Writers, numbers, request};
+use super::isolated;
+
+const MAX_LOSS: Duration = Duration::from_secs(60);
+const READY: &str = "GET /.well-known/fleet/ready";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    Kill,
+    Cut,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Side {
+    Source,
+    Mirror,
+}
+
+#[test]
+fn data_on_a_node_that_is_cut_off_continues_elsewhere_and_its_last_writes_are_kept() -> Result<()> {
+    survive(&["sqlite", "redis"], &[(Fault::Cut, Side::Source)])
+}
+
+#[test]
+#[ignore = "long"]
+fn each_engine_survives_each_fault_of_either_side() -> Result<()> {
+    use {
+        Fault::{Cut, Kill},
+        Side::{Mirror, Source},
+    };
+    let faults = [(Kill, Mirror), (Cut, Mirror), (Kill, Source), (Cut, Source)];
+    survive(&["sqlite", "redis", "mariadb"], &faults)
+}
+
+struct Trial {
+    cluster: Cluster,
+    app: Project,
+    writers: Writers,
+    /// The writes that each store has lost so far.
+    lost: BTreeMap<&'static str, BTreeSet<u64>>,
+}
+
+fn survive(stores: &[&'static str], faults: &[(Fault, Side)]) -> Result<()> {
+    let has_mariadb = stores.contains(&"mariadb");
+    let engines = &["redis:7.2", "mariadb:11.4"][..=usize::from(has_mariadb)];
+    if images::check_machine().is_ok() {
+        engines
+            .iter()
+            .try_for_each(|it| images::base_image(it).map(drop))?;
+    }
+    isolated("python:3.11", async {
+        let cluster = Cluster::start_in_namespaces(3).await?;
+        let registry = Registry::start_mirror(&cluster, "python:3.11").await?;
+        engines
+            .iter()
+            .try_for_each(|it| registry.add_base(it).map(drop))?;
+        let _forwarding = cluster.lan()?.forward(registry.address())?;
+        let app = Project::copy_of(&cluster, "diary", "cluster-tests/fixtures/diary").await?;
+        if !has_mariadb {
+            app.replace("fleet.yml", "  mariadb: {type: mariadb}\n", "")?;
+            app.replace("fleet.yml", ", mariadb]", "]")?;
+        }
+        app.cli.line("env guard prod 0").await?;
+        app.cli.line("--timeout 10m deploy").await?;
+        let writers = Writers::start(&app, stores, cluster.nodes[0].http());
+        writers.progress(5).await?;
+        app.cli
+            .expect_failure(1, &["nothing was done"], &["cluster", "protect"])
+            .await?;
+        let shown = app.cli.line("cluster protect --yes").await?;
+        ensure!(
+            shown.contains("stops, because no other node has its data")
+                && shown.contains("survives any one node"),
+            "{shown}"
+        );
+
+        let lost = stores.iter().map(|it| (*it, BTreeSet::new())).collect();
+        let mut trial = Trial {
+            cluster,
+            app,
+            writers,
+            lost,
+        };
+        for &(fault, side) in faults {
+            // The short test hits only the node of the first store.
+            let mut left = Vec::from(if has_mariadb { stores } else { &stores[..1] });
+            while let Some(store) = left.first() {
+                let places = trial.until_protected().await?;
+                let node = &places[*store][side as usize];
+                left.retain(|it| places[*it][side as usize] != *node);
+                let injected = Box::pin(trial.inject(fault, node, &places)).await;
+                injected.with_context(|| format!("{fault:?} of {node}, with {places:?}"))?;
+            }
+        }
+        trial.until_protected().await?;
+        trial.app.cli.line("cluster protect --off --yes").await?;
+        trial.writers.progress(5).await?;
+        trial.cluster.end()
+    })
+}
+
+/// The node of each store, and that of its mirror.
+type Places = BTreeMap<String, [String; 2]>;
+
+impl Trial {
+    async fn places(&self, node: usize) -> Result<Places> {
+        let it = self.cluster.api(node)?.environment("diary", "prod").await?;
+        let volumes = it
+            .volumes
+            .into_iter()
+            .map(|it| (it.name, [it.node, it.mirror_node]));
+        let resources = it
+            .resources
+            .into_iter()
+            .map(|it| (it.name, [it.node, it.mirror_node]));
+        Ok(volumes.chain(resources).collect())
+    }
+
+    async fn until_protected(&self) -> Result<Places> {
+        wait::until_within("the protection", 2 * DEADLINE, async || {
+            let status = self.app.cli.line("status").await?;
+            ensure!(
+                status.contains("Protection: the cluster survives any one node"),
+                "{status}"
+            );
+            self.places(0).await
+        })
+        .await
+    }
+
+    async fn inject(&mut self, fault: Fault, name: &str, before: &Places) -> Result<()> {
+        let victim = self.cluster.index_of(name)?;
+        let others = [(victim + 1) % 3, (victim + 2) % 3];
+        self.writers.route_to(self.cluster.nodes[others[0]].http());
+        // Several rounds, with writes of every age.
+        self.writers
+            .progress(60 + 9 * self.lost.values().flatten().count() % 50)
+            .await?;
+        let (nodes, began) = (&self.cluster.nodes, Instant::now());
+        let cut = match fault {
+            Fault::Kill => durable::kill(&nodes[victim]).await.map(|()| None)?,
+            Fault::Cut => Some(Cut::partition(
+                self.cluster.lan()?,
+                nodes,
+                [&[victim], &others],
+            )?),
+        };
+        wait::until_within("the loss of the node", 2 * DEADLINE, async || {
+            let all = self.cluster.api(others[0])?.nodes().await?;
+            ensure!(all.iter().any(|it| it.state() == v1::NodeState::Lost));
+            let places = self.places(others[0]).await?;
+            ensure!(places.values().all(|it| it[0] != name), "{places:?}");
+            Ok(())
+        })
+        .await?;
+        self.writers.progress(1).await?;
+        eprintln!(
+            "{fault:?} of {name}: all stores work after {:.0?}",
+            began.elapsed()
+        );
+        request(nodes[others[0]].http(), "", READY).await?;
+        match cut {
+            Some(cut) => {
+                let check = request(nodes[victim].http(), "", READY).await;
+                ensure!(
+                    check
+                        .as_ref()
+                        .is_err_and(|it| it.to_string().contains("cut off")),
+                    "{check:?}"
+                );
+                // Clients still reach it, but it has no writer.
+                let write = request(
+                    nodes[victim].http(),
+                    &self.app.host("sqlite"),
+                    "POST /sqlite/0",
+                )
+                .await;
+                ensure!(write.is_err(), "the node that is cut off still writes");
+                cut.heal(self.cluster.lan()?).await?;
+            }
+            None => self.cluster.nodes[victim].start().await?,
+        }
+        self.cluster.wait_until_ready().await?;
+        for store in Vec::from_iter(self.lost.keys().copied()) {
+            let checked = self
+                .check(store, (before[store][0] == name).then_some(victim), began)
+                .await;
+            checked.context(store)?;
+        }
+        Ok(())
+    }
+
+    /// `old` is the node that the store has left.
+    async fn check(
+        &mut self,
+        store: &'static str,
+        old: Option<usize>,
+        fault: Instant,
+    ) -> Result<()> {
+        let (acknowledged, missing) = self.writers.compare(store).await?;
+        let lost = &missing - &self.lost[store];
+        self.lost.insert(store, missing);
+        let Some(old) = old else {
+            ensure!(lost.is_empty(), "it has lost {lost:?} without a fail-over");
+            return Ok(());
+        };
+        if let Some((first, last)) = lost.first().zip(lost.last()) {
+            let span = acknowledged[last] - acknowledged[first];
+            eprintln!("  {store} has lost {} writes of {span:.1?}", lost.len());
+            ensure!(span < MAX_LOSS, "it has lost the writes of {span:?}");
+            let mut old_writes = acknowledged
+                .range(first..)
+                .filter(|(number, at)| *number <= last || **at < fault);
+            ensure!(
+                old_writes.all(|it| lost.contains(it.0)),
+                "the surviving writes are no prefix: {lost:?}"
+            );
+        }
+        let kept = self.read_kept(store, old).await?;
+        ensure!(
+            lost.is_subset(&kept),
+            "the kept copy lacks {:?}",
+            &lost - &kept
+        );
+        Ok(())
+    }
+
+    /// Reads the old data of a store as the hint in `fleet kept` proposes, and removes it.
+    async fn read_kept(&self, store: &str, node: usize) -> Result<BTreeSet<u64>> {
+        let cli = &self.app.cli;
+        let all = cli.json(&["kept"]).await?;
+        let mut entries = all.as_array().into_iter().flatten();
+        let kept = entries.find(|it| it["name"] == store && it["reason"] == "failed_over");
+        let id = kept.with_context(|| format!("nothing is kept: {all}"))?["id"].to_string();
+        let id = id.trim_matches('"');
+        if store == "sqlite" {
+            let cluster = self.cluster.api(node)?.status().await?.cluster_id;
+            let file = self.cluster.nodes[node]
+                .dir
+                .join(format!("volumes/{cluster}/{id}/data/diary.db"));
+            let script = "import sqlite3, sys; print(sqlite3.connect(sys.argv[1]).execute('SELECT n FROM numbers').fetchall())";
+            let rows = run(Command::new("/usr/bin/python3")
+                .args(["-c", script])
+                .arg(file))?;
+            cli.line(&format!("kept purge {id} --no-confirm")).await?;
+            return Ok(numbers(&rows));
+        }
+        cli.retry(&["kept", "restore", id, "--to", "rescue"])
+            .await?;
+        let query = if store == "redis" {
+            "LRANGE numbers 0 -1"
+        } else {
+            "SELECT n FROM numbers;"
+        };
+        let input = self.cluster.path().join("query");
+        std::fs::write(&input, query)?;
+        let rows = cli
+            .with_stdin(&input)
+            .retry(&["resources", "console", store, "-e", "rescue"])
+            .await?;
+        cli.line("env destroy rescue --no-confirm --no-snapshot --wait")
+            .await?;
+        Ok(numbers(&rows.stdout))
+    }
+}

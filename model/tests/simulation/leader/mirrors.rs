@@ -1,0 +1,150 @@
+//! The leader's tasks for mirrors and for DNS, and the check of a fail-over. A round is atomic here,
+//! which the tests of `fleet-images` show for the real one.
+
+use std::collections::BTreeMap;
+
+use fleet_model::{
+    Command, State, Time,
+    command::{MirrorStep, ProtectionChange},
+    data::mirror::{Item, MAX_LOSS, Mirror, ROUND_INTERVAL},
+    ids::VolumeId,
+    plan::{addresses, mirrors::Rounds},
+    time::Millis,
+};
+
+use crate::simulation::{commands::Actor, flaws::Flaw, worker::directory, world::World};
+
+/// For each mirror: its items, what the leader knows, and the true time of its next round.
+pub(super) type All = BTreeMap<VolumeId, (Vec<Item>, Rounds, Time)>;
+
+impl World {
+    pub(super) fn copy_mirrors(&mut self) {
+        let (mut before, time) = (std::mem::take(&mut self.leader.rounds), self.clocks.cluster);
+        for it in self.state().mirrors.clone().values() {
+            let known = before.remove(&it.id).filter(|known| known.0 == it.items);
+            let (items, mut rounds, mut due) =
+                known.unwrap_or((it.items.clone(), Rounds::new(time), self.now));
+            if due <= self.now && it.can_copy(self.state()) {
+                due = self.now.plus(ROUND_INTERVAL);
+                match self.round(it) {
+                    Some(()) => rounds.completed(time, time, Millis(50)),
+                    None => rounds.failed("a fault".to_owned(), time),
+                }
+            }
+            let step = match it.is_closing() {
+                true => self.close(it),
+                false => rounds.step(self.state(), it, time),
+            };
+            self.leader.rounds.insert(it.id, (items, rounds, due));
+            let Some(step) = step else { continue };
+            let (id, expected_revision) = (it.id, it.revision);
+            let command = Command::from(ProtectionChange::Mirror {
+                id,
+                expected_revision,
+                step,
+            });
+            if self.fails(4) {
+                let at = self.after(0, 20_000);
+                self.leader.late.push((at, command.clone()));
+            }
+            if !self.fails(4) {
+                self.commit(Actor::Leader, command);
+            }
+        }
+        if let Some(dns) = &self.state().cluster.dns {
+            let reported =
+                |node: fleet_model::ids::NodeId| Some(vec![[192, 0, 2, node.0 as u8].into()]);
+            let addresses = addresses::owners(self.state(), &dns.addresses, reported);
+            if addresses != dns.addresses {
+                self.commit(
+                    Actor::Leader,
+                    ProtectionChange::RecordDns {
+                        addresses,
+                        failure: None,
+                    }
+                    .into(),
+                );
+            }
+        }
+    }
+
+    fn round(&mut self, it: &Mirror) -> Option<()> {
+        let (from, to) = (it.source_node(self.state())?.id, it.node(self.state())?.id);
+        let (orders, to) = (
+            &self.machines[self.reach(from)?].worker.orders,
+            self.reach(to)?,
+        );
+        let is_fenced = it
+            .items
+            .iter()
+            .all(|it| orders.mirror_of(it.source).is_some());
+        let files = it.items.iter().map(|it| self.read(from, it.source));
+        let files = files.collect::<Option<Vec<_>>>()?;
+        (is_fenced && !self.fails(10)).then_some(())?;
+        let key = directory(self.state(), it.id);
+        let times = (self.clocks.cluster, self.now);
+        let is_first = self.machines[to]
+            .worker
+            .disk
+            .rounds
+            .insert(key, times)
+            .is_none();
+        for (item, files) in it.items.iter().zip(files) {
+            if is_first || self.flaw != Some(Flaw::MirrorClaimsNewerData) {
+                *self.files(to, item.copy) = files;
+            }
+        }
+        Some(())
+    }
+
+    fn close(&self, it: &Mirror) -> Option<MirrorStep> {
+        let disk = &self.machines[self.reach(it.node(self.state())?.id)?]
+            .worker
+            .disk;
+        let until = disk
+            .rounds
+            .get(&directory(self.state(), it.id))
+            .map(|it| it.0);
+        Some(MirrorStep::Closed { until })
+    }
+
+    /// When a mirror has taken over, no process writes to its sources, and it has all their writes but
+    /// those of the last [`MAX_LOSS`]. The sources still owe theirs.
+    pub fn check_fail_over(&mut self, before: &State, mirror: VolumeId) {
+        let it = &before.mirrors[&mirror];
+        let has_taken_over = !self.state().mirrors.contains_key(&mirror)
+            && self.state().volumes.contains_key(&mirror);
+        let Some(machine) = it
+            .node(before)
+            .and_then(|it| self.machine_of(it.id))
+            .filter(|_| has_taken_over)
+        else {
+            return;
+        };
+        let (_, copied_at) = self.machines[machine].worker.disk.rounds[&directory(before, mirror)];
+        for item in &it.items {
+            let running = self
+                .machines
+                .iter()
+                .filter(|it| it.runs() && it.node.is_some());
+            for (id, process) in running.flat_map(|it| &it.worker.processes) {
+                let is_user = process.program.volumes.iter().any(|it| it.0 == item.source);
+                assert!(!is_user || !process.is_running(), "{id} is a second writer");
+            }
+            let owed = self.ledger.owed.get(&directory(before, item.source));
+            let (old, lost): (Vec<u64>, Vec<u64>) = owed
+                .into_iter()
+                .flatten()
+                .partition(|it| self.ledger.time_of(**it) < copied_at);
+            let lost = lost
+                .last()
+                .map(|it| self.ledger.time_of(*it).since(copied_at));
+            assert!(
+                lost <= Some(MAX_LOSS),
+                "the mirror lacks the writes of {lost:?}"
+            );
+            self.ledger.owed.insert(directory(before, item.copy), old);
+        }
+        self.stats.mirror_failovers += 1;
+    }
+}

@@ -1,0 +1,234 @@
+//! The leader's task that runs the rounds of mirrors, and closes them.
+
+use std::{sync::Arc, time::Duration};
+
+use fleet_local::duties::PerKey;
+use fleet_model::{
+    State,
+    command::{MirrorStep, ProtectionChange},
+    data::mirror::{self, Item, Mirror},
+    ids::VolumeId,
+    plan::mirrors::Rounds,
+    time::Millis,
+};
+use fleet_proto::internal::{
+    CopyStart, MirrorRound, node_caches_client::NodeCachesClient,
+    node_volumes_client::NodeVolumesClient,
+};
+use futures::FutureExt as _;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, sleep_until},
+};
+use tonic::{Code, Status};
+
+use crate::{context::Context, sessions::assignments::prefetch, workers::volumes};
+
+const POLL: Duration = Duration::from_secs(1);
+
+const MAX_RETRY_DELAY: Duration = Duration::from_mins(10);
+
+/// A worker removes the images that it has not used for some time.
+const PREFETCH_INTERVAL: Duration = Duration::from_mins(10);
+
+pub(crate) async fn run(context: Arc<Context>) {
+    context.while_leader(|| supervise(&context)).await;
+}
+
+/// A task ends when its mirror is closed, or when the sources have moved.
+async fn supervise(context: &Arc<Context>) {
+    let key = |it: &Mirror| {
+        (
+            it.id,
+            it.is_closing(),
+            Vec::from_iter(it.items.iter().map(|it| it.source)),
+        )
+    };
+    let (mut states, mut tasks) = (
+        context.state.clone(),
+        PerKey::new(&context.alarms, "mirrors"),
+    );
+    loop {
+        let mirrors = states.borrow_and_update().mirrors.clone();
+        for (id, ..) in tasks
+            .retain(|it: &(VolumeId, _, _)| mirrors.get(&it.0).is_some_and(|now| key(now) == *it))
+        {
+            context.observations.record_round(id, None);
+        }
+        for it in mirrors.values() {
+            tasks.ensure(key(it), || keep(context.clone(), it.clone()));
+        }
+        tokio::select! {
+            changed = states.changed() => if changed.is_err() { return },
+            () = tasks.ended() => {}
+        }
+    }
+}
+
+async fn keep(context: Arc<Context>, it: Mirror) {
+    if it.is_closing() {
+        return close(&context, &it).boxed().await;
+    }
+    let rounds = watch::Sender::new(Rounds::new(context.now()));
+    tokio::join!(
+        copy(&context, &it, &rounds).boxed(),
+        report(&context, &it, rounds.subscribe()).boxed(),
+        fetch_images(&context, &it).boxed(),
+    );
+}
+
+async fn copy(context: &Context, it: &Mirror, rounds: &watch::Sender<Rounds>) {
+    loop {
+        let (state, start, time) = (context.local_state(), Instant::now(), context.now());
+        if !state
+            .mirrors
+            .get(&it.id)
+            .is_some_and(|it| it.can_copy(&state))
+        {
+            sleep(POLL).await;
+            continue;
+        }
+        match round(context, &state, it, time.0).await {
+            Ok(pause) => {
+                context
+                    .observations
+                    .record_round(it.id, Some((time, pause)));
+                rounds.send_modify(|it| it.completed(time, context.now(), pause));
+                sleep_until(start + Duration::from(mirror::interval_after(pause))).await;
+            }
+            Err(status) => {
+                tracing::info!(mirror = %it.id, reason = status.message(), "a round has failed");
+                rounds.send_modify(|it| it.failed(status.message().to_owned(), context.now()));
+                // Other errors would recur, and the next round reads all files.
+                let delay = match status.code() {
+                    Code::Unavailable | Code::Aborted => POLL,
+                    _ => (5 * start.elapsed()).clamp(POLL, MAX_RETRY_DELAY),
+                };
+                sleep(delay).await;
+            }
+        }
+    }
+}
+
+/// Returns for how long the users were paused.
+async fn round(
+    context: &Context,
+    state: &State,
+    it: &Mirror,
+    started_unix_ms: u64,
+) -> Result<Millis, Status> {
+    let (Some(from), Some(to)) = (it.source_node(state), it.node(state)) else {
+        return Err(Status::unavailable("a node was removed"));
+    };
+    let start = |volume: fn(&Item) -> VolumeId| CopyStart {
+        round: Some(MirrorRound {
+            started_unix_ms,
+            ..describe(state, it, volume)
+        }),
+        ..CopyStart::default()
+    };
+    let (from, to) = (
+        (from.id, start(|it| it.source)),
+        (to.id, start(|it| it.copy)),
+    );
+    Ok(Millis(
+        volumes::connect(context, from, to, drop).await?.paused_ms,
+    ))
+}
+
+fn describe(state: &State, it: &Mirror, volume: fn(&Item) -> VolumeId) -> MirrorRound {
+    let volumes = it.items.iter().map(volume).map(|id| CopyStart {
+        volume_id: id.0,
+        size_bytes: state.volumes.get(&id).and_then(|it| it.size_to_enforce()),
+        ..CopyStart::default()
+    });
+    MirrorRound {
+        mirror_id: it.id.0,
+        volumes: volumes.collect(),
+        started_unix_ms: 0,
+    }
+}
+
+/// Commits the changes between current and behind, also during a long round.
+async fn report(context: &Context, it: &Mirror, mut rounds: watch::Receiver<Rounds>) {
+    loop {
+        let state = context.local_state();
+        let current = state.mirrors.get(&it.id);
+        if let Some(current) = current.filter(|current| current.items == it.items) {
+            let step = rounds
+                .borrow_and_update()
+                .step(&state, current, context.now());
+            if let Some(step) = step {
+                commit(context, current, step).await;
+            }
+        }
+        drop(tokio::time::timeout(POLL, rounds.changed()).await);
+    }
+}
+
+/// After a fail-over, the users start without a download.
+async fn fetch_images(context: &Context, it: &Mirror) {
+    let mut last = None;
+    loop {
+        let state = context.local_state();
+        let request = prefetch::of_users(&state, it.users(&state));
+        last.take_if(|(old, at): &mut (_, Instant)| {
+            *old != request || at.elapsed() > PREFETCH_INTERVAL
+        });
+        if last.is_none()
+            && let Some(node) = it.node(&state)
+            && let Ok(channel) = context.workers.channel(node.id).await
+            && NodeCachesClient::new(channel)
+                .prefetch(request.clone())
+                .boxed()
+                .await
+                .is_ok()
+        {
+            last = Some((request, Instant::now()));
+        }
+        sleep(10 * POLL).await;
+    }
+}
+
+async fn close(context: &Context, it: &Mirror) {
+    loop {
+        let state = context.local_state();
+        let Some((current, node)) = state.mirrors.get(&it.id).zip(it.node(&state)) else {
+            return sleep(POLL).await;
+        };
+        let closed = async {
+            let mut worker = NodeVolumesClient::new(context.workers.channel(node.id).await?);
+            worker
+                .close_mirror(describe(&state, it, |it| it.copy))
+                .boxed()
+                .await
+        };
+        let step = match closed.await {
+            Ok(closed) => Some(MirrorStep::Closed {
+                until: closed.get_ref().until_unix_ms.map(fleet_model::Time),
+            }),
+            Err(status) if matches!(status.code(), Code::NotFound | Code::DataLoss) => {
+                Some(MirrorStep::Closed { until: None })
+            }
+            Err(status) => current.failure.is_none().then(|| MirrorStep::Lagging {
+                reason: status.message().to_owned(),
+            }),
+        };
+        if let Some(step) = step {
+            commit(context, current, step).await;
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// The caller repeats a step that fails.
+async fn commit(context: &Context, it: &Mirror, step: MirrorStep) {
+    let change = ProtectionChange::Mirror {
+        id: it.id,
+        expected_revision: it.revision,
+        step,
+    };
+    if let Err(error) = context.propose(&change.into()).await {
+        tracing::info!(%error, mirror = %it.id, "cannot record the state of a mirror");
+    }
+}

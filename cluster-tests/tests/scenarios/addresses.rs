@@ -1,4 +1,5 @@
-//! `fleet cluster dns` with both kinds of provider, and the IPv6 sockets of a new node.
+//! How visitors find a working node: `fleet cluster dns` with both kinds of provider, the IPv6 sockets
+//! of a new node, and the health check.
 
 use std::net::Ipv4Addr;
 
@@ -30,6 +31,50 @@ fn only_the_addresses_of_nodes_are_changed_and_never_the_last() -> Result<()> {
         return Ok(());
     }
     tokio::runtime::Runtime::new()?.block_on(Box::pin(run()))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_without_a_quorum_fails_the_health_check_if_it_cannot_serve() -> Result<()> {
+    let cluster = Cluster::start(3).await?;
+    let app = images::Project::create(&cluster, "shop").await?;
+    let command = "[/bin/sh, -c, 'exec /usr/bin/python3 -m http.server $PORT']";
+    app.write(
+        "fleet.yml",
+        &format!("services: {{web: {{scale: 1, port: 8000, command: {command}}}}}"),
+    )?;
+    app.deploy().await?;
+    let leader = wait::until_within(
+        "a leader without the frontend",
+        images::DEADLINE,
+        async || {
+            let leader = cluster.wait_until_ready().await?;
+            if !cluster.nodes[leader].frontends().is_empty() {
+                faults::kill(&cluster.nodes[leader], Role::Control).await?;
+                anyhow::bail!("it has the frontend");
+            }
+            Ok(leader)
+        },
+    )
+    .await?;
+    let check = async || {
+        workload::get(
+            cluster.nodes[leader].http(),
+            "any",
+            "/.well-known/fleet/ready",
+        )
+        .await
+    };
+    ensure!(check().await.body().is_some());
+    for other in [leader + 1, leader + 2] {
+        faults::power_off(&cluster.nodes[other % 3]).await?;
+    }
+    wait::until("the check to fail", async || {
+        let outcome = format!("{:?}", check().await.outcome);
+        ensure!(outcome.contains("503"), "{outcome}");
+        Ok(())
+    })
+    .await?;
+    cluster.end()
 }
 
 async fn run() -> Result<()> {

@@ -128,6 +128,30 @@ async fn an_outage_is_listed_sent_and_hidden_from_other_apps() -> Result<()> {
     cluster.end()
 }
 
+/// Each scrape evaluates the list, which reads values that each commit writes.
+#[tokio::test(flavor = "multi_thread")]
+async fn scrapes_during_commits_do_not_block_the_control_process() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let commit = async {
+        for number in 0..60 {
+            cluster.cli.line(&format!("node moves {number}")).await?;
+            cluster.cli.line("why").await?;
+        }
+        anyhow::Ok(())
+    };
+    let scrape = async || loop {
+        cluster.nodes[0]
+            .control_metric("fleet_control_applied_index")
+            .await?;
+    };
+    tokio::select! {
+        ended = commit => ended?,
+        failed = scrape() => return failed,
+        failed = scrape() => return failed,
+    }
+    cluster.end()
+}
+
 /// Runs the command of every kind of problem.
 async fn run_remedies(cluster: &Cluster) -> Result<()> {
     let table = std::fs::read_to_string(source_root().join("model/src/team/problem/kinds.rs"))?;

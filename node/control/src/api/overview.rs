@@ -97,7 +97,9 @@ impl Overview for Api {
         let selected = filter(&state, &request.app, &request.environment)?;
         let subject = Subject::find(&state, &request.subject).map_err(rejected)?;
         let limit = page::size(request.limit, DEFAULT_LIMIT, MAX_LIMIT);
-        let (waiting, problems) = (self.waiting().borrow().clone(), self.problems(&state));
+        // In two statements, because the list borrows the same value.
+        let problems = self.problems(&state);
+        let waiting = self.waiting().borrow().clone();
         let is_visible = |it: &&Waiting| match &it.environment {
             Some(key) => state.environments.contains_key(key),
             None => self.sees_cluster(),

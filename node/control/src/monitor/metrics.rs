@@ -139,9 +139,13 @@ pub(crate) async fn run(context: Arc<Context>) {
     let alarms = context.alarms.clone();
     let page = move || {
         let (consensus, state) = (&context.consensus, context.local_state());
+        // A borrow lasts until the end of its statement. The list borrows the leadership again, which
+        // would never return if a writer had begun to wait in between.
+        let leadership = consensus.leadership().borrow().clone();
+        let applied = *consensus.applied().borrow();
         let values = LocalMetrics {
-            leadership: consensus.leadership().borrow().clone(),
-            applied: *consensus.applied().borrow(),
+            leadership,
+            applied,
             snapshot: consensus.snapshot_index(),
             fsyncs: consensus.counters().fsyncs,
             sent_bytes: context

@@ -1,5 +1,7 @@
 //! Gives the data of a protected cluster its mirrors, and closes a mirror whose source is lost.
 
+use std::ops::Range;
+
 use super::{Draft, Observations};
 use crate::{
     State, Time,
@@ -29,8 +31,8 @@ pub struct Rounds {
     completed: u64,
     /// Whether rounds like the last keep the mirror current.
     is_quick: bool,
-    /// Why rounds fail, and since when.
-    failure: Option<(String, Time)>,
+    /// Why rounds fail, and when the first of those began and the last ended.
+    failure: Option<(String, Range<Time>)>,
 }
 
 impl Rounds {
@@ -50,13 +52,13 @@ impl Rounds {
         self.is_quick = took.0 + took.max(interval_after(pause)).0 < MAX_AGE.0;
         // The first may have read all files.
         if !self.is_quick && self.completed > 1 {
-            self.failure = Some((format!("a round takes {took}"), started));
+            self.failure = Some((format!("a round takes {took}"), started..now));
         }
     }
 
-    pub fn failed(&mut self, reason: String, now: Time) {
-        let since = self.failure.take().map_or(now, |(_, since)| since);
-        self.failure = Some((reason, since));
+    pub fn failed(&mut self, reason: String, started: Time, now: Time) {
+        let since = self.failure.take().map_or(started, |(_, span)| span.start);
+        self.failure = Some((reason, since..now));
     }
 
     /// Returns the step that makes the phase of the mirror true.
@@ -71,8 +73,8 @@ impl Rounds {
             }
             (Phase::Current, Some((reason, _))) if is_old => reason.clone(),
             (Phase::Current, None) if is_old => format!("no round was completed for {MAX_AGE}"),
-            (Phase::Filling, Some((reason, since)))
-                if it.failure.is_none() && now.since(*since) >= REPORT_FAILURE_AFTER =>
+            (Phase::Filling, Some((reason, span)))
+                if it.failure.is_none() && span.end.since(span.start) >= REPORT_FAILURE_AFTER =>
             {
                 reason.clone()
             }

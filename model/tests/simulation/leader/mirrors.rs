@@ -17,6 +17,26 @@ use crate::simulation::{commands::Actor, flaws::Flaw, worker::directory, world::
 /// For each mirror: its items, what the leader knows, and the true time of its next round.
 pub(super) type All = BTreeMap<VolumeId, (Vec<Item>, Rounds, Time)>;
 
+#[test]
+fn a_long_first_round_after_a_short_failure_is_no_gap() {
+    use crate::simulation::script::{Setup, Topic};
+    let mut world = World::new(Setup::new(Topic::Protection.seed(0)), None);
+    world.set_up();
+    world.submit(ProtectionChange::Set { on: true }.into());
+    assert!(world.run_until(Millis::seconds(30), |it| !it.state().mirrors.is_empty()));
+    let mut mirror = world.state().mirrors.values().next().unwrap().clone();
+    (mirror.phase, mirror.failure) = (fleet_model::data::mirror::Phase::Filling, None);
+    let (mut rounds, later) = (Rounds::new(Time(0)), Time(600_000));
+    rounds.failed("not fenced yet".to_owned(), Time(0), Time(5));
+    assert_eq!(rounds.step(world.state(), &mirror, later), None);
+    let reason = "the disk is full".to_owned();
+    rounds.failed(reason.clone(), Time(1_000), later);
+    assert_eq!(
+        rounds.step(world.state(), &mirror, later),
+        Some(MirrorStep::Lagging { reason })
+    );
+}
+
 impl World {
     pub(super) fn copy_mirrors(&mut self) {
         let (mut before, time) = (std::mem::take(&mut self.leader.rounds), self.clocks.cluster);
@@ -28,7 +48,7 @@ impl World {
                 due = self.now.plus(ROUND_INTERVAL);
                 match self.round(it) {
                     Some(()) => rounds.completed(time, time, Millis(50)),
-                    None => rounds.failed("a fault".to_owned(), time),
+                    None => rounds.failed("a fault".to_owned(), time, time),
                 }
             }
             let step = match it.is_closing() {

@@ -98,7 +98,8 @@ async fn copy(context: &Context, it: &Mirror, rounds: &watch::Sender<Rounds>) {
             }
             Err(status) => {
                 tracing::info!(mirror = %it.id, reason = status.message(), "a round has failed");
-                rounds.send_modify(|it| it.failed(status.message().to_owned(), context.now()));
+                rounds
+                    .send_modify(|it| it.failed(status.message().to_owned(), time, context.now()));
                 // Other errors would recur, and the next round reads all files.
                 let delay = match status.code() {
                     Code::Unavailable | Code::Aborted => POLL,

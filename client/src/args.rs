@@ -71,6 +71,7 @@ pub use registry::{RegistryAdd, RegistryVerb};
 pub use release::{
     BuildArgs, BuildVerb, CanaryVerb, CheckOptions, CreateFrom, DeployArgs, ImageOptions,
     PromoteArgs, PromoteOptions, PromoteSource, ReleaseCreate, ReleaseVerb, ReleasesVerb,
+    SourceArgs,
 };
 pub use resource::{ConvertArgs, DatabaseArgs, DatabaseVerb, ResourceProxyArgs, ResourceVerb};
 pub use run::RunArgs;

@@ -63,9 +63,9 @@ pub struct ImageOptions {
     pub import_env: Option<bool>,
 }
 
-/// The options of `build`, which `deploy` shares.
+/// What `build`, `deploy` and `test` build.
 #[derive(Debug, Clone, Args)]
-pub struct BuildArgs {
+pub struct SourceArgs {
     /// Default: the current directory
     #[arg(default_value = ".", hide_default_value = true)]
     pub dir: String,
@@ -78,6 +78,13 @@ pub struct BuildArgs {
     pub manifest: Vec<String>,
     #[command(flatten)]
     pub image: ImageOptions,
+}
+
+/// The options of `build`, which `deploy` shares.
+#[derive(Debug, Args)]
+pub struct BuildArgs {
+    #[command(flatten)]
+    pub source: SourceArgs,
     /// Print only the id of the release; other output goes to standard error
     #[arg(long)]
     pub id: bool,

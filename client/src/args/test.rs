@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::release::ImageOptions;
+use super::release::SourceArgs;
 use super::units;
 
 #[derive(Debug, Args)]
@@ -14,9 +14,8 @@ use super::units;
                   --timeout stops a test. The default is 1h."
 )]
 pub struct TestArgs {
-    /// Default: the current directory
-    #[arg(default_value = ".", hide_default_value = true)]
-    pub dir: String,
+    #[command(flatten)]
+    pub source: SourceArgs,
     /// Test this release instead of building the directory
     #[arg(long, value_name = "RELEASE", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     #[arg(conflicts_with_all = ["dir", "description", "manifest", "image", "build_args", "no_cache", "import_env"])]
@@ -24,14 +23,6 @@ pub struct TestArgs {
     /// Make no copy: the tests can change the data of the environment
     #[arg(long)]
     pub in_place: bool,
-    /// Description of the build
-    #[arg(short, long, allow_hyphen_values = true, value_name = "TEXT")]
-    pub description: Option<String>,
-    /// The manifest or Compose file, relative to the source; repeat it to merge Compose files
-    #[arg(short, long, value_name = "PATH")]
-    pub manifest: Vec<String>,
-    #[command(flatten)]
-    pub image: ImageOptions,
     /// Accepted for Convox; the same as --timeout
     #[arg(short = 't', hide = true, value_parser = units::timeout)]
     pub time_limit: Option<Duration>,

@@ -13,7 +13,7 @@ use super::receipt::print_notices;
 use super::source::{self, BuildSource, Purpose, UploadedSource};
 use super::trial;
 use super::upload::StepOutput;
-use crate::args::{BuildArgs, DeployArgs};
+use crate::args::{BuildArgs, DeployArgs, SourceArgs};
 use crate::args::{CheckOptions, PromoteArgs, PromoteOptions, PromoteSource};
 use crate::failure::{Failure, Result};
 use crate::progress;
@@ -21,7 +21,8 @@ use crate::session::Session;
 use crate::view::CreatedBuildView;
 
 pub(super) async fn build(session: &mut Session, options: BuildArgs) -> Result {
-    let uploaded = upload(session, options, None, StepOutput::Stdout).await?;
+    session.console.id_only = options.id;
+    let uploaded = upload(session, options.source, None, StepOutput::Stdout).await?;
     let imported = uploaded.imported.clone();
     let view = create(session, uploaded, StepOutput::Stdout).await;
     let view = view.map_err(|it| with_import_hint(it, imported))?;
@@ -30,23 +31,24 @@ pub(super) async fn build(session: &mut Session, options: BuildArgs) -> Result {
 
 pub(super) async fn deploy(session: &mut Session, options: DeployArgs) -> Result {
     let DeployArgs {
-        build,
+        build: BuildArgs { source, id },
         promote,
         checks,
         verbose,
     } = options;
+    session.console.id_only = id;
     let steps = if verbose {
         StepOutput::Stdout
     } else {
         StepOutput::Task
     };
     trial::require_support(session, &checks).await?;
-    let mut uploaded = upload(session, build.clone(), Some(&checks), steps).await;
+    let mut uploaded = upload(session, source.clone(), Some(&checks), steps).await;
     if trial::asks(session, &checks)
         && let Err(refusal) = uploaded
     {
-        uploaded = match first_deploy::offer(session, &build, refusal).await {
-            Ok(()) => upload(session, build, Some(&checks), steps).await,
+        uploaded = match first_deploy::offer(session, &source, refusal).await {
+            Ok(()) => upload(session, source, Some(&checks), steps).await,
             Err(failure) => Err(failure),
         };
     }
@@ -104,11 +106,10 @@ async fn create_and_promote(
 /// Packs, checks and uploads the directory. Only a deploy has `checks`.
 pub(super) async fn upload(
     session: &mut Session,
-    options: BuildArgs,
+    options: SourceArgs,
     checks: Option<&CheckOptions>,
     steps: StepOutput,
 ) -> Result<UploadedSource> {
-    session.console.id_only = options.id;
     let directory = session.invocation.directory.join(&options.dir);
     if !directory.is_dir() {
         let message = format!("{} is not a directory", options.dir);

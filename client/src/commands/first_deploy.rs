@@ -11,7 +11,7 @@ use fleet_proto::v1::{CreateAppRequest, GetAppRequest};
 
 use super::first_steps::{default_name, write_all};
 use super::receipt::print_notices;
-use crate::args::BuildArgs;
+use crate::args::SourceArgs;
 use crate::connection::request_id;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -27,7 +27,7 @@ struct Target {
 }
 
 /// Asks the user, and creates what is missing. Returns `refusal` if that would not remove it.
-pub(super) async fn offer(session: &mut Session, build: &BuildArgs, refusal: Failure) -> Result {
+pub(super) async fn offer(session: &mut Session, build: &SourceArgs, refusal: Failure) -> Result {
     let directory = session.invocation.directory.join(&build.dir);
     let needs_files = refusal.exit == Exit::Usage
         && build.manifest.is_empty()

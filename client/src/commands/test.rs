@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::upload::StepOutput;
 use super::{build, releases, trial};
-use crate::args::{BuildArgs, CheckOptions, PromoteOptions, RunArgs, TestArgs};
+use crate::args::{CheckOptions, PromoteOptions, RunArgs, TestArgs};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::session::Session;
@@ -55,6 +55,12 @@ pub(super) async fn run(session: &mut Session, options: TestArgs) -> Result {
             "--timeout is at most 1h, after which the copy of the environment is deleted",
         ));
     }
+    if in_place {
+        // Before the build, while the user can still interrupt.
+        session
+            .console
+            .warn("with --in-place, the tests can change or delete the data of the environment");
+    }
     let subject = subject(session, options).await?;
     let mut exit_codes = Vec::new();
     let result = if in_place {
@@ -98,15 +104,8 @@ async fn subject(session: &mut Session, options: TestArgs) -> Result<Subject> {
         no_confirm: true,
         ..CheckOptions::default()
     };
-    let source = BuildArgs {
-        dir: options.dir,
-        description: options.description,
-        manifest: options.manifest,
-        image: options.image,
-        id: false,
-    };
     trial::require_support(session, &checks).await?;
-    let uploaded = build::upload(session, source, Some(&checks), StepOutput::Task).await?;
+    let uploaded = build::upload(session, options.source, Some(&checks), StepOutput::Task).await?;
     let tests = commands(&uploaded.manifest)?;
     let build = build::create(session, uploaded, StepOutput::Task).await?;
     if options.in_place {

@@ -77,6 +77,8 @@ pub(crate) struct CreatedClusterView {
     pub(crate) protected: bool,
     /// The state of the protection, in words.
     pub(crate) protection: String,
+    /// The limits of the protection.
+    pub(crate) notes: Vec<String>,
 }
 
 impl CreatedClusterView {

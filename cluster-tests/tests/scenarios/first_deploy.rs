@@ -61,8 +61,8 @@ async fn new_apps_are_created_on_request_and_tested_in_a_copy() -> Result<()> {
 
     // The active release has no check.sh.
     let in_place = ["test", "--release", "active", "--in-place"];
-    cli.expect_failure(1, &["the test of worker failed"], &in_place)
-        .await?;
+    let expected = ["can change or delete the data", "the test of worker failed"];
+    cli.expect_failure(1, &expected, &in_place).await?;
     cli.expect_failure(1, &["orders"], &READ_ORDERS).await?;
     Ok(())
 }

@@ -235,6 +235,7 @@ journey("deploy a pasted Compose file, and replace it with an image", async () =
   await inspect(page, "deploy-compose");
   await send("Continue");
   await send("Check again", { others: "TAG=1" });
+  await sees(page, "Keep a copy for the next deploy");
   await send("Deploy", { $TITLE: "Diary" });
   await deployed();
   assert.equal(await get("blog.prod.blog.localhost", "/"), "Diary");

@@ -8,6 +8,7 @@ use std::time::Duration;
 use fleet_proto::v1::certificates_client::CertificatesClient;
 use fleet_proto::v1::{
     AcmeMethod, AddCertificateRequest, Certificate, ListCertificatesRequest, OrderedCertificate,
+    Protection,
 };
 use tokio::time::{Instant, sleep};
 
@@ -45,6 +46,7 @@ pub(super) async fn run(session: &mut Session, options: ClusterCreateArgs) -> Re
         Some(_) => failure,
         None => failure.hint("to continue, run this command again"),
     })?;
+    session.console.notes(&created.notes);
     session.console.print(&created, CreatedClusterView::text)
 }
 
@@ -105,26 +107,24 @@ async fn set_up(
     if let Some(email) = &options.email {
         order_certificate(session, &dashboard, email).await?;
     }
-    let (protected, protection) = match working_controls(&nodes).count() {
-        ..3 => (
-            false,
-            "off; it needs three servers: fleet node add HOST".to_owned(),
-        ),
-        _ => match protect_new(session).await? {
-            protection if protection.on => (true, protection.summary),
-            _ => (
-                false,
-                "off; to turn it on: fleet cluster protect".to_owned(),
-            ),
-        },
+    let off = |remedy| Protection {
+        summary: format!("off; {remedy}"),
+        ..Protection::default()
+    };
+    let protection = match working_controls(&nodes).count() {
+        ..3 => off("it needs three servers: fleet node add HOST"),
+        _ => protect_new(session)
+            .await?
+            .unwrap_or_else(|| off("to turn it on: fleet cluster protect")),
     };
     Ok(CreatedClusterView {
         has_certificate: wait_for_certificate(session, &dashboard).await?,
         dashboard: format!("https://{dashboard}"),
         hosts: view,
         user,
-        protected,
-        protection,
+        protected: protection.on,
+        protection: protection.summary,
+        notes: protection.notes,
     })
 }
 

@@ -19,6 +19,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A node that has just joined needs some seconds to become a voter and a worker.
 const GAPS_LAST_AFTER: Duration = Duration::from_secs(15);
 const STATE: &str = "for its state: fleet cluster protect --dry-run";
+const LIMITS: [&str; 2] = [
+    "all data gets a second copy, and commits of PostgreSQL and MariaDB wait for it; to undo that: fleet cluster protect --off",
+    "other data usually loses its last 10 s with its node, and its users stop while their node has no contact with a quorum",
+];
 
 pub(super) async fn protect(session: &mut Session, options: &ProtectArgs) -> Result {
     let before = get(session).await?;
@@ -63,17 +67,20 @@ pub(super) async fn protect(session: &mut Session, options: &ProtectArgs) -> Res
 }
 
 /// Protects a cluster without asking if that changes no app, and waits until the policy holds.
-pub(super) async fn protect_new(session: &mut Session) -> Result<Protection> {
+/// Returns `None` if it stays off. The notes state what the question would have stated.
+pub(super) async fn protect_new(session: &mut Session) -> Result<Option<Protection>> {
     let mut protection = get(session).await?;
     if !protection.on && protection.copies.is_empty() {
         protection = set(session, true).await?;
     }
-    if protection.on {
-        wait(session, "Protecting the cluster", &mut protection).await?;
-        session.console.notes(&protection.gaps);
-        refuse_gaps(&protection)?;
+    if !protection.on {
+        return Ok(None);
     }
-    Ok(protection)
+    wait(session, "Protecting the cluster", &mut protection).await?;
+    session.console.notes(&protection.gaps);
+    refuse_gaps(&protection)?;
+    protection.notes.splice(..0, LIMITS.map(str::to_owned));
+    Ok(Some(protection))
 }
 
 fn refuse_gaps(protection: &Protection) -> Result {

@@ -114,7 +114,9 @@ function compose(view) {
     fields: { compose: { label: "Content of the file", type: "textarea", rows: 14, example: COMPOSE_EXAMPLE } },
     pack: ({ compose }) => pack(view, { compose }),
     name: () => "Pasted Compose file",
-    facts: () => ({ Source: "A pasted Compose file" }),
+    facts: () => ({
+      Source: noted("A pasted Compose file", "fleet does not store this text. Keep a copy for the next deploy."),
+    }),
   };
 }
 

@@ -6,7 +6,7 @@ mod files;
 mod generate;
 mod images;
 mod logs;
-mod manifest_files;
+pub(super) mod manifest_files;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -33,9 +33,6 @@ use crate::{
 /// Each call can need a gigabyte of disk space, so further ones wait.
 static TURNS: Semaphore = Semaphore::const_new(4);
 
-/// As for `Builds.Create`. It is checked here too, because each file is read with a run of `git`.
-const MAX_MANIFEST_FILES: usize = 16;
-
 /// What is packed.
 enum Content {
     Compose(String),
@@ -77,7 +74,12 @@ impl Api {
         let (content, branch) = match source {
             Requested::Compose(text) => (Content::Compose(text), String::new()),
             Requested::Remote(remote) => {
-                options.manifests = manifests(state, key, remote.manifest_files)?;
+                // Already here, because each file is read with a run of `git`.
+                super::builds::manifest_files::check(&remote.manifest_files)?;
+                options.manifests = match remote.manifest_files {
+                    named if named.is_empty() => manifest_files::of(state, key).to_vec(),
+                    named => named,
+                };
                 self.fetch_branch(state, key, remote.branch).await?
             }
         };
@@ -154,22 +156,6 @@ impl Api {
             .context("the fetch timed out")
             .and_then(|it| it)
             .map_err(|error| failed_precondition("FETCH_FAILED", format!("{error:#}"), ""))
-    }
-}
-
-fn manifests(
-    state: &State,
-    key: &EnvironmentKey,
-    named: Vec<String>,
-) -> Result<Vec<String>, Status> {
-    match named.len() {
-        0 => Ok(manifest_files::of(state, key).to_vec()),
-        1..=MAX_MANIFEST_FILES => Ok(named),
-        _ => Err(invalid_field(
-            "manifest_files",
-            format!("a build has at most {MAX_MANIFEST_FILES} manifest files"),
-            "merge some of them",
-        )),
     }
 }
 

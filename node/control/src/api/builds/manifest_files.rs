@@ -21,11 +21,7 @@ pub(super) fn get(
     })
 }
 
-/// Returns the paths to store, or else a note that the next deploy will not use them.
-pub(super) fn accept(
-    state: &State,
-    files: Vec<String>,
-) -> Result<(Vec<String>, Vec<String>), Status> {
+pub(in crate::api) fn check(files: &[String]) -> Result<(), Status> {
     let is_malformed =
         |it: &String| !(1..=MAX_PATH_BYTES).contains(&it.len()) || it.contains(char::is_control);
     if files.len() > MAX_FILES || files.iter().any(is_malformed) {
@@ -38,6 +34,15 @@ pub(super) fn accept(
             &limits,
         ));
     }
+    Ok(())
+}
+
+/// Returns the paths to store, or else a note that the next deploy will not use them.
+pub(super) fn accept(
+    state: &State,
+    files: Vec<String>,
+) -> Result<(Vec<String>, Vec<String>), Status> {
+    check(&files)?;
     // The clients of other users will read and upload these files.
     let reason = if files
         .iter()

@@ -5,6 +5,7 @@ mod machines;
 mod page;
 
 use std::fs;
+use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::binaries::source_root;
@@ -63,16 +64,20 @@ async fn run(steps: &[Step]) -> Result<()> {
         fleet_testing::skip(format!("{reason:#}"));
         return Ok(());
     }
+    let began = Instant::now();
     let machines = Machines::start()?;
     for step in steps {
         for machine in &step.machines {
-            eprintln!("{machine}$ {}", step.command);
+            eprintln!("{:.1?} {machine}$ {}", began.elapsed(), step.command);
             let attempt = || step.check(&machines.run(machine, &step.command)?);
             let result = if step.is_repeated() {
                 wait::until_within("the output", DEADLINE, async || attempt()).await
             } else {
                 attempt()
             };
+            if let Err(error) = &result {
+                eprintln!("{error:#}\n{}", machines.describe());
+            }
             result.with_context(|| format!("{machine}$ {}", step.command))?;
         }
     }

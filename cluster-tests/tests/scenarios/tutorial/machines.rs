@@ -79,6 +79,13 @@ impl Machines {
         Ok(output)
     }
 
+    /// Returns the state and the last log lines of each server, which are deleted with it.
+    pub(super) fn describe(&self) -> String {
+        let show = "uname -n; timeout 10 fleet status; journalctl -u fleetd -n 30 -o cat";
+        let outputs = ["one", "two", "three", "four", "spare"].map(|it| self.run(it, show));
+        outputs.into_iter().flatten().collect()
+    }
+
     /// Fails if a process, a cgroup or a file remains.
     pub(super) fn end(mut self) -> Result<()> {
         let status = self.script.wait()?;

@@ -54,7 +54,8 @@ pub use cluster::{
 };
 pub use domain::{DomainAdd, DomainVerb};
 pub use environment::{
-    ChangeOptions, CreateArgs, EnvironmentVerb, MaskVerb, SetArgs, UnloadArgs, VariableVerb,
+    CacheVerb, ChangeOptions, CreateArgs, EnvironmentVerb, MaskVerb, SetArgs, UnloadArgs,
+    VariableVerb,
 };
 pub use exec::{CopyArgs, ExecArgs, Forward, ProxyArgs};
 pub use export::{AppExport, AppImport, BuildExport, BuildImport};

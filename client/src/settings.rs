@@ -189,6 +189,32 @@ pub(crate) static SETTINGS: &[Setting] = &[
         row: |env| env.maintenance.then(|| ("maintenance mode", "ON".into())),
     },
     Setting {
+        verb: "varnish",
+        arguments: "ENV ON|OFF",
+        about: "ON: cache the responses that the app marks as cacheable",
+        examples: ["varnish prod ON", "prod varnish OFF"],
+        parser: Parser::Switch(|target, on| {
+            switch(
+                EnvironmentsClient::set_cache,
+                "The response cache",
+                target,
+                on,
+            )
+        }),
+        json: |env| {
+            env.cache
+                .or(env.cached_services.first().map(|_| true))
+                .map(Into::into)
+        },
+        row: |env| {
+            let text = match &env.cached_services[..] {
+                [] => if env.cache? { "ON" } else { "OFF" }.to_owned(),
+                services => format!("ON ({})", services.join(", ")),
+            };
+            Some(("cache", text))
+        },
+    },
+    Setting {
         verb: "nfs",
         arguments: "ENV ON|OFF",
         about: "ON: releases loaded afterwards mount a shared directory at /nfs/shared",

@@ -11,13 +11,13 @@ use tonic::transport::Endpoint;
 use crate::api::Api;
 use crate::app::{self, Shop};
 use crate::cluster::Cluster;
-use crate::etcd::{self, Etcd};
+use crate::etcd::{self, Etcd, SecureEtcd};
 use crate::ingress_bench::median;
 use crate::process::{Process, Role};
 use crate::wait;
 
 const IN_FLIGHT: [usize; 4] = [1, 16, 64, 256];
-const ROUNDS: usize = 3;
+const ROUNDS: usize = 5;
 const RUN: Duration = Duration::from_secs(2);
 const IDLE: Duration = Duration::from_secs(10);
 
@@ -47,6 +47,7 @@ pub async fn measure(etcd: &Path, filter: &str, mut print: impl FnMut(&str)) -> 
 
     let cluster = Cluster::start(3).await?;
     Shop::deploy(&cluster, "one").await?;
+    let secure = SecureEtcd::start(etcd, &cluster.path().join("secure"), ETCD_DEFAULTS).await?;
     let etcd = Etcd::start(etcd, &cluster.path().join("etcd"), ETCD_DEFAULTS).await?;
     let controls = cluster.nodes.iter().map(|node| node.process(Role::Control));
     let (controls, members) = (controls.collect::<Result<Vec<_>>>()?, etcd.processes()?);
@@ -57,25 +58,40 @@ pub async fn measure(etcd: &Path, filter: &str, mut print: impl FnMut(&str)) -> 
 
     let api = cluster.api(cluster.leader().await?)?;
     warm_up(&controls, &api).await?;
-    print("through, calls   fleet us   etcd us   ratio   fleet /s   etcd /s");
+    print("through, calls   fleet us   etcd us   ratio   fleet /s   etcd /s   with TLS us   ratio");
     for (name, offset, calls) in rows {
-        let (mut fleet_result, mut etcd_result) = (Vec::new(), Vec::new());
+        let (mut fleet_result, mut etcd_result, mut secure_result) =
+            (Vec::new(), Vec::new(), Vec::new());
         for _ in 0..ROUNDS {
             let api = cluster.api((cluster.leader().await? + offset) % 3)?;
             fleet_result.push(run(&controls, calls, || set_limits(&api)).await?);
             let address = etcd.addresses()[(etcd.wait_until_ready().await? + offset) % 3];
             let channel = Endpoint::from_shared(format!("http://{address}"))?.connect_lazy();
-            let put = || etcd::put_grpc(channel.clone(), random_id().into(), vec![0; 32]);
+            let put = || etcd::put_grpc(channel.clone(), None, random_id().into(), vec![0; 32]);
             etcd_result.push(run(&members, calls, put).await?);
+            let (channel, token) = secure
+                .sign_in((secure.etcd.wait_until_ready().await? + offset) % 3)
+                .await?;
+            let put = || {
+                etcd::put_grpc(
+                    channel.clone(),
+                    Some(&token),
+                    random_id().into(),
+                    vec![0; 32],
+                )
+            };
+            secure_result.push(run(&secure.etcd.processes()?, calls, put).await?);
         }
+        let (secure_cpu, _) = medians(&secure_result);
         let ((fleet_cpu, fleet_rate), (cpu, rate)) =
             (medians(&fleet_result), medians(&etcd_result));
         print(&format!(
-            "{name:<14} {fleet_cpu:>10.0} {cpu:>9.0} {:>7.2} {fleet_rate:>10.0} {rate:>9.0}",
-            fleet_cpu / cpu
+            "{name:<14} {fleet_cpu:>10.0} {cpu:>9.0} {:>7.2} {fleet_rate:>10.0} {rate:>9.0} {secure_cpu:>13.0} {:>7.2}",
+            fleet_cpu / cpu,
+            fleet_cpu / secure_cpu
         ));
     }
-    drop(etcd);
+    drop((etcd, secure));
     cluster.end()
 }
 

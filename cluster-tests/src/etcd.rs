@@ -1,5 +1,7 @@
 //! A local etcd cluster, for comparison in benchmarks.
 
+mod secure;
+
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -12,6 +14,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
 
+pub(crate) use self::secure::SecureEtcd;
 use crate::ports::PortBlock;
 use crate::process::{self, Process};
 use crate::wait;
@@ -45,13 +48,24 @@ struct Member {
 impl Etcd {
     /// Starts three members below `root` and waits until they have a leader.
     pub async fn start(program: &Path, root: &Path, timers: Timers) -> Result<Etcd> {
+        Self::start_with(program, root, timers, None).await
+    }
+
+    /// With a file that has a certificate and its key, peers use TLS, and so do clients at `https()`.
+    async fn start_with(
+        program: &Path,
+        root: &Path,
+        timers: Timers,
+        pem: Option<&str>,
+    ) -> Result<Etcd> {
+        let scheme = if pem.is_some() { "https" } else { "http" };
         let blocks: Vec<PortBlock> = (0..3)
             .map(|_| PortBlock::reserve())
             .collect::<Result<_>>()?;
         let peers: Vec<String> = blocks
             .iter()
             .enumerate()
-            .map(|(index, ports)| format!("m{index}=http://{}", ports.http()))
+            .map(|(index, ports)| format!("m{index}={scheme}://{}", ports.http()))
             .collect();
         let peers = peers.join(",");
         let mut etcd = Etcd {
@@ -59,10 +73,14 @@ impl Etcd {
         };
         for (index, ports) in blocks.into_iter().enumerate() {
             let name = format!("m{index}");
-            let (client, peer) = (
+            let (mut client, peer) = (
                 format!("http://{}", ports.api()),
-                format!("http://{}", ports.http()),
+                format!("{scheme}://{}", ports.http()),
             );
+            client.extend(pem.map(|_| format!(",https://{}", ports.https())));
+            let tls = pem
+                .into_iter()
+                .flat_map(|it| ["--cert-file", it, "--key-file", it, "--peer-auto-tls"]);
             let dir = root.join(&name).to_string_lossy().into_owned();
             let flags = [
                 ("--name", &name),
@@ -78,6 +96,7 @@ impl Etcd {
             let arguments = flags
                 .iter()
                 .flat_map(|(flag, value)| [(*flag).to_owned(), (*value).clone()])
+                .chain(tls.map(str::to_owned))
                 .collect();
             etcd.members.push(Member {
                 name,
@@ -180,10 +199,18 @@ struct PutRequest {
 }
 
 /// Like [`put`], over gRPC. The JSON gateway would add to etcd's CPU time.
-pub async fn put_grpc(channel: Channel, key: Vec<u8>, value: Vec<u8>) -> Result<()> {
+pub async fn put_grpc(
+    channel: Channel,
+    token: Option<&str>,
+    key: Vec<u8>,
+    value: Vec<u8>,
+) -> Result<()> {
     let mut client = tonic::client::Grpc::new(channel);
     client.ready().await?;
-    let request = tonic::Request::new(PutRequest { key, value });
+    let mut request = tonic::Request::new(PutRequest { key, value });
+    if let Some(token) = token {
+        request.metadata_mut().insert("token", token.parse()?);
+    }
     let path = PathAndQuery::from_static("/etcdserverpb.KV/Put");
     let codec = ProstCodec::<PutRequest, ()>::default();
     client.unary(request, path, codec).await?;

@@ -5,7 +5,8 @@
 //! compared. The ingress is that of the release build.
 
 mod backend;
-mod connector;
+pub mod cache;
+pub(crate) mod connector;
 mod contenders;
 mod load;
 mod standalone;
@@ -20,7 +21,9 @@ use self::connector::{Certificate, Connector};
 pub use self::contenders::Contender;
 use self::load::Request;
 use self::load::Site;
+use crate::callgrind::Callgrind;
 use crate::cluster::Cluster;
+use crate::programs::KillOnDrop;
 use crate::workload::Load;
 
 /// The number of runs of each proxy per row.
@@ -72,6 +75,26 @@ pub async fn measure(filter: &str, mut print: impl FnMut(&Row, &[&'static str]))
         }
     }
     cluster.end()
+}
+
+/// Counts the instructions of a GET. This stops the node of `cluster`.
+pub(crate) async fn instructions(cluster: &mut Cluster) -> Result<f64> {
+    let (backend, callgrind) = (Backend::start().await?, Callgrind::new()?);
+    let (child, address) = standalone::start(
+        cluster,
+        callgrind.fleetd()?,
+        backend.address,
+        &Certificate::new()?,
+        1,
+    )
+    .await?;
+    let request = Request {
+        routes: 1,
+        body: 0,
+        site: Site::Plain,
+    };
+    let work = async |count| load::keep_alive(Connector::Plain(address), request, 1, count).await;
+    callgrind.count(KillOnDrop(child), work).await
 }
 
 /// The workload of a run.

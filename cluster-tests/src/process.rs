@@ -369,6 +369,21 @@ pub fn thread_time(pid: impl std::fmt::Display) -> Result<Duration> {
     Ok(Duration::from_nanos(nanos))
 }
 
+/// Returns a size in `/proc/PID/status`, such as `VmRSS`.
+pub(crate) fn status_mib(pid: impl std::fmt::Display, field: &str) -> Result<f64> {
+    let text = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
+    let kib = text.lines().find_map(|line| {
+        line.strip_prefix(field)?
+            .strip_prefix(':')?
+            .strip_suffix("kB")
+    });
+    Ok(kib
+        .with_context(|| format!("no {field}"))?
+        .trim()
+        .parse::<f64>()?
+        / 1024.0)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

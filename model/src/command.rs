@@ -53,6 +53,7 @@ mod preview;
 mod problem;
 mod promotion;
 mod protection;
+mod purge;
 mod recovery;
 mod registry;
 mod release;

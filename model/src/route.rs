@@ -89,6 +89,8 @@ pub struct TargetOptions {
     /// Raises [`EnvironmentRoutes::hold`] for a service that may have to wake up.
     pub hold: Option<Millis>,
     pub canary: Option<Split>,
+    /// Responses are cached. Never set for both releases together, because each has its own cache.
+    pub cache: bool,
 }
 
 /// How a canary divides the requests of a target.
@@ -162,6 +164,7 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
                     .includes(&loaded.release, name)
                     .then_some(WAKE_TIMEOUT),
                 canary: None,
+                cache: environment.settings.caches(service),
             };
             let target = Target {
                 release: release.cloned(),
@@ -202,6 +205,7 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
                 });
                 let options = TargetOptions {
                     canary,
+                    cache: options.cache && !sharing,
                     ..options.clone().merge(before, takes_precedence)
                 };
                 routes.options.insert(environment_target.clone(), options);
@@ -278,6 +282,18 @@ fn add_maintenance_hosts(state: &State, environment: &Environment, routes: &mut 
     }
     routes.options.entry(target.clone()).or_default();
     routes.backends.entry(target).or_default();
+}
+
+impl EnvironmentRoutes {
+    pub(crate) fn has_host(&self, host: &str) -> bool {
+        let added = self.domains.iter().map(|it| &it.pattern.host);
+        self.hosts.keys().chain(added).any(|it| {
+            it == host
+                || it
+                    .strip_prefix('*')
+                    .is_some_and(|suffix| host.ends_with(suffix))
+        })
+    }
 }
 
 impl TargetOptions {

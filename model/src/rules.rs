@@ -2,6 +2,7 @@
 
 pub mod allow;
 pub mod archives;
+pub mod cache;
 pub mod cloning;
 pub mod conversion;
 pub mod copies;

@@ -4,3 +4,4 @@ pub mod access;
 pub mod addresses;
 pub mod certificate;
 pub mod domain;
+pub mod purge;

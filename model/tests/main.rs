@@ -16,6 +16,7 @@ mod activations;
 mod balancers;
 mod base;
 mod builds;
+mod cache;
 mod canaries;
 mod certificates;
 mod clocks;

@@ -65,6 +65,9 @@ pub enum EnvironmentVerb {
     /// Configure autoscaling and show its decisions
     #[command(subcommand)]
     Autoscaling(AutoscalingVerb),
+    /// Flush the response cache, or switch it with: cache ENV ON|OFF
+    #[command(subcommand)]
+    Cache(CacheVerb),
     #[command(flatten)]
     Setting(super::SettingArgs),
     /// Limit requests on each ingress; excess requests get status 429
@@ -76,6 +79,24 @@ pub enum EnvironmentVerb {
     },
     /// Show or change the retention and forwarding of logs
     Logs(super::LogSettingsArgs),
+}
+
+#[derive(Debug, Subcommand)]
+pub enum CacheVerb {
+    /// Remove cached responses; without options, also empty the resources with cache: true
+    Flush {
+        #[arg(value_name = "ENV")]
+        environment: String,
+        /// Only this URL, or this path on all hosts; can be repeated
+        #[arg(long, value_name = "URL")]
+        url: Vec<String>,
+        /// Only the URLs or paths that begin with this; can be repeated
+        #[arg(long, value_name = "URL")]
+        prefix: Vec<String>,
+        /// Only responses with this Cache-Tag or Surrogate-Key; can be repeated
+        #[arg(long, value_name = "TAG", value_delimiter = ',')]
+        tag: Vec<String>,
+    },
 }
 
 #[derive(Debug, Args)]

@@ -7,12 +7,12 @@ mod release;
 use fleet_proto::v1::environments_client::EnvironmentsClient;
 use fleet_proto::v1::{
     DescribeEnvironmentRequest, EnvironmentDescription, EnvironmentRequest, EnvironmentResponse,
-    ListEnvironmentsRequest, ListEnvironmentsResponse, Receipt, RequestLimit, RequestRate,
-    SetRequestLimitsRequest,
+    FlushCacheRequest, ListEnvironmentsRequest, ListEnvironmentsResponse, Receipt, RequestLimit,
+    RequestRate, SetRequestLimitsRequest,
 };
 
 use super::{git, log, receipt};
-use crate::args::{EnvironmentVerb as Verb, LimitOptions, Rate, SettingArgs};
+use crate::args::{CacheVerb, EnvironmentVerb as Verb, LimitOptions, Rate, SettingArgs};
 use crate::connection::{Method, request_id};
 use crate::failure::Result;
 use crate::session::Session;
@@ -45,6 +45,7 @@ pub(super) async fn run(session: &mut Session, verb: Verb) -> Result {
         Verb::Track(options) => git::track(session, options).await,
         Verb::Logs(options) => log::settings(session, options).await,
         Verb::Autoscaling(verb) => autoscaling::run(session, verb).await,
+        Verb::Cache(verb) => flush_cache(session, verb).await,
         Verb::Setting(options) => set(session, options).await,
         Verb::Limits {
             environment,
@@ -139,6 +140,28 @@ async fn set(session: &mut Session, options: SettingArgs) -> Result {
     let update = options.update(base_request(session, options.environment.clone()).await?);
     let response = (update.send)(session.connection().await?).await?;
     receipt::report(session, response.receipt, &update.message).await
+}
+
+async fn flush_cache(session: &mut Session, verb: CacheVerb) -> Result {
+    let CacheVerb::Flush {
+        environment,
+        url,
+        prefix,
+        tag,
+    } = verb;
+    let message = format!("The cache of environment {environment} is now being flushed");
+    let request = FlushCacheRequest {
+        request_id: request_id(),
+        app: session.app().await?,
+        environment,
+        urls: url,
+        prefixes: prefix,
+        tags: tag,
+    };
+    mutate(session, EnvironmentsClient::flush_cache, request, |_| {
+        message
+    })
+    .await
 }
 
 async fn set_limits(session: &mut Session, environment: String, limits: LimitOptions) -> Result {

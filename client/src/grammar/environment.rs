@@ -102,8 +102,11 @@ fn environments(
     flags: &GlobalFlags,
 ) -> Result<Vec<String>, SyntaxError> {
     refuse_unsupported(&["env", verb.word])?;
-    let mut words = vec!["envs", verb.canonical];
     let mut verb = verb;
+    if verb.word == "cache" && line.first().is_some_and(|word| word != "flush") {
+        verb = find(&ENVIRONMENT_VERBS, "varnish").unwrap_or(verb);
+    }
+    let mut words = vec!["envs", verb.canonical];
     if !verb.subverbs.is_empty() {
         let Some(word) = line.first().map(str::to_owned) else {
             return missing_subverb(verb, words, line);

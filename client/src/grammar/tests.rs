@@ -99,6 +99,10 @@ fn documented_environment_forms() {
         env healthcheck prod ON                    => envs recycling prod ON
         env prod healthcheck OFF                   => envs recycling prod OFF
         env maintenance prod ON                    => envs maintenance prod ON
+        env varnish prod ON                        => envs varnish prod ON
+        env prod cache OFF                         => envs varnish prod OFF
+        env cache flush prod                       => envs cache flush prod
+        env prod cache flush --tag news            => envs cache flush prod --tag news
         env protected prod OFF                     => envs protected prod OFF
         env autoscaling limits prod 2 10           => envs autoscaling limits prod 2 10
         env prod autoscaling limits 2 10           => envs autoscaling limits prod 2 10
@@ -181,8 +185,6 @@ fn aliases_run_the_command_that_serves_them() {
 fn unsupported_commands_are_recognised_with_their_arguments() {
     for (line, expected) in [
         ("env workers prod AUTO", "env workers"),
-        ("env cache flush prod", "env cache"),
-        ("env prod cache flush", "env cache"),
         ("env prod newrelic --newrelic-licence K", "env newrelic"),
         ("env sectionio prod URL USER PASS", "env sectionio"),
         ("log delete --environment prod", "log delete"),

@@ -44,6 +44,12 @@ const OPERATIONS: &[Verb] = &[
         "limits|desired|thresholds|rates|grace-period|policy|targets|cooldown|describe ENV ...",
     )
     .with_subverbs(AUTOSCALING_VERBS),
+    Verb::new(
+        "cache",
+        0..=UNLIMITED,
+        "ENV ON|OFF, or: fleet env cache flush ENV",
+    )
+    .with_subverbs(CACHE_VERBS),
     Verb::new("logs", 1..=1, "ENV [OPTIONS]"),
     Verb::new(
         "limits",
@@ -53,8 +59,6 @@ const OPERATIONS: &[Verb] = &[
     ),
     // The module `unsupported` refuses the rest.
     Verb::reserved("workers"),
-    Verb::reserved("cache"),
-    Verb::reserved("varnish"),
     Verb::reserved("solr"),
     Verb::reserved("newrelic"),
     Verb::reserved("sectionio"),
@@ -69,6 +73,12 @@ const OPERATIONS: &[Verb] = &[
     Verb::reserved("import"),
     Verb::reserved("wait"),
 ];
+
+const CACHE_VERBS: &[Verb] = &[Verb::new(
+    "flush",
+    1..=1,
+    "ENV [--url URL] [--prefix URL] [--tag TAG]",
+)];
 
 const AUTOSCALING_VERBS: &[Verb] = &[
     Verb::new("limits", 3..=3, "ENV MIN MAX"),
@@ -102,6 +112,7 @@ const RESERVED_SETTINGS: &[&str] = &[
     "protected",
     "recycling",
     "redirect",
+    "varnish",
     "whitelist",
 ];
 

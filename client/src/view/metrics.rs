@@ -12,8 +12,9 @@ type Select = fn(&MetricsPoint) -> Option<Measurement>;
 
 /// The name in JSON, the label, the unit of the label, and the value.
 #[rustfmt::skip]
-const METRICS: [(&str, &str, f64, Select); 9] = [
+const METRICS: [(&str, &str, f64, Select); 10] = [
     ("requests_per_second", "requests/s", 1.0, |it| it.requests_per_second),
+    ("cache_hits_per_second", "cache hits/s", 1.0, |it| it.cache_hits_per_second),
     ("errors_per_second", "errors/s", 1.0, |it| it.errors_per_second),
     ("latency_p50_ms", "p50 ms", 1.0, |it| it.latency_p50_ms.map(exactly)),
     ("latency_p95_ms", "p95 ms", 1.0, |it| it.latency_p95_ms.map(exactly)),

@@ -18,16 +18,16 @@ use crate::wait;
 
 /// The certificate of all proxies: ECDSA P-256, which is what ACME clients request.
 #[derive(Debug)]
-pub(super) struct Certificate {
-    pub(super) certificate: CertificateDer<'static>,
+pub(crate) struct Certificate {
+    pub(crate) certificate: CertificateDer<'static>,
     /// PKCS #8.
-    pub(super) key: Vec<u8>,
+    pub(crate) key: Vec<u8>,
     /// The certificate and the key, in the form that haproxy and nginx read.
-    pub(super) pem: String,
+    pub(crate) pem: String,
 }
 
 impl Certificate {
-    pub(super) fn new() -> Result<Self> {
+    pub(crate) fn new() -> Result<Self> {
         let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let names = vec!["*.bench.test".to_owned()];
         let certificate = rcgen::CertificateParams::new(names)?.self_signed(&key)?;
@@ -41,7 +41,7 @@ impl Certificate {
     }
 
     /// Returns a TLS 1.3 client that trusts this certificate.
-    fn client(&self, resumption: Resumption) -> Result<TlsConnector> {
+    fn client(&self, resumption: Resumption, protocols: &[&str]) -> Result<TlsConnector> {
         let mut roots = RootCertStore::empty();
         roots.add(self.certificate.clone())?;
         let provider = fleet_trust::provider();
@@ -50,37 +50,43 @@ impl Certificate {
             .with_root_certificates(roots)
             .with_no_client_auth();
         config.resumption = resumption;
+        config.alpn_protocols = protocols.iter().map(|it| it.as_bytes().to_vec()).collect();
         Ok(TlsConnector::from(Arc::new(config)))
     }
 }
 
 /// How the client connects.
 #[derive(Clone)]
-pub(super) enum Connector {
+pub(crate) enum Connector {
     Plain(SocketAddr),
     /// TLS 1.3, with the number of full handshakes so far.
     Tls(SocketAddr, TlsConnector, Arc<AtomicUsize>),
 }
 
-pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
 impl Connector {
     /// Uses a full handshake for every connection.
-    pub(super) fn full(to: SocketAddr, certificate: &Certificate) -> Result<Self> {
-        let client = certificate.client(Resumption::disabled())?;
+    pub(crate) fn full(to: SocketAddr, certificate: &Certificate) -> Result<Self> {
+        let client = certificate.client(Resumption::disabled(), &[])?;
+        Ok(Self::Tls(to, client, Arc::default()))
+    }
+
+    pub(crate) fn http2(to: SocketAddr, certificate: &Certificate) -> Result<Self> {
+        let client = certificate.client(Resumption::disabled(), &["h2"])?;
         Ok(Self::Tls(to, client, Arc::default()))
     }
 
     /// Resumes a session whenever there is one.
-    pub(super) fn resumed(to: SocketAddr, certificate: &Certificate) -> Result<Self> {
-        let client = certificate.client(Resumption::in_memory_sessions(256))?;
+    pub(crate) fn resumed(to: SocketAddr, certificate: &Certificate) -> Result<Self> {
+        let client = certificate.client(Resumption::in_memory_sessions(256), &[])?;
         Ok(Self::Tls(to, client, Arc::default()))
     }
 
     /// Returns the number of handshakes that did not resume a session.
-    pub(super) fn full_handshakes(&self) -> usize {
+    pub(crate) fn full_handshakes(&self) -> usize {
         match self {
             Self::Plain(_) => 0,
             Self::Tls(_, _, full) => full.load(Ordering::Relaxed),
@@ -89,7 +95,7 @@ impl Connector {
 
     /// Opens a connection for requests to `host`. Without `linger`, it is closed with a reset,
     /// because sockets in TIME_WAIT would use up the ports.
-    pub(super) async fn open(&self, host: &str, linger: bool) -> Result<Box<dyn Stream>> {
+    pub(crate) async fn open(&self, host: &str, linger: bool) -> Result<Box<dyn Stream>> {
         let (Self::Plain(to) | Self::Tls(to, ..)) = self;
         let tcp = tokio::time::timeout(wait::DEFAULT_DEADLINE, TcpStream::connect(to)).await??;
         tcp.set_nodelay(true)?;

@@ -33,8 +33,14 @@ pub(super) async fn start(
     certificate: &Certificate,
     routes: usize,
 ) -> Result<Vec<Contender>> {
-    let (process, address) =
-        standalone::start(cluster, backend.address, certificate, routes).await?;
+    let (process, address) = standalone::start(
+        cluster,
+        Command::new(crate::binaries::binaries()?.fleetd),
+        backend.address,
+        certificate,
+        routes,
+    )
+    .await?;
     let mut contenders = vec![Contender {
         name: "fleet",
         http1: address,
@@ -96,11 +102,7 @@ impl Contender {
     }
 
     pub(super) fn resident_mib(&self) -> Result<f64> {
-        let text = std::fs::read_to_string(format!("/proc/{}/status", self.process.0.id()))?;
-        let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-        let kib = line.and_then(|line| line.trim().strip_suffix("kB"));
-        let kib: f64 = kib.context("no resident size")?.trim().parse()?;
-        Ok(kib / 1024.0)
+        crate::process::status_mib(self.process.0.id(), "VmRSS")
     }
 }
 

@@ -31,8 +31,13 @@ pub(super) enum Site {
     Plain,
     Prefixes,
     Gzip,
+    /// A cacheable page of this size.
+    Page(usize),
+    /// Another cacheable page for each request.
+    DistinctPages,
 }
 
+pub const PAGES_HOST: &str = "web.prod.pages.localhost";
 pub(super) const PREFIXES: usize = 100;
 pub(super) const PREFIX_HOST: &str = "prefixes.bench.test";
 pub(super) const GZIP_HOST: &str = "gzip.bench.test";
@@ -64,6 +69,13 @@ impl Request {
                 format!("GET /json HTTP/1.1\r\nHost: {GZIP_HOST}\r\nAccept-Encoding: gzip\r\n\r\n")
                     .into_bytes()
             }
+            (Site::Page(size), _) => {
+                format!("GET /bytes/{size} HTTP/1.1\r\nHost: {PAGES_HOST}\r\n\r\n").into_bytes()
+            }
+            (Site::DistinctPages, _) => format!(
+                "GET /bytes/{BODY_BYTES}?{request_number} HTTP/1.1\r\nHost: {PAGES_HOST}\r\n\r\n"
+            )
+            .into_bytes(),
             (_, 0) => format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n").into_bytes(),
             (_, length) => {
                 format!("POST / HTTP/1.1\r\nHost: {host}\r\nContent-Length: {length}\r\n\r\n")
@@ -90,7 +102,7 @@ pub(super) async fn keep_alive(
             while let Some(request_number) = counter.next() {
                 stream.write_all(&request.bytes(request_number)).await?;
                 stream.flush().await?;
-                read_response(&mut stream, &mut read).await?;
+                read_response(&mut stream, request.site, &mut read).await?;
                 if let Site::Gzip = request.site {
                     while !read.ends_with(b"\r\n0\r\n\r\n") {
                         ensure!(
@@ -130,7 +142,7 @@ pub(super) async fn connection_per_request(
                 let mut stream = connector.open(&request.host(request_number), false).await?;
                 stream.write_all(&request.bytes(request_number)).await?;
                 stream.flush().await?;
-                read_response(&mut stream, &mut Vec::new()).await?;
+                read_response(&mut stream, request.site, &mut Vec::new()).await?;
             }
             Ok(())
         }
@@ -180,7 +192,7 @@ pub(super) async fn open_idle(to: SocketAddr, connections: usize) -> Result<Vec<
     for request_number in 0..connections {
         let mut stream = connect(to).await?;
         stream.write_all(&request.bytes(request_number)).await?;
-        read_response(&mut stream, &mut Vec::new()).await?;
+        read_response(&mut stream, request.site, &mut Vec::new()).await?;
         idle.push(stream);
     }
     Ok(idle)
@@ -223,7 +235,16 @@ async fn connect(to: SocketAddr) -> Result<TcpStream> {
 }
 
 /// Reads one response of the backend, with any headers that the proxy added.
-async fn read_response(stream: &mut (impl Stream + ?Sized), read: &mut Vec<u8>) -> Result<()> {
+async fn read_response(
+    stream: &mut (impl Stream + ?Sized),
+    site: Site,
+    read: &mut Vec<u8>,
+) -> Result<()> {
+    let body = if let Site::Page(size) = site {
+        size
+    } else {
+        BODY_BYTES
+    };
     read.clear();
     let mut length = None;
     while length.is_none_or(|length| read.len() < length) {
@@ -238,7 +259,7 @@ async fn read_response(stream: &mut (impl Stream + ?Sized), read: &mut Vec<u8>) 
                     "{}",
                     String::from_utf8_lossy(&read[..end])
                 );
-                length = Some(end + 4 + BODY_BYTES);
+                length = Some(end + 4 + body);
             }
         }
     }

@@ -13,7 +13,6 @@ use prost::Message as _;
 
 use super::connector::Certificate;
 use super::load;
-use crate::binaries;
 use crate::cluster::Cluster;
 use crate::wait;
 use crate::workload;
@@ -27,6 +26,7 @@ const CERTIFICATE: &str = "bench";
 /// Starts the ingress with `routes` hosts that lead to `backend`.
 pub(super) async fn start(
     cluster: &mut Cluster,
+    mut fleetd: Command,
     backend: SocketAddr,
     certificate: &Certificate,
     routes: usize,
@@ -51,7 +51,7 @@ pub(super) async fn start(
         .create(true)
         .append(true)
         .open(log)?;
-    let child = Command::new(binaries::binaries()?.fleetd)
+    let child = fleetd
         .args(["ingress", "--config"])
         .arg(settings)
         .env("TOKIO_WORKER_THREADS", "1")

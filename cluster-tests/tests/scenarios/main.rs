@@ -23,6 +23,7 @@ mod balancer_ports;
 mod broken_promotions;
 mod bucket_restore;
 mod build_steps;
+mod cache;
 mod canaries;
 mod certificates;
 mod command_line_killed;

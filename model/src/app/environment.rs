@@ -26,10 +26,11 @@ use crate::{
     data::resource::Password,
     data::snapshot,
     ids::{EnvironmentKey, EnvironmentName, ReleaseId, ServiceName},
-    manifest::Variables,
+    manifest::{Service, Variables},
     port::TransportPort,
     time::Millis,
     traffic::access::RequestLimits,
+    traffic::purge::Purges,
 };
 use crate::{
     ids::AppName,
@@ -90,6 +91,8 @@ pub struct Environment {
     pub sleep: Sleep,
     #[wire(3801)]
     pub preview: Option<Preview>,
+    #[wire(5800, with = with::omit_default)]
+    pub purges: Purges,
 }
 
 impl Environment {
@@ -206,6 +209,9 @@ pub struct Settings {
     /// may no longer exist.
     #[wire(4400)]
     pub copied_from: Vec<EnvironmentName>,
+    /// See [`Self::caches`].
+    #[wire(5800)]
+    pub cache: Option<bool>,
 }
 
 /// The values set with `scale` for a service. `None` keeps the manifest's or the environment's.
@@ -233,6 +239,14 @@ pub const DEFAULT_GUARD: Millis = Millis::seconds(30);
 pub const MAX_FRONTENDS: u32 = 10_000;
 
 impl Settings {
+    /// Whether the responses of a service are cached: the environment or the manifest has turned that
+    /// on, and neither has turned it off.
+    #[must_use]
+    pub fn caches(&self, service: &Service) -> bool {
+        let choices = [self.cache, service.runtime.cache];
+        choices.contains(&Some(true)) && !choices.contains(&Some(false)) && service.public()
+    }
+
     /// The time without requests after which the services with the minimum 0 stop.
     #[must_use]
     pub fn idle_time(&self) -> Millis {
@@ -268,6 +282,7 @@ impl Settings {
             sleep_after: None,
             sign_in: None,
             copied_from: Vec::new(),
+            cache: None,
         }
     }
 }

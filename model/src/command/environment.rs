@@ -117,6 +117,7 @@ pub(super) fn new_environment(state: &mut State, key: EnvironmentKey) {
         domains: imbl::OrdMap::new(),
         stored_app,
         former_names: imbl::OrdMap::new(),
+        purges: Default::default(),
         masked_variables: imbl::OrdSet::new(),
         write_only: imbl::OrdSet::new(),
         balancer_ports: imbl::OrdMap::new(),

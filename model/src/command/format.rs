@@ -230,7 +230,11 @@ impl Manifest {
     pub(crate) fn format_level(&self) -> FormatLevel {
         let mut services = self.services.values();
         if !self.files.is_empty()
-            || services.any(|it| !it.minimums.is_empty() || it.queue_resource().is_some())
+            || services.any(|it| {
+                !it.minimums.is_empty()
+                    || it.queue_resource().is_some()
+                    || it.runtime.cache.is_some()
+            })
         {
             return FormatLevel::V4;
         }

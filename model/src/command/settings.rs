@@ -20,6 +20,7 @@ use crate::{
     rules::reference,
     rules::sleep,
     time::Millis,
+    traffic::purge::Purge,
 };
 
 /// A new value for one of the [`Settings`] of an environment. The `wire` field numbers are shared
@@ -47,6 +48,11 @@ pub enum Setting {
     SleepAfter(#[wire(1)] EnvironmentKey, #[wire(2)] Millis),
     #[wire(3811)]
     SignIn(#[wire(1)] EnvironmentKey, #[wire(2)] Option<Password>),
+    #[wire(5800)]
+    Cache(#[wire(1)] EnvironmentKey, #[wire(2)] bool),
+    /// Removes responses from the cache; an empty list removes all.
+    #[wire(5801)]
+    Purge(#[wire(1)] EnvironmentKey, #[wire(2)] Vec<Purge>),
 }
 
 impl Setting {
@@ -58,6 +64,7 @@ impl Setting {
             }
             Self::Drain(..) | Self::Nfs(..) => FormatLevel::V2,
             Self::SleepAfter(..) | Self::SignIn(..) => FormatLevel::V3,
+            Self::Cache(..) | Self::Purge(..) => FormatLevel::V4,
         }
     }
 }
@@ -81,6 +88,13 @@ pub(super) fn set(
             state.reroute(&key);
             record_toggle(state, &key, "maintenance", on, actor)
         }
+        Setting::Cache(key, on) => {
+            change(state, &key, |settings| settings.cache = Some(on))?;
+            // An ingress that is cut off may miss that the cache was off.
+            super::purge::add(state, &key, Vec::new());
+            record_toggle(state, &key, "cache", on, actor)
+        }
+        Setting::Purge(key, purges) => super::purge::apply(state, &key, purges),
         Setting::Nfs(key, on) => {
             change(state, &key, |settings| settings.nfs = on)?;
             record_toggle(state, &key, "nfs", on, actor)

@@ -181,6 +181,7 @@ fn definition<'a>(
 fn process_settings(service: &Service) -> Service {
     let mut runtime = RuntimeOptions {
         streams_requests: false,
+        cache: None,
         volume_sizes: Default::default(),
         ..service.runtime.clone()
     };

@@ -15,6 +15,7 @@ use crate::{
     cluster::event::Event,
     ids::{EnvironmentKey, FrontendId, NodeId, ServiceName},
     process::{frontend::Frontend, health::LAST_OUTPUT},
+    rules::cache,
     scaling::{FrontendTraffic, FrontendUsage, LATENCY_BUCKETS},
     time::Millis,
 };
@@ -56,6 +57,8 @@ pub struct Collector {
     usage: BTreeMap<(NodeId, FrontendId), ([FrontendUsage; 2], bool)>,
     /// By series: the answers and the latencies of this tick.
     traffic: BTreeMap<String, (Traffic, Record)>,
+    /// By series: the responses from the cache in this tick.
+    hits: BTreeMap<String, u64>,
     visits: Visits,
     /// When an ingress reported last before this tick, and last in it.
     traffic_span: Option<[Time; 2]>,
@@ -147,10 +150,21 @@ impl Collector {
         }
     }
 
+    /// Records the cache hits of a report. Call it before [`Self::record_traffic`].
+    pub fn record_hits(&mut self, state: &State, hits: &[(EnvironmentKey, ServiceName, u64)]) {
+        for (key, service, count) in hits.iter().filter(|_| self.traffic_span.is_some()) {
+            let sum = self
+                .hits
+                .entry(series_prefix(state, key) + service.as_str())
+                .or_default();
+            *sum = sum.saturating_add(*count);
+        }
+    }
+
     /// Ends a tick, and returns the current batch of each tier.
     pub fn tick(&mut self, state: &State, machines: &[Machine], now: Time) -> Vec<Batch> {
         let mut records = frontend_counts(state);
-        self.take_traffic(&mut records);
+        self.take_traffic(state, &mut records);
         self.take_usage(state, &mut records);
         self.take_machines(machines, &mut records);
         self.take_marks(state, &mut records);
@@ -183,8 +197,9 @@ impl Collector {
     }
 
     /// Without a report of any ingress, the traffic is unknown and not zero.
-    fn take_traffic(&mut self, records: &mut BTreeMap<String, Record>) {
+    fn take_traffic(&mut self, state: &State, records: &mut BTreeMap<String, Record>) {
         let mut traffic = std::mem::take(&mut self.traffic);
+        let hits = std::mem::take(&mut self.hits);
         let Some([first, last]) = self
             .traffic_span
             .take()
@@ -194,6 +209,16 @@ impl Collector {
         };
         self.traffic_span = Some([last; 2]);
         let rate = |count: u64| count.saturating_mul(1_000_000) / last.since(first).0.max(1_000);
+        for key in state.environments.keys() {
+            for service in cache::services(state, key) {
+                let series = series_prefix(state, key) + service.as_str();
+                let count = hits.get(&series).copied().unwrap_or(0);
+                records
+                    .entry(series)
+                    .or_default()
+                    .add(Metric::MillihitsPerSecond, rate(count));
+            }
+        }
         for (series, record) in records {
             let (Traffic { requests, errors }, latency) =
                 traffic.remove(series).unwrap_or_default();

@@ -32,6 +32,7 @@ pub enum Metric {
     MemoryKib = 4,
     Frontends = 5,
     DiskPermille = 6,
+    MillihitsPerSecond = 7,
 }
 
 /// It has sums and histograms instead of means and percentiles, so that periods can be merged.

@@ -189,6 +189,9 @@ pub struct RuntimeOptions {
     pub lifetime: Lifetime,
     #[wire(3601, with = with::omit_default)]
     pub container: ContainerOptions,
+    /// The key `cache`. It needs format level 4.
+    #[wire(5800)]
+    pub cache: Option<bool>,
 }
 
 /// The `build` section of a service.

@@ -191,6 +191,7 @@ fn add_environment(state: &mut State) {
         settings,
         cloning: None,
         former_names: Default::default(),
+        purges: Default::default(),
         masked_variables: imbl::OrdSet::new(),
         write_only: imbl::OrdSet::new(),
         balancer_ports: imbl::OrdMap::new(),

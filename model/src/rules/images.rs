@@ -100,7 +100,7 @@ pub fn select(state: &State, input: &BuildInput<'_>) -> Selection {
 }
 
 /// Removes the options that plain processes do not use, so that the build can be stored at format
-/// level 1. Plain processes use only `streams_requests`, `tls`, mounts and the directory, which is
+/// level 1. Plain processes use only `streams_requests`, `cache`, `tls`, mounts and the directory, which is
 /// omitted if it is the root of the source.
 fn omit_unused_options(manifest: &mut Manifest) {
     for service in manifest.services.values_mut() {
@@ -111,6 +111,7 @@ fn omit_unused_options(manifest: &mut Manifest) {
             mounts: std::mem::take(&mut service.runtime.mounts),
             volume_sizes: std::mem::take(&mut service.runtime.volume_sizes),
             tls: service.runtime.tls,
+            cache: service.runtime.cache,
             lifetime: std::mem::take(&mut service.runtime.lifetime),
             container: std::mem::take(&mut service.runtime.container),
             ..RuntimeOptions::default()

@@ -147,7 +147,7 @@ catalogue! {
         [nested Replicate.step: ReplicationStep, Archive.step: ArchiveStep]
     }
     Rotation { User: OperatorToken ClusterKey; Leader: Reseal; }
-    Setting { User: Protected Recycling Maintenance Guard Drain Nfs SleepAfter SignIn; }
+    Setting { User: Protected Recycling Maintenance Guard Drain Nfs SleepAfter SignIn Cache Purge; }
     SnapshotCommand {
         User: Create Destroy SetSchedule Restore CancelRestore DestroyEnvironment DeleteApp Upgrade
             Convert;

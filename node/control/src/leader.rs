@@ -16,4 +16,3 @@ pub(crate) mod reconciler;
 pub(crate) mod scheduled_backups;
 pub(crate) mod standbys;
 pub(crate) mod team;
-mod tool;

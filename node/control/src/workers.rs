@@ -2,5 +2,6 @@
 
 pub(crate) mod exec;
 pub(crate) mod service;
+pub(crate) mod tool;
 pub(crate) mod volumes;
 pub(crate) mod wake;

@@ -27,6 +27,7 @@ const withPeak = (of) => ({ Mean: (point) => of(point)?.mean, Peak: (point) => o
 /** @satisfies {Record<string, Kind>} */
 const KINDS = {
   Requests: { format: (it) => number(it, "/s"), lines: withPeak((it) => it.requests_per_second) },
+  "Cache hits": { format: (it) => number(it, "/s"), lines: withPeak((it) => it.cache_hits_per_second) },
   Errors: { format: (it) => number(it, "/s"), lines: withPeak((it) => it.errors_per_second), colour: "bad" },
   Latency: {
     format: (it) => number(it, " ms"),

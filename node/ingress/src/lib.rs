@@ -29,6 +29,7 @@
 //! | `server` | client connections: listeners, TLS, HTTP/1.1, HTTP/2 |
 //! | `proxy` | forwarding, retries, upstream connections, tunnels |
 //! | `route` | the route table, load balancing, ejection, affinity |
+//! | `cache` | stored responses, their rules and their memory |
 //! | `body` | request bodies and their buffering |
 //! | `observe` | metrics and the access log |
 //! | `net` | sockets and timers |
@@ -48,12 +49,14 @@ use fleet_local::{config, descriptors, trust};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 mod body;
+mod cache;
 mod clock;
 mod control;
 mod lifecycle;
 mod limit;
 mod net;
 mod observe;
+mod options;
 mod process;
 mod protocol;
 mod proxy;
@@ -66,7 +69,8 @@ pub use fleet_local::signals::Command;
 pub use limit::connection_limits::PerIpLimits;
 pub use limit::{BufferLimits, Timeouts};
 pub use net::listener::Listeners;
-pub use process::{DrainOutcome, Options, run, serve};
+pub use options::Options;
+pub use process::{DrainOutcome, run, serve};
 pub use stream::listeners::BalancerOptions;
 
 #[cfg(test)]

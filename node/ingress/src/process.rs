@@ -3,14 +3,12 @@
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::num::NonZeroU16;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use fleet_local::inherited::{DuplicateFd, Inherited};
 use fleet_local::signals::{self, Command, wait_for_command};
-use fleet_network::Dialer;
 use fleet_proto::internal::DurableTable;
 use fleet_trust::WebAcceptor;
 use futures::future::BoxFuture;
@@ -18,38 +16,35 @@ use tokio::sync::watch;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::body::buffering::Buffers;
+use crate::cache::memory::Memory;
 use crate::clock::now_ms;
-use crate::config::{AccessLogMode, Network, Node};
+use crate::config::Node;
 use crate::control::addresses::ControlAddresses;
 use crate::control::error_chain;
 use crate::control::session::{ControlStatus, ReportState, Session};
 use crate::control::table_store::TableStore;
 use crate::descriptors;
 use crate::lifecycle::{Lifecycle, Phase, idle_grace_period, reached};
-use crate::limit::connection_limits::PerIpLimits;
+use crate::limit;
 use crate::limit::quota::Quota;
-use crate::limit::{self, BufferLimits, Timeouts};
 use crate::net::listener::{Listeners, prepare};
 use crate::observe::{self, AccessLog, Observer};
+use crate::options::Options;
 use crate::proxy::Proxy;
 use crate::proxy::dashboard::DashboardRelay;
 use crate::proxy::health::Health;
 use crate::proxy::upstream::ConnectionPool;
-use crate::proxy::upstream::tcp_connect::KEEPALIVE;
 use crate::proxy::webhook::WebhookRelay;
 use crate::route::router::Router;
 use crate::route::upstream::Connections as _;
 use crate::server::listen::{ListenerKind, Server};
 use crate::server::tls::cert_resolver::TableCertResolver;
 use crate::server::tls::handshake::Handshaker;
-use crate::stream::listeners::{BalancerListeners, BalancerOptions};
-use crate::trust::Trust;
+use crate::stream::listeners::BalancerListeners;
 
 /// How long startup waits for the control plane to confirm or replace the stored table. Clients
 /// wait in the listen backlog meanwhile.
 const TABLE_REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long startup waits if there is no stored table, in which case every response would be 503.
-const FIRST_TABLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long aborted connections may take to release their upstreams.
 const ABORT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -57,44 +52,6 @@ const ABORT_TIMEOUT: Duration = Duration::from_millis(500);
 const FINAL_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The configuration of an ingress.
-#[derive(Clone, Debug)]
-pub struct Options {
-    pub cluster_id: String,
-    pub node_id: u64,
-    pub trust: Trust,
-    /// The API addresses (host:port) of control nodes. Those in the stored table are added.
-    pub control: Vec<String>,
-    /// Provides further addresses of control nodes when the session to them fails.
-    pub node: Option<Node>,
-    /// The path of the stored route table.
-    pub table_path: PathBuf,
-    pub dialer: Arc<Dialer>,
-    /// The options for public TCP and UDP ports.
-    pub balancers: BalancerOptions,
-    /// Connections from these networks must begin with a PROXY header.
-    pub proxy_protocol_sources: Vec<Network>,
-    /// The proxies whose `X-Forwarded-*` headers are trusted.
-    pub trusted_proxies: Vec<Network>,
-    pub per_ip: PerIpLimits,
-    /// The public HTTPS port, if it differs from the listener's.
-    pub https_port: Option<NonZeroU16>,
-    pub timeouts: Timeouts,
-    /// The limits for buffered request bodies. Their files are in the directory of `table_path`.
-    pub buffers: BufferLimits,
-    /// The time from [`Command::Retire`] or [`Command::Stop`] until WebSockets are closed.
-    pub drain_timeout: Duration,
-    /// How long requests may continue after `drain_timeout`, if another process has taken over.
-    pub retire_timeout: Duration,
-    /// The listen address for metrics, if they are enabled.
-    pub metrics: Option<SocketAddr>,
-    pub(crate) dns: Option<SocketAddr>,
-    pub access_log: AccessLogMode,
-    pub access_log_file: PathBuf,
-    /// How long to wait for the first table before all requests get 503.
-    pub first_table_timeout: Duration,
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DrainOutcome {
@@ -126,34 +83,6 @@ async fn run_ingress(node: &Node, duplicate: DuplicateFd) -> anyhow::Result<()> 
             listeners.https.push(bind(address)?);
         }
     }
-    let (paths, host) = (node.paths(), node.settings.advertise.host());
-    let control_addresses = node.control_addresses();
-    let options = Options {
-        cluster_id: node.identity.cluster_id.clone(),
-        node_id: node.identity.node_id,
-        trust: node.trust.clone(),
-        control: control_addresses.iter().map(ToString::to_string).collect(),
-        node: Some(node.clone()),
-        table_path: paths.route_table(),
-        dialer: Dialer::new(node.trust.clone(), node.paths(), host, KEEPALIVE),
-        balancers: BalancerOptions::from(&node.settings),
-        proxy_protocol_sources: node.settings.proxy_protocol_from.clone(),
-        trusted_proxies: node.settings.trusted_proxies.clone(),
-        per_ip: PerIpLimits {
-            connections: node.settings.connections_per_address,
-            handshakes: node.settings.handshakes_per_address,
-        },
-        https_port: node.settings.https_port,
-        timeouts: node.settings.ingress_timeouts.into(),
-        buffers: BufferLimits::default(),
-        drain_timeout: limit::DRAIN_TIMEOUT,
-        retire_timeout: limit::RETIRE_TIMEOUT,
-        metrics: node.settings.metrics_listen,
-        dns: node.settings.dns_listen,
-        access_log: node.settings.access_log,
-        access_log_file: node.settings.access_log_file.clone(),
-        first_table_timeout: FIRST_TABLE_TIMEOUT,
-    };
     let (commands, _signal_task) =
         signals::watch_signals().context("failed to install signal handlers")?;
     let ready = move || {
@@ -161,8 +90,8 @@ async fn run_ingress(node: &Node, duplicate: DuplicateFd) -> anyhow::Result<()> 
             tracing::warn!(%error, "failed to notify the supervisor of readiness");
         }
     };
-    let certificate_watch = tokio::spawn(node.trust.clone().watch(paths));
-    let outcome = serve(options, listeners, ready, commands).await;
+    let certificate_watch = tokio::spawn(node.trust.clone().watch(node.paths()));
+    let outcome = serve(Options::of(node), listeners, ready, commands).await;
     certificate_watch.abort();
     let outcome = outcome?;
     tracing::info!(aborted = outcome.aborted, "ingress stopped");
@@ -262,6 +191,8 @@ impl Ingress {
             dashboard: DashboardRelay::new(options.node.clone()),
             webhooks: WebhookRelay::new(options.node.clone()),
             per_ip: Arc::default(),
+            cache_memory: Memory::new(options.cache_mib),
+            cache_lease: Arc::default(),
             started: Instant::now(),
         });
         let server = Server::new(
@@ -331,6 +262,7 @@ impl Ingress {
             node: options.node,
             router: Arc::clone(&self.proxy.router),
             store: TableStore::new(options.table_path),
+            cache_lease: Arc::clone(&self.proxy.cache_lease),
             lifecycle: Arc::clone(&self.proxy.lifecycle),
             connections: self.server.connections.clone(),
             balancers: Arc::clone(&self.balancers),

@@ -1,5 +1,6 @@
 //! Forwards requests to upstreams and relays their responses.
 
+mod caching;
 mod compression;
 pub(crate) mod dashboard;
 pub(crate) mod forward;
@@ -10,6 +11,7 @@ mod sign_in;
 mod tunnel;
 pub(crate) mod tunnel_lifetime;
 pub(crate) mod upstream;
+mod upstream_response;
 pub(crate) mod webhook;
 
 use std::sync::Arc;
@@ -22,6 +24,8 @@ use self::health::Health;
 use self::upstream::ConnectionPool;
 use self::webhook::WebhookRelay;
 use crate::body::buffering::Buffers;
+use crate::cache::lease::Lease;
+use crate::cache::memory::Memory;
 use crate::lifecycle::Lifecycle;
 use crate::limit::Timeouts;
 use crate::limit::per_ip::PerIpTable;
@@ -43,6 +47,8 @@ pub(crate) struct Proxy {
     /// The quota for growing HTTP/2 receive windows.
     pub(crate) http2_window_quota: Quota,
     pub(crate) buffers: Buffers,
+    pub(crate) cache_memory: Memory,
+    pub(crate) cache_lease: Arc<Lease>,
     pub(crate) dialer: Arc<Dialer>,
     /// Passes the webhooks of Git servers to a control node.
     pub(crate) webhooks: WebhookRelay,

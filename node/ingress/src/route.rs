@@ -5,6 +5,7 @@
 //! each change of the routes, is called `generation` in those messages.
 
 mod affinity;
+mod caches;
 mod canary;
 mod certificates;
 mod ejection;

@@ -216,6 +216,7 @@ fn initial_state(key: &LoadedKey, service: &ServiceName) -> State {
         preview: None,
         sleep: Default::default(),
         former_names: Default::default(),
+        purges: Default::default(),
         masked_variables: Default::default(),
         write_only: Default::default(),
         balancer_ports: Default::default(),

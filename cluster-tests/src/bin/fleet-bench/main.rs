@@ -12,9 +12,9 @@ use anyhow::{Context as _, Result, bail};
 use clap::Parser;
 use fleet_cluster_tests::programs::installed;
 use fleet_cluster_tests::{
-    binaries, commits_bench, dashboard_bench, data_bench, durable, failover, idle_bench, images,
-    images_bench, ingress_bench, logs_bench, mirror_bench, netns, peers, planning, releases,
-    scale_bench, scheduler_bench, team_bench,
+    binaries, commits_bench, costs, dashboard_bench, data_bench, durable, failover, idle_bench,
+    images, images_bench, ingress_bench, logs_bench, mirror_bench, netns, peers, planning,
+    releases, scale_bench, scheduler_bench, team_bench,
 };
 use fleet_sim::campaign::{self, Campaign};
 use fleet_sim::contender::Contender;
@@ -35,6 +35,8 @@ async fn main() -> Result<()> {
         Some("planning") => planning_cost(),
         Some("failover") => failovers().await,
         Some("commits") => commits().await,
+        Some("cache") => Box::pin(ingress_bench::cache::measure(|line| println!("{line}"))).await,
+        Some("costs") => Box::pin(costs::check(|line| println!("{line}"))).await,
         Some("dashboard") => dashboard_bench::measure().await,
         Some("team") => team_bench::measure(|line| println!("{line}")).await,
         Some("autoscale") => autoscale(),
@@ -86,7 +88,7 @@ async fn mirrors() -> Result<()> {
 }
 
 async fn idle() -> Result<()> {
-    println!("idle: a node with all roles and no apps, for 30 s; goals: 100 MB, 0.5 % of a core");
+    println!("idle: a node with all roles and no apps, for 30 s; goals: 70 MB, 0.5 % of a core");
     for (nodes, title) in [(1, "one node"), (3, "mean of three")] {
         println!("  {title:<16} {:>12} {:>12}", "PSS in MB", "% of a core");
         let (mut memory, mut cpu) = (0.0, 0.0);
@@ -318,7 +320,9 @@ async fn ingress() -> Result<()> {
 async fn commits() -> Result<()> {
     let filter = std::env::args().nth(2).unwrap_or_default();
     let etcd = installed("etcd").context("etcd is missing; ./dev bench commits installs it")?;
-    println!("commits: CPU time of three servers per commit; fleet with TLS, etcd without");
+    println!(
+        "commits: CPU time of three servers per commit; fleet with TLS, etcd without and with TLS and a user"
+    );
     commits_bench::measure(&etcd, &filter, |line| println!("  {line}")).await?;
     print_load();
     Ok(())

@@ -143,6 +143,15 @@ pub(super) const OPERATIONS: &[Operation] = &[
         ..OPERATION
     },
     Operation {
+        name: "flush_cache",
+        steps: &[
+            Fleet("env cache prod ON --wait"),
+            Fleet("env cache flush prod --wait"),
+            Fleet("env cache prod OFF"),
+        ],
+        ..OPERATION
+    },
+    Operation {
         name: "export",
         steps: &[Fleet("apps export --file /dev/null")],
         ..OPERATION

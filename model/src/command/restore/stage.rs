@@ -211,6 +211,7 @@ pub(super) fn adopt(state: &mut State, key: &EnvironmentKey, item: &Item, purpos
     if let Input::Conversion(conversion) = &item.input {
         volume::retire(state, conversion.volume);
     }
+    crate::command::purge::after_restore(state, key);
     let (name, verb, origin) = describe(state, item);
     let event = event::restore::succeeded(
         &item.source,

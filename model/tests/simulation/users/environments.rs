@@ -16,6 +16,7 @@ use fleet_model::{
     port::TransportPort,
     rules::cloning::{NewClone, Origin},
     status::export::{self, Data},
+    traffic::purge::Purge,
 };
 
 use crate::simulation::{app::control_node, dice::Dice};
@@ -37,7 +38,7 @@ pub fn variables(dice: &mut Dice<'_>) -> Option<Command> {
 
 pub fn setting(dice: &mut Dice<'_>) -> Option<Command> {
     let (environment, on) = (dice.key.clone(), dice.roll(3) == 0);
-    Some(match dice.roll(12) {
+    Some(match dice.roll(14) {
         0 => Command::Set(Setting::Protected(environment, on)),
         1 => Command::Set(Setting::Recycling(environment, on)),
         2 => Command::Set(Setting::Maintenance(environment, on)),
@@ -76,6 +77,11 @@ pub fn setting(dice: &mut Dice<'_>) -> Option<Command> {
             environment,
             to: 5_000 + dice.roll(3) as u16,
         }),
+        11 => Command::Set(Setting::Cache(environment, !on)),
+        12 => Command::Set(Setting::Purge(
+            environment,
+            Vec::from_iter(Purge::tag("a").ok().filter(|_| on)),
+        )),
         _ => Command::Logs(Box::new(LogChange {
             environment,
             keep: Some(dice.seconds(&[3_600, 86_400])),

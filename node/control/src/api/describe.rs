@@ -78,6 +78,11 @@ pub(super) fn description(
         nfs: settings.nfs,
         asleep: environment.sleep.is_asleep,
         sign_in: settings.sign_in.is_some(),
+        cache: settings.cache,
+        cached_services: fleet_model::rules::cache::services(state, &environment.key)
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
         sleep_after_seconds: may_sleep.then(|| autoscaling::seconds(settings.idle_time())),
         volumes: (super::volumes::list(state, key).into_iter())
             .filter(|volume| {

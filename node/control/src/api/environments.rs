@@ -1,5 +1,6 @@
 //! `fleet.v1.Environments`.
 
+mod cache;
 mod change;
 
 use fleet_model::{
@@ -35,7 +36,7 @@ use super::{
 use crate::errors::{failed_precondition, rejected};
 
 impl_environment_request! {
-    ActivateRequest, EnvironmentRequest, LoadRequest, SetAutoscalingDesiredRequest,
+    ActivateRequest, EnvironmentRequest, FlushCacheRequest, LoadRequest, SetAutoscalingDesiredRequest,
     SetAutoscalingLimitsRequest, SetAutoscalingRequest, SetCertificateRequest, SetDrainRequest,
     SetGuardRequest, SetRequestLimitsRequest, SetSleepAfterRequest, SetWhitelistRequest,
     SwitchRequest, UnloadRequest,
@@ -375,6 +376,14 @@ impl Environments for Api {
             }),
         );
         respond(receipt)
+    }
+
+    async fn set_cache(&self, call: Request<v1::SwitchRequest>) -> EnvironmentReply {
+        cache::set(self, call).await
+    }
+
+    async fn flush_cache(&self, call: Request<v1::FlushCacheRequest>) -> EnvironmentReply {
+        Box::pin(cache::flush(self, call)).await
     }
 
     async fn set_guard(&self, call: Request<v1::SetGuardRequest>) -> EnvironmentReply {

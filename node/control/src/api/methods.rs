@@ -139,6 +139,8 @@ pub(super) const METHODS: &[Method] = methods! {
         SetGuard: change(Environment(Deployer)),
         SetSleepAfter: change(Environment(Deployer)),
         SetSignIn: change(Environment(Admin)),
+        SetCache: change(Environment(Deployer)),
+        FlushCache: change(Environment(Deployer)),
         SetDrain: change(Environment(Deployer)),
         SetCertificate: change(Environment(Admin)),
         SetRedirect: change(Environment(Admin)),

@@ -164,6 +164,7 @@ fn point(at: Time, record: &Record) -> v1::MetricsPoint {
         at: Some(instant(at)),
         requests_per_second: measurement(Metric::MillirequestsPerSecond, 1e-3),
         errors_per_second: measurement(Metric::MillierrorsPerSecond, 1e-3),
+        cache_hits_per_second: measurement(Metric::MillihitsPerSecond, 1e-3),
         latency_p50_ms: latency(50),
         latency_p95_ms: latency(95),
         latency_p99_ms: latency(99),

@@ -16,8 +16,8 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::tool;
 use crate::Context;
+use crate::workers::tool;
 
 /// The pause between two rounds. A round examines one server at a time.
 const INTERVAL: Duration = Duration::from_secs(30);

@@ -17,7 +17,7 @@ use futures::{FutureExt as _, stream};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
-use super::tool;
+use crate::workers::tool;
 use crate::{
     context::{Context, periodic::RETRY_DELAY},
     errors::CommandError,

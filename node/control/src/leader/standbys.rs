@@ -12,8 +12,8 @@ use fleet_model::data::resource::{
 use futures::stream;
 use tokio::time::sleep;
 
-use super::tool;
 use crate::context::Context;
+use crate::workers::tool;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 

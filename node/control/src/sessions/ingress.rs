@@ -15,9 +15,9 @@ use fleet_model::{
 };
 use fleet_proto::internal::{
     FrontendLoad, IngressHello, IngressOrder, IngressReport, IngressStatus, OldestRoutes,
-    ingress_report,
+    ServiceCount, ingress_report,
 };
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 use tonic::{Request, Status, Streaming};
 
@@ -33,6 +33,15 @@ pub(crate) struct Sessions {
     context: Arc<Context>,
     feed: Feed,
     _duties: Arc<Duties>,
+}
+
+/// What the reports of a session pass to its orders.
+#[derive(Default)]
+struct Requests {
+    full_table: Notify,
+    /// The last request for the lease of the cache, and the last one that is granted.
+    lease: watch::Sender<u64>,
+    granted: watch::Sender<u64>,
 }
 
 impl Sessions {
@@ -78,15 +87,16 @@ impl Sessions {
                 &hello.outdated,
             );
             observations.ingress_opened(node, process, first);
-            let full_table_requested = Notify::new();
+            let requests = Requests::default();
             let mut clean_exit = false;
             let end = tokio::select! {
                 status = wait_until_deposed(&context, term) => Some(status),
                 // A leader that is cut off is not deposed, and its ingress must notice that.
                 () = context.monitor.quorum_lost.notified() => Some(Status::unavailable("the leader has no quorum")),
                 status = wait_until_removed(&context, node) => Some(status),
-                status = receive_reports(&context, node, &hello, reports, &full_table_requested, &mut clean_exit) => status,
-                () = send_orders(&context, &feed, &hello, &full_table_requested, orders.clone()) => None,
+                status = receive_reports(&context, node, &hello, reports, &requests, &mut clean_exit) => status,
+                () = send_orders(&context, &feed, &hello, &requests, orders.clone()) => None,
+                () = grant_leases(&context, term, &feed, &requests) => None,
             };
             observations.ingress_closed(node, process, clean_exit);
             tracing::info!(%node, process, clean_exit, "ingress session ended");
@@ -104,7 +114,7 @@ async fn receive_reports(
     node: NodeId,
     hello: &IngressHello,
     mut reports: Streaming<IngressReport>,
-    full_table_requested: &Notify,
+    requests: &Requests,
     clean_exit: &mut bool,
 ) -> Option<Status> {
     let (observations, process) = (&context.observations, hello.process_nonce);
@@ -127,7 +137,10 @@ async fn receive_reports(
         *clean_exit = status.stopping && status.busy.is_empty() && status.connections == 0;
         if status.wants_full {
             tracing::info!(%node, reason = status.reason, "an ingress requested the full route table");
-            full_table_requested.notify_one();
+            requests.full_table.notify_one();
+        }
+        if status.lease_requested_at != 0 {
+            requests.lease.send_replace(status.lease_requested_at);
         }
         if !status.stopping {
             let support =
@@ -153,11 +166,32 @@ async fn receive_reports(
         let counts = traffic(&status);
         observations
             .collector()
-            .record_traffic(&state, now, &counts, &unanswered(&status));
+            .record_hits(&state, &by_service(&status.cache_hits));
+        observations.collector().record_traffic(
+            &state,
+            now,
+            &counts,
+            &by_service(&status.unanswered),
+        );
         observations.measure(|signals| signals.record_traffic(&state, node, process, now, &counts));
         observations.record_ingress_status(node, process, observation);
     }
     None
+}
+
+/// Grants a request when the table has all purges that were committed before it. A leader that was
+/// deposed without noticing would lack some.
+async fn grant_leases(context: &Context, term: u64, feed: &Feed, requests: &Requests) {
+    let mut requested = requests.lease.subscribe();
+    let mut last = 0;
+    while let Ok(at) = requested.wait_for(|at| *at != last).await.map(|at| *at) {
+        last = at;
+        if context.confirmed_term().await == Some(term) {
+            let version = context.state.borrow().route_version;
+            feed.reached(version).await;
+            requests.granted.send_replace(at);
+        }
+    }
 }
 
 /// Sends the full route table, unless the ingress already has it, and then the changes.
@@ -165,10 +199,11 @@ async fn send_orders(
     context: &Context,
     feed: &Feed,
     hello: &IngressHello,
-    full_table_requested: &Notify,
+    requests: &Requests,
     orders: mpsc::Sender<Result<IngressOrder, Status>>,
 ) {
     let mut tables = feed.subscribe(context);
+    let (mut granted, mut lease_granted_for) = (requests.granted.subscribe(), 0);
     let mut table = tables.borrow_and_update().clone();
     let mut base = table
         .is_known_to(context, hello)
@@ -177,6 +212,7 @@ async fn send_orders(
     loop {
         let order = IngressOrder {
             fence: Some(table.fence),
+            lease_granted_for,
             control_addresses: table.control_addresses.clone(),
             routes: table.since(context, base, Support::of(hello)).await,
         };
@@ -187,7 +223,8 @@ async fn send_orders(
         }
         tokio::select! {
             Ok(()) = tables.changed() => {}
-            () = full_table_requested.notified() => base = None,
+            Ok(()) = granted.changed() => lease_granted_for = *granted.borrow_and_update(),
+            () = requests.full_table.notified() => base = None,
         }
         table = tables.borrow_and_update().clone();
     }
@@ -226,8 +263,8 @@ fn traffic(status: &IngressStatus) -> Vec<FrontendTraffic> {
     status.load.iter().map(convert).collect()
 }
 
-fn unanswered(status: &IngressStatus) -> Vec<(EnvironmentKey, ServiceName, u64)> {
-    Vec::from_iter(status.unanswered.iter().filter_map(|it| {
+fn by_service(counts: &[ServiceCount]) -> Vec<(EnvironmentKey, ServiceName, u64)> {
+    Vec::from_iter(counts.iter().filter_map(|it| {
         Some((
             parse_key(&it.app, &it.environment)?,
             ServiceName::parse(&it.service).ok()?,

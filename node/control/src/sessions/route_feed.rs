@@ -62,6 +62,16 @@ impl Feed {
         self.0.subscribe()
     }
 
+    /// Waits until the table has at least this version.
+    pub(super) async fn reached(&self, version: u64) {
+        // `self` has the sender, so this cannot fail.
+        let _ = self
+            .0
+            .subscribe()
+            .wait_for(|it| it.version() >= version)
+            .await;
+    }
+
     pub(super) async fn run(self, context: Arc<Context>) {
         context
             .while_leader(|| async {

@@ -14,8 +14,9 @@ use fleet_model::{
     port::{Protocol, TransportPort},
     route,
     traffic::access::Limit,
+    traffic::purge::Purge,
 };
-use fleet_proto::internal::DomainRoute;
+use fleet_proto::internal::{self as wire, DomainRoute};
 use fleet_proto::internal::{
     Admitted, Backend, BalancerRoute, CanarySplit, EnvironmentName, EnvironmentRoutes, HostRoute,
     ReleasePool, RouteDelta, RouteLimit, RouteSettings, RouteTable, SignInRoute, backend,
@@ -123,6 +124,8 @@ fn routes(state: &State, key: &EnvironmentKey, node: &Settings) -> Option<Enviro
         }),
         domains: domains.into_iter().map(domain).collect(),
         pools: pools.collect(),
+        purge_count: environment.purges.count,
+        purges: environment.purges.recent.iter().map(purge).collect(),
         settings: Some(RouteSettings {
             hold_ms: hold.map_or(0, |hold| u32::try_from(hold.0).unwrap_or(u32::MAX)),
             ..RouteSettings::default()
@@ -165,6 +168,7 @@ fn pool(
             percent: it.percent,
         }),
         streams_requests: options.streams_requests,
+        cache: options.cache,
         sticky_key: match options.sticky {
             true => sticky_key(state, &environment.stored_key(), target),
             false => Bytes::new(),
@@ -235,6 +239,25 @@ fn environments_of(routes: &mut Routes) -> &mut [EnvironmentRoutes] {
     match routes {
         Routes::Full(table) => &mut table.environments,
         Routes::Delta(delta) => &mut delta.upsert,
+    }
+}
+
+fn purge(purge: &Purge) -> wire::Purge {
+    match purge {
+        Purge::Tag(tag) => wire::Purge {
+            tag: tag.to_string(),
+            ..wire::Purge::default()
+        },
+        Purge::Url {
+            host,
+            path,
+            is_prefix,
+        } => wire::Purge {
+            tag: String::new(),
+            host: host.to_string(),
+            path: path.to_string(),
+            is_prefix: *is_prefix,
+        },
     }
 }
 

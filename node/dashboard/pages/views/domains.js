@@ -47,6 +47,7 @@ export async function page(view) {
       ? card("Private hosts", table(hosts, { Host: (it) => code(it.private_host), Service: (it) => it.name }))
       : "",
     card("HTTPS and access", settings, actions),
+    cacheCard(view, description),
   ];
 }
 
@@ -101,4 +102,26 @@ function domainsCard(view, domains, services) {
     empty("No service has a public port."),
   );
   return card("Domains", rows, add);
+}
+
+/** @param {import("../view.js").View} view @param {v1.EnvironmentDescription} [description] */
+function cacheCard(view, description) {
+  const { scope } = view;
+  const services = description?.cached_services.join(", ");
+  const on = !description?.cache && !services;
+  const toggle = button(view, "Environments/SetCache", {
+    label: on ? "Turn on" : "Turn off",
+    title: `Turn ${on ? "on" : "off"} the cache of ${scope.environment}`,
+    text: "The cache stores only the responses that the app marks with Cache-Control or Expires.",
+    command: () => ["env", "cache", scope.environment, on ? "ON" : "OFF", "-a", scope.app],
+    request: () => ({ ...scope, on }),
+  });
+  const flush = button(view, "Environments/FlushCache", {
+    label: "Flush",
+    title: `Flush the cache of ${scope.environment}`,
+    fields: { prefix: { label: "URLs that begin with", value: "/" } },
+    command: ({ prefix }) => ["env", "cache", "flush", scope.environment, "--prefix", prefix, "-a", scope.app],
+    request: ({ prefix }) => ({ ...scope, prefixes: [prefix] }),
+  });
+  return card("Response cache", facts({ "Cached services": services || "None" }), on ? toggle : [flush, toggle]);
 }

@@ -27,6 +27,8 @@ export async function page(view) {
         <p>${it.text}</p>
       </li>`,
   );
+  /** @type {"Cache hits"[]} */
+  const hits = metrics.total?.cache_hits_per_second ? ["Cache hits"] : [];
   return () => [
     html`<div class="toolbar">
       ${picker(
@@ -42,7 +44,7 @@ export async function page(view) {
         ><span class="mark scaling">Scaling</span>${openLogs && "Drag across a chart to open its logs"}</small
       >
     </div>`,
-    charts(view, metrics, ["Requests", "Errors", "Latency", "Frontends", "CPU cores", "Memory"], openLogs),
+    charts(view, metrics, ["Requests", ...hits, "Errors", "Latency", "Frontends", "CPU cores", "Memory"], openLogs),
     card(
       "Deploys and scaling",
       marks.length

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use fleet_local::clock::BootTime;
 use fleet_local::leader;
 use fleet_proto::internal as wire;
 use fleet_proto::internal::ingress_order::Routes as RouteUpdate;
@@ -22,6 +23,7 @@ use tokio_util::task::TaskTracker;
 use super::addresses::ControlAddresses;
 use super::error_chain;
 use super::table_store::TableStore;
+use crate::cache::lease::{self, Lease};
 use crate::clock::now_ms;
 use crate::config::Node;
 use crate::lifecycle::{Lifecycle, Phase};
@@ -57,6 +59,7 @@ pub(crate) struct Session {
     pub(crate) node: Option<Node>,
     pub(crate) router: Arc<Router<ConnectionPool>>,
     pub(crate) store: TableStore,
+    pub(crate) cache_lease: Arc<Lease>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     /// The tasks of the client connections, whose number is reported.
     pub(crate) connections: TaskTracker,
@@ -85,6 +88,7 @@ pub(crate) struct ReportState {
     reason: String,
     /// The current table could not be stored.
     unsaved: bool,
+    lease_requested_at: BootTime,
 }
 
 impl Default for ReportState {
@@ -95,6 +99,7 @@ impl Default for ReportState {
             wants_full: false,
             reason: String::new(),
             unsaved: false,
+            lease_requested_at: BootTime(0),
         }
     }
 }
@@ -172,26 +177,26 @@ impl Session {
                     .store(now_ms(self.started), Ordering::Relaxed);
             }
             tokio::select! {
-                           order = orders.message() => {
-                               let order = order.map_err(Box::new)?.ok_or(SessionEnd::Closed)?;
-                               let is_full = matches!(order.routes, Some(RouteUpdate::Full(_)));
-                               self.apply_order(order).await?;
-                               // Record the success only after `apply_order` has checked the fence, so that a
-                               // deposed leader is not tried first again.
-                               self.addresses.succeeded(address);
-            has_order = true;
-                               // If a full table was invalid, request the next one only with the next
-                               // heartbeat. An immediate request would return the same table in a busy loop.
-                               if is_full && self.report_state.wants_full {
-                                   continue;
-                               }
-                           }
-                           _ = heartbeat.tick() => if self.report_state.unsaved {
-                               self.save().await;
-                           },
-                           () = router.report_due() => {}
-                           Ok(()) = phase.changed() => {}
-                       }
+                order = orders.message() => {
+                    let order = order.map_err(Box::new)?.ok_or(SessionEnd::Closed)?;
+                    let is_full = matches!(order.routes, Some(RouteUpdate::Full(_)));
+                    self.apply_order(order).await?;
+                    // Record the success only after `apply_order` has checked the fence, so that a
+                    // deposed leader is not tried first again.
+                    self.addresses.succeeded(address);
+                    has_order = true;
+                    // If a full table was invalid, request the next one only with the next
+                    // heartbeat. An immediate request would return the same table in a busy loop.
+                    if is_full && self.report_state.wants_full {
+                        continue;
+                    }
+                }
+                _ = heartbeat.tick() => if self.report_state.unsaved {
+                    self.save().await;
+                },
+                () = router.report_due() => {}
+                Ok(()) = phase.changed() => {}
+            }
             let status = Report::Status(self.status());
             let sent = reports_sender.send(wire::IngressReport {
                 report: Some(status),
@@ -244,6 +249,9 @@ impl Session {
                 false
             }
         };
+        if order.lease_granted_for != 0 && !self.report_state.wants_full {
+            self.cache_lease.grant(BootTime(order.lease_granted_for));
+        }
         if changed || addresses_changed || new_term {
             self.save().await;
         }
@@ -310,11 +318,23 @@ impl Session {
         }
     }
 
+    /// Each grant causes a report, so not each report may request one.
+    fn request_lease(&mut self) -> Option<u64> {
+        let (now, last) = (BootTime::now(), &mut self.report_state.lease_requested_at);
+        let is_due =
+            now.0 >= last.0 + lease::RENEWAL_MS && !self.router.current.load().caches.is_empty();
+        is_due.then(|| {
+            *last = now;
+            now.0
+        })
+    }
+
     fn status(&mut self) -> wire::IngressStatus {
         let status = self.router.take_status(now_ms(self.started));
         self.report_state.sequence += 1;
         wire::IngressStatus {
             sequence: self.report_state.sequence,
+            lease_requested_at: self.request_lease().unwrap_or(0),
             listen_errors: self.balancers.errors(),
             connections: self.connections.len() as u64,
             wants_full: self.report_state.wants_full,

@@ -21,6 +21,7 @@ pub(crate) struct RouteMetrics {
     pub(crate) upstreams: u64,
     /// The upstreams that are temporarily not used because of repeated failures.
     pub(crate) ejected: u64,
+    pub(crate) cache_bytes: u64,
     pub(crate) in_flight: u64,
     /// Requests that have no available upstream, and wait for a new route table.
     pub(crate) waiting_for_table: u64,
@@ -80,7 +81,7 @@ pub(crate) fn render(
     page.into_text()
 }
 
-const INGRESS_FAMILIES: [Metric; 22] = [
+const INGRESS_FAMILIES: [Metric; 24] = [
     counter(
         "fleet_ingress_requests_total",
         &["code"],
@@ -134,6 +135,18 @@ const INGRESS_FAMILIES: [Metric; 22] = [
         NO_LABELS,
         "ejections of frontends after repeated failures",
         |samples, view| scalar(samples, view.total.ejections()),
+    ),
+    counter(
+        "fleet_ingress_cache_hits_total",
+        NO_LABELS,
+        "requests answered from the cache",
+        |samples, view| scalar(samples, view.total.cache_hits()),
+    ),
+    gauge(
+        "fleet_ingress_cache_bytes",
+        NO_LABELS,
+        "memory of the cache",
+        |samples, view| scalar(samples, view.routes.cache_bytes),
     ),
     counter(
         "fleet_ingress_pages_total",
@@ -225,7 +238,7 @@ const INGRESS_FAMILIES: [Metric; 22] = [
     ),
 ];
 
-const RELEASE_FAMILIES: [Metric; 9] = [
+const RELEASE_FAMILIES: [Metric; 10] = [
     counter(
         "fleet_release_requests_total",
         &["app", "environment", "release", "code"],
@@ -281,6 +294,12 @@ const RELEASE_FAMILIES: [Metric; 9] = [
         RELEASE_LABELS,
         "ejections of frontends after repeated failures",
         |samples, view| per_release(samples, view, |release| release.totals.ejections()),
+    ),
+    counter(
+        "fleet_release_cache_hits_total",
+        RELEASE_LABELS,
+        "requests answered from the cache",
+        |samples, view| per_release(samples, view, |release| release.totals.cache_hits()),
     ),
     counter(
         "fleet_release_pages_total",

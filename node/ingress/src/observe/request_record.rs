@@ -108,7 +108,7 @@ impl RequestRecord {
     }
 
     /// Attributes a request that reached no upstream to the release of its host.
-    pub(super) fn attribute_to(&mut self, stats: &Arc<RequestStats>) {
+    pub(crate) fn attribute_to(&mut self, stats: &Arc<RequestStats>) {
         self.update(|inner| {
             inner.switch_stats(stats);
             if let Some(log_entry) = &mut inner.log_entry

@@ -71,7 +71,8 @@ const SENT: usize = RECEIVED + 1;
 const RETRIES: usize = SENT + 1;
 const RESENDS: usize = RETRIES + 1;
 const EJECTIONS: usize = RESENDS + 1;
-const PAGES: usize = EJECTIONS + 1;
+const CACHE_HITS: usize = EJECTIONS + 1;
+const PAGES: usize = CACHE_HITS + 1;
 const FIELDS: usize = PAGES + error_page::REASON_LABELS.len();
 
 impl ReleaseLabels {
@@ -100,6 +101,10 @@ impl RequestStats {
     /// Returns the shard of the calling thread.
     pub(super) fn shard(&self) -> &ShardRef {
         self.shards.get_or_init(Sharded::new).local()
+    }
+
+    pub(crate) fn count_cache_hit(&self) {
+        self.shard().0.add(CACHE_HITS, 1);
     }
 
     pub(crate) fn count_ejection(&self) {
@@ -233,6 +238,10 @@ impl Totals {
 
     pub(crate) fn resends(&self) -> u64 {
         self.0[RESENDS]
+    }
+
+    pub(crate) fn cache_hits(&self) -> u64 {
+        self.0[CACHE_HITS]
     }
 
     pub(crate) fn ejections(&self) -> u64 {

@@ -5,20 +5,21 @@
 
 use std::sync::Arc;
 
-use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, SET_COOKIE, UPGRADE};
+use http::header::{CONNECTION, EXPECT, UPGRADE};
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Version};
 use http_body::Body as _;
 use hyper::upgrade::OnUpgrade;
 
 use super::Proxy;
+use super::caching::Caching;
 use super::compression;
 use super::response_body::{ResponseBody, error_response};
 use super::retry::policy::Failure;
-use super::retry::{Attempts, ForwardError, UpstreamResponse};
+use super::retry::{Attempts, ForwardError};
 use super::tunnel::{self, Protocol};
 use super::tunnel_lifetime::TunnelLifetime;
-use super::upstream::Exchange;
 use super::upstream::request::UpstreamRequest;
+use super::upstream_response::UpstreamResponse;
 use super::webhook::is_webhook;
 use crate::body::buffering::BufferError;
 use crate::body::{Progress, RequestBody};
@@ -39,7 +40,7 @@ use crate::route::rule::Rule;
 impl Proxy {
     /// Returns the upstream's response, or an error page.
     pub(crate) async fn handle(
-        &self,
+        self: &Arc<Self>,
         client: &Client,
         request: &mut Request<RequestBody>,
         interim: Option<&InterimQueue>,
@@ -101,7 +102,7 @@ impl Proxy {
     }
 
     async fn forward(
-        &self,
+        self: &Arc<Self>,
         client: &Client,
         request: &mut Request<RequestBody>,
         (target, rule): (&RequestTarget, Option<&Rule>),
@@ -154,50 +155,52 @@ impl Proxy {
             let buffered = Box::pin(self.buffer(body)).await;
             body = buffered.map_err(|failure| failure_page(failure, &outgoing.headers))?;
         }
-        let attempts = Attempts {
-            proxy: self,
-            host: &target.host,
-            path: target.path.path(),
-            interim,
-            client: client.address.ip(),
-        };
-        let response = attempts.run(&outgoing, body, record).await;
-        let mut response = response.map_err(|failure| {
-            let page = failure_page(failure, &outgoing.headers);
+        let unanswered = |failure, headers: &HeaderMap| {
+            let page = failure_page(failure, headers);
             if page.status().is_server_error()
                 && failure != ForwardError::Maintenance
                 && let Some(route) = self
                     .router
                     .current
                     .load()
-                    .find(attempts.host, attempts.path)
+                    .find(&target.host, target.path.path())
             {
                 route.environment.count_unanswered(route.pool);
             }
             page
-        })?;
+        };
+        let attempts = Attempts {
+            proxy: self,
+            host: &target.host,
+            path: target.path.path(),
+            interim,
+            client: client.address.ip(),
+            entropy: rand::random(),
+        };
+        let caching = Caching {
+            attempts: &attempts,
+            client,
+            target,
+            request: &outgoing,
+        };
+        if let Some(lookup) = caching.look_up() {
+            let result = match caching.hit(&lookup, record) {
+                Some(response) => Ok(response),
+                None => Box::pin(caching.miss(lookup, permit, record)).await,
+            };
+            return result.map_err(|failure| unanswered(failure, &outgoing.headers));
+        }
+        let response = attempts.run(&outgoing, body, record).await;
+        let mut response = response.map_err(|failure| unanswered(failure, &outgoing.headers))?;
         response.exchange.set_permit(permit);
         if response.head.status == StatusCode::SWITCHING_PROTOCOLS {
             let tunnel = self.start_tunnel(client, target, response, upgrade, record);
             let reason = Reason::BadGateway(&target.host);
             return tunnel.ok_or_else(|| error_response(reason, &outgoing.headers));
         }
-        let UpstreamResponse {
-            mut head,
-            mut exchange,
-        } = response;
-        if headers::is_event_stream(&head.headers) {
-            exchange.mark_long_lived();
-        }
-        headers::filter_for_client(&mut head.headers);
-        if head.status == StatusCode::NO_CONTENT {
-            // A 204 must not have a length (RFC 9110, 8.6), and some clients would wait for the
-            // body.
-            head.headers.remove(CONTENT_LENGTH);
-        }
-        set_cookie(&mut head.headers, client, &exchange);
-        head.version = Version::default();
-        Ok(Response::from_parts(head, ResponseBody::streamed(exchange)))
+        response.filter();
+        caching.bypassed(&mut response);
+        Ok(response.relay(client))
     }
 
     /// Returns whether the body must be buffered before an upstream is selected. A body is not
@@ -273,7 +276,9 @@ impl Proxy {
         } = response;
         exchange.mark_long_lived();
         let protocol = head.headers.get(UPGRADE).cloned();
-        set_cookie(&mut head.headers, client, &exchange);
+        exchange
+            .guard()
+            .set_cookies(&mut head.headers, client.proto == "https");
         record.responded(head.status.as_u16());
         let tunnel_protocol = match protocol.as_ref().map(HeaderValue::as_bytes) {
             Some(name) if name.eq_ignore_ascii_case(b"websocket") => Protocol::WebSocket,
@@ -330,18 +335,6 @@ fn upstream_request<'a>(
         headers,
         forwarded: ForwardedHeaders::new(client, &target.authority, id),
         progress,
-    }
-}
-
-/// Adds the cookies for affinity and for a canary, if the client needs them.
-fn set_cookie(headers: &mut HeaderMap, client: &Client, exchange: &Exchange) {
-    let (guard, secure) = (exchange.guard(), client.proto == "https");
-    for cookie in guard
-        .cookie(secure)
-        .into_iter()
-        .chain(guard.canary_cookie(secure))
-    {
-        headers.append(SET_COOKIE, cookie);
     }
 }
 

@@ -16,9 +16,9 @@ use crate::protocol::error_page::{self, Reason};
 
 #[derive(Debug)]
 pub(crate) enum ResponseBody {
-    /// A complete body that the ingress generated.
+    /// A complete body that the ingress has generated or stored.
     Page(Option<Bytes>),
-    /// A stream from a control node.
+    /// A stream from a control node, or one that is being compressed or stored.
     Relayed(UnsyncBoxBody<Bytes, UpstreamError>),
     /// An upstream's body. The request counts as in flight at the upstream until `exchange` is
     /// dropped.

@@ -12,7 +12,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use http::response::Parts;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
 use self::policy::{Failure, RetryFacts};
@@ -21,6 +20,7 @@ use super::Proxy;
 use super::upstream::error::{SendError, UpstreamError};
 use super::upstream::request::UpstreamRequest;
 use super::upstream::{Connection, ConnectionPool, ConnectionRequirements, Exchange, RequestGuard};
+use super::upstream_response::UpstreamResponse;
 use crate::body::{Progress, RequestBody};
 use crate::clock::{self, millis, now_ms};
 use crate::limit::retry_budget::RetryBudget;
@@ -33,15 +33,6 @@ use crate::route::load::Outcome;
 use crate::route::request_guard::{RouteRequest, Selection};
 use crate::route::router::Destination;
 use crate::route::upstream::UpstreamId;
-
-/// A response head, and the exchange from which the body is read. The request counts as in flight
-/// at the upstream until the body ends.
-#[derive(Debug)]
-pub(crate) struct UpstreamResponse {
-    pub(crate) head: Parts,
-    /// Boxed, because it is moved many times.
-    pub(crate) exchange: Box<Exchange>,
-}
 
 /// Why there is no response from an upstream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,12 +48,14 @@ pub(crate) enum ForwardError {
 /// The inputs that all attempts of one request share.
 #[derive(Debug)]
 pub(crate) struct Attempts<'a> {
-    pub(crate) proxy: &'a Proxy,
+    pub(crate) proxy: &'a Arc<Proxy>,
     pub(crate) host: &'a str,
     pub(crate) path: &'a str,
     /// `None` if the client gets no interim responses.
     pub(crate) interim: Option<&'a InterimQueue>,
     pub(crate) client: IpAddr,
+    /// For the first selection, so that it chooses the release in whose cache the request has looked.
+    pub(crate) entropy: u64,
 }
 
 /// The state that is carried from one attempt to the next.
@@ -193,7 +186,7 @@ impl Attempts<'_> {
                 client: self.client,
                 headers: &outgoing.headers,
                 tried: &state.tried,
-                entropy: rand::random(),
+                entropy: state.failure.map_or(self.entropy, |_| rand::random()),
                 now_ms,
             });
             let hold = match selection {

@@ -12,11 +12,12 @@ use std::time::Duration;
 use fleet_network::Address;
 use fleet_proto::internal::backend::Protocol;
 use fleet_proto::internal::{
-    Admitted, Backend, EnvironmentRoutes, ReleasePool, RouteLimit, Unanswered,
+    Admitted, Backend, EnvironmentRoutes, ReleasePool, RouteLimit, ServiceCount,
 };
 use tokio_util::sync::CancellationToken;
 
 use super::affinity::AffinityCookies;
+use super::caches::Caches;
 use super::rule::Rule;
 use super::upstream::{Connections, Upstream, UpstreamId, UpstreamKey, upstream_key};
 use super::{EnvironmentKey, InvalidRoutes, canary::Split};
@@ -44,6 +45,7 @@ pub(crate) struct Environment<C> {
     /// For each of `routes.hosts`, the index of its pool.
     pub(super) host_pools: Vec<usize>,
     pub(super) rules: Vec<Arc<Rule>>,
+    pub(crate) caches: Caches,
     /// The version of the route table that introduced this revision.
     pub(super) since_route_version: u64,
     /// Shared by all revisions of the environment.
@@ -134,6 +136,11 @@ impl<C: Connections> Environment<C> {
         };
         Ok(Self {
             rules: parse_rules(&key, &routes)?,
+            caches: Caches::new(
+                &routes,
+                previous.map(|old| (&old.routes, &old.caches)),
+                stats,
+            ),
             key,
             routes,
             pools,
@@ -155,12 +162,12 @@ impl<C> Environment<C> {
     }
 
     /// Returns those counts, and resets them.
-    pub(super) fn take_unanswered(&self) -> impl Iterator<Item = Unanswered> {
+    pub(super) fn take_unanswered(&self) -> impl Iterator<Item = ServiceCount> {
         all_pools(&self.routes)
             .zip(&self.pools)
             .filter_map(|(routes, pool)| {
                 let count = pool.unanswered.swap(0, Ordering::Relaxed);
-                (count > 0).then(|| Unanswered {
+                (count > 0).then(|| ServiceCount {
                     app: self.key.app.clone(),
                     environment: self.key.environment.clone(),
                     service: routes.service.clone(),

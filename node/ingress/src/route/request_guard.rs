@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fleet_proto::internal::ListenPort;
-use http::header::COOKIE;
+use http::header::{COOKIE, SET_COOKIE};
 use http::{HeaderMap, HeaderValue};
 use tokio::sync::Notify;
 
@@ -13,6 +13,7 @@ use super::environment::{Environment, Pool};
 use super::load_balancing::{self, Availability};
 use super::table::{Route, Table};
 use super::upstream::{Connections, Upstream, UpstreamId};
+use crate::cache::store::Store;
 
 /// The inputs of the selection.
 #[derive(Clone, Copy, Debug)]
@@ -230,6 +231,22 @@ impl<C: Connections> RequestGuard<C> {
             .split
             .as_ref()?
             .cookie(self.drawn?, secure)
+    }
+
+    /// Adds the cookies for affinity and for a canary, if the client needs them.
+    pub(crate) fn set_cookies(&self, headers: &mut HeaderMap, secure: bool) {
+        for cookie in self
+            .cookie(secure)
+            .into_iter()
+            .chain(self.canary_cookie(secure))
+        {
+            headers.append(SET_COOKIE, cookie);
+        }
+    }
+
+    /// Returns the cache of the upstream's release and service.
+    pub(crate) fn cache(&self) -> Option<&Arc<Store>> {
+        self.environment.caches.by_upstream.get(&self.upstream.id)
     }
 
     /// Returns all upstreams of the pool.

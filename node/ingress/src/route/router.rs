@@ -292,6 +292,11 @@ impl<C: Connections> Router<C> {
         status
             .unanswered
             .extend(revisions.flat_map(|it| it.take_unanswered()));
+        let hits = state
+            .environments
+            .values()
+            .flat_map(|it| it.caches.take_hits(&it.routes));
+        status.cache_hits.extend(hits);
         // A request records its outcome before it ends. So if a withdrawn upstream was idle above,
         // its final counters have just been taken.
         let is_busy = |id| status.busy.binary_search(&id).is_ok();
@@ -378,6 +383,8 @@ impl<C: Connections> State<C> {
                 .get(key)
                 .is_some_and(|new| Arc::ptr_eq(old, new))
             {
+                old.caches
+                    .hand_over(environments.get(key).map(|new| (&new.routes, &new.caches)));
                 old.supersede();
                 self.superseded.push(Arc::clone(old));
             }

@@ -12,6 +12,7 @@ use fleet_proto::internal::{BalancerRoute, ListenPort};
 use super::certificates::Certificates;
 use super::environment::Environment;
 use super::rule::Rule;
+use crate::cache::store::Store;
 use crate::limit::env_limits::{Permit, has_limits};
 use crate::limit::per_ip::PerIpTable;
 use crate::limit::rate_limit::RetryAfter;
@@ -38,6 +39,7 @@ pub(crate) struct Table<C> {
     /// Whether any domain changes requests or responses.
     any_rules: bool,
     any_sign_in: bool,
+    pub(crate) caches: Vec<Arc<Store>>,
 }
 
 /// The destination of a host, or of a balancer's port.
@@ -102,7 +104,7 @@ impl<C> Table<C> {
         C: 'a,
     {
         let (mut exact, mut wildcard) = (HashMap::new(), HashMap::new());
-        let mut ports = HashMap::new();
+        let (mut ports, mut caches) = (HashMap::new(), Vec::new());
         let mut any_sign_in = false;
         let (mut redirects, mut any_limits, mut any_rules) = (false, false, false);
         for environment in environments {
@@ -111,6 +113,7 @@ impl<C> Table<C> {
             any_rules |= environment.rules.iter().any(|it| it.changes_messages());
             any_limits |= has_limits(routes);
             any_sign_in |= routes.sign_in.is_some();
+            caches.extend(environment.caches.by_pool.values().cloned());
             let hosts = routes
                 .hosts
                 .iter()
@@ -156,6 +159,7 @@ impl<C> Table<C> {
             any_limits,
             any_rules,
             any_sign_in,
+            caches,
         }
     }
 
@@ -185,6 +189,13 @@ impl<C> Table<C> {
             .routes
             .sign_in
             .as_ref()
+    }
+
+    /// Like [`Self::find`], for an environment that caches any service.
+    pub(crate) fn find_cached(&self, host: &str, path: &str) -> Option<&Route<C>> {
+        self.caches.first()?;
+        self.find(host, path)
+            .filter(|it| !it.environment.caches.by_pool.is_empty())
     }
 
     /// Returns the rule that changes a request or its response.

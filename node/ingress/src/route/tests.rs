@@ -31,6 +31,7 @@ fn table() -> wire::RouteTable {
         service: "www".to_owned(),
     };
     let pool = wire::ReleasePool {
+        cache: true,
         canary: None,
         hold_ms: 0,
         release: "R1".to_owned(),
@@ -47,6 +48,8 @@ fn table() -> wire::RouteTable {
     };
     let routes = wire::EnvironmentRoutes {
         sign_in: None,
+        purge_count: 3,
+        purges: Vec::new(),
         domains: Default::default(),
         app: "shop".to_owned(),
         environment: "prod".to_owned(),

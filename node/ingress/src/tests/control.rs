@@ -37,6 +37,7 @@ struct State {
     /// If set, sessions are rejected with this status.
     refusal: Option<Status>,
     term: u64,
+    lease: u64,
     table: Option<wire::RouteTable>,
     addresses: Vec<String>,
     sessions: Vec<OrderSender>,
@@ -107,6 +108,11 @@ impl MockControl {
     /// Sets the table for new sessions, without sending it to open ones.
     pub(super) fn set_table(&self, table: wire::RouteTable) {
         self.inner.state.lock().unwrap().table = Some(table);
+    }
+
+    /// Sets the grant that the next orders carry.
+    pub(super) fn grant_lease(&self, requested_at: u64) {
+        self.inner.state.lock().unwrap().lease = requested_at;
     }
 
     pub(super) fn send_delta(&self, delta: wire::RouteDelta) {
@@ -207,6 +213,7 @@ impl State {
                 index,
             }),
             control_addresses: self.addresses.clone(),
+            lease_granted_for: self.lease,
             routes,
         }
     }

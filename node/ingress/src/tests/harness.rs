@@ -147,6 +147,7 @@ impl Setup {
             https_port: self.https_port,
             timeouts: self.timeouts,
             buffers: self.buffers,
+            cache_mib: 1,
             node: None,
             first_table_timeout: std::time::Duration::from_millis(200),
         };

@@ -30,6 +30,8 @@ use super::tls::certificates::TestCertificate;
 /// - `/events` sends one event, and another after `unblock`.
 /// - `/break` aborts the connection.
 /// - `/upgrade` accepts any upgrade and echoes the bytes.
+///
+/// A request header `Reply-NAME` becomes the response header `NAME`, and `Reply-Status` the status.
 pub(super) struct MockUpstream {
     pub(super) id: u64,
     pub(super) address: SocketAddr,
@@ -167,7 +169,7 @@ async fn accept(listener: TcpListener, protocol: Protocol, inner: Arc<Inner>) {
         let (stream, _) = listener.accept().await.unwrap();
         *inner.connections.lock().unwrap() += 1;
         let shared = Arc::clone(&inner);
-        let service = service_fn(move |request| respond(Arc::clone(&shared), request));
+        let service = service_fn(move |request| respond_as_asked(Arc::clone(&shared), request));
         let shared = Arc::clone(&inner);
         let acceptor = acceptor.clone();
         inner.tasks.spawn(async move {
@@ -198,6 +200,28 @@ async fn accept(listener: TcpListener, protocol: Protocol, inner: Arc<Inner>) {
             }
         });
     }
+}
+
+async fn respond_as_asked(
+    inner: Arc<Inner>,
+    request: Request<Incoming>,
+) -> Result<Response<BoxBody<Bytes, hyper::Error>>, std::io::Error> {
+    let asked = request.headers().clone();
+    let mut response = respond(inner, request).await?;
+    for (name, value) in &asked {
+        match name.as_str().strip_prefix("reply-") {
+            Some("status") => {
+                *response.status_mut() = StatusCode::from_bytes(value.as_bytes()).unwrap()
+            }
+            Some(name) => drop(
+                response
+                    .headers_mut()
+                    .insert(http::HeaderName::try_from(name).unwrap(), value.clone()),
+            ),
+            None => {}
+        }
+    }
+    Ok(response)
 }
 
 async fn respond(

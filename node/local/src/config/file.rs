@@ -23,6 +23,7 @@ pub(super) struct File {
     pub trusted_proxies: Option<Vec<String>>,
     pub connections_per_address: Option<u32>,
     pub handshakes_per_address: Option<u32>,
+    pub cache_memory: Option<u32>,
     pub client_idle_timeout: Option<u32>,
     pub proxy_idle_timeout: Option<u32>,
     pub ingress_stop_delay: Option<u32>,

@@ -156,6 +156,9 @@ pub struct Flags {
         value_name = "N"
     )]
     pub handshakes_per_address: Option<u32>,
+    /// MiB that the ingress may use for the cached responses of all apps [default: 256]
+    #[arg(long, global = true, env = "FLEETD_CACHE_MEMORY", value_name = "MIB")]
+    pub cache_memory: Option<u32>,
     /// Seconds after which the ingress closes an idle client connection, 1 to 86400 [default: 75]
     #[arg(
         long,

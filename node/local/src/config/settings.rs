@@ -37,6 +37,8 @@ pub struct Settings {
     pub connections_per_address: Option<NonZeroU32>,
     /// The limit for TLS handshakes per second from one address. `None` is unlimited.
     pub handshakes_per_address: Option<NonZeroU32>,
+    /// In MiB. `None` is the default of the ingress.
+    pub cache_memory: Option<u32>,
     pub ingress_timeouts: IngressTimeouts,
     /// `None` disables HTTPS.
     pub https_listen: Option<SocketAddr>,
@@ -123,6 +125,7 @@ impl Settings {
             trusted_proxies: Some(network_strings(&self.trusted_proxies)),
             connections_per_address: self.connections_per_address.map(NonZeroU32::get),
             handshakes_per_address: self.handshakes_per_address.map(NonZeroU32::get),
+            cache_memory: self.cache_memory,
             client_idle_timeout: self.ingress_timeouts.client_idle,
             proxy_idle_timeout: self.ingress_timeouts.proxy_idle,
             ingress_stop_delay: self.ingress_timeouts.stop_delay,
@@ -254,6 +257,7 @@ impl Settings {
                 flags.handshakes_per_address,
                 file.handshakes_per_address,
             ),
+            cache_memory: flags.cache_memory.or(file.cache_memory),
             ingress_timeouts,
             https_listen: match https.as_str() {
                 OFF => None,

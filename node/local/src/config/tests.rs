@@ -59,6 +59,7 @@ fn settings_round_trip_through_the_file_for_child_processes() {
         trusted_proxies: Some("192.0.2.0/24".into()),
         connections_per_address: Some(7),
         handshakes_per_address: Some(0),
+        cache_memory: Some(64),
         client_idle_timeout: Some(5),
         proxy_idle_timeout: Some(620),
         ingress_stop_delay: Some(0),

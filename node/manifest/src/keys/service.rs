@@ -46,6 +46,13 @@ pub(crate) const SERVICE: &[Key] = &[
         "the source directory, with its Dockerfile if it has one, or the build options (docs/reference/builds.md)",
     )
     .defaults_to("`.`"),
+    key(
+        "cache",
+        Kind::Flag,
+        "true",
+        "the ingress stores the responses that the service marks as cacheable; see [cache.md](cache.md)",
+    )
+    .defaults_to("the setting of the environment"),
     key("certificate", Kind::Anything, "{duration: 2160h}", "the certificate of `domain`").ignored(),
     key(
         "command",

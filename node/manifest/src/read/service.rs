@@ -147,6 +147,7 @@ fn runtime(fields: &Fields<'_>, port: Option<&manifest::Port>) -> RuntimeOptions
         privileged: fields.flag("privileged") == Some(true),
         streams_requests: fields.flag("bufferRequests") == Some(false),
         tls: port.is_some_and(|port| port.scheme.uses_tls()),
+        cache: fields.flag("cache"),
         ..RuntimeOptions::default()
     }
 }

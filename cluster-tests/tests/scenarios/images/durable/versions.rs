@@ -120,6 +120,9 @@ services:
                 .await?
                 .contains("allkeys-lru")
         );
+        app.cli.line("env cache flush prod").await?;
+        ensure!(console("pages", "DBSIZE\nSET a b").await? == "0\nOK");
+        ensure!(console("queue", "GET a").await? == "kept");
         let info = app.cli.json(&["resources", "info", "pages"]).await?;
         durable::kill(&cluster.nodes[cluster.index_of(info["node"].as_str().context("no node")?)?])
             .await?;

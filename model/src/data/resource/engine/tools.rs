@@ -88,6 +88,14 @@ impl Engine {
         self.is_sql().then_some(argv)
     }
 
+    /// Returns the arguments that delete all keys of Redis or Valkey.
+    #[must_use]
+    pub fn flush(self) -> Vec<String> {
+        let mut argv = self.call("");
+        argv[2] = r#"eval "$FLEET_SCRIPT"; expect OK FLUSHALL ASYNC"#.to_owned();
+        argv
+    }
+
     #[must_use]
     pub fn standby_tool(tool: StandbyTool<'_>) -> Vec<String> {
         let (action, argument) = match tool {

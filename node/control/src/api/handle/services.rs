@@ -6,7 +6,7 @@ use fleet_exec::client::{Requests, Responses};
 use fleet_model::{
     State,
     build::git::BranchName,
-    ids::{AppName, BuildId, Digest, EnvironmentKey, NodeId},
+    ids::{AppName, BuildId, Digest, EnvironmentKey, FrontendId, NodeId},
     plan::Observations,
     rules::report::Waiting,
     status::Problem,
@@ -24,6 +24,7 @@ use crate::{
     sources::{remote, repo::Repo},
     store::history::{self, History},
     workers::exec,
+    workers::tool,
 };
 
 impl Api {
@@ -61,6 +62,22 @@ impl Api {
     pub(in crate::api) async fn wake(&self, request: &exec::Request) -> Result<(), Status> {
         crate::workers::wake::for_session(&self.0.context, &request.call, &request.environment)
             .await
+    }
+
+    /// Runs a tool without input or output in a database server.
+    pub(in crate::api) async fn run_tool(
+        &self,
+        process: FrontendId,
+        argv: Vec<String>,
+    ) -> Result<(), tool::Error> {
+        Box::pin(tool::run(
+            &self.0.context,
+            process,
+            argv,
+            futures::stream::empty(),
+            None,
+        ))
+        .await
     }
 
     pub(in crate::api) fn id(&self) -> NodeId {

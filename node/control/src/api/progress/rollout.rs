@@ -60,6 +60,7 @@ pub(super) fn progress(api: &Api, state: &State, rollout: &Rollout) -> Option<Ro
             .map(|_| UNPROVEN.to_owned())
             .into_iter()
             .chain(fleet_model::rules::sleep::warnings(state, environment))
+            .chain(fleet_model::rules::cache::warning(state, &key))
             .chain(notes::ended_services(state, rollout))
             .chain(still_stopping(api, state, rollout))
             .collect(),

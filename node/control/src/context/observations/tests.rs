@@ -156,6 +156,7 @@ fn enable_autoscaling(state: &mut State) {
         settings: Settings::initial(&EnvironmentName::parse("prod").unwrap()),
         cloning: None,
         former_names: Default::default(),
+        purges: Default::default(),
         masked_variables: imbl::OrdSet::new(),
         write_only: imbl::OrdSet::new(),
         balancer_ports: imbl::OrdMap::new(),

@@ -20,7 +20,7 @@ use futures::StreamExt;
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::{Context, leader::tool, offsite::settings};
+use crate::{Context, offsite::settings, workers::tool};
 
 /// A base backup begins with a checkpoint, during which it sends nothing.
 const STALL_TIMEOUT: Duration = Duration::from_secs(900);

@@ -28,8 +28,9 @@ use crate::{
     blobs::copies::{self, CopyError},
     context::Context,
     errors::with_causes,
-    leader::{archives, tool},
+    leader::archives,
     offsite::settings,
+    workers::tool,
     workers::volumes,
 };
 

@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderValue, Method, Uri};
 use crate::body::Progress;
 use crate::protocol::forwarded_headers::{ForwardedHeaders, X_REQUEST_ID};
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct UpstreamRequest<'a> {
     pub(crate) method: Method,
     /// A path with its query, or "*".

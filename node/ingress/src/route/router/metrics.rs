@@ -33,6 +33,13 @@ impl<C: Connections> Router<C> {
             table_age: state.applied_at.map(|applied| applied.elapsed()),
             upstreams: frontends.len() as u64,
             ejected,
+            cache_bytes: self
+                .current
+                .load()
+                .caches
+                .iter()
+                .map(|it| it.account.bytes())
+                .sum(),
             in_flight: in_flight.values().sum(),
             // Each subscriber is a request that waits for a table.
             waiting_for_table: self.changed.receiver_count() as u64,

@@ -101,6 +101,7 @@ fn activate(state: &mut State, release: &LoadedKey) {
         balancer_ports: imbl::OrdMap::new(),
         cloning: None,
         former_names: Default::default(),
+        purges: Default::default(),
         destroying: false,
         revision: 1,
     };

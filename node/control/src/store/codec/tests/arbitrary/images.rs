@@ -104,6 +104,7 @@ pub(super) fn runtime() -> BoxedStrategy<RuntimeOptions> {
             security_error: texts[2].clone(),
             overrides_healthcheck: flags[0],
             streams_requests: flags[5],
+            cache: flags[5].then_some(flags[6]),
             mounts,
             volume_sizes: texts[1].iter().map(|it| (it.clone(), 1 << 30)).collect(),
             privileged: flags[6],

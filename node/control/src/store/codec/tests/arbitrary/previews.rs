@@ -7,6 +7,7 @@ use fleet_model::{
     command::{CanaryStep, PreviewCommand, Promotion, Setting},
     data::resource::Password,
     time::Millis,
+    traffic::purge::Purge,
 };
 use proptest::{prelude::*, sample::select};
 
@@ -74,6 +75,11 @@ pub(super) fn command() -> BoxedStrategy<Command> {
             Some(Password::from_random([1; 16])),
         )),
         Command::Set(Setting::SleepAfter(key.clone(), Millis::seconds(5))),
+        Command::Set(Setting::Cache(key.clone(), false)),
+        Command::Set(Setting::Purge(
+            key.clone(),
+            vec![Purge::url("/", true).unwrap(), Purge::tag("a").unwrap()],
+        )),
         Command::Sleep(key.clone(), 3),
         Command::Wake(key),
     ]);

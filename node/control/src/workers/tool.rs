@@ -18,7 +18,7 @@ use crate::{context::Context, workers::exec};
 const STDERR_BYTES: usize = 1_000;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Error {
+pub(crate) enum Error {
     #[error("exit status {code}{LAST_OUTPUT} {stderr}")]
     Failed { code: u32, stderr: String },
     #[error("its tool was ended by signal {0}")]
@@ -34,14 +34,14 @@ pub(super) enum Error {
 impl Error {
     /// Whether the tool was prevented from finishing, as opposed to failing by itself or not
     /// existing.
-    pub(super) fn is_interruption(&self) -> bool {
+    pub(crate) fn is_interruption(&self) -> bool {
         !matches!(self, Self::Failed { .. } | Self::Unsupported)
     }
 }
 
 /// Runs `argv` in the container of the database server `process`, and succeeds if it exits with
 /// status 0. It runs in a session, as with `fleet exec`.
-pub(super) async fn run(
+pub(crate) async fn run(
     context: &Arc<Context>,
     process: FrontendId,
     argv: Vec<String>,
@@ -71,7 +71,7 @@ pub(super) async fn run(
 }
 
 /// Runs two tools, each in its server, with the output of the first as the input of the second.
-pub(super) async fn pipe(
+pub(crate) async fn pipe(
     context: &Arc<Context>,
     from: (FrontendId, Vec<String>),
     to: (FrontendId, Vec<String>),

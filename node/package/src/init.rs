@@ -1,6 +1,7 @@
 //! Generates the `fleet.yml` and the Dockerfile that a directory needs, for `fleet init`.
 
 mod app_json;
+mod database;
 mod detect;
 mod directory;
 mod django;
@@ -32,6 +33,7 @@ mod site;
 mod stack;
 #[cfg(test)]
 mod tests;
+mod variables;
 
 use std::path::Path;
 
@@ -94,9 +96,9 @@ pub fn plan(path: &Path, request: &Request) -> Result<Setup> {
                 "{}: not used; to run it instead: fleet deploy --manifest {0}",
                 files.path()
             )];
-            of_source(path, request)?
+            of_source(&directory, request)?
         }
-        _ => of_source(path, request)?,
+        _ => of_source(&directory, request)?,
     };
     match setup.problems.is_empty() {
         true => setup.findings.extend(left_out),

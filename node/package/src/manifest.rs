@@ -107,8 +107,7 @@ impl Manifest {
         {
             return Err(missing(&tree.name(), options, hint));
         }
-        let setup =
-            tree.on_disk(|path| generate::of_source(path, &generate::Request::default()))?;
+        let setup = tree.on_disk(generate::for_deploy)?;
         report.notes.extend(setup.findings);
         report.warnings.extend(setup.warnings);
         let mut generated: BTreeMap<_, _> = setup

@@ -107,25 +107,36 @@ impl AppJson {
         Ok(app)
     }
 
-    /// Adds what the framework needs, unless the file gives it a value.
-    pub(super) fn add_variables_of(&mut self, stack: &Stack) {
-        let is_new = |name: &&str| {
-            self.environment
-                .iter()
-                .all(|it| it.split('=').next() != Some(name))
-        };
-        if let Some((name, length)) = stack.generated.filter(|it| is_new(&it.0))
-            && self.generated.insert(name.to_owned(), length).is_none()
-        {
-            self.findings.push(format!(
-                "{name} will be generated if not set; an app with existing data needs its old value"
-            ));
-        }
-        if let Some(name) = stack.required.filter(is_new) {
-            if self.environment.is_empty() {
-                self.environment.push("*".to_owned());
+    /// Adds what the app's code needs, unless the file provides it.
+    pub(super) fn add_needs_of(&mut self, stack: &Stack) {
+        let name_of = |entry: &str| entry.split('=').next().map(str::to_owned);
+        let declared = Vec::from_iter(self.environment.iter().map(|it| name_of(it)));
+        let is_new = |entry: &str| !declared.contains(&name_of(entry));
+        for &(name, length) in stack.generated.iter().filter(|it| is_new(it.0)) {
+            if self.generated.insert(name.to_owned(), length).is_none() {
+                self.findings.push(format!(
+"{name} will be generated if not set; an app with existing data needs its old value"
+));
             }
-            self.environment.push(name.to_owned());
+        }
+        let settings = &stack.settings;
+        if declared.is_empty() && settings.defaults.len() + settings.addresses.len() > 0 {
+            self.environment.push("*".to_owned());
+        }
+        let defaults = settings.defaults.iter().filter(|it| is_new(it));
+        self.environment.extend(defaults.cloned());
+        for new in &settings.resources {
+            match self.resources.iter_mut().find(|it| it.replaces(new)) {
+                Some(own) if own.kind == new.kind && own.prefix == new.prefix => {
+                    own.variables = new.bound()
+                }
+                Some(_) => {}
+                None => {
+                    let Resource { kind, prefix, .. } = new;
+                    self.findings.push(format!("the app gets an empty {kind} resource; to use an existing server, set {prefix}_URL"));
+                    self.resources.push(new.clone());
+                }
+            }
         }
     }
 
@@ -225,6 +236,7 @@ impl AppJson {
         let alias: Option<String> = self.scalar(&format!("{path}.as"), &spec["as"], "text");
         let resource = Resource {
             kind,
+            variables: Vec::new(),
             prefix: alias.as_deref().unwrap_or(prefix).to_ascii_uppercase(),
             version: self.scalar(
                 &format!("{path}.options.version"),

@@ -15,9 +15,15 @@ use crate::{
 
 pub(super) struct Detected {
     pub(super) stack: Stack,
-    /// `None` if the app has its own.
-    pub(super) dockerfile: Option<String>,
+    /// `None` if the app has its own Dockerfile.
+    pub(super) language: Option<&'static Language>,
     pub(super) port: u16,
+}
+
+impl Detected {
+    pub(super) fn dockerfile(&self) -> Option<String> {
+        Some(self.language?.dockerfile(&self.stack))
+    }
 }
 
 /// `web_command` is the command of the process `web` in the Procfile. It decides the language if
@@ -45,7 +51,7 @@ pub(super) fn detect(directory: &Directory, web_command: Option<&str>) -> Result
             continue;
         };
         let mut found = Detected {
-            dockerfile: Some(language.dockerfile(&stack)),
+            language: Some(language),
             port: language.port,
             stack,
         };
@@ -115,15 +121,10 @@ fn projects(directory: &Directory) -> impl Iterator<Item = &str> {
 fn other_apps(directory: &Directory, found: &Detected, language: &Language) -> Option<String> {
     const NODE_PLUGINS: &str = r"frontend-maven-plugin|node-gradle|gradle\.node|vaadin";
     let root = Package::read(directory, "").ok().flatten();
+    let java = directory.texts("pom.xml build.gradle build.gradle.kts");
     let is_built = |path: &str| match &path[parent(path).len()..] {
         "package.json" if found.stack.values.contains_key("node") => true,
-        "package.json"
-            if ["pom.xml", "build.gradle", "build.gradle.kts"]
-                .iter()
-                .any(|it| is_match(NODE_PLUGINS, &directory.text(it))) =>
-        {
-            true
-        }
+        "package.json" if is_match(NODE_PLUGINS, &java) => true,
         "package.json" if parent(path).is_empty() => {
             root.as_ref()
                 .is_none_or(|it| it.build_script().is_none() && it.json["dependencies"].is_null())
@@ -184,7 +185,7 @@ fn of_dockerfile(text: &str) -> Detected {
     };
     Detected {
         stack: Stack::new(finding, Ok(None)),
-        dockerfile: None,
+        language: None,
         port: exposed.unwrap_or(8080),
     }
 }

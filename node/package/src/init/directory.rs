@@ -9,7 +9,7 @@ use std::{
 
 use serde_json::Value;
 
-use super::patterns::{has_word, parse_version};
+use super::patterns::{has_word, parse_version, regex};
 use crate::{
     checks::MAX_ENTRIES,
     dockerignore::DockerIgnore,
@@ -27,6 +27,9 @@ pub(super) struct Directory {
     path: PathBuf,
     /// The subdirectories with shell-safe names, sorted.
     pub(super) subdirectories: Vec<String>,
+    /// Whether each deploy generates the files from a Procfile. Such an app may already run, so it
+    /// gets no databases, settings or secrets that it has not declared.
+    pub(super) is_heroku_deploy: bool,
     paths: OnceCell<Vec<String>>,
 }
 
@@ -43,6 +46,7 @@ impl Directory {
         Ok(Self {
             path,
             subdirectories: names,
+            is_heroku_deploy: false,
             paths: OnceCell::new(),
         })
     }
@@ -80,6 +84,18 @@ impl Directory {
     /// For searches: a file that is missing, too large or not text counts as empty.
     pub(super) fn text(&self, name: &str) -> String {
         self.read(name).ok().flatten().unwrap_or_default()
+    }
+
+    /// Returns the texts of several files as one.
+    pub(super) fn texts(&self, names: &str) -> String {
+        names.split(' ').map(|it| self.text(it) + "\n").collect()
+    }
+
+    /// Returns the first of the app's own files with one of these extensions that matches.
+    pub(super) fn search(&self, extensions: &'static str, pattern: &str) -> Option<&str> {
+        let pattern = regex(pattern);
+        self.code(extensions)
+            .find(|it| pattern.is_match(&self.text(it)))
     }
 
     pub(super) fn json(&self, name: &str) -> Result<Option<Value>> {

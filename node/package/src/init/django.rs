@@ -5,12 +5,15 @@ use std::collections::BTreeSet;
 use super::{
     directory::{Directory, parent},
     install::is_plain_path,
-    patterns::regex,
+    patterns::{capture, is_match, regex},
+    resources::{self, Resource},
     stack::Stack,
 };
 
 /// Reads a variable without a default, also with django-environ and python-decouple.
 const REQUIRED_VARIABLE: &str = r#"(?:environ\[|\b(?:env(?:\.\w+)?|config)\()\s*["']([A-Z][A-Z0-9_]*)["']\s*(?:[\])]|, *cast=[\w()]+\))"#;
+
+const SETTINGS: &str = include_str!("templates/fleet_settings.py");
 
 pub(super) fn extend(directory: &Directory, mut stack: Stack) -> Stack {
     let is_django = |path: &&str| is_plain_path(path) && directory.text(path).contains("DJANGO_");
@@ -22,48 +25,61 @@ pub(super) fn extend(directory: &Directory, mut stack: Stack) -> Stack {
         .filter(|it| it.ends_with("settings.py") || parent(it).ends_with("settings/"))
         .map(|it| directory.text(it))
         .collect();
-    stack.generated = ["DJANGO_SECRET_KEY", "SECRET_KEY"]
-        .into_iter()
-        .find(|name| regex(&format!(r#"[(\[]\s*["']{name}["']"#)).is_match(&settings))
-        // An app with a Procfile may already run, with the default of its settings.
-        .filter(|_| !directory.has("Procfile"))
-        .map(|name| (name, None));
+    let secret = capture(r#"[(\[]\s*["'](DJANGO_SECRET_KEY)["']"#, &settings)
+        .map_or("SECRET_KEY", |_| "DJANGO_SECRET_KEY");
+    let mut build = String::new();
+    // Django 1 has another name for the list of middleware.
+    let can_extend = !directory.is_heroku_deploy && is_match(r"\bMIDDLEWARE\b", &settings);
+    if let Some(module) = settings_module(directory, script).filter(|_| can_extend) {
+        let path = format!("{}fleet_settings.py", parent(script));
+        let text = SETTINGS
+            .replace("{{module}}", &module)
+            .replace("{{secret}}", secret);
+        stack.file = (!directory.has(&path)).then_some((path, text));
+        stack.generated.push((secret, None));
+        build += "ENV DJANGO_SETTINGS_MODULE=fleet_settings\nRUN pip install --no-cache-dir whitenoise\n";
+        let is_configured = is_match(
+            r"DATABASE_URL|dj_database_url|env\.db|_heroku|backends\.(mysql|postgres)",
+            &settings,
+        );
+        match resources::drivers(directory).first() {
+            Some(&(kind, _)) if kind != "redis" && is_configured => {
+                stack.database = Some(Resource::new(kind, "DATABASE"))
+            }
+            _ => stack.settings.volume = settings.contains("sqlite").then_some("/data"),
+        }
+    }
     let mut names = BTreeSet::from_iter(
         regex(REQUIRED_VARIABLE)
             .captures_iter(&settings)
             .filter_map(|it| Some(it.get(1)?.as_str())),
     );
-    if settings.contains("env.db(") {
+    if settings.contains("env.db(") || stack.database.is_some() {
         names.insert("DATABASE_URL");
     }
-    let generated = stack.generated.map(|it| it.0);
-    let unset = Vec::from_iter(names.iter().copied().filter(|it| Some(*it) != generated));
-    if !unset.is_empty() {
-        stack.notes.push(format!(
-            "Django's settings have no default for {}; use fleet env set",
-            unset.join(", ")
-        ));
-    }
+    names.extend(stack.generated.iter().map(|it| it.0));
     // The build gets no variables, but the settings must load. 1 is also a number and a boolean.
-    let placeholders: String = names
-        .into_iter()
-        .chain(generated.filter(|it| !unset.contains(it)))
-        .collect::<BTreeSet<_>>()
-        .into_iter()
-        .map(|name| match name {
-            "DATABASE_URL" => "DATABASE_URL=sqlite:// ".to_owned(),
-            name => format!("{name}=1 "),
-        })
-        .collect();
-    let serves_files = regex("(?i)whitenoise|servestatic|storages|_heroku|HEROKU");
-    if settings.contains("contrib.staticfiles") && !serves_files.is_match(&settings) {
-        stack.warnings.push(
-            "Django serves no static files in production; add WhiteNoise and STATIC_ROOT to its settings".into(),
-        );
-    }
+    let placeholders = String::from_iter(names.into_iter().map(|name| match name {
+        "DATABASE_URL" => "DATABASE_URL=sqlite:// ".to_owned(),
+        name => format!("{name}=1 "),
+    }));
     stack.migration = Some(format!("python3 {script} migrate"));
     stack.with(
         "build",
-        format!("RUN {placeholders}python3 {script} collectstatic --noinput || echo 'warning: no static files were collected'"),
+        format!("{build}RUN {placeholders}python3 {script} collectstatic --noinput || echo 'warning: no static files were collected'"),
     )
+}
+
+/// Returns the module that `script` names, or the one for production beside it.
+fn settings_module(directory: &Directory, script: &str) -> Option<String> {
+    let text = directory.text(script);
+    let module = capture(r#"DJANGO_SETTINGS_MODULE["'],\s*["']([\w.]+)"#, &text)
+        .or(capture(r#"["'](\w+\.settings[\w.]*)["']"#, &text))?;
+    let package = capture(r"^(.*settings)\.", module).unwrap_or(module);
+    let exists =
+        |it: &String| directory.has(&format!("{}{}.py", parent(script), it.replace('.', "/")));
+    let candidates = ["production", "prod"].map(|it| format!("{package}.{it}"));
+    // django-configurations has its settings in classes.
+    (!text.contains("DJANGO_CONFIGURATION"))
+        .then(|| candidates.into_iter().find(exists).unwrap_or(module.into()))
 }

@@ -1,19 +1,12 @@
-//! Decides which `.env` files are uploaded, and names the variables that the user must set.
+//! Decides which `.env` files are uploaded, and reads the example of such a file.
 
 use std::collections::BTreeMap;
 
 use fleet_manifest::{dotenv::File, is_public_variable};
 
 use super::{directory::Directory, patterns::is_match};
-use crate::report::join_paths;
 
-const EXAMPLES: [&str; 5] = [
-    ".env.example",
-    ".env.sample",
-    ".env.template",
-    ".env.local.example",
-    ".env.dist",
-];
+const EXAMPLES: &str = ".env.example .env.sample .env.template .env.local.example .env.dist .env-example .example.env env.example example.env";
 
 /// Returns the lines of `.dockerignore` that keep the files that a bundler reads, unless they may
 /// have a secret.
@@ -37,16 +30,8 @@ pub(super) fn exceptions(directory: &Directory) -> String {
         .collect()
 }
 
-/// Returns a finding that names the variables in the app's example file.
-pub(super) fn example(directory: &Directory) -> Option<String> {
-    let file = directory.first_existing(&EXAMPLES)?;
-    let names = variables(directory, file)
-        .into_keys()
-        .filter(|it| it != "PORT");
-    Some(format!(
-        "{file}: set those that the app needs with fleet env set: {}",
-        join_paths(names)?
-    ))
+pub(super) fn example(directory: &Directory) -> BTreeMap<String, String> {
+    BTreeMap::from_iter(EXAMPLES.split(' ').flat_map(|it| variables(directory, it)))
 }
 
 /// An invalid file counts as empty.

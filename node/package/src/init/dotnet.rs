@@ -5,6 +5,7 @@ use super::{
     install::is_plain_path,
     package_json::with_assets,
     patterns::{capture, parse_version},
+    resources::Resource,
     stack::{Stack, only_server},
 };
 use crate::error::{Error, Result};
@@ -63,15 +64,46 @@ pub(super) fn examine(directory: &Directory, marker: &str) -> Result<Option<Stac
         .with("framework", framework.unwrap_or_default())
         .with("project", project)
         .with("output", output);
-    let stack = Stack {
+    let mut stack = Stack {
         is_sticky: true,
+        // An address in the code overrides the variable.
+        listener: directory
+            .search(
+                "cs",
+                r#"(Run|UseUrls|Urls\.Add)\(\$?"http|\.Listen(AnyIP|Localhost)\("#,
+            )
+            .map(|_| "cs"),
         ignored: "**/bin/Debug\n**/bin/Release\n**/obj\n",
         ..stack
     };
+    if !directory.is_heroku_deploy {
+        connect(directory, base, &mut stack);
+    }
     let package = directory
         .named("package.json")
         .find(|it| it.starts_with(base) && !it.contains("wwwroot/"));
     with_assets(stack, directory, package.map_or("", parent)).map(Some)
+}
+
+/// Overrides the only connection string, if it is for SQLite or a local PostgreSQL.
+fn connect(directory: &Directory, base: &str, stack: &mut Stack) {
+    let text = directory.text(&format!("{base}appsettings.json"));
+    let name = |value| {
+        capture(
+            &format!(r#""ConnectionStrings": *\{{\s*"(\w+)": *"{value}[^"]*"\s*\}}"#),
+            &text,
+        )
+    };
+    if let Some(name) = name(r"Data ?Source=[\w./]+\.(?:db|sqlite)") {
+        let entry = format!("ConnectionStrings__{name}=Data Source=/data/db.sqlite3");
+        stack.settings.defaults.push(entry);
+        stack.settings.volume = Some("/data");
+    } else if let Some(name) = name("Host=localhost") {
+        let form =
+            "Host={host};Port={port};Database={database};Username={user};Password={password}";
+        let resource = stack.database.insert(Resource::new("postgres", "DATABASE"));
+        resource.variables = vec![format!("ConnectionStrings__{name}={form}")];
+    }
 }
 
 /// Returns the tag of the SDK that a `global.json` demands. The file may have comments.

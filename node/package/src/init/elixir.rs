@@ -27,14 +27,14 @@ pub(super) fn examine(directory: &Directory, _: &str) -> Result<Option<Stack>> {
     stack.ignored = "_build\ndeps\n";
     stack.migration = uses("ecto_sql").then(|| "mix ecto.migrate".into());
     if uses("phoenix") {
-        stack.generated = Some(("SECRET_KEY_BASE", None));
+        stack.generated.push(("SECRET_KEY_BASE", None));
         stack = match mix.contains("\"assets.deploy\"") {
             true => stack.with("digest", "RUN mix assets.deploy"),
             false => stack.with("digest", "RUN mix phx.digest"),
         };
     }
-    if directory.text("config/runtime.exs").contains("PHX_HOST") {
-        stack.required = Some("PHX_HOST");
+    if directory.is_heroku_deploy && directory.text("config/runtime.exs").contains("PHX_HOST") {
+        stack.settings.defaults.push("PHX_HOST".into());
         stack.notes.push("PHX_HOST must be set to the app's domain, because Phoenix refuses WebSockets from other origins".into());
     }
     with_assets(stack, directory, "assets/").map(Some)

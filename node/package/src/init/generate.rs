@@ -4,6 +4,7 @@ use std::path::Path;
 
 use super::{
     app_json::AppJson,
+    database,
     detect::{self, Detected},
     directory::Directory,
     dotenv,
@@ -13,6 +14,7 @@ use super::{
     procfile::{self, Process},
     resources, ruby,
     stack::Stack,
+    variables,
 };
 use crate::error::{Error, Result};
 
@@ -47,9 +49,15 @@ pub struct Setup {
     pub equivalent: Option<String>,
 }
 
+/// Returns the files for a deploy of a source without a manifest.
+pub(crate) fn for_deploy(path: &Path) -> Result<Setup> {
+    let mut directory = Directory::open(path)?;
+    directory.is_heroku_deploy = directory.has("Procfile");
+    of_source(&directory, &Request::default())
+}
+
 /// Derives the files from the app's `Procfile`, `app.json` and code.
-pub(crate) fn of_source(path: &Path, request: &Request) -> Result<Setup> {
-    let directory = Directory::open(path)?;
+pub(super) fn of_source(directory: &Directory, request: &Request) -> Result<Setup> {
     let processes = procfile::parse(&directory.read("Procfile")?.unwrap_or_default())?;
     let command = |name: &str| {
         processes
@@ -58,12 +66,18 @@ pub(crate) fn of_source(path: &Path, request: &Request) -> Result<Setup> {
             .map(|it| it.command.as_str())
     };
     let mut setup = Setup::default();
-    let (detected, build) = find_stack(&directory, command("web"), &mut setup.findings)?;
+    let (mut detected, build) = find_stack(directory, command("web"), &mut setup.findings)?;
+    if detected.language.is_some() {
+        configure(directory, &mut detected.stack);
+    }
+    if command("web").is_none() && processes.iter().any(|it| it.name != "release") {
+        detected.stack.settings.addresses.clear();
+    }
     let port = request
         .port
-        .unwrap_or_else(|| find_port(&directory, &detected, command("web"), &mut setup));
+        .unwrap_or_else(|| find_port(directory, &detected, command("web"), &mut setup));
     let services = services(&processes, &detected, port, &mut setup)?;
-    add_build_files(&directory, &detected, &mut setup);
+    add_build_files(directory, &detected, &mut setup);
     let (stack, findings) = (&detected.stack, &mut setup.findings);
     findings.extend(stack.notes.clone());
     let migrates = |it: &Process| it.name == "release" || it.command.contains("migrate");
@@ -71,40 +85,52 @@ pub(crate) fn of_source(path: &Path, request: &Request) -> Result<Setup> {
         .migration
         .as_deref()
         .filter(|_| !processes.iter().any(migrates));
-    if let Some(line) = migration {
+    let release = command("release").or(migration.filter(|_| stack.settings.has_database));
+    if let Some(line) = migration.filter(|_| release.is_none()) {
         findings.push(format!("{line} is not run; to run it at each deploy, uncomment release in the fleet.yml of fleet init"));
     }
     let names = Vec::from_iter(services.iter().map(|it| it.0));
-    let mut heroku = AppJson::read(&directory, &names, detected.dockerfile.as_deref())?;
-    heroku.add_variables_of(stack);
-    let (suggested, reasons): (Vec<_>, Vec<_>) =
-        resources::suggested(&directory, &heroku.resources, stack.database.clone())
-            .into_iter()
-            .unzip();
+    let mut heroku = AppJson::read(directory, &names, detected.dockerfile().as_deref())?;
+    heroku.add_needs_of(stack);
     findings.extend(heroku.findings.clone());
-    findings.extend(
-        reasons
-            .iter()
-            .map(|it| format!("{it}; to get one, uncomment it in the fleet.yml of fleet init")),
-    );
+    let suggested = resources::suggested(directory, &heroku.resources, findings);
     let has_commands = services.iter().any(|(_, command)| command.is_some());
     let manifest = Manifest {
         app: request.app.as_deref(),
         services,
-        release: command("release"),
+        release,
         migration,
-        is_sticky: stack.is_sticky,
+        stack,
         build,
         port,
-        health: ruby::health_path(&directory)?,
+        health: ruby::health_path(directory)?,
         removes_entrypoint: !processes.is_empty()
-            && removes_entrypoint(&directory, has_commands, findings)?,
+            && removes_entrypoint(directory, has_commands, findings)?,
         heroku: &heroku,
         suggested,
     };
     setup.files.push(("fleet.yml".into(), manifest.text()));
     setup.warnings.extend(heroku.warnings);
     Ok(setup)
+}
+
+/// Adds the databases and variables that the code needs.
+fn configure(directory: &Directory, stack: &mut Stack) {
+    let read = variables::read(directory);
+    let example = variables::Names::from_iter(dotenv::example(directory).into_keys());
+    if !directory.is_heroku_deploy && stack.published.is_empty() {
+        let names = &read | &example;
+        variables::provide(directory, &names, stack);
+        database::connect(directory, &names, stack);
+    }
+    if let Some(path) = stack.settings.volume {
+        stack
+            .notes
+            .push(format!("SQLite starts empty, in the volume at {path}"));
+    }
+    variables::pass_to_build(directory, &read, stack);
+    let names = if example.is_empty() { read } else { example };
+    stack.notes.extend(variables::unset(&names, stack));
 }
 
 /// `web` is the command in the Procfile.
@@ -116,7 +142,7 @@ fn find_port(
 ) -> u16 {
     let stack = &detected.stack;
     let command = web.or(stack.command.as_ref().ok().and_then(Option::as_deref));
-    let Some(command) = command.filter(|_| detected.dockerfile.is_some()) else {
+    let Some(command) = command.filter(|_| detected.language.is_some()) else {
         return detected.port;
     };
     let in_code = || {
@@ -149,7 +175,7 @@ fn services<'a>(
     }
     let mut services = Vec::new();
     for Process { name, command } in processes.iter().filter(|it| it.name != "release") {
-        if detected.dockerfile.is_none() || !command.contains("heroku-php-") {
+        if detected.language.is_none() || !command.contains("heroku-php-") {
             services.push((name.as_str(), Some(command.as_str())));
             continue;
         }
@@ -173,14 +199,21 @@ fn services<'a>(
 }
 
 fn add_build_files(directory: &Directory, detected: &Detected, setup: &mut Setup) {
-    let Some(dockerfile) = &detected.dockerfile else {
+    let Some(dockerfile) = detected.dockerfile() else {
         return;
     };
     setup.files.push(("Dockerfile".into(), dockerfile.clone()));
     setup.warnings.extend(detected.stack.warnings.clone());
-    setup.warnings.extend(pitfalls::warnings(directory));
-    setup.findings.extend(dotenv::example(directory));
-    let arguments = Vec::from_iter(dockerfile.lines().filter_map(|it| it.strip_prefix("ARG ")));
+    setup
+        .warnings
+        .extend(pitfalls::warnings(directory, &detected.stack));
+    setup.files.extend(detected.stack.file.clone());
+    let arguments = Vec::from_iter(
+        dockerfile
+            .lines()
+            .filter_map(|it| it.strip_prefix("ARG "))
+            .filter(|it| !it.starts_with("PUBLIC_URL")),
+    );
     if !arguments.is_empty() {
         setup.findings.push(format!(
             "the build gets {}, so set the values before you deploy",

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use super::{
     directory::{Directory, parent},
     install::copy,
-    patterns::is_match,
+    package_json::with_built_assets,
+    patterns::{capture, is_match},
     stack::{Stack, only_server},
 };
 use crate::{error::Result, text::is_shell_safe};
@@ -72,7 +73,11 @@ pub(super) fn examine(directory: &Directory, marker: &str) -> Result<Option<Stac
         .with("base", base)
         .with("install", download(directory, &text));
     stack.listener = Some("go");
-    Ok(Some(stack))
+    if let Some(version) = capture(r"github.com/a-h/templ (v[\w.-]+)", &text) {
+        let line = format!("RUN go run github.com/a-h/templ/cmd/templ@{version} generate");
+        stack = stack.with("generate", line);
+    }
+    with_built_assets(stack, directory).map(Some)
 }
 
 fn package(path: &str) -> &str {

@@ -3,6 +3,7 @@
 use super::{
     directory::{Directory, parent},
     patterns::{capture, is_match, is_older},
+    resources::Resource,
     stack::{Stack, only_server},
 };
 use crate::error::Result;
@@ -91,11 +92,30 @@ pub(super) fn examine(directory: &Directory, marker: &str) -> Result<Option<Stac
         .with("link", link);
     Ok(Some(Stack {
         is_sticky: true,
+        database: database(directory, parent(file)),
         ignored: ".gradle\nbuild\n*/build\n*/target\n",
         // These may ignore the property.
         listener: is_match("ktor|shad", name).then_some("java kt"),
         ..stack
     }))
+}
+
+/// Returns a resource in place of the local server in the settings of Spring Boot.
+fn database(directory: &Directory, module: &str) -> Option<Resource> {
+    let read = |it| directory.text(&format!("{module}src/main/resources/application.{it}"));
+    let settings = ["properties", "yaml", "yml"].map(read).join("\n");
+    let local = r"(?m)^(?:spring\.datasource\.| +)url\b.*jdbc:(mariadb|mysql|postgresql)://(?:localhost|127\.|\$)";
+    let driver = capture(local, &settings).filter(|_| settings.contains("spring"))?;
+    let kind = ["mariadb", "mysql", "postgres"]
+        .into_iter()
+        .find(|it| driver.starts_with(it))?;
+    let url = format!("URL=jdbc:{driver}://{{host}}:{{port}}/{{database}}");
+    let variables =
+        [url.as_str(), "USERNAME", "PASSWORD"].map(|it| format!("SPRING_DATASOURCE_{it}"));
+    Some(Resource {
+        variables: variables.into(),
+        ..Resource::new(kind, "DATABASE")
+    })
 }
 
 fn gradle(directory: &Directory, task: &str) -> String {

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use fleet_manifest::compose::quoted;
 
-use super::{app_json::AppJson, resources::Resource, shell};
+use super::{app_json::AppJson, resources::Resource, shell, stack::Stack};
 
 /// Heroku defines these for `heroku run`. They need a terminal.
 pub(super) const INTERACTIVE_PROCESSES: [&str; 2] = ["console", "rake"];
@@ -16,7 +16,7 @@ pub(super) struct Manifest<'a> {
     pub(super) release: Option<&'a str>,
     /// Proposed as a comment if there is no `release`.
     pub(super) migration: Option<&'a str>,
-    pub(super) is_sticky: bool,
+    pub(super) stack: &'a Stack,
     /// The value of the key `build`.
     pub(super) build: String,
     pub(super) port: u16,
@@ -53,7 +53,12 @@ impl Manifest<'_> {
                 text.extend(entries.iter().map(|it| format!("  - {it}\n")));
             }
         }
-        text += &self.resources("", Resource::definition);
+        let addresses = self.stack.settings.addresses.iter();
+        text += &mapping(
+            "addresses",
+            addresses.map(|(name, it)| format!("{name}: {it}")),
+        );
+        text += &self.resources("", |it| vec![it.definition()]);
         text += "services:\n";
         for (name, command) in &self.services {
             self.service(name, *command, &mut text);
@@ -71,7 +76,12 @@ impl Manifest<'_> {
     }
 
     fn service(&self, name: &str, command: Option<&str>, text: &mut String) {
-        let _ = writeln!(text, "  {name}:\n    build: {}", self.build);
+        let settings = &self.stack.settings;
+        let build = match settings.build_secrets.join(", ").as_str() {
+            "" => self.build.clone(),
+            names => format!("{{secrets: [{names}]}}"),
+        };
+        let _ = writeln!(text, "  {name}:\n    build: {build}");
         if self.removes_entrypoint {
             *text += "    entrypoint: []\n";
         }
@@ -80,7 +90,7 @@ impl Manifest<'_> {
         }
         if name == "web" {
             let _ = writeln!(text, "    port: {}", self.port);
-            if self.is_sticky {
+            if self.stack.is_sticky {
                 *text += "    sticky: true # remove it if the frontends share their sessions\n";
             }
             text.extend(
@@ -93,22 +103,32 @@ impl Manifest<'_> {
         if let Some(count) = self.heroku.counts.get(name).copied().or(default) {
             let _ = writeln!(text, "    scale: {count}");
         }
-        *text += &self.resources("    ", |it| format!("- {}", it.binding()));
+        let addresses = settings.addresses.keys();
+        *text += &mapping("    variables", addresses.map(|it| format!("{it}: ${it}")));
+        if let Some(path) = settings.volume {
+            let _ = writeln!(text, "    volumes: [\"data:{path}\"]\n    singleton: true");
+        }
+        *text += &self.resources("    ", Resource::bindings);
     }
 
-    fn resources(&self, indent: &str, entry: impl Fn(&Resource) -> String) -> String {
-        let all = self
-            .heroku
-            .resources
-            .iter()
-            .map(|it| ("", it))
-            .chain(self.suggested.iter().map(|it| ("# ", it)));
-        let heading = all
-            .clone()
-            .take(1)
-            .map(|(comment, _)| format!("{indent}{comment}resources:\n"));
-        heading
-            .chain(all.map(|(comment, it)| format!("{indent}{comment}  {}\n", entry(it))))
-            .collect()
+    fn resources(&self, indent: &str, entries: impl Fn(&Resource) -> Vec<String>) -> String {
+        let mut text = String::new();
+        for (mark, resources) in [("", &self.heroku.resources), ("# ", &self.suggested)] {
+            for entry in resources.iter().flat_map(&entries) {
+                if text.is_empty() {
+                    let _ = writeln!(text, "{indent}{mark}resources:");
+                }
+                let _ = writeln!(text, "{indent}{mark}  {entry}");
+            }
+        }
+        text
+    }
+}
+
+/// Returns nothing if there are no entries.
+fn mapping(key: &str, entries: impl Iterator<Item = String>) -> String {
+    match Vec::from_iter(entries).join(", ").as_str() {
+        "" => String::new(),
+        entries => format!("{key}: {{{entries}}}\n"),
     }
 }

@@ -22,11 +22,13 @@ const DEVELOPMENT_SERVER: &str = r#"(?mx)
     ) (?: [\s"'] | $ )"#;
 /// Matches the commands of those tools that end after one build.
 const BUILD_STEP: &str = r"\b(?:grunt|gulp|parcel|vite) build\b|\b(?:grunt|gulp)\b[^&\n]*&&";
-const SERVER_LIBRARIES: &str = "@adonisjs/core @hapi/hapi @nestjs/core @react-router/serve @remix-run/serve elysia express fastify hono koa next nuxt";
+const SERVER_LIBRARIES: &str = "@adonisjs/core @hapi/hapi @nestjs/core @react-router/serve @remix-run/serve @solidjs/start @tanstack/react-start elysia express fastify hono koa next nuxt";
 /// These read `$PORT` for the app.
-const FRAMEWORKS: &str = "@adonisjs/core @astrojs/node @nitrojs/nitro @react-router/serve @remix-run/serve @sveltejs/adapter-node http-server next nitropack nuxt sails serve sirv-cli";
+const FRAMEWORKS: &str = "@adonisjs/core @astrojs/node @nitrojs/nitro @react-router/serve @remix-run/serve @solidjs/start @sveltejs/kit @tanstack/react-start http-server next nitro nitropack nuxt sails serve sirv-cli";
 /// These build for the servers of one provider.
 const HOSTED_ADAPTERS: &str = "@astrojs/cloudflare @astrojs/netlify @astrojs/vercel @sveltejs/adapter-auto @sveltejs/adapter-cloudflare @sveltejs/adapter-netlify @sveltejs/adapter-vercel";
+
+const NODE_ADAPTER: &str = "@sveltejs/adapter-node";
 
 pub(super) fn examine(directory: &Directory, _: &str) -> Result<Option<Stack>> {
     let Some(package) = Package::read(directory, "")? else {
@@ -67,25 +69,59 @@ pub(super) fn examine(directory: &Directory, _: &str) -> Result<Option<Stack>> {
         .with("install", install_and_copy(&[package.install(directory)]))
         .with("build", build.unwrap_or_default());
     stack.warnings.extend(note);
-    // Bun reads `$PORT` too.
-    stack.listener =
-        (!has_framework && package.bun_version.is_none()).then_some("cjs js mjs mts ts");
-    if directory.has("prisma/schema.prisma") && package.uses("prisma") {
+    // Bun's own server reads `$PORT` too.
+    has_framework |= package.bun_version.is_some() && !package.uses("elysia express fastify koa");
+    stack.listener = (!has_framework).then_some("cjs js mjs mts ts");
+    stack.is_sticky = package.uses("express-session socket.io") && !directory.is_heroku_deploy;
+    stack.migration = migration(directory, &package);
+    Ok(Some(
+        stack.with("generate", preparation(directory, &package)),
+    ))
+}
+
+/// Returns the Dockerfile lines that precede the build.
+fn preparation(directory: &Directory, package: &Package) -> String {
+    let mut lines = String::new();
+    if package.uses("prisma") && directory.code("prisma").any(|it| it.starts_with("prisma/")) {
         // Prisma's settings may demand the URL, although this step does not connect.
-        stack = stack.with("generate", "RUN DATABASE_URL=unused npx prisma generate");
-        let has_migrations = directory
-            .paths()
-            .any(|it| it.starts_with("prisma/migrations/"));
-        stack.migration = Some(format!(
-            "prisma {}",
-            if has_migrations {
-                "migrate deploy"
-            } else {
-                "db push"
-            }
-        ));
+        lines += "RUN DATABASE_URL=unused npx prisma generate\n";
     }
-    Ok(Some(stack))
+    if let Some(adapter) = replaceable_adapter(directory, package) {
+        let add = package.add_command();
+        lines += &format!(
+            "RUN {add} {NODE_ADAPTER}@5 && sed -i 's,{adapter},{NODE_ADAPTER},' svelte.config.js\n"
+        );
+    }
+    if package.uses("@sveltejs/kit") {
+        lines += "ENV PROTOCOL_HEADER=x-forwarded-proto\n";
+    }
+    if package.expanded_script("start").contains("--env-file") {
+        lines += "RUN touch .env\n";
+    }
+    lines
+}
+
+/// Commands such as `prisma db push` can drop tables, so they do not count.
+fn migration(directory: &Directory, package: &Package) -> Option<String> {
+    let has = |part| directory.paths().any(|it| it.contains(part));
+    if package.uses("prisma") {
+        return has("prisma/migrations/").then(|| "prisma migrate deploy".into());
+    }
+    let is_safe = |line: &str| !is_match("dev|fresh|generate|push|reset|seed", line);
+    let mut scripts = ["db:migrate", "migrate", "migration:run"].into_iter();
+    let script = scripts.find(|it| package.script(it).is_some_and(is_safe));
+    let drizzle = package.uses("drizzle-kit") && has("meta/_journal.json");
+    script
+        .map(|it| format!("npm run {it}"))
+        .or(drizzle.then(|| "drizzle-kit migrate".into()))
+}
+
+/// Returns the adapter of SvelteKit 2, if the build can use the one for Node instead. Apps for
+/// Cloudflare use its own APIs.
+fn replaceable_adapter(directory: &Directory, package: &Package) -> Option<&'static str> {
+    let version = package.json["devDependencies"]["@sveltejs/kit"].as_str()?;
+    let is_supported = is_match(r"^\W*2\b", version) && package.base.is_empty();
+    hosted_adapter(directory, package).filter(|it| is_supported && !it.contains("cloudflare"))
 }
 
 /// Whether a package without a start command is nevertheless more than a static site.
@@ -174,6 +210,10 @@ fn server(directory: &Directory, package: &Package) -> Option<String> {
             ) {
                 (Some(_), _) => format!("npm run {name}"),
                 (None, Some(file)) => format!("node {file}"),
+                // AdonisJS copies the script to its output.
+                (None, None) if package.uses("@adonisjs/core") && !line.contains("build") => {
+                    format!("cd build && {line}")
+                }
                 (None, None) => line.to_owned(),
             },
         );
@@ -184,15 +224,17 @@ fn server(directory: &Directory, package: &Package) -> Option<String> {
         .into_iter()
         .flatten()
         .find(|it| it.0.starts_with("serve:ssr"));
-    let main = if is_exported(directory, package) || hosted_adapter(directory, package).is_some() {
+    let main = if replaceable_adapter(directory, package).is_some() {
+        "build"
+    } else if is_exported(directory, package) || hosted_adapter(directory, package).is_some() {
         return None;
     } else if build.contains("next build") {
         return Some("next start".to_owned());
     } else if let Some((_, line)) = angular {
         return line.as_str().map(str::to_owned);
-    } else if is_match("nux[it] build", build) {
+    } else if is_match("nux[it] build", build) || package.uses("nitro nitropack") {
         ".output/server/index.mjs"
-    } else if package.uses("@sveltejs/adapter-node") {
+    } else if package.uses(NODE_ADAPTER) {
         "build"
     } else if package.uses("@astrojs/node") {
         "dist/server/entry.mjs"

@@ -141,10 +141,10 @@ impl Package {
                 self.pnpm_version(directory)
             ),
             Some("yarn.lock") => &format!("{COREPACK} && yarn install"),
-            Some("package-lock.json") => "npm ci",
+            Some("package-lock.json") => "npm ci || npm ci --legacy-peer-deps",
             Some(_) => "bun install --frozen-lockfile",
             None if self.bun_version.is_some() => "bun install",
-            None => "npm install",
+            None => "npm install || npm install --legacy-peer-deps",
         };
         // Bun's own image lacks Node, with which it runs tools such as Vite and Next.js.
         let bun = self
@@ -161,6 +161,16 @@ impl Package {
         let inputs = self.needs_no_source(directory);
         let inputs = inputs.map(|()| copy(directory, "package.json", &optional));
         Install { inputs, run }
+    }
+
+    /// Returns the command that adds a package.
+    pub(super) fn add_command(&self) -> &'static str {
+        match self.lock {
+            Some("pnpm-lock.yaml") => "pnpm add --ignore-workspace-root-check",
+            Some("yarn.lock") => "yarn add",
+            _ if self.bun_version.is_some() => "bun add",
+            _ => "npm add --force",
+        }
     }
 
     /// A later pnpm refuses an older lock file.
@@ -283,7 +293,17 @@ impl Package {
     /// Returns the Dockerfile lines that build the package.
     pub(super) fn build(&self, directory: &Directory) -> Option<String> {
         let command = self.inside(&format!("npm run {}", self.build_script()?));
-        Some(format!("{}RUN {command}", public_arguments(directory)))
+        // Create React App would otherwise take a prefix for its files from `homepage`.
+        let has_prefix = self.uses("react-scripts") && self.json["homepage"].is_string();
+        let prefix = if has_prefix && !directory.is_heroku_deploy {
+            "ARG PUBLIC_URL=/\n"
+        } else {
+            ""
+        };
+        Some(format!(
+            "{}{prefix}RUN {command}",
+            public_arguments(directory)
+        ))
     }
 }
 
@@ -328,6 +348,15 @@ pub(super) fn with_assets(stack: Stack, directory: &Directory, base: &str) -> Re
     Ok(stack
         .with("node", package.toolchain())
         .with("assets", steps.join("\n")))
+}
+
+/// The same for the root, in languages whose apps often have that file only for their tools.
+pub(super) fn with_built_assets(stack: Stack, directory: &Directory) -> Result<Stack> {
+    let package = Package::read(directory, "").ok().flatten();
+    match package.is_some_and(|it| it.build_script().is_some()) && !directory.is_heroku_deploy {
+        true => with_assets(stack, directory, ""),
+        false => Ok(stack),
+    }
 }
 
 /// Returns an `ARG` line for each variable that the code wants in the files for the browser.

@@ -16,6 +16,11 @@ pub(super) fn capture<'a>(pattern: &str, text: &'a str) -> Option<&'a str> {
     Some(regex(pattern).captures(text)?.get(1)?.as_str())
 }
 
+pub(super) fn is_comment(line: &str) -> bool {
+    let line = line.trim_start();
+    line.starts_with(['#', '*']) || line.starts_with("//")
+}
+
 pub(super) fn has_word(list: &str, word: &str) -> bool {
     list.split_whitespace().any(|it| it == word)
 }

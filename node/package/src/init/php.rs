@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::{
     directory::Directory,
+    dotenv,
     install::is_plain_path,
     package_json::with_assets,
     patterns::{capture, has_word, parse_version},
@@ -87,44 +88,49 @@ pub(super) fn examine(directory: &Directory, marker: &str) -> Result<Option<Stac
     if directory.has("artisan") {
         stack = laravel(directory, stack);
     } else if composer["require"]["symfony/framework-bundle"].is_string() {
-        stack = symfony(&composer, stack);
+        stack = symfony(directory, &composer, stack);
     } else if !composer.is_null() {
-        stack = stack.with("install", format!("RUN {COMPOSER}"));
+        stack = stack.with("install", format!("RUN touch .env && {COMPOSER}"));
     }
     with_assets(stack, directory, "").map(Some)
 }
 
 fn laravel(directory: &Directory, mut stack: Stack) -> Stack {
     stack.ignored = "bootstrap/cache/*.php\npublic/hot\npublic/storage\nstorage/logs\nvendor\n";
-    stack.generated = Some(("APP_KEY", Some(32)));
+    stack.generated.push(("APP_KEY", Some(32)));
     let database = directory.text("config/database.php");
     let default = capture(r#"DB_CONNECTION['"],\s*['"](\w+)"#, &database).unwrap_or("sqlite");
+    let example = dotenv::example(directory);
+    let default = example
+        .get("DB_CONNECTION")
+        .filter(|_| !directory.is_heroku_deploy)
+        .map_or(default, String::as_str);
     if directory
         .code("php")
         .any(|it| it.starts_with("database/migrations/"))
     {
-        let prefix = if database.contains("DATABASE_URL") {
-            "DATABASE"
-        } else {
-            "DB"
+        let (kind, connection) = match default {
+            "mariadb" | "mysql" => ("mysql", "DB_CONNECTION=mysql"),
+            "pgsql" => ("postgres", "DB_CONNECTION=pgsql"),
+            // As in SQLite, its LIKE ignores case.
+            _ => ("mariadb", "DB_CONNECTION=mysql"),
         };
-        let kind = if has_word("mariadb mysql", default) {
-            "mysql"
-        } else {
-            "postgres"
-        };
-        let resource = Resource {
-            kind,
-            prefix: prefix.into(),
-            version: None,
-        };
-        stack.database = Some((
-            resource,
-            format!("database/migrations suggests a {kind} resource"),
-        ));
+        let parts = [
+            "DB_HOST",
+            "DB_PORT",
+            "DB_DATABASE",
+            "DB_USERNAME",
+            "DB_PASSWORD",
+        ];
+        stack
+            .database
+            .insert(Resource::new(kind, "DATABASE"))
+            .variables = parts.map(str::to_owned).into();
         stack.migration = Some("php artisan migrate --force".into());
-        if default == "sqlite" {
-            stack.required = Some("DB_CONNECTION");
+        if !directory.is_heroku_deploy {
+            stack.settings.defaults.push(connection.into());
+        } else if default == "sqlite" {
+            stack.settings.defaults.push("DB_CONNECTION".into());
             stack.notes.push("DB_CONNECTION must be set, because the default, a SQLite file, is lost at each restart; choose pgsql or mysql, as in: fleet env set DB_CONNECTION=pgsql".into());
         }
     }
@@ -138,10 +144,18 @@ fn laravel(directory: &Directory, mut stack: Stack) -> Stack {
         )
 }
 
-fn symfony(composer: &Value, mut stack: Stack) -> Stack {
+fn symfony(directory: &Directory, composer: &Value, mut stack: Stack) -> Stack {
     // Symfony needs the defaults in `.env`. Its secrets are in `.env.local`.
     stack.ignored = "!.env\n!.env.prod\nvar\nvendor\n";
-    stack.generated = Some(("APP_SECRET", None));
+    stack.generated.push(("APP_SECRET", None));
+    match capture(r"(?m)^DATABASE_URL=\W?(\w+)", &directory.text(".env")) {
+        Some("mysql") => stack.database = Some(Resource::new("mysql", "DATABASE")),
+        Some("postgresql") => stack.database = Some(Resource::new("postgres", "DATABASE")),
+        Some("sqlite") => stack
+            .warnings
+            .push(".env: a SQLite file is lost at each restart; use a resource".into()),
+        _ => {}
+    }
     if composer["require"]["doctrine/doctrine-migrations-bundle"].is_string() {
         stack.migration =
             Some("php bin/console doctrine:migrations:migrate --no-interaction".into());

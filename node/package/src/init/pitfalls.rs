@@ -1,14 +1,10 @@
 //! Warns of what a generated Dockerfile cannot get right without a change of the app.
 
-use std::collections::BTreeSet;
-
-use fleet_manifest::is_public_variable;
-
 use super::{
     directory::Directory,
-    patterns::{has_word, is_match, regex},
+    patterns::{is_comment, regex},
+    stack::Stack,
 };
-use crate::report::join_paths;
 
 /// The first three are regular expressions.
 struct Pitfall {
@@ -24,10 +20,11 @@ const DJANGO_SETTINGS: &str = r"settings(\.py|/prod\w*\.py)$";
 /// Files with these names configure other environments than production.
 const NOT_FOR_PRODUCTION: &str = r"(?i)(^|[/._-])(dev|development|local|test|testing|example|sample|seeds?|seeder)[/._-]|application-(?:[^p]|p[^r])";
 
-const PITFALLS: [Pitfall; 15] = [
+/// These apply unless the manifest has the database.
+const OF_DATABASES: &[Pitfall] = &[
     Pitfall {
-        paths: r"\.(csproj|exs|mod|prisma|properties|py)$|(^|/)(Cargo\.toml|application\.ya?ml|database\.yml|package\.json)$",
-        line: r#"jdbc:(sqlite:[^:]|h2:[^mt])|sqlite(\+\w+)?:///[^:]|backends\.sqlite3|(go-sqlite3|/sqlite|/bbolt) v[\w.+-]+$|ecto_sqlite3|Core\.Sqlite|^ {0,4}"((better-)?sqlite3|lowdb|nedb)": "|adapter: sqlite3|provider *= "sqlite"|^rusqlite|^(diesel|sqlx) .*"sqlite""#,
+        paths: r"\.(csproj|exs|go|js|mod|php|ts|prisma|properties|py)$|(^|/)(Cargo\.toml|application\.ya?ml|database\.yml|package\.json)$",
+        line: r#"jdbc:(sqlite:[^:]|h2:[^mt])|sqlite(\+\w+)?:///[^:]|backends\.sqlite3|(go-sqlite3|/sqlite|/bbolt) v[\w.+-]+$|sqlite3\.connect\(|Open\("sqlite|sqlite\.Open\(|(bun|node):sqlite|PDO\(.sqlite|ecto_sqlite3|Core\.Sqlite|^ {0,4}"((better-)?sqlite3|lowdb|nedb)": "|adapter: sqlite3|provider *= "sqlite"|^rusqlite|^(diesel|sqlx) .*"sqlite""#,
         unless: Some(
             "DATABASE_URL|(environ|getenv).*DATABASE_URI|dj_database_url|adapter: (mysql|postg|trilogy)",
         ),
@@ -48,6 +45,16 @@ const PITFALLS: [Pitfall; 15] = [
         warning: "the app connects to a database on localhost, where none runs; take its address from a variable",
     },
     Pitfall {
+        paths: r"(pom\.xml|\.gradle(\.kts)?)$",
+        line: "com.h2database|org.hsqldb",
+        unless: Some("mariadb|mysql|postgresql"),
+        warning: "the embedded database is lost at each restart; use a resource",
+    },
+];
+
+/// These apply unless the settings are generated.
+const OF_DJANGO: &[Pitfall] = &[
+    Pitfall {
         paths: DJANGO_SETTINGS,
         line: r#"^ALLOWED_HOSTS *= *\[[\w\s"',.:-]*\]"#,
         unless: Some(r"ALLOWED_HOSTS *(\+=|\.)| +ALLOWED_HOSTS *=|_heroku\.settings"),
@@ -60,9 +67,54 @@ const PITFALLS: [Pitfall; 15] = [
         warning: "the debug mode shows code and settings to visitors; turn it off in production",
     },
     Pitfall {
+        paths: r"settings(/base)?\.py$",
+        line: r"contrib\.staticfiles",
+        unless: Some("(?i)whitenoise|servestatic|storages|heroku"),
+        warning: "Django serves no static files in production; add WhiteNoise and STATIC_ROOT to its settings",
+    },
+];
+
+const OTHERS: &[Pitfall] = &[
+    Pitfall {
+        paths: r"\.(js|properties|ts|ya?ml)$",
+        line: r"ddl-auto\W+create|\.sync\(\{ *force: true",
+        unless: None,
+        warning: "the app drops its tables at each start; turn that off",
+    },
+    Pitfall {
+        paths: r"\.(js|py|rb|ts)$",
+        line: r"\bdiskStorage\(|multer\(\{ *dest|models\.(File|Image)Field\(|has_(many|one)_attached|mount_uploader|UPLOAD_FOLDER|^from wagtail\.images",
+        unless: Some("cloudinary"),
+        warning: "uploaded files are lost at each restart; keep them in a bucket, or in a volume that the app serves",
+    },
+    Pitfall {
+        paths: r"\.(jsx?|svelte|tsx?|vue)$",
+        line: r#"(?i)(api\w*|base_?url|axios\.\w+|fetch) *[(:=] *["'`]http://(localhost|127\.0\.0\.1)"#,
+        unless: Some(r"\.env\b|cypress|playwright|production: false"),
+        warning: "requests go to localhost; take the address from a variable",
+    },
+    Pitfall {
+        paths: r"^(src/)?app/[^\[]*(layout|page)\.[jt]sx?$",
+        line: r"await (db|payload|prisma)\b",
+        unless: Some(r"(?i)force-dynamic|searchParams|(auth|cookies|headers|session|user)\("),
+        warning: "Next.js renders this page in the build, which has no database; make it dynamic",
+    },
+    Pitfall {
+        paths: r"\.(js|ts)$",
+        line: r"\$env/static/private",
+        unless: None,
+        warning: "the build has no private variables; use $env/dynamic/private",
+    },
+    Pitfall {
+        paths: r"\.py$",
+        line: r"\bst\.secrets\b",
+        unless: Some("environ|getenv"),
+        warning: "st.secrets reads no variables; mount .streamlit/secrets.toml with configMounts",
+    },
+    Pitfall {
         paths: r"(?i)(config|app|constants)\.php$",
         line: r#"(?i)(base_?url|urlroot|site_?url)["'\]]* *[=,] *["']https?://localhost"#,
-        unless: None,
+        unless: Some("extends BaseConfig"),
         warning: "links lead to localhost; replace that with the app's domain",
     },
     Pitfall {
@@ -72,8 +124,8 @@ const PITFALLS: [Pitfall; 15] = [
         warning: "PHP 7 removed mysql_connect; use mysqli or PDO",
     },
     Pitfall {
-        paths: r"^(package\.json|(astro|vite|vue)\.config\.\w+)$",
-        line: r#"^ {0,4}(base|publicPath): *["']/\w|"build":.*--(base|base-href|public-url)[= ]\W*\w"#,
+        paths: r"^(package\.json|(astro|docusaurus|vite|vue)\.config\.\w+)$",
+        line: r#"^ {0,4}(base|baseUrl|publicPath): *(.*["'`]/\w|[A-Z_]+,)|"build":.*--(base|base-href|public-url)[= ]\W*\w"#,
         unless: None,
         warning: "the site expects to be served below a path, but is at /; remove that setting",
     },
@@ -108,26 +160,33 @@ const PITFALLS: [Pitfall; 15] = [
         warning: "the program may need a subcommand to start its server; add it to command in the fleet.yml of fleet init",
     },
     Pitfall {
-        paths: r"^(Gemfile|Pipfile|pyproject\.toml|requirements.*\.txt|composer\.json)$",
-        line: r#"(?i)^\s*(gem )?["']?(celery|delayed_job\w*|dramatiq|huey|laravel/horizon|resque|rq|sidekiq)["'=<>~\[ ]"#,
-        unless: None,
-        warning: WORKER,
-    },
-    Pitfall {
         paths: r"^(package\.json|vite\.config\.\w+)$",
         line: r#"^\s*"proxy": *"http|^\s*proxy: *\{"#,
         unless: Some(r#""express""#),
         warning: "only the development server has this proxy; give the site the address of its API",
     },
 ];
-/// A Procfile shows that the user has chosen the processes.
-const WORKER: &str = "no service runs the background jobs; add one for the worker to fleet.yml";
 
-pub(super) fn warnings(directory: &Directory) -> Vec<String> {
+/// These apply unless a Procfile shows that the user has chosen the processes.
+const OF_PROCESSES: &[Pitfall] = &[Pitfall {
+    paths: r"^(Gemfile|Pipfile|pyproject\.toml|requirements.*\.txt|composer\.json|app/.*\.php)$",
+    line: r#"(?i)^\s*(gem )?["']?(celery|delayed_job\w*|dramatiq|huey|laravel/horizon|resque|rq|sidekiq)(["'=<>~\[ ]|$)|implements ShouldQueue"#,
+    unless: None,
+    warning: "no service runs the background jobs; add one for the worker to fleet.yml",
+}];
+
+pub(super) fn warnings(directory: &Directory, stack: &Stack) -> Vec<String> {
     let is_for_other_environment = regex(NOT_FOR_PRODUCTION);
-    let found = PITFALLS
-        .iter()
-        .filter(|it| it.warning != WORKER || !directory.has("Procfile"))
+    let tables = [
+        (OF_DATABASES, stack.settings.has_database),
+        (OF_DJANGO, stack.file.is_some()),
+        (OF_PROCESSES, directory.has("Procfile")),
+        (OTHERS, false),
+    ];
+    let found = tables
+        .into_iter()
+        .filter(|(_, is_solved)| !is_solved)
+        .flat_map(|(table, _)| table)
         .filter_map(|pitfall| {
             let (paths, line) = (regex(pitfall.paths), regex(pitfall.line));
             let unless = pitfall.unless.map(regex);
@@ -143,16 +202,8 @@ pub(super) fn warnings(directory: &Directory) -> Vec<String> {
         });
     found
         .chain(missing_settings(directory))
-        .chain(missing_generated_code(directory))
-        .chain(pages_prefix(directory))
         .chain(unprepared_queries(directory))
-        .chain(prerendered_variables(directory))
         .collect()
-}
-
-fn is_comment(line: &str) -> bool {
-    let line = line.trim_start();
-    line.starts_with(['#', '*']) || line.starts_with("//")
 }
 
 /// Finds a settings file of which the upload has only an example, such as `config.php.dist`.
@@ -173,52 +224,11 @@ fn missing_settings(directory: &Directory) -> Option<String> {
     })
 }
 
-fn missing_generated_code(directory: &Directory) -> Option<String> {
-    let path = directory.code("templ").next()?;
-    let is_generated = directory.paths().any(|it| it.ends_with("_templ.go"));
-    (!is_generated).then(|| {
-        format!("{path}: its Go code is absent or ignored; add templ generate to the Dockerfile of fleet init")
-    })
-}
-
-/// Create React App takes the prefix of its files from `homepage`.
-fn pages_prefix(directory: &Directory) -> Option<String> {
-    let text = directory.text("package.json");
-    (text.contains("\"react-scripts\"") && is_match(r#""homepage": *"(https?://[^/"]+)?/\w"#, &text))
-        .then(|| "package.json: the site expects to be served below the path of homepage, but is at /; remove that setting".to_owned())
-}
-
 fn unprepared_queries(directory: &Directory) -> Option<String> {
     let is_prepared = directory.path().join(".sqlx").is_dir() || directory.has("sqlx-data.json");
-    let query = regex(r"sqlx(?s:.*)\bquery(_as|_scalar|_file)?!");
-    let path = directory
-        .code("rs")
-        .find(|path| !is_prepared && query.is_match(&directory.text(path)))?;
+    let query = r"sqlx(?s:.*)\bquery(_as|_scalar|_file)?!";
+    let path = directory.search("rs", query).filter(|_| !is_prepared)?;
     Some(format!(
         "{path}: SQLx checks queries against a database, which a build lacks; run cargo sqlx prepare, and commit its files"
-    ))
-}
-
-/// These may be secrets, so the user decides whether the build gets them.
-fn prerendered_variables(directory: &Directory) -> Option<String> {
-    directory.text("package.json").find("next build")?;
-    let mut names = BTreeSet::new();
-    for text in directory
-        .code("js jsx mjs ts tsx")
-        .map(|it| directory.text(it))
-    {
-        let uses = text.split("process.env.").skip(1);
-        let used = uses.filter_map(|it| {
-            it.split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
-                .next()
-        });
-        names.extend(
-            used.filter(|it| !is_public_variable(it) && !has_word("CI NODE_ENV PORT", it))
-                .map(str::to_owned),
-        );
-    }
-    Some(format!(
-        "Next.js renders static pages in the build, which does not get {}; for each that they need, add an ARG to the Dockerfile of fleet init",
-        join_paths(names)?
     ))
 }

@@ -14,7 +14,7 @@ const READS_VARIABLE: &str = r#"env\.PORT\b|["'`]\$?PORT["'`,]|\bPORT\b[^;]{0,20
 /// The ways to listen on a number, which is the only group of each.
 const IN_CODE: [&str; 6] = [
     r"\.(?:listen|start)\(\s*([0-9]{2,5})\s*[,)]",
-    r#"(?:(?:ListenAndServe|Listen|Run|Start|bind)\((?:"tcp",)?|\bAddr:)\s*"[\w.:\[\]]*:([0-9]{2,5})""#,
+    r#"(?:(?:ListenAndServe|Listen|Run|Start|UseUrls|bind)\((?:"tcp",)?|\bAddr:)\s*"[\w.:/*+\[\]]*:([0-9]{2,5})""#,
     r#"(?:bind|from|run|Server)\(\((?:"[\w.]*"|'[\w.]*'|\[[0-9, ]+\]), *([0-9]{2,5})\)"#,
     r#""(?:0\.0\.0\.0|127\.0\.0\.1):([0-9]{2,5})"\s*\.parse"#,
     r"\b(?:embeddedServer|launch|listen|run|run_app|run_server|serve)\([^)]*port\s*[=:]\s*([0-9]{2,5})\b",

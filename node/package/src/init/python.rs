@@ -7,6 +7,7 @@ use super::{
     directory::{Directory, parent},
     django,
     install::{Install, copy, install_and_copy, is_plain_path, without_match},
+    package_json::with_built_assets,
     stack::Stack,
 };
 use crate::error::Result;
@@ -45,13 +46,25 @@ pub(super) fn examine(directory: &Directory, file: &str) -> Result<Option<Stack>
     let install = install_lines(directory, file, server);
     let mut stack = Stack::new(format!("{file}: Python {python}"), command.map(Some));
     stack.listener = is_script.then_some("py");
+    stack.is_sticky = ["gradio", "socketio", "streamlit"]
+        .into_iter()
+        .any(depends_on)
+        && !directory.is_heroku_deploy;
+    if let Some(path) = directory
+        .search("py", r"__main__(?s:.*)(create_all|init_db)\(")
+        .filter(|_| !is_script)
+    {
+        stack.warnings.push(format!(
+            "{path}: a server skips the block for __main__; create the tables outside of it"
+        ));
+    }
     if directory.has("alembic.ini") {
         stack.migration = Some("alembic upgrade head".into());
     } else if directory.has("migrations/alembic.ini") {
         stack.migration = Some("flask db upgrade".into());
     }
     let stack = stack.with("version", python).with("install", install);
-    Ok(Some(django::extend(directory, stack)))
+    with_built_assets(django::extend(directory, stack), directory).map(Some)
 }
 
 /// Returns the lines that install the dependencies in `file` and `server`, and copy the source.

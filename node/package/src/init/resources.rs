@@ -2,34 +2,25 @@
 
 use fleet_manifest::compose::quoted;
 
-use super::directory::Directory;
+use super::{
+    directory::Directory,
+    patterns::{capture, is_comment},
+};
 
-const DEPENDENCY_FILES: [&str; 9] = [
-    "package.json",
-    "requirements.txt",
-    "pyproject.toml",
-    "Pipfile",
-    "Gemfile",
-    "go.mod",
-    "Cargo.toml",
-    "composer.json",
-    "mix.exs",
-];
-/// The type, the prefix of its variable, and the libraries that connect to it.
-const DRIVERS: [(&str, &str, &str); 3] = [
+pub(super) const DEPENDENCY_FILES: &str = "package.json requirements.txt requirements/base.txt requirements/production.txt \
+    pyproject.toml Pipfile Gemfile go.mod Cargo.toml composer.json mix.exs";
+/// The type, and the libraries that connect to it.
+const DRIVERS: [(&str, &str); 3] = [
     (
         "postgres",
-        "DATABASE",
         "pg postgres psycopg psycopg2 psycopg2-binary asyncpg pgx pq tokio-postgres postgrex ext-pdo_pgsql",
     ),
     (
         "mysql",
-        "DATABASE",
         "mysql mysql2 mysqlclient pymysql trilogy myxql ext-pdo_mysql",
     ),
     (
         "redis",
-        "REDIS",
         "redis ioredis go-redis django-redis sidekiq resque bull bullmq rq redix predis ext-redis",
     ),
 ];
@@ -40,17 +31,41 @@ pub(super) struct Resource {
     /// The app reads `PREFIX_URL`.
     pub(super) prefix: String,
     pub(super) version: Option<String>,
+    /// If the app reads others instead: `NAME` or `NAME=FORM`.
+    pub(super) variables: Vec<String>,
 }
 
 impl Resource {
+    pub(super) fn new(kind: &'static str, prefix: &str) -> Self {
+        Self {
+            kind,
+            prefix: prefix.into(),
+            version: None,
+            variables: Vec::new(),
+        }
+    }
+
     /// With this name, setting the app's variable selects an external database.
     pub(super) fn name(&self) -> String {
         self.prefix.to_ascii_lowercase().replace('_', "-")
     }
 
-    /// Its entry in the `resources` of a service.
-    pub(super) fn binding(&self) -> String {
-        quoted(&format!("{}:{}_URL", self.name(), self.prefix))
+    pub(super) fn bound(&self) -> Vec<String> {
+        match self.variables.is_empty() {
+            true => vec![format!("{}_URL", self.prefix)],
+            false => self.variables.clone(),
+        }
+    }
+
+    /// Its entries in the `resources` of a service.
+    pub(super) fn bindings(&self) -> Vec<String> {
+        let entry = |it| format!("- {}", quoted(&format!("{}:{it}", self.name())));
+        self.bound().into_iter().map(entry).collect()
+    }
+
+    /// Whether an app needs only one of the two.
+    pub(super) fn replaces(&self, other: &Self) -> bool {
+        (self.kind == "redis") == (other.kind == "redis")
     }
 
     /// Its entry in the `resources` at the top.
@@ -68,36 +83,35 @@ impl Resource {
     }
 }
 
-/// Returns the resources that the app has a library for, each with the reason. A library does not
-/// prove that the app needs a new database, so they are only proposed.
+/// Returns the types of resources that the app has a library for, each with the library.
+pub(super) fn drivers(directory: &Directory) -> Vec<(&'static str, &'static str)> {
+    let mut text = directory.texts(DEPENDENCY_FILES).to_ascii_lowercase();
+    let schema = directory.text("prisma/schema.prisma");
+    text.extend(capture(
+        r#"(?m)^\s*provider *= *"(mysql|postgres)"#,
+        &schema,
+    ));
+    let words: Vec<_> = text
+        .lines()
+        .filter(|it| !is_comment(it) && !it.contains("description") && !it.contains("// indirect"))
+        .flat_map(|it| it.split(|c: char| !c.is_alphanumeric() && c != '-' && c != '_'))
+        .collect();
+    let used = |libraries: &'static str| libraries.split(' ').find(|it| words.contains(it));
+    Vec::from_iter(DRIVERS.iter().filter_map(|it| Some((it.0, used(it.1)?))))
+}
+
+/// A library alone does not show how the app finds its database, so these are only proposed.
 pub(super) fn suggested(
     directory: &Directory,
     declared: &[Resource],
-    of_framework: Option<(Resource, String)>,
-) -> Vec<(Resource, String)> {
-    let has_database = declared.iter().any(|it| it.kind != "redis");
-    let mut found = Vec::from_iter(of_framework.filter(|_| !has_database));
-    for file in DEPENDENCY_FILES {
-        let text = directory.text(file).to_ascii_lowercase();
-        let lines = text
-            .lines()
-            .filter(|it| !it.trim_start().starts_with(['#', '/']) && !it.contains("description"));
-        let words: Vec<_> = lines
-            .flat_map(|it| it.split(|c: char| !c.is_alphanumeric() && c != '-' && c != '_'))
-            .collect();
-        for (kind, prefix, libraries) in DRIVERS {
-            let mut known = declared.iter().chain(found.iter().map(|it| &it.0));
-            let is_new = known.all(|it| it.kind != kind && it.prefix != prefix);
-            if let Some(library) = libraries.split(' ').find(|it| is_new && words.contains(it)) {
-                found.push((
-                    Resource {
-                        kind,
-                        prefix: prefix.into(),
-                        version: None,
-                    },
-                    format!("{file}: {library} suggests a {kind} resource"),
-                ));
-            }
+    findings: &mut Vec<String>,
+) -> Vec<Resource> {
+    let mut found = Vec::new();
+    for (kind, library) in drivers(directory) {
+        let new = Resource::new(kind, if kind == "redis" { "REDIS" } else { "DATABASE" });
+        if !declared.iter().chain(&found).any(|it| it.replaces(&new)) {
+            findings.push(format!("the dependency {library} suggests a {kind} resource; to get one, uncomment it in the fleet.yml of fleet init"));
+            found.push(new);
         }
     }
     found

@@ -71,8 +71,9 @@ pub(super) fn examine(directory: &Directory, file: &str) -> Result<Option<Stack>
         );
     }
     if is_rails {
-        // An app with a Procfile may already run, with the key in its credentials.
-        stack.generated = (!directory.has("Procfile")).then_some(("SECRET_KEY_BASE", None));
+        stack
+            .generated
+            .extend((!directory.is_heroku_deploy).then_some(("SECRET_KEY_BASE", None)));
         stack.ignored = "config/credentials/*.key\nconfig/master.key\n";
         if directory
             .code("enc")

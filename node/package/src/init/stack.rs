@@ -23,16 +23,31 @@ pub(super) struct Stack {
     pub(super) published: &'static [&'static str],
     /// Further lines of `.dockerignore`.
     pub(super) ignored: &'static str,
-    /// The framework's secret, with its length if that is fixed.
-    pub(super) generated: Option<(&'static str, Option<u8>)>,
-    /// A variable whose default would break the app.
-    pub(super) required: Option<&'static str>,
-    /// A resource to propose, with the reason.
-    pub(super) database: Option<(Resource, String)>,
-    /// A release command to propose.
+    /// Secrets, each with its length if that is fixed.
+    pub(super) generated: Vec<(&'static str, Option<u8>)>,
+    /// The database that the framework is configured for.
+    pub(super) database: Option<Resource>,
+    /// The command that creates and updates the tables.
     pub(super) migration: Option<String>,
+    pub(super) settings: Settings,
+    /// The path and text of a further file to write.
+    pub(super) file: Option<(String, String)>,
     /// Whether each frontend has its own sessions by default.
     pub(super) is_sticky: bool,
+}
+
+/// What the manifest gives to each service.
+#[derive(Default)]
+pub(super) struct Settings {
+    /// Entries of `environment`.
+    pub(super) defaults: Vec<String>,
+    pub(super) addresses: BTreeMap<&'static str, &'static str>,
+    pub(super) build_secrets: Vec<String>,
+    pub(super) resources: Vec<Resource>,
+    /// The directory of a SQLite file.
+    pub(super) volume: Option<&'static str>,
+    /// Whether a resource or the volume has the app's tables.
+    pub(super) has_database: bool,
 }
 
 impl Stack {
@@ -46,12 +61,23 @@ impl Stack {
             command,
             published: &[],
             ignored: "",
-            generated: None,
-            required: None,
+            generated: Vec::new(),
+            settings: Settings::default(),
+            file: None,
             database: None,
             migration: None,
             is_sticky: false,
         }
+    }
+
+    /// Whether the manifest gives a value to a variable.
+    pub(super) fn provides(&self, name: &str) -> bool {
+        let settings = &self.settings;
+        let bound = settings.resources.iter().flat_map(Resource::bound);
+        let mut entries = bound.chain(settings.defaults.clone());
+        entries.any(|it| it.split('=').next() == Some(name))
+            || settings.addresses.contains_key(name)
+            || self.generated.iter().any(|it| it.0 == name)
     }
 
     pub(super) fn with(mut self, name: &'static str, value: impl Into<String>) -> Self {

@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
+mod databases;
 mod languages;
 mod layouts;
 mod warnings;
@@ -217,7 +218,7 @@ fn the_layouts_of_common_frameworks_are_recognised() {
         (&[bin, ("src/main.rs", "")], "release/shop"),
         (&[bin], "release/migrate"),
         (&go, "exec bin/shop"),
-        (&rails, "RUN npm install\nCOPY . .\n"),
+        (&rails, "npm install --legacy-peer-deps\nCOPY . .\n"),
     ];
     for (files, expected) in cases {
         let text = init(files);

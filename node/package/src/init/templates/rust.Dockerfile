@@ -6,4 +6,6 @@ RUN cargo build --release && mkdir /programs && find target/release -maxdepth 1 
 FROM buildpack-deps:bookworm{{variant}}
 WORKDIR /app
 COPY . .
+# Some apps do not start without this file.
+RUN touch .env
 COPY --from=build /programs target/release

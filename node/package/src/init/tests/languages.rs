@@ -40,8 +40,8 @@ fn php_is_run_from_its_document_root() {
             "composer install",
             "npm run build",
             "APP_KEY, length: 32",
-            "- DB_CONNECTION",
-            "db:DB_URL",
+            "DB_CONNECTION=mysql",
+            "database:DB_HOST",
         ],
     );
     let heroku = |line| {

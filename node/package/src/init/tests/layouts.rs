@@ -4,7 +4,7 @@ use super::{expect, init};
 
 const PAGE: (&str, &str) = ("index.html", "");
 const PIP: (&str, &str) = ("requirements.txt", "");
-const MANAGE: &str = "DJANGO_SETTINGS_MODULE";
+const MANAGE: &str = "'DJANGO_SETTINGS_MODULE', 'a.settings'";
 
 fn with_start(line: &str) -> String {
     format!(r#"{{"scripts": {{"start": "{line}", "dev": "vite", "build": "a"}}}}"#)
@@ -94,6 +94,12 @@ fn a_fixed_port_becomes_the_port_of_the_service() {
         ),
         (node, "a.js", "app.listen(99999)", 3000),
         (node, "a.test.js", "app.listen(5000)", 3000),
+        (
+            ("a.csproj", "Microsoft.NET.Sdk.Web <TargetFramework>net8.0<"),
+            "a.cs",
+            r#"app.Run("http://localhost:4000")"#,
+            4000,
+        ),
         (go, "main.go", r#"e.Start("127.0.0.1:8585")"#, 8585),
         (go, "main.go", r#"http.Server{Addr: ":90"}"#, 90),
         (rust, "src/main.rs", "from(([0, 0, 0, 0], 3000))", 3000),
@@ -191,8 +197,7 @@ fn the_python_file_that_has_the_app_is_run() {
 
 #[test]
 fn frameworks_get_their_secrets_and_build_steps() {
-    let settings =
-        "A = config('SECRET_KEY')\nB = os.environ['DATABASE_URL']\nC = env('C', default=1)";
+    let settings = "MIDDLEWARE = []\nA = config('SECRET_KEY')\nB = os.environ['DATABASE_URL']\nC = env('C', default=1)";
     expect(
         &[
             ("requirements/prod.txt", ""),
@@ -227,7 +232,7 @@ fn frameworks_get_their_secrets_and_build_steps() {
     let prisma = r#"{"scripts": {"start": "a"}, "devDependencies": {"prisma": "6"}}"#;
     expect(
         &[("package.json", prisma), ("prisma/schema.prisma", "")],
-        &["prisma generate", "prisma db push"],
+        &["prisma generate"],
     );
     let pom = ("pom.xml", "springframework.boot <profile>\n<id>prod</id>");
     expect(&[pom, ("src/main/A.java", "")], &["-Pprod package"]);

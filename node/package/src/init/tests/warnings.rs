@@ -4,7 +4,7 @@ use super::plan_for;
 
 /// A path, its text with and without the problem, and a part of the warning.
 #[rustfmt::skip]
-const CASES: [(&str, &str, &str, &str); 23] = [
+const CASES: &[(&str, &str, &str, &str)] = &[
     ("a.py", "SQLALCHEMY_DATABASE_URI = 'sqlite:///a'", "A = getenv('DATABASE_URI', 'sqlite:///a')", "SQLite"),
     ("a.cs", "a.UseInMemoryDatabase(b)", "a.UseNpgsql(b)", "in memory"),
     ("config/database.yml", "adapter: sqlite3", "adapter: sqlite3\nadapter: postgresql", "SQLite"),
@@ -19,14 +19,21 @@ const CASES: [(&str, &str, &str, &str); 23] = [
     ("db.php", "mysql_connect($a)", "mysqli_connect($a)", "PHP 7"),
     ("vite.config.js", "  base: '/shop/'", "  base: '/'", "below a path"),
     ("vite.config.js", "  proxy: {", "  // proxy: {", "this proxy"),
-    ("package.json", r#"{"react-scripts": 5, "homepage": "https://a.test/b"}"#, r#"{"react-scripts": 5, "homepage": "https://a.test/"}"#, "homepage"),
+    ("a.js", "multer.diskStorage(a)", "multer.memoryStorage()", "uploaded files"),
+    ("a.js", "fetch('http://localhost:81/a')", "fetch('/a')", "go to localhost"),
+    ("a.js", "db.sync({ force: true })", "db.sync()", "drops its tables"),
+    ("a.js", "'$env/static/private'", "'$env/dynamic/private'", "no private variables"),
+    ("a.py", "st.secrets['A']", "os.environ['A']", "secrets.toml"),
+    ("app.py", "app = Flask()\n__main__\n db.create_all()", "app = Flask()\ndb.create_all()", "skips the block"),
+    ("app/page.tsx", "await db.a()", "'force-dynamic'\nawait db.a()", "make it dynamic"),
+    ("pom.xml", "com.h2database", "com.h2database postgresql", "embedded"),
     ("requirements.txt", "pywin32==1", "pywin32==1; os_name == 'nt'", "only for Windows"),
     ("requirements.txt", "celery==5", "celery-types", "background jobs"),
     ("config/prod.exs", "import_config \"prod.secret.exs\"", "", "runtime.exs"),
     ("go.mod", "github.com/spf13/cobra v1.2.3", "github.com/spf13/cobra v1.2.3 // indirect", "subcommand"),
     ("main.py", "serve(settings.port)", "serve(os.environ['PORT'])", "read $PORT"),
     ("main.py", "run(port=81)\nrun(port=82)", "run(port=81)", "listens on 81"),
-    ("package.json", r#"{"scripts": {"build": "a"}}"#, r#"{"scripts": {"lint": "a"}}"#, "not built"),
+    ("package.json", r#"{"dependencies": {"a": "1"}}"#, r#"{"scripts": {"lint": "a"}}"#, "not built"),
     (".gitignore", "config.ini", "", "create it from config.ini.dist"),
 ];
 
@@ -43,7 +50,7 @@ fn each_problem_gets_a_warning_until_it_is_solved() {
         ];
         plan_for(&files).unwrap().warnings.concat()
     };
-    for (path, bad, good, warning) in CASES {
+    for &(path, bad, good, warning) in CASES {
         assert!(warnings((path, bad)).contains(warning), "{bad}");
         assert!(!warnings((path, good)).contains(warning), "{good}");
     }

@@ -10,7 +10,7 @@ use super::{
 };
 
 const URLS: &str = "DATABASE_URL DATABASE_URI POSTGRES_URL DB_URL SQLALCHEMY_DATABASE_URI";
-const PART: &str = r"^(DATABASE_|DB_|MYSQL_|PG|POSTGRES_)(DATABASE|DB|HOST(NAME)?|NAME|PASS(WORD)?|PORT|USER(NAME)?)$";
+const PART: &str = r"^(DATABASE_|DB_?|MYSQL_|PG|POSTGRES_)(DATABASE|DB|HOST(NAME)?|NAME|PASS(WORD)?|PORT|USER(NAME)?)$";
 /// These need the database of one provider, or an extension that the resource lacks.
 const SPECIAL: &str =
     "@neondatabase|@planetscale|@vercel/postgres|supabase|-accelerate|pgvector|postgis";
@@ -38,7 +38,10 @@ pub(super) fn connect(directory: &Directory, names: &Names, stack: &mut Stack) {
     stack.settings.has_database = database.is_some() || stack.settings.volume.is_some();
     stack.settings.resources.extend(database);
     let code = "cs go gradle js kts php properties py rs ts xml yaml yml";
-    if stack.settings.has_database
+    let has_migrations = directory
+        .code("cs")
+        .any(|it| it.ends_with("ModelSnapshot.cs"));
+    if (stack.settings.has_database || has_migrations)
         && stack.migration.is_none()
         && directory.search(code, MIGRATES).is_none()
     {

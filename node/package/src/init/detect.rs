@@ -136,6 +136,13 @@ fn other_apps(directory: &Directory, found: &Detected, language: &Language) -> O
                     .as_ref()
                     .is_some_and(|it| it.builds(directory, parent(path)))
         }
+        "pyproject.toml" | "requirements.txt" if !parent(path).is_empty() => {
+            language.marker(directory).is_some_and(|it| {
+                directory
+                    .text(it)
+                    .contains(parent(path).trim_end_matches('/'))
+            })
+        }
         name => language
             .markers
             .split(' ')

@@ -204,6 +204,8 @@ pub(super) fn parent(path: &str) -> &str {
 }
 
 pub(super) fn has_extension(path: &str, extensions: &str) -> bool {
+    // The generator of Express writes this script without an extension.
+    let path = if path == "bin/www" { "www.js" } else { path };
     path.rsplit_once('.')
         .is_some_and(|(_, it)| has_word(extensions, &it.to_ascii_lowercase()))
 }

@@ -14,8 +14,10 @@ pub(super) fn examine(directory: &Directory, _: &str) -> Result<Option<Stack>> {
     let uses = |names: &str| capture(&format!(r"\{{\s*:({names}),"), &mix).is_some();
     let lowest = capture(r#"elixir:\s*"[~>= ]*1\.([0-9]+)"#, &mix).and_then(|it| it.parse().ok());
     let version = directory.version(&[], &["elixir"], 2)?;
-    let version =
-        version.unwrap_or_else(|| format!("1.{}", DEFAULT_MINOR.max(lowest.unwrap_or(0))));
+    // Since 1.15, Mix hides the parts of OTP that older packages use without declaring them.
+    let is_old = capture(r#":phoenix, *"~> *(1\.[0-6]\.)"#, &mix).is_some();
+    let suitable = if is_old { 14 } else { DEFAULT_MINOR };
+    let version = version.unwrap_or_else(|| format!("1.{}", suitable.max(lowest.unwrap_or(0))));
     let command = match uses("phoenix") {
         true => Ok("phx.server"),
         false if uses("bandit|cowboy|plug_cowboy") => Ok("run --no-halt"),

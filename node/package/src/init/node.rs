@@ -69,6 +69,13 @@ pub(super) fn examine(directory: &Directory, _: &str) -> Result<Option<Stack>> {
         .with("install", install_and_copy(&[package.install(directory)]))
         .with("build", build.unwrap_or_default());
     stack.warnings.extend(note);
+    if package.uses("@nestjs/cli") {
+        // A TypeScript file outside of `src` moves the output.
+        stack = stack.with(
+            "link",
+            "RUN [ ! -f dist/src/main.js ] || ln -sf src/main.js dist/main.js",
+        );
+    }
     // Bun's own server reads `$PORT` too.
     has_framework |= package.bun_version.is_some() && !package.uses("elysia express fastify koa");
     stack.listener = (!has_framework).then_some("cjs js mjs mts ts");

@@ -76,6 +76,42 @@ const OF_DJANGO: &[Pitfall] = &[
 
 const OTHERS: &[Pitfall] = &[
     Pitfall {
+        paths: r"^package\.json$",
+        line: r#""((post|pre)?build|postinstall)": *"[^"]*(migrat|db[: ]push)"#,
+        unless: None,
+        warning: "the build has no database; move the migration from its script to release in fleet.yml",
+    },
+    Pitfall {
+        paths: r"^package\.json$",
+        line: r#""(post|pre)?build": *"[^"]*\b(cypress|karma|ng test|playwright)\b"#,
+        unless: None,
+        warning: "the build has no browser; remove the tests from its script",
+    },
+    Pitfall {
+        paths: r"^(go\.mod|package\.json|requirements\.txt)$",
+        line: r#"(?i)(go-broadcast|/melody|/websocket) v[\w.+-]+$|"(socket\.io|ws)":|^flask.socketio"#,
+        unless: Some("(?i)redis"),
+        warning: "a message from memory reaches only the clients of one frontend; if the app broadcasts, set scale: 1",
+    },
+    Pitfall {
+        paths: r"^requirements.*\.txt$",
+        line: r"(?i)^django==(1\.|2\.0|2\.1(\.[0-4])?$)",
+        unless: Some("(?i)mysql|psycopg"),
+        warning: "Django before 2.1.5 breaks the tables of a current SQLite; upgrade it",
+    },
+    Pitfall {
+        paths: r"^database/schema/(mariadb|mysql|pgsql)-",
+        line: r"CREATE TABLE",
+        unless: None,
+        warning: "Laravel loads this file with the database's client program; install that in the Dockerfile",
+    },
+    Pitfall {
+        paths: r"^(routes/console|app/Console/Kernel)\.php$",
+        line: r"Schedule::|\$schedule->",
+        unless: None,
+        warning: "nothing runs the scheduled tasks; add a timer for php artisan schedule:run to fleet.yml",
+    },
+    Pitfall {
         paths: r"\.(js|properties|ts|ya?ml)$",
         line: r"ddl-auto\W+create|\.sync\(\{ *force: true",
         unless: None,

@@ -51,7 +51,7 @@ pub(super) fn examine(directory: &Directory, file: &str) -> Result<Option<Stack>
         .any(depends_on)
         && !directory.is_heroku_deploy;
     if let Some(path) = directory
-        .search("py", r"__main__(?s:.*)(create_all|init_db)\(")
+        .search("py", r"__main__(?s:.*)(create_all|create_db\w*|init_db)\(")
         .filter(|_| !is_script)
     {
         stack.warnings.push(format!(

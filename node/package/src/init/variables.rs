@@ -15,7 +15,7 @@ use crate::report::join_paths;
 const CODE: &str = "cjs ex exs go js jsx mjs php prisma py rb rs ts tsx yml";
 const READ: &str = r#"(?:\benv\.|(?:(?i:env(?:iron)?(?:\.\w+|::var|!)?)[(\[]|\bconfig\(|[cC]onfigService\.get[\w<>]*\()\s*["'])([A-Z][A-Z0-9_]+)\b"#;
 /// Platforms and tools set these.
-const BUILT_IN: &str = r"^(ANALYZE|CI|DEV|HOME|MODE|PORT|PROD|SSR|\w+_ENV|DJANGO_SETTINGS_MODULE|NEXT_RUNTIME|PIDFILE|PUBLIC_URL|(BUNDLE|MIX_TEST|RAILS|VERCEL)\w*)$";
+const BUILT_IN: &str = r"^(ANALYZE|CI|DEV|HOME|MODE|PORT|PROD|SSR|\w+_ENV|DJANGO_SETTINGS_MODULE|NEXT_RUNTIME|PIDFILE|PUBLIC_URL|(BUNDLE|MIX_TEST|RAILS)\w*)$";
 /// Only the app itself knows these, so any random value works.
 const SECRETS: &str = "AUTH_SECRET BETTER_AUTH_SECRET COOKIE_SECRET NEXTAUTH_SECRET NUXT_SESSION_PASSWORD PAYLOAD_SECRET SESSION_SECRET";
 const OWN_URLS: &str = "APP_URL BETTER_AUTH_URL NEXTAUTH_URL";
@@ -25,8 +25,17 @@ pub(super) type Names = BTreeSet<String>;
 /// Returns the names in the code.
 pub(super) fn read(directory: &Directory) -> Names {
     let (read, built_in, mut names) = (regex(READ), regex(BUILT_IN), Names::new());
+    let destructured = regex(r"\{([A-Z0-9_,\s]+)\} *= *process\.env");
     for text in directory.code(CODE).map(|it| directory.text(it)) {
         let text = String::from_iter(text.split_inclusive('\n').filter(|it| !is_comment(it)));
+        for list in destructured.captures_iter(&text) {
+            names.extend(
+                list[1]
+                    .replace(',', " ")
+                    .split_whitespace()
+                    .map(str::to_owned),
+            );
+        }
         names.extend(read.captures_iter(&text).map(|it| it[1].to_owned()));
     }
     names.retain(|it| !built_in.is_match(it));
@@ -91,6 +100,7 @@ fn placeholder(name: &str, stack: &Stack) -> String {
         _ if has_word(SECRETS, name) => "0".repeat(32),
         _ if has_word(OWN_URLS, name) => "http://localhost".into(),
         _ if !name.contains("_UR") => "1".into(),
+        _ if name == "REDIS_URL" => "redis://localhost".into(),
         Some(resource) => format!("{}://localhost/unused", resource.kind),
         None => "file:/tmp/unused".into(),
     }

@@ -15,6 +15,13 @@ fn a_database_is_bound_to_the_variables_that_the_app_reads() {
     expect(&[NODE, READS_URL], &[RESOURCE, RELEASE, "npm run migrate"]);
     let parts = (".env.example", "DB_HOST=\nDB_USER=\nDB_PASS=");
     expect(&[NODE, parts], &[RESOURCE, "database:DB_PASS"]);
+    expect(
+        &[
+            NODE,
+            ("bin/www", "const { DBHOST, DBUSER, DBPASS } = process.env"),
+        ],
+        &["database:DBHOST"],
+    );
     let python = [
         ("requirements.txt", "SQLAlchemy\nasyncpg"),
         ("app.py", "os.getenv('DB_URL')"),

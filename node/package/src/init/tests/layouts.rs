@@ -229,6 +229,12 @@ fn frameworks_get_their_secrets_and_build_steps() {
         &[("Gemfile", "gem 'puma'"), ("config.ru", "")],
         &["exec puma"],
     );
+    let nest = r#"{"scripts": {"start": "a"}, "devDependencies": {"@nestjs/cli": "9"}}"#;
+    expect(&[("package.json", nest)], &["ln -sf src/main.js"]);
+    expect(
+        &[("mix.exs", r#"{:phoenix, "~> 1.6.0"}"#)],
+        &["elixir:1.14"],
+    );
     let prisma = r#"{"scripts": {"start": "a"}, "devDependencies": {"prisma": "6"}}"#;
     expect(
         &[("package.json", prisma), ("prisma/schema.prisma", "")],

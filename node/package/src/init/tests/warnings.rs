@@ -26,6 +26,13 @@ const CASES: &[(&str, &str, &str, &str)] = &[
     ("a.py", "st.secrets['A']", "os.environ['A']", "secrets.toml"),
     ("app.py", "app = Flask()\n__main__\n db.create_all()", "app = Flask()\ndb.create_all()", "skips the block"),
     ("app/page.tsx", "await db.a()", "'force-dynamic'\nawait db.a()", "make it dynamic"),
+    ("package.json", r#"{"build": "migrate && a"}"#, r#"{"build": "a"}"#, "has no database"),
+    ("package.json", r#"{"prebuild": "ng test"}"#, r#"{"test": "ng test"}"#, "no browser"),
+    ("requirements.txt", "Flask-SocketIO", "Flask-SocketIO\nredis", "scale: 1"),
+    ("requirements.txt", "Django==2.0.1", "Django==2.1.15", "2.1.5"),
+    ("database/schema/mysql-schema.sql", "CREATE TABLE", "", "client program"),
+    ("routes/console.php", "Schedule::call()", "// Schedule::call()", "timer"),
+    ("requirements.txt", "", "-e lib", "lib/pyproject.toml"),
     ("pom.xml", "com.h2database", "com.h2database postgresql", "embedded"),
     ("requirements.txt", "pywin32==1", "pywin32==1; os_name == 'nt'", "only for Windows"),
     ("requirements.txt", "celery==5", "celery-types", "background jobs"),
@@ -33,7 +40,7 @@ const CASES: &[(&str, &str, &str, &str)] = &[
     ("go.mod", "github.com/spf13/cobra v1.2.3", "github.com/spf13/cobra v1.2.3 // indirect", "subcommand"),
     ("main.py", "serve(settings.port)", "serve(os.environ['PORT'])", "read $PORT"),
     ("main.py", "run(port=81)\nrun(port=82)", "run(port=81)", "listens on 81"),
-    ("package.json", r#"{"dependencies": {"a": "1"}}"#, r#"{"scripts": {"lint": "a"}}"#, "not built"),
+    ("package.json", r#"{"dependencies": {"a": "1"}}"#, r#"{"scripts": {"lint": "a"}}"#, "package.json; if"),
     (".gitignore", "config.ini", "", "create it from config.ini.dist"),
 ];
 
@@ -45,6 +52,7 @@ fn each_problem_gets_a_warning_until_it_is_solved() {
             ("main.py", ""),
             ("manage.py", "DJANGO_SETTINGS_MODULE"),
             ("config.ini", ""),
+            ("lib/pyproject.toml", ""),
             ("config.ini.dist", ""),
             file,
         ];

@@ -104,6 +104,10 @@ fn environments(
     refuse_unsupported(&["env", verb.word])?;
     let mut verb = verb;
     if verb.word == "cache" && line.first().is_some_and(|word| word != "flush") {
+        let last = line.positional(line.count() - 1).unwrap_or_default();
+        if !["ON", "OFF"].iter().any(|it| it.eq_ignore_ascii_case(last)) {
+            return missing_subverb(verb, vec!["envs", "cache"], line);
+        }
         verb = find(&ENVIRONMENT_VERBS, "varnish").unwrap_or(verb);
     }
     let mut words = vec!["envs", verb.canonical];

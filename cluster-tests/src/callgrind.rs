@@ -3,6 +3,10 @@
 use std::process::Command;
 
 use anyhow::{Context as _, Result};
+use seccompiler::{
+    BpfProgram, SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition, SeccompFilter,
+    SeccompRule,
+};
 use tempfile::TempDir;
 
 use crate::binaries::binaries;
@@ -18,6 +22,7 @@ impl Callgrind {
     }
 
     pub(crate) fn fleetd(&self) -> Result<Command> {
+        hide_auxiliary_vector()?;
         let mut command = Command::new(installed("valgrind").context("valgrind is missing")?);
         command
             .args([
@@ -60,4 +65,18 @@ impl Callgrind {
             .find_map(|line| line.strip_prefix("totals: "));
         Ok(total.context("no total")?.parse::<f64>()? / OPERATIONS as f64)
     }
+}
+
+/// Lets `PR_GET_AUXV` fail for the children of this thread, as it does before Linux 6.4. Under valgrind
+/// 3.19, it returns the address of a vDSO that is no longer mapped, and rustix would read that.
+fn hide_auxiliary_vector() -> Result<()> {
+    const PR_GET_AUXV: u64 = 0x4155_5856;
+    let option = SeccompCondition::new(0, SeccompCmpArgLen::Dword, SeccompCmpOp::Eq, PR_GET_AUXV)?;
+    let filter = SeccompFilter::new(
+        [(libc::SYS_prctl, vec![SeccompRule::new(vec![option])?])].into(),
+        SeccompAction::Allow,
+        SeccompAction::Errno(libc::EINVAL as u32),
+        std::env::consts::ARCH.try_into()?,
+    )?;
+    Ok(seccompiler::apply_filter(&BpfProgram::try_from(filter)?)?)
 }

@@ -63,7 +63,8 @@ async fn commit_instructions(cluster: &Cluster) -> Result<f64> {
     wait::until("the first commit", async || set_limits(&api).await).await?;
     let work = async |count| {
         for _ in 0..count {
-            set_limits(&api).await?;
+            // The first ones can time out while valgrind translates the code.
+            wait::until("a commit", async || set_limits(&api).await).await?;
         }
         Ok(())
     };

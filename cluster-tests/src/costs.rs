@@ -1,4 +1,4 @@
-//! `./dev test --long costs`: compares the costs that do not depend on the load of the machine with their
+//! `./dev bench costs`: compares the costs that do not depend on the load of the machine with their
 //! record in docs/benchmarks.md.
 
 use std::process::Stdio;

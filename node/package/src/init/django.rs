@@ -46,6 +46,10 @@ pub(super) fn extend(directory: &Directory, mut stack: Stack) -> Stack {
             Some(&(kind, _)) if kind != "redis" && is_configured => {
                 stack.database = Some(Resource::new(kind, "DATABASE"))
             }
+            _ if is_match(r"(?m)^[^#\n]*backends\.(mysql|postgres)", &settings) => {
+                stack.warnings.push("Django's settings name a database server, but the dependencies have no driver; add it, and a resource in fleet.yml".into());
+                stack.settings.volume = settings.contains("sqlite").then_some("/data");
+            }
             _ => stack.settings.volume = settings.contains("sqlite").then_some("/data"),
         }
     }
@@ -54,6 +58,12 @@ pub(super) fn extend(directory: &Directory, mut stack: Stack) -> Stack {
             .captures_iter(&settings)
             .filter_map(|it| Some(it.get(1)?.as_str())),
     );
+    // The generated settings replace these, but the app's own must load first.
+    for (name, value) in [("ALLOWED_HOSTS", "*"), ("DEBUG", "0")] {
+        if stack.file.is_some() && names.contains(name) {
+            stack.settings.defaults.push(format!("{name}={value}"));
+        }
+    }
     if settings.contains("env.db(") || stack.database.is_some() {
         names.insert("DATABASE_URL");
     }

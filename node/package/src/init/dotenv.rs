@@ -6,7 +6,7 @@ use fleet_manifest::{dotenv::File, is_public_variable};
 
 use super::{directory::Directory, patterns::is_match};
 
-const EXAMPLES: &str = ".env.example .env.sample .env.template .env.local.example .env.dist .env-example .example.env env.example example.env";
+const EXAMPLES: &str = ".env.example .env.sample .env.template .env.local.example .env.dist .env-example .env_example .env-sample .env_sample sample.env .example.env env.example example.env";
 
 /// Returns the lines of `.dockerignore` that keep the files that a bundler reads, unless they may
 /// have a secret.

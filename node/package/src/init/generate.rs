@@ -10,7 +10,9 @@ use super::{
     dotenv,
     entrypoint::{self, Entrypoint},
     manifest::{INTERACTIVE_PROCESSES, Manifest},
-    nested, php, pitfalls, port,
+    needs, nested,
+    patterns::is_match,
+    php, pitfalls, port,
     procfile::{self, Process},
     resources, ruby,
     stack::Stack,
@@ -53,7 +55,12 @@ pub struct Setup {
 pub(crate) fn for_deploy(path: &Path) -> Result<Setup> {
     let mut directory = Directory::open(path)?;
     directory.is_heroku_deploy = directory.has("Procfile");
-    of_source(&directory, &Request::default())
+    let mut setup = of_source(&directory, &Request::default())?;
+    let has_data = |text: &str| text.contains("\nresources:") || text.contains("\n    volumes:");
+    if !directory.is_heroku_deploy && setup.files.iter().any(|it| has_data(&it.1)) {
+        setup.warnings.push("each deploy derives the databases and volumes from the code, so a commit can disconnect one; to prevent that, commit the files of fleet init".into());
+    }
+    Ok(setup)
 }
 
 /// Derives the files from the app's `Procfile`, `app.json` and code.
@@ -92,6 +99,14 @@ pub(super) fn of_source(directory: &Directory, request: &Request) -> Result<Setu
     let names = Vec::from_iter(services.iter().map(|it| it.0));
     let mut heroku = AppJson::read(directory, &names, detected.dockerfile().as_deref())?;
     heroku.add_needs_of(stack);
+    if detected.language.is_some() && !directory.is_heroku_deploy {
+        let open = needs::warnings(directory, stack, &heroku.resources);
+        setup.warnings.extend(open);
+        if pitfalls::broadcasts(directory) {
+            let count = heroku.counts.entry("web".into()).or_insert(1);
+            findings.push(format!("web has scale: {count}; a message from memory reaches only the clients of one frontend"));
+        }
+    }
     findings.extend(heroku.findings.clone());
     let suggested = resources::suggested(directory, &heroku.resources, findings);
     let has_commands = services.iter().any(|(_, command)| command.is_some());
@@ -129,7 +144,11 @@ fn configure(directory: &Directory, stack: &mut Stack) {
             .push(format!("SQLite starts empty, in the volume at {path}"));
     }
     variables::pass_to_build(directory, &read, stack);
-    let names = if example.is_empty() { read } else { example };
+    // Laravel's settings read more than a hundred optional variables.
+    let names = match directory.has("artisan") && !example.is_empty() {
+        true => example,
+        false => &read | &example,
+    };
     stack.notes.extend(variables::unset(&names, stack));
 }
 
@@ -257,7 +276,10 @@ fn find_stack(
     });
     if let [path] = &below[..] {
         let build = nested::build(directory, path)?;
-        if !can_start || build.starts_with('{') && !directory.has("Procfile") {
+        // An image without the code is for development, where that is mounted.
+        let text = directory.text(&format!("{path}/Dockerfile"));
+        let has_code = is_match(r"(?im)^\s*(add|copy) ", &text);
+        if !can_start || has_code && build.starts_with('{') && !directory.has("Procfile") {
             let found = detect::detect(&Directory::open(&directory.path().join(path))?, None)?;
             findings.push(format!("{path}/{}", found.stack.finding));
             return Ok((found, build));

@@ -104,7 +104,8 @@ pub(super) fn examine(directory: &Directory, marker: &str) -> Result<Option<Stac
 fn database(directory: &Directory, module: &str) -> Option<Resource> {
     let read = |it| directory.text(&format!("{module}src/main/resources/application.{it}"));
     let settings = ["properties", "yaml", "yml"].map(read).join("\n");
-    let local = r"(?m)^(?:spring\.datasource\.| +)url\b.*jdbc:(mariadb|mysql|postgresql)://(?:localhost|127\.|\$)";
+    // A host without a dot is this machine or a container of the developer.
+    let local = r"(?m)^(?:spring\.datasource\.| +)url\b.*jdbc:(mariadb|mysql|postgresql)://(?:[\w-]+[:/]|127\.|\$|.*\})";
     let driver = capture(local, &settings).filter(|_| settings.contains("spring"))?;
     let kind = ["mariadb", "mysql", "postgres"]
         .into_iter()

@@ -102,7 +102,7 @@ fn preparation(directory: &Directory, package: &Package) -> String {
     if package.uses("@sveltejs/kit") {
         lines += "ENV PROTOCOL_HEADER=x-forwarded-proto\n";
     }
-    if package.expanded_script("start").contains("--env-file") {
+    if package.json["scripts"].to_string().contains("--env-file") {
         lines += "RUN touch .env\n";
     }
     lines
@@ -208,6 +208,10 @@ fn server(directory: &Directory, package: &Package) -> Option<String> {
         ) || lines.contains("next start") && is_exported(directory, package)
     };
     if let Some((name, line)) = start.filter(|(name, _)| !is_for_development(name)) {
+        // The image has the build, which may need more memory than a frontend has.
+        let line = capture(r"^(?:npm run|pnpm|yarn) build *&& *(.+)", line)
+            .filter(|_| package.build_script() == Some("build"))
+            .unwrap_or(line);
         // Run the script without npm, so that the app receives the stop signal. Only a `pre`
         // script needs npm. nodemon would keep a crashed app's frontend alive.
         return Some(

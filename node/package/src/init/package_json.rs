@@ -26,7 +26,8 @@ const BUNDLED: &str = "astro cjs html js jsx mdx mjs mts svelte ts tsx vue";
 pub(super) const DEFAULT_NODE: u32 = 22;
 /// A package, its first release that works with a later Node, and the Node for earlier releases.
 /// Most of these have webpack 4, whose hashes OpenSSL 3 lacks.
-const OLD_PACKAGES: [(&str, &str, u32); 12] = [
+const OLD_PACKAGES: [(&str, &str, u32); 13] = [
+    ("laravel-mix", "4", 10),
     ("gulp", "4", 10),
     ("node-sass", "4.14", 12),
     ("node-sass", "6", 14),
@@ -141,7 +142,10 @@ impl Package {
                 self.pnpm_version(directory)
             ),
             Some("yarn.lock") => &format!("{COREPACK} && yarn install"),
-            Some("package-lock.json") => "npm ci || npm ci --legacy-peer-deps",
+            // `npm ci` refuses a lock file that is behind package.json.
+            Some("package-lock.json") => {
+                "npm ci || npm ci --legacy-peer-deps || npm install --legacy-peer-deps"
+            }
             Some(_) => "bun install --frozen-lockfile",
             None if self.bun_version.is_some() => "bun install",
             None => "npm install || npm install --legacy-peer-deps",
@@ -326,10 +330,15 @@ fn node_version(directory: &Directory, json: &Value) -> Result<u32> {
     let range = range.rsplit('|').next().unwrap_or_default().trim();
     let pinned = directory.version(&[".nvmrc", ".node-version"], &["node", "nodejs"], 1)?;
     let exact = major(range).filter(|_| !range.starts_with('>') || range.contains('<'));
+    // npm 6 wrote this format, so native modules in it predate the current Node.
+    let is_old = directory
+        .text("package-lock.json")
+        .contains("\"lockfileVersion\": 1,")
+        && !directory.is_heroku_deploy;
     let suitable = OLD_PACKAGES
         .into_iter()
         .find(|(name, first, _)| requirement(json, name).is_some_and(|it| is_older(it, first)))
-        .map_or(DEFAULT_NODE, |it| it.2);
+        .map_or(if is_old { 16 } else { DEFAULT_NODE }, |it| it.2);
     // A range such as `>=14` names the oldest version that works, which is not the one to run.
     Ok(exact
         .or(pinned.as_deref().and_then(major))

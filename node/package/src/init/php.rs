@@ -67,6 +67,11 @@ pub(super) fn examine(directory: &Directory, marker: &str) -> Result<Option<Stac
         version.unwrap_or("8".into()),
         root.unwrap_or("public/".into()),
     );
+    // The plugins and scripts in a lock file of Composer 1 fail with Composer 2.
+    let api = lock["plugin-api-version"].as_str().unwrap_or("1");
+    let is_old = version == "7.4" && !lock.is_null() && api.starts_with('1');
+    let installer =
+        (!composer.is_null()).then_some(if is_old { "@composer-1" } else { "@composer" });
     let has = |name| directory.has(&format!("{root}{name}"));
     let rule = match root.as_str() {
         "" => Some(PROJECT_FILES),
@@ -82,7 +87,7 @@ pub(super) fn examine(directory: &Directory, marker: &str) -> Result<Option<Stac
         rule.map(|it| format!("'{it}' \\")).unwrap_or_default(),
     )
     .with("root", root)
-    .with("extensions", extensions(&requirements, !composer.is_null()));
+    .with("extensions", extensions(&requirements, installer));
     stack.is_sticky = true;
     stack.notes.push("files that the app writes in /var/www/html are lost at each restart; to keep a directory, add it to volumes in fleet.yml".into());
     if directory.has("artisan") {
@@ -207,7 +212,7 @@ fn document_root(directory: &Directory) -> Result<Option<String>> {
         .map(str::to_owned))
 }
 
-fn extensions(requirements: &[&Value], has_composer: bool) -> String {
+fn extensions(requirements: &[&Value], composer: Option<&str>) -> String {
     let names = requirements
         .iter()
         .filter_map(|it| it.as_object())
@@ -219,7 +224,7 @@ fn extensions(requirements: &[&Value], has_composer: bool) -> String {
     all.extend(
         USUAL_EXTENSIONS
             .split(' ')
-            .chain(has_composer.then_some("@composer"))
+            .chain(composer)
             .map(str::to_owned),
     );
     Vec::from_iter(all).join(" ")

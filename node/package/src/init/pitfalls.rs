@@ -1,5 +1,9 @@
 //! Warns of what a generated Dockerfile cannot get right without a change of the app.
 
+use std::sync::LazyLock;
+
+use regex::Regex;
+
 use super::{
     directory::Directory,
     patterns::{is_comment, regex},
@@ -18,7 +22,7 @@ struct Pitfall {
 
 const DJANGO_SETTINGS: &str = r"settings(\.py|/prod\w*\.py)$";
 /// Files with these names configure other environments than production.
-const NOT_FOR_PRODUCTION: &str = r"(?i)(^|[/._-])(dev|development|local|test|testing|example|sample|seeds?|seeder)[/._-]|application-(?:[^p]|p[^r])";
+const NOT_FOR_PRODUCTION: &str = r"(?i)(^|[/._-])(dev|development|local|test|\w*tests|testing|seeds?|seeder)[/._-]|(^|[/._-])(example|sample)[._-]|application-(?:[^p]|p[^r])";
 
 /// These apply unless the manifest has the database.
 const OF_DATABASES: &[Pitfall] = &[
@@ -74,7 +78,33 @@ const OF_DJANGO: &[Pitfall] = &[
     },
 ];
 
+/// This applies unless the manifest limits the frontends.
+const BROADCAST: Pitfall = Pitfall {
+    paths: r"^(go\.mod|package\.json|requirements\.txt|pom\.xml|build\.gradle)$|\.(cs|py)$",
+    line: r#"(?i)(go-broadcast|/melody|/websocket) v[\w.+-]+$|"(socket\.io|ws)":|^flask.socketio|starter-websocket|\.MapHub<|InMemoryChannelLayer|^@\w+\.websocket\("#,
+    unless: Some("(?i)redis"),
+    warning: "a message from memory reaches only the clients of one frontend; if the app broadcasts, set scale: 1",
+};
+
 const OTHERS: &[Pitfall] = &[
+    Pitfall {
+        paths: r"(?i)(^|/)(api|app|controllers?|handlers?|main|models?|routes?|server|services?|stor\w+|views)(/.*)?\.(cs|go|java|js|py|rb|rs|ts)$",
+        line: r#"\b(writeFile(Sync)?|WriteFile|File\.(write|WriteAll\w+)|Files\.write\w*|fs::write|(json|pickle)\.dump)\(|FileMode\.Create|\bopen\(.*, *["'][aw]b?["']"#,
+        unless: Some("(?i)tempfile|te?mp_?dir"),
+        warning: "files that this code writes are lost at each restart; if they are data, keep them in a volume",
+    },
+    Pitfall {
+        paths: r"^(Gemfile|Pipfile|package\.json|pyproject\.toml|requirements.*\.txt)$",
+        line: r#"(?i)^\s*(gem )?["']?(fluent-ffmpeg|ffmpeg-python|gdal|opencv-python|pdf2image|puppeteer|pyaudio|pydub|pyodbc|pytesseract|python-ldap|ruby-vips)(["'=<>~ ]|$)"#,
+        unless: None,
+        warning: "a dependency needs a system package, such as FFmpeg, libGL or a browser; install that in the Dockerfile",
+    },
+    Pitfall {
+        paths: r"^(api|(netlify/)?functions)/.*\.[jt]s$",
+        line: r"exports\.handler|export (default )?(async )?(const|function) (handler|onRequest)|VercelRequest",
+        unless: None,
+        warning: "nothing runs a provider's serverless functions; serve them from the app",
+    },
     Pitfall {
         paths: r"^package\.json$",
         line: r#""((post|pre)?build|postinstall)": *"[^"]*(migrat|db[: ]push)"#,
@@ -86,12 +116,6 @@ const OTHERS: &[Pitfall] = &[
         line: r#""(post|pre)?build": *"[^"]*\b(cypress|karma|ng test|playwright)\b"#,
         unless: None,
         warning: "the build has no browser; remove the tests from its script",
-    },
-    Pitfall {
-        paths: r"^(go\.mod|package\.json|requirements\.txt)$",
-        line: r#"(?i)(go-broadcast|/melody|/websocket) v[\w.+-]+$|"(socket\.io|ws)":|^flask.socketio"#,
-        unless: Some("(?i)redis"),
-        warning: "a message from memory reaches only the clients of one frontend; if the app broadcasts, set scale: 1",
     },
     Pitfall {
         paths: r"^requirements.*\.txt$",
@@ -118,8 +142,8 @@ const OTHERS: &[Pitfall] = &[
         warning: "the app drops its tables at each start; turn that off",
     },
     Pitfall {
-        paths: r"\.(js|py|rb|ts)$",
-        line: r"\bdiskStorage\(|multer\(\{ *dest|models\.(File|Image)Field\(|has_(many|one)_attached|mount_uploader|UPLOAD_FOLDER|^from wagtail\.images",
+        paths: r"\.(cs|ex|go|java|js|kt|php|py|rb|ts)$",
+        line: r"\bdiskStorage\(|multer\(\{ *dest|models\.(File|Image)Field\(|has_(many|one)_attached|mount_uploader|UPLOAD_(DIR|FOLDER)|request\.files|FileAllowed\(|\bUploadFile\b|\.FormFile\(|\bIFormFile\b|\bMultipartFile\b|move_uploaded_file|->store(As|Publicly)?\(.\w+.,|consume_uploaded_entr|express-fileupload|^from wagtail\.images",
         unless: Some("cloudinary"),
         warning: "uploaded files are lost at each restart; keep them in a bucket, or in a volume that the app serves",
     },
@@ -211,31 +235,40 @@ const OF_PROCESSES: &[Pitfall] = &[Pitfall {
     warning: "no service runs the background jobs; add one for the worker to fleet.yml",
 }];
 
+impl Pitfall {
+    fn find(&self, directory: &Directory) -> Option<String> {
+        static OTHER_ENVIRONMENT: LazyLock<Regex> = LazyLock::new(|| regex(NOT_FOR_PRODUCTION));
+        let (paths, line) = (regex(self.paths), regex(self.line));
+        let unless = self.unless.map(regex);
+        let path = directory
+            .own()
+            .filter(|it| paths.is_match(it) && !OTHER_ENVIRONMENT.is_match(it))
+            .find(|path| {
+                let text = directory.text(path);
+                text.lines().any(|it| !is_comment(it) && line.is_match(it))
+                    && !unless.as_ref().is_some_and(|it| it.is_match(&text))
+            })?;
+        Some(format!("{path}: {}", self.warning))
+    }
+}
+
+pub(super) fn broadcasts(directory: &Directory) -> bool {
+    BROADCAST.find(directory).is_some()
+}
+
 pub(super) fn warnings(directory: &Directory, stack: &Stack) -> Vec<String> {
-    let is_for_other_environment = regex(NOT_FOR_PRODUCTION);
     let tables = [
         (OF_DATABASES, stack.settings.has_database),
         (OF_DJANGO, stack.file.is_some()),
         (OF_PROCESSES, directory.has("Procfile")),
+        (&[BROADCAST], !directory.is_heroku_deploy),
         (OTHERS, false),
     ];
     let found = tables
         .into_iter()
         .filter(|(_, is_solved)| !is_solved)
         .flat_map(|(table, _)| table)
-        .filter_map(|pitfall| {
-            let (paths, line) = (regex(pitfall.paths), regex(pitfall.line));
-            let unless = pitfall.unless.map(regex);
-            let path = directory
-                .own()
-                .filter(|it| paths.is_match(it) && !is_for_other_environment.is_match(it))
-                .find(|path| {
-                    let text = directory.text(path);
-                    text.lines().any(|it| !is_comment(it) && line.is_match(it))
-                        && !unless.as_ref().is_some_and(|it| it.is_match(&text))
-                })?;
-            Some(format!("{path}: {}", pitfall.warning))
-        });
+        .filter_map(|it| it.find(directory));
     found
         .chain(missing_settings(directory))
         .chain(unprepared_queries(directory))
@@ -246,12 +279,12 @@ pub(super) fn warnings(directory: &Directory, stack: &Stack) -> Vec<String> {
 fn missing_settings(directory: &Directory) -> Option<String> {
     let mark = regex(r"[._-](dist|example|sample|template)(\.|$)");
     let is_settings = regex(
-        r"(?i)(^|/)[\w-]*(config|database|secrets?|settings)\.(exs|ini|js|json|php|py|toml|ya?ml)$",
+        r"(?i)(^|/)[\w-]*(config|database|secrets?|settings|app_local|application|credentials|keys)\.(exs|ini|js|json|php|properties|py|toml|ya?ml)$",
     );
     directory.own().find_map(|example| {
         let path = mark.replace(example, "$2");
         let is_missing = path != example
-            && path.matches('/').count() <= 2
+            && path.matches('/').count() <= 3
             && is_settings.is_match(&path)
             && directory.paths().all(|it| it != path);
         is_missing.then(|| {

@@ -20,6 +20,8 @@ const IN_CODE: [&str; 6] = [
     r"\b(?:embeddedServer|launch|listen|run|run_app|run_server|serve)\([^)]*port\s*[=:]\s*([0-9]{2,5})\b",
     r#"(?i)\bport(?: *: *\w+)? *:?= *["']?:?([0-9]{2,5})\b(?s:.*)listen\w*\([^)]*\bport\b"#,
 ];
+/// The key or its section must name the server, because databases have ports too.
+const IN_SETTINGS: &str = r#"(?mi-u)^(?:[ \t"]*(?:app|http|server)[._]?|\[?(?:app|http|server)[\]:]\s*\n(?:[ \t]*\w+ *[:=] *[!-~][ -~]*\r?\n){0,4}?[ \t]*)port"? *[:=] *"?:?([0-9]{2,5})\b"#;
 
 pub(super) fn in_command(command: &str) -> Option<u16> {
     parse(capture(IN_COMMAND, command)?)
@@ -40,6 +42,15 @@ pub(super) fn in_code(
         }
         let found = listens.iter().flat_map(|it| it.captures_iter(&text));
         ports.extend(found.filter_map(|it| Some((parse(&it[1])?, path))));
+    }
+    if ports.is_empty() {
+        let setting = regex(IN_SETTINGS);
+        let files = directory.code("conf ini json toml yaml yml");
+        for path in files.filter(|it| it.contains("conf")) {
+            let text = directory.text(path);
+            let port = setting.captures(&text).and_then(|it| parse(&it[1]));
+            ports.extend(port.map(|it| (it, path)));
+        }
     }
     let problem = match Vec::from_iter(ports)[..] {
         [(port, _)] => return Ok(Some(port)),

@@ -43,7 +43,7 @@ pub(super) fn examine(directory: &Directory, file: &str) -> Result<Option<Stack>
         // A pyproject.toml may list it only for development.
         server => server.filter(|it| !file.ends_with(".txt") || !depends_on(it)),
     };
-    let install = install_lines(directory, file, server);
+    let install = install_lines(directory, file, server, &version::bounds(&dependencies));
     let mut stack = Stack::new(format!("{file}: Python {python}"), command.map(Some));
     stack.listener = is_script.then_some("py");
     stack.is_sticky = ["gradio", "socketio", "streamlit"]
@@ -68,11 +68,11 @@ pub(super) fn examine(directory: &Directory, file: &str) -> Result<Option<Stack>
 }
 
 /// Returns the lines that install the dependencies in `file` and `server`, and copy the source.
-fn install_lines(directory: &Directory, file: &str, server: Option<&str>) -> String {
+fn install_lines(directory: &Directory, file: &str, server: Option<&str>, bounds: &str) -> String {
     let inputs = inputs(directory, file);
     let mut project = String::new();
     let rest = match (file, directory.first_existing(&["uv.lock", "poetry.lock"])) {
-        _ if file.ends_with(".txt") => &format!("-r {file}"),
+        _ if file.ends_with(".txt") => &format!("-r {file}{bounds}"),
         ("Pipfile", _) if directory.has("Pipfile.lock") => "pipenv && pipenv sync --system",
         ("Pipfile", _) => "pipenv && pipenv install --system --skip-lock",
         (_, Some("uv.lock")) if inputs.is_ok() => {

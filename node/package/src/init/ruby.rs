@@ -82,8 +82,12 @@ pub(super) fn examine(directory: &Directory, file: &str) -> Result<Option<Stack>
             stack.notes.push("if the app reads its credentials, set RAILS_MASTER_KEY, and SECRET_KEY_BASE to the value in them".into());
         }
     }
-    if directory.has("db/schema.rb") || directory.has("db/structure.sql") {
-        let program = if is_rails { "rails" } else { "rake" };
+    if is_rails && directory.has("config/database.yml")
+        || directory.has("db/schema.rb")
+        || directory.has("db/structure.sql")
+    {
+        let has_tasks = is_rails && !is_match(r" railties \([34]\.", &lock);
+        let program = if has_tasks { "rails" } else { "rake" };
         stack.migration = Some(format!("bundle exec {program} db:migrate"));
     }
     Ok(Some(stack.with("install", install_and_copy(&installs))))

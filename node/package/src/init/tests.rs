@@ -3,6 +3,7 @@
 mod databases;
 mod languages;
 mod layouts;
+mod needs;
 mod warnings;
 
 use std::fs;

@@ -12,13 +12,25 @@ use super::{
 };
 use crate::report::join_paths;
 
-const CODE: &str = "cjs ex exs go js jsx mjs php prisma py rb rs ts tsx yml";
-const READ: &str = r#"(?:\benv\.|(?:(?i:env(?:iron)?(?:\.\w+|::var|!)?)[(\[]|\bconfig\(|[cC]onfigService\.get[\w<>]*\()\s*["'])([A-Z][A-Z0-9_]+)\b"#;
+const CODE: &str = "cjs cs ex exs go java js jsx kt mjs php prisma py rb rs ts tsx yml";
+const READ: &str = r#"(?:\benv\.|(?:(?i:env(?:iron|ironmentVariable)?(?:\.\w+|::var|!)?)[(\[]|\bconfig\(|[cC]onfigService\.get[\w<>]*\()\s*["'])([A-Z][A-Z0-9_]+)\b"#;
 /// Platforms and tools set these.
 const BUILT_IN: &str = r"^(ANALYZE|CI|DEV|HOME|MODE|PORT|PROD|SSR|\w+_ENV|DJANGO_SETTINGS_MODULE|NEXT_RUNTIME|PIDFILE|PUBLIC_URL|(BUNDLE|MIX_TEST|RAILS)\w*)$";
 /// Only the app itself knows these, so any random value works.
-const SECRETS: &str = "AUTH_SECRET BETTER_AUTH_SECRET COOKIE_SECRET NEXTAUTH_SECRET NUXT_SESSION_PASSWORD PAYLOAD_SECRET SESSION_SECRET";
-const OWN_URLS: &str = "APP_URL BETTER_AUTH_URL NEXTAUTH_URL";
+const SECRETS: &str = "AUTH_SECRET BETTER_AUTH_SECRET COOKIE_SECRET NEXTAUTH_SECRET NUXT_SESSION_PASSWORD PAYLOAD_SECRET SESSION_SECRET \
+    ACCESS_TOKEN_SECRET FLASK_SECRET_KEY JWT_ACCESS_SECRET JWT_REFRESH_SECRET JWT_SECRET JWT_SECRET_KEY REFRESH_TOKEN_SECRET SECRET_KEY SECURITY_SALT";
+const OWN_URLS: &str = "APP_URL BETTER_AUTH_URL NEXTAUTH_URL RENDER_EXTERNAL_URL";
+const OWN_HOSTS: &str = "PHX_HOST RENDER_EXTERNAL_HOSTNAME";
+/// The example's value of such a variable also suits production, unlike a mode, address or secret.
+const NEUTRAL: &str = r"EXPIR|(ALGORITHM|LIFETIME|LOCALE|MAX_?AGE|TIMEZONE|_TTL|^(APP|COOKIE|PROJECT|SITE)_NAME|^API_(PREFIX|VERSION))$";
+/// Extensions, a sign that a file declares variables instead of reading them, and a declaration.
+#[rustfmt::skip]
+const DECLARED: [(&str, &str, &str); 4] = [
+    ("py", r"\(BaseSettings\)", r"(?m)^    (\w+): [\w.]+\s*$"),
+    ("js mjs ts", r"process\.env|ConfigModule|fastify/env", r"\b([A-Z][A-Z0-9_]+): *(?:z\.|Joi\.|str\(|\{\s*type:)"),
+    ("go", "", r#"(?:env|envconfig|mapstructure):"([A-Z][A-Z0-9_]+)"#),
+    ("properties yaml yml", "spring|quarkus", r"\$\{([A-Z][A-Z0-9_]+)[:}]"),
+];
 
 pub(super) type Names = BTreeSet<String>;
 
@@ -38,6 +50,17 @@ pub(super) fn read(directory: &Directory) -> Names {
         }
         names.extend(read.captures_iter(&text).map(|it| it[1].to_owned()));
     }
+    for (extensions, sign, declaration) in DECLARED {
+        let (sign, declaration) = (regex(sign), regex(declaration));
+        let texts = directory.code(extensions).map(|it| directory.text(it));
+        for text in texts.filter(|it| sign.is_match(it) && !it.contains("env_prefix")) {
+            names.extend(
+                declaration
+                    .captures_iter(&text)
+                    .map(|it| it[1].to_uppercase()),
+            );
+        }
+    }
     names.retain(|it| !built_in.is_match(it));
     names
 }
@@ -45,15 +68,19 @@ pub(super) fn read(directory: &Directory) -> Names {
 pub(super) fn provide(directory: &Directory, names: &Names, stack: &mut Stack) {
     let used = |list: &'static str| list.split(' ').filter(|it| names.contains(*it));
     stack.generated.extend(used(SECRETS).map(|it| (it, None)));
+    let (neutral, plain) = (regex(NEUTRAL), regex(r"^[\w ./-]+$"));
+    for (name, value) in dotenv::example(directory) {
+        if neutral.is_match(&name) && plain.is_match(&value) && !is_public_variable(&name) {
+            stack.settings.defaults.push(format!("{name}={value}"));
+        }
+    }
     let addresses = &mut stack.settings.addresses;
     addresses.extend(used(OWN_URLS).map(|it| (it, "web.url")));
     if directory.text("package.json").contains("\"next-auth\"") {
         addresses.insert("NEXTAUTH_URL", "web.url");
         stack.settings.defaults.push("AUTH_TRUST_HOST=true".into());
     }
-    if names.contains("PHX_HOST") {
-        addresses.insert("PHX_HOST", "web.host");
-    }
+    addresses.extend(used(OWN_HOSTS).map(|it| (it, "web.host")));
     if directory.has("spark") {
         addresses.insert("app_baseURL", "web.url");
     }
@@ -62,10 +89,10 @@ pub(super) fn provide(directory: &Directory, names: &Names, stack: &mut Stack) {
 /// Returns a finding with the names that are left to the user.
 pub(super) fn unset(names: &Names, stack: &Stack) -> Option<String> {
     let is_unset = |it: &&String| !has_word("NODE_ENV PORT", it) && !stack.provides(it);
-    let names = join_paths(names.iter().filter(is_unset))?;
-    Some(format!(
-        "set the variables that the app needs with fleet env set: {names}"
-    ))
+    // The list is never shortened, because any of them may be the one that the app cannot lack.
+    let names = Vec::from_iter(names.iter().filter(is_unset).cloned()).join(", ");
+    (!names.is_empty())
+        .then(|| format!("set the variables that the app needs with fleet env set: {names}"))
 }
 
 /// Next.js loads the server's code in the build. That gets the variables of the example file as
@@ -87,6 +114,10 @@ pub(super) fn pass_to_build(directory: &Directory, read: &Names, stack: &mut Sta
             missing.push(name);
         }
     }
+    if let Some(names) = join_paths(&stack.settings.build_secrets) {
+        let note = format!("a deploy requires {names} for the build; unused ones may be empty");
+        stack.notes.push(note);
+    }
     if let Some(build) = stack.values.get_mut("build") {
         *build = build.replace("RUN npm run", &format!("RUN {mounts}{values}npm run"));
     }
@@ -96,6 +127,12 @@ pub(super) fn pass_to_build(directory: &Directory, read: &Names, stack: &mut Sta
 }
 
 fn placeholder(name: &str, stack: &Stack) -> String {
+    // Static pages would keep a placeholder.
+    let entries = stack.settings.defaults.iter();
+    let mut defaults = entries.filter_map(|it| it.split_once('='));
+    if let Some((_, value)) = defaults.find(|it| it.0 == name && !it.1.contains("/data/")) {
+        return format!("'{value}'");
+    }
     match stack.settings.resources.last() {
         _ if has_word(SECRETS, name) => "0".repeat(32),
         _ if has_word(OWN_URLS, name) => "http://localhost".into(),

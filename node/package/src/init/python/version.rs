@@ -4,7 +4,7 @@ use crate::{
     error::Result,
     init::{
         directory::Directory,
-        patterns::{capture, is_older, parse_version},
+        patterns::{capture, is_match, is_older, parse_version},
     },
 };
 
@@ -32,17 +32,46 @@ const OLD_PACKAGES: [(&str, &str, u32); 19] = [
     ("psycopg2(?:-binary)?", "2.9.9", 9),
     ("pyyaml", "6.0.1", 9),
 ];
+/// A package, its first release that works with the newest of some others, and the bounds for those.
+#[rustfmt::skip]
+const MISSING_BOUNDS: [(&str, &str, &str); 6] = [
+    ("flask", "2.0", "itsdangerous<2.1 jinja2<3.1 markupsafe<2.1 werkzeug<2.1"),
+    ("flask", "2.3", "werkzeug<3"),
+    ("flask.sqlalchemy", "2.5", "sqlalchemy<1.4"),
+    ("flask.sqlalchemy", "3.0", "flask<2.3 sqlalchemy<2"),
+    ("pandas", "2.2", "numpy<2"),
+    ("passlib", "1.8", "bcrypt<5"),
+];
+
+/// Returns arguments for pip that limit the packages for which the app names no version.
+pub(super) fn bounds(dependencies: &str) -> String {
+    let rows = MISSING_BOUNDS
+        .iter()
+        .filter(|it| is_pinned_before(dependencies, it.0, it.1));
+    let is_free = |bound: &&str| {
+        let name = bound.split('<').next().unwrap_or_default();
+        !is_match(&format!(r"(?m)^{name}(\[.*\])? *[<=>~@]"), dependencies)
+    };
+    let bounds = rows.flat_map(|it| it.2.split(' ')).filter(is_free);
+    // With hashes, pip refuses further packages.
+    let bounds = bounds.filter(|_| !dependencies.contains("--hash"));
+    bounds.flat_map(|it| [" '", it, "'"]).collect()
+}
+
+fn is_pinned_before(dependencies: &str, name: &str, version: &str) -> bool {
+    let pin = format!(r#"(?m)(?:^|"){name}(?:\[\w+\])?(?: *[=~]= *|"\s+version = ")([0-9.]+)"#);
+    capture(&pin, dependencies).is_some_and(|it| is_older(it, version))
+}
 
 /// `dependencies` is the text of the files that declare or lock them, in lower case.
 pub(super) fn choose(directory: &Directory, dependencies: &str) -> Result<String> {
     if let Some(version) = directory.version(&[".python-version", "runtime.txt"], &["python"], 2)? {
         return Ok(version);
     }
-    let suitable = OLD_PACKAGES.into_iter().filter_map(|(name, first, minor)| {
-        let pin = format!(r#"(?m)(?:^|"){name}(?: *[=~]= *|"\s+version = ")([0-9.]+)"#);
-        is_older(capture(&pin, dependencies)?, first).then_some(minor)
-    });
-    let suitable = suitable.min().unwrap_or(DEFAULT_MINOR);
+    let old = OLD_PACKAGES
+        .iter()
+        .filter(|it| is_pinned_before(dependencies, it.0, it.1));
+    let suitable = old.map(|it| it.2).min().unwrap_or(DEFAULT_MINOR);
     let declared = ["pyproject.toml", "Pipfile"]
         .into_iter()
         .find_map(|it| allowed_minor(&directory.text(it), suitable));

@@ -7,3 +7,4 @@ COPY . .
 RUN mix deps.get --only prod && mix compile
 {{assets}}
 {{digest}}
+{{sqlite}}

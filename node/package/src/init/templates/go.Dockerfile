@@ -13,3 +13,4 @@ COPY --from=build /etc/ssl /etc/ssl
 COPY --from=build /app /app
 WORKDIR /app
 ENV PATH=/app/bin:$PATH
+{{sqlite}}

@@ -8,3 +8,4 @@ FROM eclipse-temurin:{{version}}-jre
 ENV SERVER_FORWARD_HEADERS_STRATEGY=native
 WORKDIR /app
 COPY --from=build /app .
+{{sqlite}}

@@ -5,3 +5,4 @@ WORKDIR /app
 {{build}}
 {{link}}
 ENV NODE_ENV=production PATH=/app/node_modules/.bin:$PATH
+{{sqlite}}

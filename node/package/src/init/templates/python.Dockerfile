@@ -6,3 +6,4 @@ WORKDIR /app
 {{install}}
 {{assets}}
 {{build}}
+{{sqlite}}

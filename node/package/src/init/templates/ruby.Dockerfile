@@ -7,3 +7,4 @@ WORKDIR /app
 {{check}}
 {{arguments}}
 {{build}}
+{{sqlite}}

@@ -9,3 +9,4 @@ COPY . .
 # Some apps do not start without this file.
 RUN touch .env
 COPY --from=build /programs target/release
+{{sqlite}}

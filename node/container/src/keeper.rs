@@ -157,6 +157,11 @@ impl<'a> Container<'a> {
                 "warning: the container has no outbound network: {error}"
             ));
         });
+        // A program that manages its network could bypass the rules of a short path, or block it.
+        let capabilities = security::capabilities(&self.spec.security);
+        let short_paths = address.is_ok()
+            && !self.spec.privileged
+            && capabilities.is_disjoint(&["NET_ADMIN", "NET_RAW", "SYS_ADMIN"].into());
         let links = container_network.links.clone().map(Links::open);
         let linked = links.as_ref().map(Links::hosts).unwrap_or_default();
         let own = [
@@ -170,10 +175,13 @@ impl<'a> Container<'a> {
 
         let mut proxies = Vec::new();
         if let Some(ports) = &container_network.ports {
-            proxies.push(Proxy::for_ports(pid, ports).context("forward the ports of the node")?);
+            proxies.push(
+                Proxy::for_ports(pid, ports, short_paths)
+                    .context("forward the ports of the node")?,
+            );
         }
         if let Some(links) = links {
-            let proxy = Proxy::for_links(pid, links, self.bundle.path("hosts"));
+            let proxy = Proxy::for_links(pid, links, self.bundle.path("hosts"), short_paths);
             proxies.push(proxy.context("link the container to its resources and services")?);
         }
         Ok(proxies)

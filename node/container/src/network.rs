@@ -17,6 +17,7 @@ mod program;
 mod range;
 pub(crate) mod routes;
 mod ruleset;
+pub(crate) mod short_path;
 mod veth;
 
 use std::io;

@@ -13,6 +13,7 @@ mod readiness;
 mod relay;
 mod resolver;
 mod server;
+mod short_paths;
 
 use std::io;
 use std::path::PathBuf;
@@ -28,7 +29,7 @@ use tokio::task::JoinSet;
 use self::handoff::Handoff;
 use self::link::LinkProxy;
 pub use self::link::Links;
-pub use self::link_file::{ClosedHost, GatewayLinks, LinkFile};
+pub use self::link_file::{ClosedHost, GatewayLinks, LinkFile, Neighbor};
 use self::node_port::NodePort;
 use self::readiness::Readiness;
 use self::server::Server;
@@ -53,7 +54,7 @@ struct Builder {
 impl Proxy {
     /// Forwards ports of the node into the network namespace of `pid`. It also serves
     /// [`fleet_network::handoff`].
-    pub fn for_ports(pid: u32, ports: &Ports) -> io::Result<Self> {
+    pub fn for_ports(pid: u32, ports: &Ports, short_paths: bool) -> io::Result<Self> {
         let mut builder = Builder::new()?;
         for port in &ports.all {
             builder.add_port(pid, ports, port)?;
@@ -64,18 +65,30 @@ impl Proxy {
                 .map_err(context(format!("listen on {}", path.display())))?;
             builder
                 .tasks
-                .spawn(handoff.serve_any_port(builder.stop.subscribe()));
+                .spawn(handoff.serve_any_port(short_paths, builder.stop.subscribe()));
         }
         namespace::run_in(pid, || builder.start("port-proxy")).map_err(context(ENTER_NAMESPACE))?
     }
 
     /// Serves `links` in the network namespace of `pid`, and adds later ones to `hosts_file`.
-    pub fn for_links(pid: u32, links: Links, hosts_file: PathBuf) -> io::Result<Self> {
+    pub fn for_links(
+        pid: u32,
+        links: Links,
+        hosts_file: PathBuf,
+        short_paths: bool,
+    ) -> io::Result<Self> {
         let mut builder = Builder::new()?;
-        let runtime = builder.runtime.enter();
-        let proxy = LinkProxy::new(pid, links, hosts_file, builder.stop.subscribe())?;
-        builder.tasks.spawn(proxy.run());
-        drop(runtime);
+        let proxy = LinkProxy::new(
+            pid,
+            links,
+            hosts_file,
+            short_paths,
+            builder.stop.subscribe(),
+        );
+        let proxy = builder.runtime.block_on(proxy)?;
+        builder
+            .tasks
+            .spawn_on(proxy.run(), builder.runtime.handle());
         builder.start("link-proxy")
     }
 

@@ -1,11 +1,15 @@
 //! How one frontend is attached to the private network.
 
-use std::{collections::BTreeSet, net::Ipv4Addr, path::Path};
+use std::{collections::BTreeSet, net::Ipv4Addr};
 
-use fleet_container::proxy::{ClosedHost, GatewayLinks, LinkFile};
+use fleet_container::proxy::{ClosedHost, GatewayLinks, LinkFile, Neighbor};
+use fleet_local::config::Node;
 use fleet_model::{ids::FrontendId, port::TransportPort, process::assignment::Link};
-use fleet_network::files::Frontend;
+use fleet_network::{files::Frontend, handoff::any_port_socket};
 use fleet_wire::Wire;
+
+/// Each one adds a few milliseconds to the start of a container.
+const MAX_NEIGHBORS: usize = 16;
 
 /// Where a frontend listens. It is decided at its first start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
@@ -43,8 +47,8 @@ pub(crate) struct Attachment {
 }
 
 impl Attachment {
-    /// Returns the file for its keepers. `socket` is that of the gateway.
-    pub(crate) fn link_file(&self, caller: FrontendId, socket: &Path) -> Option<LinkFile> {
+    /// Returns the file for its keepers.
+    pub(crate) fn link_file(&self, caller: FrontendId, node: &Node) -> Option<LinkFile> {
         let (direct, destinations) = (self.links.as_ref()?, &self.frontend.destinations);
         // A leader of 0.2.0 sends no destinations.
         if destinations.is_empty() {
@@ -77,13 +81,28 @@ impl Attachment {
                 })
             })
         });
+        let neighbors = destinations.iter().filter_map(|it| {
+            // With several, the gateway takes them in turn and skips one that refuses.
+            let [target] = &it.targets[..] else {
+                return None;
+            };
+            let listens = it.open_ports.as_ref().is_none_or(|it| !it.is_empty());
+            (listens && target.node.0 == node.identity.node_id && target.frontend != caller).then(
+                || Neighbor {
+                    destination: it.name().to_owned(),
+                    keeper: any_port_socket(&node.paths().port_sockets(), target.frontend),
+                    fails_over: it.fails_over,
+                },
+            )
+        });
         Some(LinkFile {
             links: links.collect(),
             closed: closed.collect(),
             gateway: Some(GatewayLinks {
-                socket: socket.to_owned(),
+                socket: node.paths().gateway_socket(),
                 caller,
                 hosts: hosts.collect(),
+                neighbors: neighbors.take(MAX_NEIGHBORS).collect(),
             }),
         })
     }

@@ -90,7 +90,7 @@ impl Network {
         let Some(attachment) = attachments.get(&id) else {
             return Ok(());
         };
-        if let Some(file) = attachment.link_file(id, &self.node.paths().gateway_socket()) {
+        if let Some(file) = attachment.link_file(id, &self.node) {
             self.runtime.create_links(id, &file)?;
             published.link_files.insert(id, file);
         }
@@ -131,13 +131,10 @@ impl Network {
     /// Also passes changed links to the running keepers.
     async fn update(&self) -> Result<(), RuntimeError> {
         let mut published = self.published.lock().await;
-        let (attachments, socket) = (
-            self.publish(&mut published).await?,
-            self.node.paths().gateway_socket(),
-        );
+        let attachments = self.publish(&mut published).await?;
         let files = attachments
             .iter()
-            .filter_map(|(id, it)| Some((*id, it.link_file(*id, &socket)?)));
+            .filter_map(|(id, it)| Some((*id, it.link_file(*id, &self.node)?)));
         let changed: Vec<_> = files
             .filter(|(id, file)| published.link_files.get(id) != Some(file))
             .collect();

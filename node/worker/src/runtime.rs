@@ -186,7 +186,7 @@ impl Runtime {
         links: &LinkFile,
     ) -> Result<(), RuntimeError> {
         let path = self.containers.link_file(id);
-        match fleet_network::files::write(&path, links) {
+        match links.write(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
             result => result.map_err(directories::failed("write", &path)),
         }

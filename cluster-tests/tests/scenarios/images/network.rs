@@ -10,6 +10,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::images::Framework;
+use fleet_cluster_tests::peers::{self, Peer, container};
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::programs::run;
 use fleet_cluster_tests::{faults, wait};
@@ -53,6 +54,35 @@ fn traffic_is_encrypted_isolated_and_independent_of_the_control_plane() -> Resul
                 .map(|it| format!("{it:#}")),
         );
         ensure!(errors.is_empty(), "{}", errors.join("\n\n"));
+        cluster.end()
+    })
+}
+
+#[test]
+fn short_paths_bypass_the_gateway_and_end_with_the_access() -> Result<()> {
+    isolated_with_databases(BASE, async {
+        let cluster = Cluster::start(1).await?;
+        let _registry = BASE.start_mirror(&cluster).await?;
+        let head = "resources: {queue: {type: redis, allow: [shop]}}";
+        let ledger = container("ledger", 0, "port: 3000, resources: [queue], allow: [shop]");
+        let billing = peers::deploy(&cluster, "billing", head, &[ledger]).await?;
+        let raw = "port: 3000, securityContext: {capabilities: {add: [NET_RAW]}}";
+        let services = [container("web", 0, "port: 3000"), container("raw", 0, raw)];
+        let shop = peers::deploy(&cluster, "shop", "", &services).await?;
+        let [web, raw] = ["web", "raw"].map(|name| Peer::new(&cluster, 0, &shop, name));
+        raw.ask(isolation::HOLD_QUEUE).await?;
+
+        let frozen = faults::freeze(&cluster.nodes[0], Role::Gateway)?;
+        web.expect(isolation::CALL_LEDGER, "ledger").await?;
+        web.ask(isolation::HOLD_QUEUE).await?;
+        drop(frozen);
+        faults::kill(&cluster.nodes[0], Role::Gateway).await?;
+        web.ask("/ping").await?;
+        raw.expect_failure("/ping").await?;
+
+        billing.replace("fleet.yml", "[shop]", "[other]")?;
+        billing.deploy().await?;
+        isolation::wait_for_end_of_access(&web).await?;
         cluster.end()
     })
 }

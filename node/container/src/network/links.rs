@@ -10,6 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::Error;
 use super::program::NFT;
+use super::short_path::PREFIX;
 
 /// The first addresses of two adjacent /16 networks. The host names of links resolve to the first
 /// network, and the keeper listens in the second.
@@ -50,6 +51,7 @@ pub(crate) fn is_listener(address: &SocketAddr) -> bool {
 pub(crate) fn table() -> String {
     // Without `reject`, an undeclared UDP port of another service would reach this container
     // instead. `notrack` keeps the cost of connection tracking away from all other traffic.
+    // A short path carries only the connections that were redirected to it, and their replies.
     format!(
         "table ip fleet_links {{
             chain closed_links {{
@@ -68,7 +70,17 @@ pub(crate) fn table() -> String {
             }}
             chain untracked_input {{
                 type filter hook prerouting priority raw;
-                iif != lo notrack
+                iif != lo iifname != \"{PREFIX}*\" notrack
+            }}
+            chain path_output {{
+                type filter hook postrouting priority filter;
+                ct status dnat accept
+                oifname \"{PREFIX}*\" drop
+            }}
+            chain path_input {{
+                type filter hook prerouting priority filter;
+                ct direction reply ct status snat accept
+                iifname \"{PREFIX}*\" drop
             }}
         }}\n"
     )
@@ -110,11 +122,7 @@ pub(crate) fn apply(rules: &str) -> Result<(), Error> {
         let path = format!("/proc/sys/net/netfilter/nf_conntrack_udp_{name}");
         let _ = std::fs::write(path, UDP_TIMEOUT_SECONDS);
     }
-    match result {
-        // The main thread of a running keeper reaps all children, and may have taken the status.
-        Err(Error::Io { cause, .. }) if cause.raw_os_error() == Some(libc::ECHILD) => Ok(()),
-        result => result.map(drop),
-    }
+    result.map(drop)
 }
 
 fn nth_address(network: Ipv4Addr, index: usize) -> Ipv4Addr {

@@ -45,18 +45,31 @@ impl Program {
     pub(super) fn run_with_input(&self, arguments: &[&str], input: &str) -> Result<String, Error> {
         let mut command = Command::new(self.path()?);
         command.args(arguments).env_clear().env("PATH", PATH);
-        let output = memory_file(input)
-            .and_then(|input| command.stdin(input).output())
-            .map_err(Error::io(format!("run {}", self.name)))?;
-        if output.status.success() {
-            return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
-        }
-        let stderr = String::from_utf8_lossy(&output.stderr);
+        let failed = || Error::io(format!("run {}", self.name));
+        let mut errors = memory_file("").map_err(failed())?;
+        command.stderr(errors.try_clone().map_err(failed())?);
+        let output = memory_file(input).and_then(|input| command.stdin(input).output());
+        let stderr = errors
+            .rewind()
+            .and_then(|()| io::read_to_string(errors))
+            .unwrap_or_default();
+        let status = match output {
+            Ok(output) if output.status.success() => {
+                return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+            }
+            Ok(output) => Some(output.status.to_string()),
+            // The main thread of a running keeper reaps all children, and may have taken the status.
+            Err(error) if error.raw_os_error() == Some(libc::ECHILD) => None,
+            Err(error) => return Err(failed()(error)),
+        };
         let message = stderr.lines().find(|line| !line.starts_with('#'));
-        Err(Error::Command {
-            command: format!("{} {}", self.name, arguments.join(" ")),
-            message: message.map_or_else(|| output.status.to_string(), str::to_owned),
-        })
+        match message.map(str::to_owned).or(status) {
+            Some(message) => Err(Error::Command {
+                command: format!("{} {}", self.name, arguments.join(" ")),
+                message,
+            }),
+            None => Ok(String::new()),
+        }
     }
 }
 

@@ -3,13 +3,13 @@
 //! The machine's end is named after the container's address. The kernel rejects duplicate names,
 //! so creating the interface allocates the address and removing it releases the address.
 
-use std::fs;
 use std::net::Ipv4Addr;
+use std::{fs, io};
 
 use fleet_model::network::Network;
 
 use super::program::IP;
-use super::routes::Route;
+use super::routes::{self, Route};
 use super::{Error, INTERFACE_PREFIX, namespace, range};
 
 const ETHERNET_MTU: u64 = 1500;
@@ -60,6 +60,13 @@ pub(super) fn create(
         return Ok(address);
     }
     Err(Error::RangeFull(range))
+}
+
+/// Returns the gateway and the address of the container in whose network this thread is.
+pub(super) fn addresses() -> io::Result<(Ipv4Addr, Ipv4Addr)> {
+    let gateway = routes::list()?.iter().find_map(|route| route.gateway);
+    let gateway = gateway.ok_or(io::ErrorKind::NetworkUnreachable)?;
+    Ok((gateway, (gateway.to_bits() + 1).into()))
 }
 
 fn configure(name: &str, gateway: Ipv4Addr, address: Ipv4Addr, pid: u32) -> Result<(), Error> {

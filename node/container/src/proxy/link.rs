@@ -7,13 +7,14 @@ use std::io::{self, Write as _};
 use std::net::SocketAddrV4;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fleet_model::port::{Protocol, TransportPort};
 use fleet_network::files::Watched;
 use fleet_network::{local, sockets, udp};
 use rustix::net::sockopt;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::{TcpListener, TcpStream, unix::pipe};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -21,15 +22,15 @@ use tokio::time::timeout;
 
 use super::link_file::{ClosedHost, LinkFile};
 use super::relay::{FLUSH_TIMEOUT, relay};
+use super::short_paths::ShortPaths;
 use crate::network::{links, namespace};
 
-/// How often the file is checked for new host names.
+/// How often the file and the ports of neighbors are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The shortest interval while a host is closed. Its callers fail until it is opened.
-const CLOSED_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The links of a container that has not started yet.
 pub struct Links {
+    path: PathBuf,
     file: Arc<Watched<LinkFile>>,
     /// The index of a host name determines its address, so none is ever removed.
     hosts: watch::Sender<Vec<String>>,
@@ -37,10 +38,10 @@ pub struct Links {
 
 impl Links {
     #[must_use]
-    pub fn open(file: PathBuf) -> Self {
-        let file = Arc::new(Watched::<LinkFile>::new(file));
+    pub fn open(path: PathBuf) -> Self {
+        let file = Arc::new(Watched::<LinkFile>::new(path.clone()));
         let hosts = watch::Sender::new(file.get().hosts().into_iter().cloned().collect());
-        Self { file, hosts }
+        Self { path, file, hosts }
     }
 
     /// Returns the names for [`hosts`](crate::network::hosts).
@@ -52,6 +53,10 @@ impl Links {
 
 pub(super) struct LinkProxy {
     links: Links,
+    changes: pipe::Receiver,
+    short_paths: Option<ShortPaths>,
+    /// The last one of `short_paths`, which is logged once.
+    error: Option<String>,
     pid: u32,
     /// The container's `/etc/hosts`.
     hosts_file: PathBuf,
@@ -63,13 +68,17 @@ pub(super) struct LinkProxy {
 }
 
 impl LinkProxy {
-    pub(super) fn new(
+    pub(super) async fn new(
         pid: u32,
         links: Links,
         hosts_file: PathBuf,
+        short_paths: bool,
         stop: watch::Receiver<()>,
     ) -> io::Result<Self> {
         let mut proxy = Self {
+            changes: LinkFile::changes(&links.path)?,
+            short_paths: ShortPaths::new(pid).filter(|_| short_paths),
+            error: None,
             links,
             pid,
             hosts_file,
@@ -78,34 +87,43 @@ impl LinkProxy {
             tasks: JoinSet::new(),
             stop,
         };
-        proxy.add_links(&proxy.links.file.get()).map(|()| proxy)
+        let file = proxy.links.file.get();
+        proxy.add_links(&file)?;
+        proxy.update_short_paths(&file).await;
+        Ok(proxy)
     }
 
     pub(super) async fn run(mut self) {
-        let (mut last, mut changed_at) = (Arc::default(), Instant::now());
-        while timeout(self.interval(changed_at), self.stop.changed())
-            .await
-            .is_err()
-        {
-            let file = self.links.file.get();
-            if Arc::ptr_eq(&file, &last) {
-                continue;
+        let (mut last, mut changes) = (Arc::default(), [0; 64]);
+        loop {
+            tokio::select! {
+                biased;
+                _ = self.stop.changed() => break,
+                _ = timeout(POLL_INTERVAL, self.changes.read(&mut changes)) => {}
             }
-            if let Err(error) = self.add_links(&file) {
+            let file = self.links.file.get();
+            // Before a host opens, so that a program that waits for it gets the short path.
+            self.update_short_paths(&file).await;
+            if !Arc::ptr_eq(&file, &last)
+                && let Err(error) = self.add_links(&file)
+            {
                 crate::log(format!(
                     "warning: cannot update the links; restart the service: {error}"
                 ));
             }
-            (last, changed_at) = (file, Instant::now());
+            last = file;
         }
         self.tasks.join_all().await;
     }
 
-    /// The host of a queue worker stays closed, so the checks become rare.
-    fn interval(&self, changed_at: Instant) -> Duration {
-        match self.closed.is_empty() {
-            true => POLL_INTERVAL,
-            false => (changed_at.elapsed() / 256).clamp(CLOSED_POLL_INTERVAL, POLL_INTERVAL),
+    async fn update_short_paths(&mut self, file: &LinkFile) {
+        // With its first host name, the container gets the rules that guard the paths.
+        let hosts = self.links.hosts();
+        if let Some(paths) = self.short_paths.as_mut().filter(|_| !hosts.is_empty())
+            && let Err(error) = paths.update(file.gateway.as_ref(), &hosts).await
+            && self.error.replace(error.to_string()) != self.error
+        {
+            crate::log(format!("warning: cannot update a short path: {error}"));
         }
     }
 

@@ -1,10 +1,17 @@
 //! The file in which the worker passes the links of a frontend to its keepers.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 
 use fleet_model::{ids::FrontendId, port::TransportPort, process::assignment::Link};
 use fleet_wire::Wire;
+use rustix::fs::{CWD, Mode, OFlags};
+use tokio::net::unix::pipe;
+
+/// The extension of a FIFO beside the file, which gets a byte after each change. inotify has only 128
+/// instances for all processes of root.
+const CHANGES: &str = "changed";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct LinkFile {
@@ -36,9 +43,43 @@ pub struct GatewayLinks {
     /// Each host name, with the name of its destination.
     #[wire(3)]
     pub hosts: Vec<(String, String)>,
+    #[wire(4)]
+    pub neighbors: Vec<Neighbor>,
+}
+
+/// A process on the same node that is the only target of a destination.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Neighbor {
+    #[wire(1)]
+    pub destination: String,
+    /// Its socket for any port. Only a container has one.
+    #[wire(2)]
+    pub keeper: PathBuf,
+    /// Its connections end when it is no longer listed.
+    #[wire(3)]
+    pub fails_over: bool,
 }
 
 impl LinkFile {
+    /// Replaces the file, and wakes its keeper.
+    pub fn write(&self, path: &Path) -> io::Result<()> {
+        fleet_network::files::write(path, self)?;
+        let flags = OFlags::RDWR | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        // Keepers also poll the file.
+        let fifo = rustix::fs::open(path.with_extension(CHANGES), flags, Mode::empty());
+        let _ = fifo.and_then(|it| rustix::io::write(it, &[0]));
+        Ok(())
+    }
+
+    pub(super) fn changes(path: &Path) -> io::Result<pipe::Receiver> {
+        let fifo = path.with_extension(CHANGES);
+        // It exists after an init step.
+        let _ = rustix::fs::mkfifoat(CWD, &fifo, Mode::from(0o600));
+        pipe::OpenOptions::new()
+            .read_write(true)
+            .open_receiver(fifo)
+    }
+
     pub(super) fn hosts(&self) -> BTreeSet<&String> {
         let of_gateway = self.gateway.iter().flat_map(|it| &it.hosts);
         let own = self.links.iter().flat_map(|link| &link.hosts);

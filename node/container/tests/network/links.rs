@@ -138,7 +138,7 @@ fn udp_replies_reach_their_clients_through_a_node_port() {
                 any_port_socket: None,
                 all: vec![port(Protocol::Tcp), port(Protocol::Udp)],
             };
-            let proxy = Proxy::for_ports(container.pid(), &ports).unwrap();
+            let proxy = Proxy::for_ports(container.pid(), &ports, false).unwrap();
             let server = container.run(|| udp(address));
             let clients = [udp("127.0.0.1:0"), udp("127.0.0.1:0")];
             assert_replies(&clients, "127.0.0.2:20000".parse().unwrap(), &server);
@@ -174,7 +174,7 @@ fn start(container: &Namespace, port: TransportPort, to: &[SocketAddr]) -> (Prox
     let hosts = hosts("web", None, &links.hosts());
     let mut lines = hosts.lines();
     let ip = lines.find_map(|line| line.strip_suffix(" api.local"));
-    let proxy = Proxy::for_links(container.pid(), links, "/run/hosts".into()).unwrap();
+    let proxy = Proxy::for_links(container.pid(), links, "/run/hosts".into(), false).unwrap();
     let address = SocketAddr::new(ip.unwrap().parse().unwrap(), port.number);
     (proxy, address)
 }

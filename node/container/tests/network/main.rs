@@ -7,3 +7,4 @@ mod harness;
 mod links;
 mod names;
 mod proxy;
+mod short_paths;

@@ -224,7 +224,7 @@ fn start(container: &Namespace, host: &str) -> io::Result<Proxy> {
         any_port_socket: None,
         all: vec![port],
     };
-    Proxy::for_ports(container.pid(), &ports)
+    Proxy::for_ports(container.pid(), &ports, false)
 }
 
 fn listen(container: &Namespace, address: &str, port: u16) -> TcpListener {

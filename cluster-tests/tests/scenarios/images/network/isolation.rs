@@ -8,8 +8,8 @@ use fleet_cluster_tests::wait;
 
 use super::shop::Shop;
 
-const CALL_LEDGER: &str = "/get/ledger.prod.billing.fleet.local:3000/name";
-const HOLD_QUEUE: &str = "/hold_redis/resource-queue.prod.billing.fleet.local:6379";
+pub(super) const CALL_LEDGER: &str = "/get/ledger.prod.billing.fleet.local:3000/name";
+pub(super) const HOLD_QUEUE: &str = "/hold_redis/resource-queue.prod.billing.fleet.local:6379";
 
 pub(super) async fn check_own_environment(shop: &Shop) -> Result<()> {
     let Shop { web, api, .. } = shop;
@@ -84,11 +84,16 @@ async fn allow_and_withdraw(billing: &Project, web: &Peer) -> Result<()> {
 
     billing.replace("fleet.yml", "shop/prod", "shop/qa")?;
     billing.deploy().await?;
+    wait_for_end_of_access(web).await?;
+    web.expect("/instance", &instance).await
+}
+
+pub(super) async fn wait_for_end_of_access(web: &Peer) -> Result<()> {
     for action in ["/ping", CALL_LEDGER, HOLD_QUEUE] {
         wait::until("the access to end", async || {
             web.expect_failure(action).await
         })
         .await?;
     }
-    web.expect("/instance", &instance).await
+    Ok(())
 }

@@ -178,6 +178,12 @@ async fn no_page_reaches_the_wrong_visitor_or_outlives_its_release_or_a_purge() 
 async fn hits_are_measured_and_let_a_service_sleep() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let (app, ingress) = (cache::deploy(&cluster).await?, cluster.nodes[0].http());
+    until_hit(ingress, "").await?;
+    app.cli.line("env set VERSION=two").await?;
+    app.cli.line("promote").await?;
+    let pages = until_hit(ingress, "").await?;
+    ensure!(pages.iter().all(|it| it.version == "two"), "{pages:?}");
+
     app.cli.line("env sleep-after prod 5").await?;
     app.cli.line("env autoscaling limits prod 0 1").await?;
     let load = app.load(20);

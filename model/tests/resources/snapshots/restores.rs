@@ -90,6 +90,20 @@ fn a_restore_in_place_replaces_everything_at_once_from_the_last_good_snapshots()
 }
 
 #[test]
+fn a_restore_purges_the_response_cache_when_it_replaces_the_data() {
+    let mut shop = shop();
+    shop.fleet.checked.raise_format_level(shop.fleet.now);
+    shop.fleet
+        .commit(Command::Set(Setting::Cache(prod(), true)));
+    shop.take_snapshot("first", None);
+    shop.restore(Selection::default()).unwrap();
+    let before = shop.state().environments[&prod()].purges.count;
+    shop.run_all_transfers();
+    let purges = &shop.state().environments[&prod()].purges;
+    assert!(purges.count > before && purges.recent.is_empty());
+}
+
+#[test]
 fn an_interrupted_restore_starts_from_an_empty_volume_and_a_failed_one_changes_nothing() {
     let mut shop = shop();
     shop.take_snapshot("first", None);

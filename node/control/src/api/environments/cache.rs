@@ -25,7 +25,8 @@ pub(super) async fn set(api: &Api, call: Request<v1::SwitchRequest>) -> Environm
     let mut receipt = change.receipt(&outcome, Wait::ROUTES);
     if request.on {
         let notice = "only responses with a header such as \"Cache-Control: public, max-age=60\" are stored; the header Cache-Status shows the result";
-        receipt.notices.push(notice.to_owned());
+        let limit = "without a quorum, the cache is not used, and all requests reach the app";
+        receipt.notices.extend([notice, limit].map(str::to_owned));
     }
     respond(receipt)
 }

@@ -26,6 +26,8 @@ impl Detected {
     }
 }
 
+const SERVES: &str = r#"ListenAndServe|gin\.Default\(|express\(\)|Flask\(|FastAPI\(|require ["']sinatra|@SpringBootApp"#;
+
 /// `web_command` is the command of the process `web` in the Procfile. It decides the language if
 /// the directory has files of several languages and no Dockerfile.
 pub(super) fn detect(directory: &Directory, web_command: Option<&str>) -> Result<Detected> {
@@ -60,6 +62,9 @@ pub(super) fn detect(directory: &Directory, web_command: Option<&str>) -> Result
                 break;
             }
             check_site(directory, found.stack.published)?;
+            found.stack.warnings.extend(directory.search("go java js py rb ts", SERVES).map(|path| {
+                format!("{path} is a server, which a static site does not run; if the app needs it, add a Dockerfile")
+            }));
         }
         if found.stack.command.is_ok() || directory.has("Procfile") {
             found

@@ -15,7 +15,7 @@ use crate::report::join_paths;
 #[rustfmt::skip]
 const SERVERS: [(&str, &str, &str); 7] = [
     ("a SQL server", "mariadb mysql postgres", r#"["']pg["']|postgre|psycopg|asyncpg|/pgx|lib/pq|npgsql|mysql|mariadb|myxql|sqlserver|mssql|ojdbc"#),
-    ("MongoDB", "", r"mongo|^motor\b|beanie"),
+    ("MongoDB", "", r"mongo|^motor\b|beanie|^wither\b"),
     ("Redis", "redis", r"redis\b|redigo|redix|jedis|bullmq"),
     ("a message broker", "", r"amqp|rabbitmq|kafka|^pika\b"),
     ("a search server", "", "elasticsearch|meilisearch|opensearch|searchkick|typesense"),
@@ -57,6 +57,16 @@ pub(super) fn warnings(
         || is_match(&format!("sqlite|sqlalchemy|{}", SERVERS[0].2), &libraries);
     if has_sql && stack.migration.is_none() && !creates_tables(directory) {
         warnings.push("a new database starts empty; add the command that creates its tables to fleet.yml, as release".into());
+    }
+    // Without an address, Spring starts the database that it finds among its libraries.
+    if is_match(
+        r"(?s)(h2database|hsqldb).*spring|spring.*(h2database|hsqldb)",
+        &libraries,
+    ) && directory
+        .search("properties yaml yml", r"(?m)^[^#\n]*(jdbc:|url\W+\$)")
+        .is_none()
+    {
+        warnings.push("Spring has no datasource, so it keeps its data in memory and loses it at each restart; use a resource".into());
     }
     warnings.extend(setup_steps(directory));
     warnings

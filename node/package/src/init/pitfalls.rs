@@ -27,8 +27,8 @@ const NOT_FOR_PRODUCTION: &str = r"(?i)(^|[/._-])(dev|development|local|test|\w*
 /// These apply unless the manifest has the database.
 const OF_DATABASES: &[Pitfall] = &[
     Pitfall {
-        paths: r"\.(csproj|exs|go|js|mod|php|ts|prisma|properties|py)$|(^|/)(Cargo\.toml|application\.ya?ml|database\.yml|package\.json)$",
-        line: r#"jdbc:(sqlite:[^:]|h2:[^mt])|sqlite(\+\w+)?:///[^:]|backends\.sqlite3|(go-sqlite3|/sqlite|/bbolt) v[\w.+-]+$|sqlite3\.connect\(|Open\("sqlite|sqlite\.Open\(|(bun|node):sqlite|PDO\(.sqlite|ecto_sqlite3|Core\.Sqlite|^ {0,4}"((better-)?sqlite3|lowdb|nedb)": "|adapter: sqlite3|provider *= "sqlite"|^rusqlite|^(diesel|sqlx) .*"sqlite""#,
+        paths: r"\.(csproj|exs|go|js|mod|php|ts|prisma|properties|py|rb)$|(^|/)(Cargo\.toml|application\.ya?ml|database\.yml|package\.json)$",
+        line: r#"jdbc:(sqlite:[^:]|h2:[^mt])|sqlite(\+\w+)?://[/#\w][^:]|backends\.sqlite3|(go-sqlite3|/sqlite|/bbolt) v[\w.+-]+$|sqlite3\.connect\(|Open\("sqlite|sqlite\.Open\(|(bun|node):sqlite|PDO\(.sqlite|ecto_sqlite3|Core\.Sqlite|^ {0,4}"((better-)?sqlite3|lowdb|nedb)": "|adapter: sqlite3|provider *= "sqlite"|^rusqlite|^(diesel|sqlx) .*"sqlite""#,
         unless: Some(
             "DATABASE_URL|(environ|getenv).*DATABASE_URI|dj_database_url|adapter: (mysql|postg|trilogy)",
         ),
@@ -87,6 +87,24 @@ const BROADCAST: Pitfall = Pitfall {
 };
 
 const OTHERS: &[Pitfall] = &[
+    Pitfall {
+        paths: r"^Gemfile\.lock$",
+        line: r"^    json \(1\.([0-7]\.|8\.[0-3]\))",
+        unless: None,
+        warning: "this version of json does not compile since Ruby 2.4; run bundle update json",
+    },
+    Pitfall {
+        paths: r"^mix\.lock$",
+        line: r#":phoenix_pubsub, "1\."#,
+        unless: None,
+        warning: "Phoenix before 1.5 needs pg2, which OTP 24 removed; upgrade it, or use an image with OTP 23",
+    },
+    Pitfall {
+        paths: r"^(app|lib)/.*\.(ex|php|rb)$|(models|views)\.py$",
+        line: r"\.deliver_(later|now)|Mailer\.deliver|Mail::to\(|\bsend_mail\(",
+        unless: None,
+        warning: "the app sends mail; its settings for production need a mail server, and its own host for links",
+    },
     Pitfall {
         paths: r"(?i)(^|/)(api|app|controllers?|handlers?|main|models?|routes?|server|services?|stor\w+|views)(/.*)?\.(cs|go|java|js|py|rb|rs|ts)$",
         line: r#"\b(writeFile(Sync)?|WriteFile|File\.(write|WriteAll\w+)|Files\.write\w*|fs::write|(json|pickle)\.dump)\(|FileMode\.Create|\bopen\(.*, *["'][aw]b?["']"#,

@@ -104,6 +104,8 @@ fn version(directory: &Directory, gemfile: &str, lock: &str) -> Result<String> {
         .or_else(|| parse_version(lock.split_once("RUBY VERSION")?.1, 3))
         .or_else(|| parse_version(capture(r#"(?m)^ruby ["'][~> ]*([0-9.]+)"#, gemfile)?, 3))
         .or_else(for_rails)
+        // These predate Ruby 3, which also dropped the web server that Rack falls back to.
+        .or_else(|| is_match(r"(?m)^    rack \((1|2\.[01])\.", lock).then(|| "2.6".to_owned()))
         .unwrap_or_else(|| "3".to_owned()))
 }
 

@@ -15,7 +15,7 @@ use crate::report::join_paths;
 const CODE: &str = "cjs cs ex exs go java js jsx kt mjs php prisma py rb rs ts tsx yml";
 const READ: &str = r#"(?:\benv\.|(?:(?i:env(?:iron|ironmentVariable)?(?:\.\w+|::var|!)?)[(\[]|\bconfig\(|[cC]onfigService\.get[\w<>]*\()\s*["'])([A-Z][A-Z0-9_]+)\b"#;
 /// Platforms and tools set these.
-const BUILT_IN: &str = r"^(ANALYZE|CI|DEV|HOME|MODE|PORT|PROD|SSR|\w+_ENV|DJANGO_SETTINGS_MODULE|NEXT_RUNTIME|PIDFILE|PUBLIC_URL|(BUNDLE|MIX_TEST|RAILS)\w*)$";
+const BUILT_IN: &str = r"^(ANALYZE|CI|DEV|HOME|MODE|PORT|PROD|SSR|\w+_ENV|DJANGO_SETTINGS_MODULE|NEXT_RUNTIME|PIDFILE|PUBLIC_URL|REQUEST_METHOD|(BUNDLE|CARGO_|ELEVENTY_|MIX_TEST|RAILS)\w*)$";
 /// Only the app itself knows these, so any random value works.
 const SECRETS: &str = "AUTH_SECRET BETTER_AUTH_SECRET COOKIE_SECRET NEXTAUTH_SECRET NUXT_SESSION_PASSWORD PAYLOAD_SECRET SESSION_SECRET \
     ACCESS_TOKEN_SECRET FLASK_SECRET_KEY JWT_ACCESS_SECRET JWT_REFRESH_SECRET JWT_SECRET JWT_SECRET_KEY REFRESH_TOKEN_SECRET SECRET_KEY SECURITY_SALT";
@@ -79,6 +79,10 @@ pub(super) fn provide(directory: &Directory, names: &Names, stack: &mut Stack) {
     if directory.text("package.json").contains("\"next-auth\"") {
         addresses.insert("NEXTAUTH_URL", "web.url");
         stack.settings.defaults.push("AUTH_TRUST_HOST=true".into());
+        // The library reads it, so the app's code need not name it.
+        if !names.contains("AUTH_SECRET") {
+            stack.generated.push(("NEXTAUTH_SECRET", None));
+        }
     }
     addresses.extend(used(OWN_HOSTS).map(|it| (it, "web.host")));
     if directory.has("spark") {

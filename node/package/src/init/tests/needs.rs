@@ -39,6 +39,13 @@ const CASES: &[(Files<'_>, &str, &str)] = &[
     (&[NODE, ("docker/Dockerfile", "FROM a")], "FROM node", "manifest:"),
     (&[("package.json", r#"{"scripts": {"build": "a", "start": "yarn build && b"}}"#)], "exec b", "yarn build"),
     (&[("package.json", r#"{"scripts": {"build": "next build"}}"#), ("a.ts", "env.AA || 'a'; env.BB"), (".env.example", "AA=\nBB=")], "requires AA, BB", "ARG"),
+    (&[("public/index.html", ""), ("src/main.go", "http.ListenAndServe(")], "src/main.go is a server", "golang"),
+    (&[("package.json", r#"{"scripts": {"start": "a"}, "dependencies": {"next-auth": "4"}}"#)], "NEXTAUTH_SECRET will be", "set: NEXT"),
+    (&[("pom.xml", "spring.boot h2database"), ("src/main/resources/application.properties", "#url=jdbc:mysql://db/a")], "data in memory", "\nresources:"),
+    (&[("Gemfile", ""), ("config.ru", ""), ("Gemfile.lock", "    json (1.8.3)\n    rack (1.6.4)")], "update json", "ruby:3"),
+    (&[("Gemfile", ""), ("config.ru", ""), ("a.rb", "setup('sqlite://a.db')")], "is lost", "sends mail"),
+    (&[("Gemfile", ""), ("config.ru", ""), ("app/a.rb", "a.deliver_now")], "sends mail", "is lost"),
+    (&[("mix.exs", "{:phoenix, "), ("mix.lock", ":phoenix_pubsub, \"1.1.1\"")], "OTP 23", "sends mail"),
 ];
 
 #[test]

@@ -2,6 +2,7 @@
 
 pub mod bench;
 mod peers;
+pub mod query_bench;
 pub mod restore_bench;
 mod writer;
 
@@ -159,10 +160,10 @@ impl Database {
 
 /// Returns the URL that the agent on a node has.
 fn url(node_dir: &Path) -> Option<String> {
-    process::of_node(node_dir)
-        .iter()
-        .rev()
-        .find_map(|it| it.variable("MAIN_URL"))
+    process::of_node(node_dir).iter().rev().find_map(|it| {
+        it.variable("MAIN_URL")
+            .filter(|url| !url.contains("@resource-"))
+    })
 }
 
 /// Stops all processes of a node, also those in containers, as if its machine were suspended.

@@ -13,14 +13,13 @@ use crate::{
     etcd::{Etcd, Timers},
     failover::FailoverTimes,
     images::Registry,
-    programs::{installed, run},
+    programs::installed,
 };
 
 /// A trial takes about two minutes.
 const MAX_TRIALS: usize = 5;
 /// The rows of 10 s, the interval at which Patroni renews its lease.
 const ROWS_PER_LOOP: usize = 500;
-const PGBENCH_ROUNDS: usize = 5;
 
 pub async fn measure(trials: usize, print: impl Fn(&str)) -> Result<()> {
     if let Err(reason) = super::check_machine() {
@@ -42,7 +41,6 @@ pub async fn measure(trials: usize, print: impl Fn(&str)) -> Result<()> {
     for row in pauses(&mut cluster, &database, trials).await? {
         print(&row.to_string());
     }
-    throughput(&cluster, &database, print).await?;
     cluster.end()
 }
 
@@ -117,44 +115,4 @@ async fn kill_patroni(pair: &Pair, rows_before: usize) -> Result<Duration> {
     writers.progress(0, 10).await?;
 
     Ok(writers.longest_pause(0, start))
-}
-
-async fn throughput(cluster: &Cluster, database: &Database, print: impl Fn(&str)) -> Result<()> {
-    let (plain, roles) = (
-        Pair::plain().await?,
-        database.until_protected(cluster).await?,
-    );
-    let link = |index: usize| super::url(&cluster.nodes[index].dir).context("the node has no link");
-    let pgbench =
-        |arguments: &[&str]| run(Command::new(programs().join("pgbench")).args(arguments));
-    let mut rows = [
-        ("plain, with a synchronous standby", plain.url(0)),
-        ("fleet, from the primary's node", link(roles.primary)?),
-        (
-            "fleet, from a third node",
-            link(3 - roles.primary - roles.standby)?,
-        ),
-    ]
-    .map(|(title, url)| (title, url, Vec::new()));
-    for (_, url, _) in &rows[..2] {
-        pgbench(&["--initialize", "--scale=10", url])?;
-    }
-    for _ in 0..PGBENCH_ROUNDS {
-        for (_, url, rates) in &mut rows {
-            let output = pgbench(&["--client=8", "--time=5", url])?;
-            let rate = output
-                .lines()
-                .find_map(|line| line.strip_prefix("tps = ")?.split(' ').next());
-            rates.push(rate.context("pgbench printed no rate")?.parse::<f64>()?);
-            rates.sort_by(f64::total_cmp);
-        }
-    }
-    print(&format!(
-        "pgbench, scale 10, 8 clients: transactions per second, median of {PGBENCH_ROUNDS} (goal 0.9)"
-    ));
-    for (title, _, rates) in &rows {
-        let (rate, plain) = (rates[PGBENCH_ROUNDS / 2], rows[0].2[PGBENCH_ROUNDS / 2]);
-        print(&format!("  {title:<36} {rate:>6.0} ({:.2})", rate / plain));
-    }
-    Ok(())
 }

@@ -37,6 +37,7 @@ async fn main() -> Result<()> {
         Some("commits") => commits().await,
         Some("cache") => Box::pin(ingress_bench::cache::measure(|line| println!("{line}"))).await,
         Some("costs") => Box::pin(costs::check(|line| println!("{line}"))).await,
+        Some("queries") => Box::pin(durable::query_bench::measure(|it| println!("{it}"))).await,
         Some("dashboard") => dashboard_bench::measure().await,
         Some("team") => team_bench::measure(|line| println!("{line}")).await,
         Some("autoscale") => autoscale(),

@@ -1,0 +1,102 @@
+//! `./dev bench queries`: pgbench through fleet and without it. The rows alternate.
+
+use std::process::Command;
+
+use anyhow::{Context as _, Result};
+
+use super::{Database, peers::Pair, programs};
+use crate::{cluster::Cluster, images::Registry, programs::run};
+
+const ROUNDS: usize = 5;
+
+enum Client {
+    /// In the network of the machine, with this URL.
+    Process(String),
+    /// In this frontend.
+    Container(String),
+}
+
+pub async fn measure(print: impl Fn(&str)) -> Result<()> {
+    if let Err(reason) = super::check_machine() {
+        print(&format!("SKIPPED: {reason}"));
+        return Ok(());
+    }
+    let (cluster, registry) = (Cluster::start(3).await?, Registry::start().await?);
+    let image = format!("image: '{}'", registry.add_base("postgres:15")?);
+    let database =
+        Database::deploy(&cluster, &format!("{image}, options: {{durable: true}}")).await?;
+    let service =
+        format!("client: {{{image}, command: sleep infinity, scale: 3, resources: [main]}}");
+    database
+        .app
+        .replace("fleet.yml", "services:", &format!("services:\n  {service}"))?;
+    database.app.deploy().await?;
+    let (plain, roles) = (
+        Pair::plain().await?,
+        database.until_protected(&cluster).await?,
+    );
+    let frontends = cluster.api(0)?.frontends("ledger").await?;
+
+    let mut rows = vec![("without fleet".to_owned(), Client::Process(plain.url(0)))];
+    for (title, index) in [
+        ("the primary's", roles.primary),
+        ("a third", 3 - roles.primary - roles.standby),
+    ] {
+        let node = &cluster.nodes[index];
+        let container = frontends
+            .iter()
+            .find(|it| it.service == "client" && it.node == node.name);
+        let (id, url) = container
+            .map(|it| it.id.clone())
+            .zip(super::url(&node.dir))
+            .context("no client")?;
+        rows.push((format!("container on {title} node"), Client::Container(id)));
+        rows.push((
+            format!("plain process on {title} node"),
+            Client::Process(url),
+        ));
+    }
+    for (_, client) in &rows[..2] {
+        client.pgbench(&database, "--initialize --scale=10").await?;
+    }
+    let mut rates = vec![Vec::new(); rows.len()];
+    for _ in 0..ROUNDS {
+        for ((_, client), rates) in rows.iter().zip(&mut rates) {
+            let output = client.pgbench(&database, "--client=8 --time=5").await?;
+            let rate = output
+                .lines()
+                .find_map(|line| line.strip_prefix("tps = ")?.split(' ').next());
+            rates.push(rate.context("pgbench printed no rate")?.parse::<f64>()?);
+            rates.sort_by(f64::total_cmp);
+        }
+    }
+    print(
+        "pgbench with a synchronous standby, scale 10, 8 clients: transactions/s, and the ratio of medians",
+    );
+    for ((title, _), own) in rows.iter().zip(&rates) {
+        print(&format!(
+            "  {title:<36} {own:.0?} ({:.2})",
+            own[ROUNDS / 2] / rates[0][ROUNDS / 2]
+        ));
+    }
+    cluster.end()
+}
+
+impl Client {
+    async fn pgbench(&self, database: &Database, options: &str) -> Result<String> {
+        match self {
+            Self::Process(url) => run(Command::new(programs().join("pgbench"))
+                .args(options.split(' '))
+                .arg(url)),
+            Self::Container(id) => {
+                let script = format!("pgbench {options} $MAIN_URL");
+                Ok(database
+                    .app
+                    .cli
+                    .ok(&["exec", id, "--", "sh", "-c", &script])
+                    .await?
+                    .stdout)
+            }
+        }
+    }
+}

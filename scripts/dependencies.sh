@@ -131,6 +131,8 @@ ensure_proxies() {
     haproxy -v >/dev/null 2>&1 || install_libraries_of haproxy
 }
 
+ensure_valgrind() { command -v valgrind >/dev/null || install_packages valgrind; }
+
 # For the scenarios of DNS.
 ensure_name_servers() {
     is_packaged knot || return 0

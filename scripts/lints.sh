@@ -9,7 +9,7 @@ lint() {
 quick_lints() {
     step "format" cargo fmt --all -- --check || true
     step_with "shellcheck" shellcheck --external-sources dev scripts/*.sh scripts/build-rocksdb scripts/package \
-        contrib/*.sh contrib/debian/fleetd.p* .ci/run cluster-tests/base-images cluster-tests/*/*.sh \
+        scripts/rustc-for-profile contrib/*.sh contrib/debian/fleetd.p* .ci/run cluster-tests/base-images cluster-tests/*/*.sh \
         cluster-tests/compat/v*/*.sh examples/api/*.sh model/src/data/resource/engine/*.sh \
         client/src/hosts/remote.sh node/builder/src/build/buildah/runtime.sh node/dashboard/tools/*.sh
     step_with "pages: types, lints, format" npm --prefix node/dashboard run --silent --no-update-notifier check

@@ -1,32 +1,51 @@
 # shellcheck shell=bash
-# The release build, with profile-guided optimisation if FLEET_PGO is set (docs/adr/0003-one-cargo-profile.md).
+# The release build, with profile-guided optimisation (docs/adr/0003-one-cargo-profile.md).
 
-release_dir() { echo "$CARGO_TARGET_DIR/${FLEET_PGO:+$(rustc --print host-tuple)/}release"; }
+release_dir() { echo "$CARGO_TARGET_DIR/$(rustc --print host-tuple)/release"; }
+
+# The symbols in a profile depend on the compiler.
+profile_name() { echo "rust-$(rustc -V | cut -d ' ' -f 2)-$(rustc -vV | sha256sum | cut -c -8).profdata.gz"; }
 
 build_release() {
-    if [ -z "${FLEET_PGO:-}" ]; then
+    local packed profile
+    packed="scripts/profiles/$(profile_name)"
+    mkdir -p "$CACHE/profiles"
+    if [ ! -e "$packed" ] && [ -n "${FLEET_PGO:-}" ]; then
+        packed="$CACHE/profiles/$(sha256sum Cargo.lock | cut -c -12)-$(profile_name)"
+        [ -e "$packed" ] || train "$packed"
+    fi
+    if [ ! -e "$packed" ]; then
+        say "scripts/profiles has nothing for this compiler, so fleetd will need more CPU; FLEET_PGO=1 makes a profile" >&2
         compile_release
         return
     fi
-    # The names of functions depend on the compiler, the dependencies and their options.
-    local profile
-    profile="$CACHE/profiles/$({ rustc -vV && cat Cargo.toml Cargo.lock; } | sha256sum | cut -c -12)"
-    [ -e "$profile" ] || train "$profile"
+    # Cargo compiles everything again when the name or the time of this file changes.
+    profile="$CACHE/profiles/$(sha256sum "$packed" | cut -c -12)"
+    [ -e "$profile" ] || { gunzip <"$packed" >"$profile.new" && mv "$profile.new" "$profile"; }
     compile_with "-Cprofile-use=$profile"
 }
 
-compile_release() { quiet_cargo build --locked --release --package fleetd --package fleet-client "$@"; }
+# `--target` keeps RUSTFLAGS away from build scripts and macros.
+compile_release() {
+    quiet_cargo build --locked --release --package fleetd --package fleet-client --target "$(rustc --print host-tuple)" "$@"
+}
 
-# compile_with FLAGS ARGUMENT...: `--target` keeps the flags away from build scripts and macros. A mapped profile
-# has no data about indirect calls, and cannot be read unless `-disable-vp` turns that off.
-compile_with() { RUSTFLAGS="$1 -Cllvm-args=-disable-vp" compile_release --target "$(rustc --print host-tuple)" "${@:2}"; }
+# compile_with FLAGS ARGUMENT...: a mapped profile has no data about indirect calls, and cannot be read unless
+# `-disable-vp` turns that off.
+compile_with() {
+    RUSTC_WRAPPER="$PWD/scripts/rustc-for-profile" RUSTFLAGS="${RUSTFLAGS:-} $1 -Cllvm-args=-disable-vp" compile_release "${@:2}"
+}
+
+store_profile() { train "scripts/profiles/$(profile_name)"; }
 
 # train FILE: counts the branches that the benchmarks take.
 train() {
-    local llvm raw="$CACHE/profiles/raw"
+    local llvm benchmark raw="$CACHE/profiles/raw"
     llvm=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
     command -v "llvm-profdata-$llvm" >/dev/null || install_packages "llvm-$llvm"
-    ensure_program etcd etcd-server
+    for benchmark in cache commits queries; do
+        ensure_tools_of "$benchmark"
+    done
     # With `%c`, the counters are in a mapped file, and so survive the SIGKILL that ends a benchmark.
     compile_with "-Cprofile-generate=$raw/%c -Cllvm-args=-runtime-counter-relocation" --bin fleetd
     build_binaries
@@ -34,9 +53,14 @@ train() {
     mkdir -p "$raw" "$LOG_DIR/training"
     cp "$(release_dir)/fleetd" "$(bin_dir)/fleet" "$LOG_DIR/training/"
     echo "running benchmarks for the profile" >>"$LOG_DIR/progress"
-    printf '%s\n' commits "scale 100" "ingress GET" "ingress h2" |
+    printf '%s\n' commits queries "ingress GET" "scale 100" "ingress h2" cache |
         FLEET_BIN_DIR="$LOG_DIR/training" xargs --max-procs 4 --max-lines=1 "$(bin_dir)/fleet-bench" >/dev/null
-    # Without `--sparse`, code that no benchmark runs would count as cold and be optimised for size.
-    "llvm-profdata-$llvm" merge --sparse --failure-mode=all --output "$1" "$raw"
+    "llvm-profdata-$llvm" merge --text --failure-mode=all --output - "$raw" | busy_functions >"$LOG_DIR/counts"
+    "llvm-profdata-$llvm" merge --output "$LOG_DIR/profile" "$LOG_DIR/counts"
+    gzip --best <"$LOG_DIR/profile" >"$1"
     rm -rf -- "$raw"
 }
+
+# Keeps the first paragraph, which has the header, and those with a count of 1,000. The others would double the size
+# of the file, and code that no benchmark runs would count as cold.
+busy_functions() { awk -v RS= -v 'ORS=\n\n' 'NR == 1 || /Counter Values:.*[0-9][0-9][0-9][0-9]/'; }

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # `./dev test`. The cheap checks report first. Compiling overlaps with the downloads of a new machine.
 
-readonly LONG_PARTS=(unit macos processes containers pairs upgrades packages)
+readonly LONG_PARTS=(unit macos processes containers pairs upgrades packages costs)
 readonly ALL_TESTS=(--workspace --lib --bins --test '*') # `--tests` would omit the scenarios
 readonly SCENARIOS='binary(scenarios)' UPGRADES='test(/^(images::)?upgrade::/)'
 readonly DEFAULT_IMAGES=(busybox nginx postgres python redis)
@@ -149,5 +149,14 @@ long_packages() {
         step "virtual machine" cluster-tests/vm/check.sh "$(bin_dir)" || true
     else
         skip "virtual machine" "it needs root and Debian on x86-64"
+    fi
+}
+
+long_costs() {
+    ensure_valgrind
+    if [ "$(uname -m)" != x86_64 ] || ! command -v valgrind >/dev/null; then
+        skip "costs" "they need valgrind, and are recorded for x86-64"
+    elif step "release build" build_release; then
+        FLEET_BIN_DIR=$(release_dir) step "costs" "$(bin_dir)/fleet-bench" costs || true
     fi
 }

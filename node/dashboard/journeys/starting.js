@@ -156,6 +156,14 @@ journey(
   /status of 401.*well-known/,
 );
 
+journey("turn the cache on, flush it and turn it off", async () => {
+  await visit(page, `${PROD}/domains`);
+  await act("Turn on");
+  await act("Flush");
+  await inspect(page, "cache");
+  await act("Turn off");
+});
+
 journey("add a domain, a bucket and a channel", async () => {
   await visit(page, "/");
   await follow("Domains");

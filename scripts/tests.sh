@@ -154,8 +154,8 @@ long_packages() {
 
 long_costs() {
     ensure_valgrind
-    if [ "$(uname -m)" != x86_64 ] || ! command -v valgrind >/dev/null; then
-        skip "costs" "they need valgrind, and are recorded for x86-64"
+    if [ ! -e "scripts/profiles/$(profile_name)" ] || ! command -v valgrind >/dev/null; then
+        skip "costs" "they need valgrind, and are recorded for the compiler in scripts/profiles"
     elif step "release build" build_release; then
         FLEET_BIN_DIR=$(release_dir) step "costs" "$(bin_dir)/fleet-bench" costs || true
     fi

@@ -10,7 +10,6 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::Error;
 use super::program::NFT;
-use super::short_path::PREFIX;
 
 /// The first addresses of two adjacent /16 networks. The host names of links resolve to the first
 /// network, and the keeper listens in the second.
@@ -23,6 +22,8 @@ const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 /// The longest time for which the keeper relays replies to a silent client.
 const UDP_TIMEOUT_SECONDS: &str = "240";
 
+/// Prefix of the caller's interface of a short path.
+pub(super) const PATH_PREFIX: &str = "to-";
 pub(crate) const MAX_ADDRESSES: usize = u16::MAX as usize;
 /// All TCP connections arrive here. `SO_ORIGINAL_DST` has the address that the program used.
 pub(crate) const TCP_LISTENER: SocketAddr =
@@ -70,17 +71,17 @@ pub(crate) fn table() -> String {
             }}
             chain untracked_input {{
                 type filter hook prerouting priority raw;
-                iif != lo iifname != \"{PREFIX}*\" notrack
+                iif != lo iifname != \"{PATH_PREFIX}*\" notrack
             }}
             chain path_output {{
                 type filter hook postrouting priority filter;
                 ct status dnat accept
-                oifname \"{PREFIX}*\" drop
+                oifname \"{PATH_PREFIX}*\" drop
             }}
             chain path_input {{
                 type filter hook prerouting priority filter;
                 ct direction reply ct status snat accept
-                iifname \"{PREFIX}*\" drop
+                iifname \"{PATH_PREFIX}*\" drop
             }}
         }}\n"
     )

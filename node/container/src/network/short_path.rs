@@ -12,12 +12,11 @@ use std::{fs, io};
 
 use fleet_model::port::Protocol;
 
+use super::links::{self, PATH_PREFIX};
 use super::listeners::Listeners;
 use super::program::IP;
-use super::{links, namespace, veth};
+use super::{namespace, veth};
 
-/// Prefix of the caller's end.
-pub(super) const PREFIX: &str = "to-";
 /// Without ARP, an interface sends to its own MAC address. The caller's sockets have the segment size
 /// of loopback.
 const OPTIONS: &str = "address 02:66:6c:65:65:75 mtu 65535";
@@ -64,7 +63,7 @@ impl ShortPath {
             namespace::run_in(caller, veth::addresses)??.0,
             server.address,
         );
-        let (to, from) = (name(PREFIX, address), name("from-", source));
+        let (to, from) = (name(PATH_PREFIX, address), name("from-", source));
         namespace::run_at(&server.namespace, || {
             // The local route outlasts the pair. It resets what the server still sends, which would
             // otherwise leave the node.
@@ -110,7 +109,7 @@ pub(crate) fn rules<'a>(paths: impl Iterator<Item = &'a ShortPath>, redirections
     } in paths
     {
         others += &format!("ct reply ip saddr != {address} ");
-        sources = format!(r#"oifname "{PREFIX}*" snat to {source}"#);
+        sources = format!(r#"oifname "{PATH_PREFIX}*" snat to {source}"#);
     }
     format!(
         r#"add table ip fleet_paths

@@ -31,6 +31,7 @@ mod contention;
 mod convox_transcript;
 mod damaged_log;
 mod dashboard;
+mod dev_script;
 mod disks;
 mod domains;
 mod everyday_deploy;

@@ -24,8 +24,10 @@ use self::health::Health;
 use self::upstream::ConnectionPool;
 use self::webhook::WebhookRelay;
 use crate::body::buffering::Buffers;
+use crate::cache::charge::Charge;
 use crate::cache::lease::Lease;
 use crate::cache::memory::Memory;
+use crate::cache::store::Store;
 use crate::lifecycle::Lifecycle;
 use crate::limit::Timeouts;
 use crate::limit::per_ip::PerIpTable;
@@ -57,4 +59,12 @@ pub(crate) struct Proxy {
     /// The origin of the clock for rate limits and for the ejection (temporary exclusion) of
     /// failing upstreams.
     pub(crate) started: Instant,
+}
+
+impl Proxy {
+    /// Takes memory of the cache for `store`.
+    fn charge(&self, store: &Store, bytes: usize) -> Option<Charge> {
+        self.cache_memory
+            .take(store, bytes, &self.router.current.load().caches)
+    }
 }

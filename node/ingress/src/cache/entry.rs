@@ -1,6 +1,7 @@
 //! A stored response, and the answers that it gives to conditional and range requests.
 
 use std::ops::Range;
+use std::sync::OnceLock;
 
 use bytes::Bytes;
 use fleet_local::clock::BootTime;
@@ -16,7 +17,7 @@ use super::query::Query;
 use crate::protocol;
 
 /// The memory of an entry with its place in a store, and of a header, besides their text.
-const ENTRY_BYTES: usize = 512;
+const ENTRY_BYTES: usize = 592;
 const HEADER_BYTES: usize = 224;
 
 /// The request headers with which a client asks for less than the whole response.
@@ -27,6 +28,8 @@ pub(crate) struct Entry {
     pub(crate) status: StatusCode,
     headers: HeaderMap,
     pub(crate) body: Bytes,
+    /// The body in each coding of the ingress, after the first hit that needs it.
+    pub(crate) compressed: [OnceLock<Bytes>; 2],
     pub(super) policy: Policy,
     /// The values that its request had for each of `policy.vary`.
     variant: Vec<Vec<HeaderValue>>,
@@ -56,6 +59,7 @@ impl Entry {
             status,
             headers,
             body: Bytes::new(),
+            compressed: Default::default(),
             variant: policy.vary.iter().map(values).collect(),
             policy,
             received: BootTime::now(),

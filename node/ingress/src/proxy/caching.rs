@@ -13,6 +13,7 @@ use http::header::{CONTENT_LOCATION, LOCATION};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, Uri};
 use tokio::time::{Instant, timeout_at};
 
+use super::compression::Hit;
 use super::response_body::ResponseBody;
 use super::retry::{Attempts, ForwardError};
 use super::upstream::RequestGuard;
@@ -41,6 +42,7 @@ pub(super) struct Caching<'a> {
     pub(super) client: &'a Client,
     pub(super) target: &'a RequestTarget,
     pub(super) request: &'a UpstreamRequest<'a>,
+    pub(super) compresses: bool,
 }
 
 /// It must not be kept while a request waits, because the routes can change and the entry be purged.
@@ -130,6 +132,12 @@ impl Caching<'_> {
         record.attribute_to(&lookup.store.stats);
         let mut response = self.respond(entry, lookup.now, lookup.chosen.as_ref());
         response.headers_mut().append(CACHE_STATUS, status);
+        if self.compresses {
+            response.extensions_mut().insert(Hit {
+                entry: Arc::clone(entry),
+                store: Arc::clone(&lookup.store),
+            });
+        }
         Some(response)
     }
 

@@ -5,6 +5,7 @@ mod encoder;
 
 use std::{
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll},
 };
 
@@ -15,12 +16,15 @@ use hyper::body::{Body, Frame};
 
 pub(super) use self::encoder::Coding;
 use self::encoder::{Encoder, Step};
-use super::{response_body::ResponseBody, upstream::error::UpstreamError};
+use super::{Proxy, response_body::ResponseBody, upstream::error::UpstreamError};
+use crate::cache::{entry::Entry, store::Store};
 
 /// A shorter body fits into one packet either way.
 const MIN_BYTES: u64 = 1024;
 /// After this much input, other requests get their turn.
 const BYTES_PER_TURN: usize = 256 << 10;
+/// A stored body is compressed in one turn, so a larger one is treated like that of an upstream.
+const MAX_STORED_BYTES: usize = 2 << 20;
 const TYPES: [&str; 7] = [
     "application/json",
     "application/javascript",
@@ -30,6 +34,33 @@ const TYPES: [&str; 7] = [
     "font/ttf",
     "font/otf",
 ];
+
+/// The extension of a response that comes from the cache.
+#[derive(Clone)]
+pub(super) struct Hit {
+    pub(super) entry: Arc<Entry>,
+    pub(super) store: Arc<Store>,
+}
+
+impl Hit {
+    /// Compresses the body once for all hits. Fails if it is large, or the cache has no memory.
+    fn compressed(&self, proxy: &Proxy, coding: Coding) -> Option<Bytes> {
+        let (body, stored) = (&self.entry.body, &self.entry.compressed[coding as usize]);
+        if stored.get().is_none() && body.len() <= MAX_STORED_BYTES {
+            let mut output = Vec::new();
+            Encoder::take(coding)?
+                .write(body, Step::Finish, &mut output)
+                .ok()?;
+            // Unlike `shrink_to_fit`, a copy frees all spare capacity.
+            let _ = stored.set(
+                proxy
+                    .charge(&self.store, output.len())?
+                    .attach(output.clone()),
+            );
+        }
+        stored.get().cloned()
+    }
+}
 
 /// Returns the coding that a client prefers (RFC 9110, section 12.5.3).
 pub(super) fn accepted<B>(request: &Request<B>) -> Option<Coding> {
@@ -53,9 +84,11 @@ pub(super) fn accepted<B>(request: &Request<B>) -> Option<Coding> {
 }
 
 pub(super) fn compress(
+    proxy: &Proxy,
     mut response: Response<ResponseBody>,
     coding: Option<Coding>,
 ) -> Response<ResponseBody> {
+    let hit = response.extensions_mut().remove::<Hit>();
     if !matches!(response.status().as_u16(), 200..=203 | 403 | 404)
         || !is_compressible(response.headers())
     {
@@ -72,12 +105,31 @@ pub(super) fn compress(
     {
         headers.append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
     }
-    let Some((coding, encoder)) = coding
-        .filter(|_| is_long)
-        .and_then(|it| Some((it, Encoder::take(it)?)))
-    else {
+    let Some(coding) = coding.filter(|_| is_long) else {
         return response;
     };
+    if let Some(body) = hit.and_then(|it| it.compressed(proxy, coding)) {
+        declare(headers, coding);
+        return response.map(|_| ResponseBody::Page(Some(body)));
+    }
+    let Some(encoder) = Encoder::take(coding) else {
+        return response;
+    };
+    declare(headers, coding);
+    response.map(|inner| {
+        ResponseBody::Relayed(
+            Compressed {
+                inner,
+                encoder: Some(encoder),
+                has_unsent: false,
+                trailers: None,
+            }
+            .boxed_unsync(),
+        )
+    })
+}
+
+fn declare(headers: &mut HeaderMap, coding: Coding) {
     headers.insert(
         header::CONTENT_ENCODING,
         HeaderValue::from_static(coding.name()),
@@ -91,17 +143,6 @@ pub(super) fn compress(
     {
         *tag = weak;
     }
-    response.map(|inner| {
-        ResponseBody::Relayed(
-            Compressed {
-                inner,
-                encoder: Some(encoder),
-                has_unsent: false,
-                trailers: None,
-            }
-            .boxed_unsync(),
-        )
-    })
 }
 
 fn is_compressible(headers: &HeaderMap) -> bool {

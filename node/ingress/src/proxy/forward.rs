@@ -86,7 +86,7 @@ impl Proxy {
                     rule.set_headers(response.headers_mut(), client.proto == "https");
                 }
                 return match coding {
-                    Some(coding) => compression::compress(response, coding),
+                    Some(coding) => compression::compress(self, response, coding),
                     None => response,
                 };
             }
@@ -182,6 +182,7 @@ impl Proxy {
             client,
             target,
             request: &outgoing,
+            compresses: rule.is_some_and(|it| it.message.compress),
         };
         if let Some(lookup) = caching.look_up() {
             let result = match caching.hit(&lookup, record) {

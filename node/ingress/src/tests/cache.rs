@@ -1,5 +1,7 @@
 //! The response cache. It has 1 MiB here.
 
+mod compression;
+
 use fleet_local::clock::BootTime;
 use fleet_proto::internal as wire;
 use tokio::net::TcpListener;

@@ -106,6 +106,7 @@ impl Caching<'_> {
                 },
                 client: &client,
                 target: &target,
+                compresses: false,
                 request: &UpstreamRequest {
                     method: Method::GET,
                     path: &path,

@@ -14,7 +14,6 @@ use http_body_util::BodyExt as _;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::cache::charge::Charge;
 use crate::cache::entry::Entry;
 use crate::cache::store::{Fetch, Store};
 use crate::protocol::headers::parse_length;
@@ -70,7 +69,7 @@ pub(super) fn start(
 }
 
 pub(super) fn finish(proxy: &Proxy, fetch: Fetch, entry: Entry) {
-    fetch.finish(entry, |store, bytes| charge(proxy, store, bytes));
+    fetch.finish(entry, |store, bytes| proxy.charge(store, bytes));
 }
 
 /// Returns the whole body, or `None` at the first frame that cannot be stored.
@@ -90,7 +89,7 @@ async fn read(
                 length += data.len();
                 let fits = length as u64 <= proxy.cache_memory.max_body();
                 Some(
-                    fits.then(|| charge(proxy, store, data.len()))??
+                    fits.then(|| proxy.charge(store, data.len()))??
                         .attach(data.to_vec()),
                 )
             });
@@ -101,14 +100,8 @@ async fn read(
     }
     match &chunks[..] {
         [only] => Some(only.clone()),
-        _ => Some(charge(proxy, store, length)?.attach(chunks.concat())),
+        _ => Some(proxy.charge(store, length)?.attach(chunks.concat())),
     }
-}
-
-fn charge(proxy: &Proxy, store: &Store, bytes: usize) -> Option<Charge> {
-    proxy
-        .cache_memory
-        .take(store, bytes, &proxy.router.current.load().caches)
 }
 
 impl Body for ClientBody {

@@ -15,6 +15,7 @@ mod problems;
 mod procedures;
 mod releases;
 mod results;
+mod short_paths;
 mod step;
 mod table;
 mod world;

@@ -4,12 +4,13 @@ use std::{collections::BTreeSet, net::Ipv4Addr};
 
 use fleet_container::proxy::{ClosedHost, GatewayLinks, LinkFile, Neighbor};
 use fleet_local::config::Node;
-use fleet_model::{ids::FrontendId, port::TransportPort, process::assignment::Link};
+use fleet_model::{
+    ids::{FrontendId, NodeId},
+    port::TransportPort,
+    process::assignment::{Link, neighbors},
+};
 use fleet_network::{files::Frontend, handoff::any_port_socket};
 use fleet_wire::Wire;
-
-/// Each one adds a few milliseconds to the start of a container.
-const MAX_NEIGHBORS: usize = 16;
 
 /// Where a frontend listens. It is decided at its first start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
@@ -81,20 +82,14 @@ impl Attachment {
                 })
             })
         });
-        let neighbors = destinations.iter().filter_map(|it| {
-            // With several, the gateway takes them in turn and skips one that refuses.
-            let [target] = &it.targets[..] else {
-                return None;
-            };
-            let listens = it.open_ports.as_ref().is_none_or(|it| !it.is_empty());
-            (listens && target.node.0 == node.identity.node_id && target.frontend != caller).then(
-                || Neighbor {
+        let neighbors =
+            neighbors(destinations, NodeId(node.identity.node_id), caller).map(|(it, process)| {
+                Neighbor {
                     destination: it.name().to_owned(),
-                    keeper: any_port_socket(&node.paths().port_sockets(), target.frontend),
+                    keeper: any_port_socket(&node.paths().port_sockets(), process),
                     fails_over: it.fails_over,
-                },
-            )
-        });
+                }
+            });
         Some(LinkFile {
             links: links.collect(),
             closed: closed.collect(),
@@ -102,7 +97,7 @@ impl Attachment {
                 socket: node.paths().gateway_socket(),
                 caller,
                 hosts: hosts.collect(),
-                neighbors: neighbors.take(MAX_NEIGHBORS).collect(),
+                neighbors: neighbors.collect(),
             }),
         })
     }

@@ -77,8 +77,12 @@ pub(super) struct World {
 
 impl World {
     pub(super) async fn start(form: Form) -> Result<Self> {
+        Self::with_nodes(form, 3).await
+    }
+
+    pub(super) async fn with_nodes(form: Form, nodes: usize) -> Result<Self> {
         let daemon = InstalledDaemon::new(&binaries()?.fleetd)?;
-        let cluster = Cluster::start_with_daemon(3, &daemon.path()).await?;
+        let cluster = Cluster::start_with_daemon(nodes, &daemon.path()).await?;
         let registry = registry(&cluster).await?;
         Self::deploy(form, cluster, daemon, registry).await
     }

@@ -18,6 +18,9 @@ pub const PORTS_CAPABILITY: &str = "ports and links";
 /// The maximum number of destinations of one process.
 pub const MAX_DESTINATIONS: usize = 256;
 
+/// Each one adds a few milliseconds to the start of a container.
+const MAX_NEIGHBORS: usize = 16;
+
 /// A service or resource that a process reaches through the gateway of its node.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Destination {
@@ -152,6 +155,24 @@ impl Destination {
             }
         })
     }
+}
+
+/// Returns the destinations that `caller` on `node` may reach without the gateway, each with its process.
+pub fn neighbors(
+    destinations: &[Destination],
+    node: NodeId,
+    caller: FrontendId,
+) -> impl Iterator<Item = (&Destination, FrontendId)> {
+    let all = destinations.iter().filter_map(move |it| {
+        // With several, the gateway takes them in turn and skips one that refuses.
+        let [target] = &it.targets[..] else {
+            return None;
+        };
+        let listens = it.open_ports.as_ref().is_none_or(|it| !it.is_empty());
+        (listens && target.node == node && target.frontend != caller)
+            .then_some((it, target.frontend))
+    });
+    all.take(MAX_NEIGHBORS)
 }
 
 /// One port of a [`Destination`] that the keeper relays itself.

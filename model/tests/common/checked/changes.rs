@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use fleet_model::{
     State,
     ids::{FrontendId, NodeId},
-    process::frontend::Desired,
+    process::{
+        assignment::{Destination, neighbors},
+        frontend::Desired,
+    },
     route::{
         changes,
         link::{self, Connections, LinkGroup},
@@ -36,6 +39,9 @@ pub(super) fn are_found(before: &State, after: &State, context: &str) {
         let outdated = outdated.remove(&node).unwrap_or_default();
         let [old, new] = [before, after].map(|state| {
             let mut all = processes(state, node);
+            for (id, (_, it)) in &all {
+                check_neighbors(state, &it.destinations, node, *id);
+            }
             all.retain(|id, _| !outdated.processes.contains(id));
             all
         });
@@ -54,6 +60,24 @@ pub(super) fn are_found(before: &State, after: &State, context: &str) {
         assert!(
             outdated.volumes || volumes(before) == volumes(after),
             "volumes on {node} {context}"
+        );
+    }
+}
+
+/// No gateway checks a short path, so it must never lead to a standby or to a frontend that is being stopped.
+fn check_neighbors(state: &State, destinations: &[Destination], node: NodeId, caller: FrontendId) {
+    for (destination, id) in neighbors(destinations, node, caller) {
+        let is_served_here = match state.resource_process(id) {
+            Some((resource, process)) => {
+                process.node == node && resource.primary.process.as_ref() == Some(process)
+            }
+            None => {
+                state.frontends[&id].node == node && state.frontends[&id].desired != Desired::Stop
+            }
+        };
+        assert!(
+            is_served_here && id != caller,
+            "{caller} has the neighbor {destination:?}"
         );
     }
 }

@@ -106,6 +106,7 @@ pub struct Observations {
     pub last_requests: BTreeMap<EnvironmentKey, Time>,
     /// The CPU use of the frontends that have the minimum 0 and are not public.
     pub activity: BTreeMap<FrontendId, sleep::Activity>,
+    pub watched: sleep::Watched,
 }
 
 impl Observations {

@@ -1,10 +1,12 @@
 //! Decides when an environment sleeps and wakes.
 
+use imbl::OrdSet;
+
 use super::{Draft, Observations, ingress::Ingresses};
 use crate::{
     Command, State, Time,
-    app::environment::Environment,
-    ids::{LoadedKey, ServiceName},
+    app::environment::{Environment, Loaded},
+    ids::{FrontendId, LoadedKey, ServiceName},
     manifest::Service,
     process::frontend::Frontend,
     rules::{
@@ -28,9 +30,46 @@ pub struct Activity {
     is_busy: bool,
 }
 
+/// The frontends that recently had the minimum 0. Most usage reports are about others, and looking each
+/// of those up in the state would be the largest cost of an idle leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Watched {
+    at: Time,
+    /// Nothing is known about later ones.
+    newest: Option<FrontendId>,
+    frontends: OrdSet<FrontendId>,
+}
+
+impl Watched {
+    const MAX_AGE: Millis = Millis::seconds(1);
+
+    fn may_contain(&mut self, state: &State, id: FrontendId, now: Time) -> bool {
+        if !(self.at..self.at.plus(Self::MAX_AGE)).contains(&now) {
+            let releases = state.loaded.iter().filter(|(key, loaded)| {
+                state
+                    .environments
+                    .get(&key.environment)
+                    .is_some_and(|it| has_any_minimum_0(loaded, it))
+            });
+            *self = Self {
+                at: now,
+                newest: state.frontends.get_max().map(|(id, _)| *id),
+                frontends: releases
+                    .flat_map(|(key, _)| state.frontends_of(key))
+                    .map(|it| it.id)
+                    .collect(),
+            };
+        }
+        Some(id) > self.newest || self.frontends.contains(&id)
+    }
+}
+
 impl Observations {
     /// Restarts the idle time if a queue worker that could sleep is using the CPU.
     pub fn note_usage(&mut self, state: &State, usage: &FrontendUsage, now: Time) {
+        if !self.watched.may_contain(state, usage.frontend, now) {
+            return;
+        }
         let Some(frontend) = state
             .frontends
             .get(&usage.frontend)
@@ -98,6 +137,11 @@ fn has_minimum_0(state: &State, frontend: &Frontend) -> bool {
     found.is_some_and(|(loaded, it)| loaded.bounds(&frontend.service, &it.settings).min == 0)
 }
 
+fn has_any_minimum_0(loaded: &Loaded, environment: &Environment) -> bool {
+    let mut names = loaded.manifest.services.keys();
+    names.any(|it| loaded.bounds(it, &environment.settings).min == 0)
+}
+
 pub(super) fn plan(
     state: &State,
     observations: &Observations,
@@ -112,11 +156,7 @@ pub(super) fn plan(
         let mut has_minimum_0 = false;
         while let Some((_, loaded)) = releases.next_if(|(it, _)| it.environment <= environment.key)
         {
-            has_minimum_0 |= loaded
-                .manifest
-                .services
-                .keys()
-                .any(|it| loaded.bounds(it, &environment.settings).min == 0);
+            has_minimum_0 |= has_any_minimum_0(loaded, environment);
         }
         let (key, sleep) = (&environment.key, &environment.sleep);
         if sleep.is_asleep {

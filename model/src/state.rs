@@ -125,7 +125,7 @@ pub struct State {
     pub ssh_keys: OrdMap<String, SshKey>,
     /// Image registries, by server.
     pub registries: OrdMap<String, Registry>,
-    pub events: OrdMap<u64, Event>,
+    pub events: OrdMap<u64, Arc<Event>>,
     /// The cached responses to requests, so that a retry takes effect once.
     pub cached_responses: OrdMap<RequestId, Arc<CachedResponse>>,
     /// The keys of `cached_responses` by log index, for evicting the oldest.

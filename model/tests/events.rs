@@ -52,7 +52,7 @@ fn failed_deploy(level: FormatLevel) -> (Event, [String; 2]) {
     let rollout = &state.rollouts[&prod()];
     let releases =
         [&rollout.incoming, &rollout.outgoing].map(|id| id.as_ref().unwrap().to_string());
-    (event.unwrap().clone(), releases)
+    (Event::clone(event.unwrap()), releases)
 }
 
 #[test]

@@ -81,6 +81,11 @@ pub fn sha256(bytes: &[u8]) -> [u8; 32] {
     out
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+/// Returns lowercase digits. Each call of the API needs this, so it does not use `format!`.
+#[must_use]
+pub fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|it| [it >> 4, it & 15]);
+    digits
+        .map(|it| char::from(b"0123456789abcdef"[usize::from(it)]))
+        .collect()
 }

@@ -234,6 +234,7 @@ impl Renaming<'_> {
             state.jobs.put(job);
         }
         update(&mut state.events, |it| {
+            let it = Arc::make_mut(it);
             // The events of a deleted app with the new name are not for the members of this one.
             if it.app_name() == Some(self.to) {
                 (it.app, it.environment) = (None, None);

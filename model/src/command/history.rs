@@ -98,7 +98,7 @@ impl State {
             stored.type_name = event.type_name.to_owned();
             stored.fields = event.fields.iter().map(field).collect();
         }
-        self.events.insert(self.next_event, stored);
+        self.events.insert(self.next_event, stored.into());
         self.next_event += 1;
     }
 
@@ -115,7 +115,7 @@ impl State {
         if self.has_format_level_2()
             && let Some(event) = self.events.get_mut(&sequence)
         {
-            event.app = Some(app.clone());
+            Arc::make_mut(event).app = Some(app.clone());
         }
     }
 
@@ -129,7 +129,7 @@ impl State {
 
     /// Puts back the `earlier` events, which were taken out of the state while the current command
     /// ran, before those that it recorded. Removes the oldest events beyond [`KEPT`].
-    pub(super) fn prepend_events(&mut self, earlier: OrdMap<u64, Event>) {
+    pub(super) fn prepend_events(&mut self, earlier: OrdMap<u64, Arc<Event>>) {
         let recorded = std::mem::replace(&mut self.events, earlier);
         self.events.extend(recorded);
         while self.events.len() > KEPT {

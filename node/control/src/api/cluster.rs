@@ -13,16 +13,14 @@ use fleet_model::{
     status::problems::{Sections, slow_notes},
 };
 use fleet_proto::v1::{self, cluster_server::Cluster};
+use fleet_trust::hex;
 use tonic::{Code, Request, Status};
 
 use super::{
     Api, Reply, message, or_empty, problems, receipt, reply, request_id, resolve, strings,
 };
 use crate::{
-    auth::authority::fingerprints,
-    cluster::membership,
-    errors::with_reason,
-    store::{backup::hex, codec},
+    auth::authority::fingerprints, cluster::membership, errors::with_reason, store::codec,
 };
 
 #[tonic::async_trait]

@@ -38,7 +38,7 @@ impl Events for Api {
             .events
             .range(..before)
             .rev()
-            .map(|(_, event)| event)
+            .map(|(_, event)| &**event)
             .filter(|event| filter.matches(event));
         let mut page: Vec<&Event> = older.by_ref().take(size).collect();
         let more = older.next().is_some();
@@ -89,7 +89,7 @@ pub(super) fn since(state: &State, index: u64) -> impl Iterator<Item = &Event> {
         .values()
         .rev()
         .take_while(move |event| event.index > index);
-    let newer: Vec<&Event> = newer.collect();
+    let newer: Vec<&Event> = newer.map(|it| &**it).collect();
     newer.into_iter().rev()
 }
 

@@ -10,10 +10,10 @@ use fleet_local::trust::AUTHORITY_KEY_PURPOSE;
 use fleet_model::{State, Time, cluster::node::Role, command::NewAuthority, ids::Digest};
 use fleet_proto::internal::NodeCertificate;
 use fleet_trust::{
-    Authority, AuthorityError, CertificateDer, Fingerprint, PublicKey, SealError, sha256,
+    Authority, AuthorityError, CertificateDer, Fingerprint, PublicKey, SealError, hex, sha256,
 };
 
-use crate::{context::Context, store::backup::hex};
+use crate::context::Context;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SignError {

@@ -3,10 +3,10 @@
 
 use fleet_model::{State, ids::AppName, rules::reference::unknown_app};
 use fleet_ssh::KeyPair;
-use fleet_trust::ClusterKey;
+use fleet_trust::{ClusterKey, hex};
 use tonic::Status;
 
-use crate::{errors::rejected, store::backup::hex};
+use crate::errors::rejected;
 
 pub(crate) struct Credentials {
     key_seed: [u8; 32],

@@ -1,10 +1,9 @@
 //! The secrets of tokens and invitations.
 
 use fleet_model::{State, cluster::node::Role, ids::Digest};
-use fleet_trust::ClusterKey;
+use fleet_trust::{ClusterKey, hex};
 
 use super::authority::{digest, fingerprints};
-use crate::store::backup::hex;
 
 /// Lets scanners recognise a token in a repository. An operator token has it after a rotation.
 pub(crate) const PREFIX: &str = "fleet_";

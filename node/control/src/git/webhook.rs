@@ -15,6 +15,7 @@ use fleet_proto::internal::{
     WebhookRequest, WebhookResponse,
     webhooks_server::{Webhooks, WebhooksServer},
 };
+use fleet_trust::hex;
 use http::StatusCode;
 use ring::hmac;
 use tonic::{Request, Response, Status};
@@ -25,7 +26,6 @@ use crate::{
     errors::{CommandError, describe, rejected},
     identity::pages,
     limits::MAX_MESSAGE_BYTES,
-    store::backup::hex,
 };
 
 pub(crate) struct Service(Arc<Context>);

@@ -16,12 +16,13 @@ use fleet_model::{
     cluster::backup::{self, Schedule},
     command::BackupResult,
 };
+use fleet_trust::hex;
 use tokio::sync::watch;
 
 use crate::{
     context::Context,
     context::periodic::{self, RETRY_DELAY},
-    store::backup::{BackupContents, BackupError, hex},
+    store::backup::{BackupContents, BackupError},
 };
 
 pub(crate) async fn run(context: Arc<Context>, stopped: watch::Receiver<bool>) {

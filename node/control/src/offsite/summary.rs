@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use fleet_model::{State, Time, data::resource::Resource, ids::Digest, rules};
 use fleet_offsite::{Contents, Error, Listed, Repository};
 use fleet_proto::v1;
-use fleet_trust::ClusterKey;
+use fleet_trust::{ClusterKey, hex};
 
 use crate::{
     errors::with_causes,
-    store::backup::{Backup, BackupHeader, hex},
+    store::backup::{Backup, BackupHeader},
     store::coverage,
 };
 

@@ -16,12 +16,12 @@ use fleet_model::{
     rules::coverage::{self, Coverage},
 };
 use fleet_raft::{Damage, OpenError, Options, Position, StateMachine as _};
-use fleet_trust::ClusterKey;
+use fleet_trust::{ClusterKey, hex};
 use tokio::sync::watch;
 
 use crate::{
     start,
-    store::backup::{Backup, hex},
+    store::backup::Backup,
     store::{codec, state_machine::ReplicatedState},
 };
 

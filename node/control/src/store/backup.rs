@@ -15,6 +15,7 @@ use fleet_model::{
     ids::{Digest, NodeId},
     rules::coverage::{self, Coverage},
 };
+use fleet_trust::hex;
 use fleet_wire::Wire as _;
 
 use super::codec::{self, DecodeError};
@@ -243,10 +244,6 @@ impl Backup {
         }
         Ok(self.header.artefacts)
     }
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use fleet_trust::ClusterKey;
 
-use super::files::{FilesError, from_hex, read, to_hex, write};
+use super::files::{FilesError, from_hex, read, write};
 use crate::config::Paths;
 
 const PURPOSE: &str = "cluster key file";
@@ -19,7 +19,7 @@ pub fn write_cluster_key(paths: &Paths, key: &ClusterKey) -> Result<(), FilesErr
     let (path, text) = (paths.cluster_key(), key.reveal());
     let text = match credential()? {
         Some(credential) => {
-            ENCRYPTED.to_owned() + &to_hex(&credential.seal(PURPOSE, text.as_bytes()))
+            ENCRYPTED.to_owned() + &fleet_trust::hex(&credential.seal(PURPOSE, text.as_bytes()))
         }
         None if is_encrypted(&path) => return Err(FilesError::Credential { path }),
         None => text,

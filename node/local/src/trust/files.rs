@@ -104,7 +104,7 @@ impl InitialAuthority {
     pub fn new(certificate: &CertificateDer<'static>, sealed_key: &[u8]) -> Self {
         Self {
             certificate: certificates_to_pem([certificate]),
-            sealed_key: to_hex(sealed_key),
+            sealed_key: fleet_trust::hex(sealed_key),
         }
     }
 
@@ -198,10 +198,6 @@ pub(super) fn file_versions(paths: &Paths) -> FileVersions {
         Some((file.ino(), file.mtime(), file.mtime_nsec()))
     };
     [version(paths.certificate()), version(paths.authorities())]
-}
-
-pub(super) fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 pub(super) fn from_hex(text: &str) -> Option<Vec<u8>> {

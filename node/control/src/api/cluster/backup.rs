@@ -18,6 +18,7 @@ use fleet_model::{
     time::Millis,
 };
 use fleet_proto::v1::{self, backup_response::Part};
+use fleet_trust::hex;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -28,7 +29,7 @@ use crate::{
     blobs::copies,
     context::Context,
     errors::failed_precondition,
-    store::backup::{BackupContents, hex},
+    store::backup::BackupContents,
     store::coverage,
 };
 

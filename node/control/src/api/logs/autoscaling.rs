@@ -56,7 +56,7 @@ fn page_of(
         DEFAULT_PAGE_SIZE,
         fleet_model::cluster::event::KEPT,
     );
-    let events = state.events.range(from..).map(|(_, event)| event);
+    let events = state.events.range(from..).map(|(_, event)| &**event);
     let lines = events.filter(|event| is_scaling_event_of(event, key, release));
     let page: Vec<&Event> = lines.filter(in_time_range).take(size).collect();
     // If the page is not full, all events have been scanned.
@@ -135,7 +135,7 @@ pub(super) fn release(
             let loaded = state.loaded.get(&key_of_loaded);
             Ok(loaded.map_or_else(|| request.to_owned(), |loaded| loaded.name.clone()))
         }
-        Err(_) if state.events.values().any(has_line) => Ok(request.to_owned()),
+        Err(_) if state.events.values().any(|it| has_line(it)) => Ok(request.to_owned()),
         Err(unknown) => Err(unknown),
     }
 }
@@ -177,7 +177,7 @@ mod tests {
             type_name: String::new(),
             fields: [].into(),
         };
-        state.events.insert(sequence, event);
+        state.events.insert(sequence, event.into());
     }
 
     /// Returns a state with 200 events. Every fourth (0, 4, 8, …) is a scaling event of release

@@ -80,7 +80,7 @@ pub(in crate::store::codec) enum Record {
     #[wire(11)]
     Certificate(Certificate),
     #[wire(12)]
-    Event(Event),
+    Event(Arc<Event>),
     /// The cached response to an API request, so that a retry takes effect once.
     #[wire(13)]
     Request(#[wire(1)] RequestId, #[wire(flatten)] Arc<CachedResponse>),

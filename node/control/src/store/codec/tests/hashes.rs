@@ -67,7 +67,7 @@ fn the_hash_covers_what_happened() {
     let changes: [fn(&mut State); 4] = [
         |state| cache(state, Rejection::new(Code::Stale, "one")),
         |state| commit(state, Command::SetRebalanceRate { per_minute: 1 }),
-        |state| state.events[&1].type_name = "app.other".to_owned(),
+        |state| std::sync::Arc::make_mut(&mut state.events[&1]).type_name = "app.other".to_owned(),
         |state| {
             let id = state.builds.get_min().unwrap().0.clone();
             state.builds[&id].status = BuildStatus::Running;

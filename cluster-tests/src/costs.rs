@@ -17,7 +17,7 @@ const TOLERANCE: f64 = 1.1;
 /// Fails if a cost has grown by 10 %.
 pub async fn check(print: impl Fn(&str)) -> Result<()> {
     let record = std::fs::read_to_string(source_root().join("docs/benchmarks.md"))?;
-    let mut cluster = Cluster::start(1).await?;
+    let mut cluster = idle_bench::start(1).await?;
     let memory = idle_bench::of(&cluster)
         .await?
         .values()

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
+use crate::binaries::binaries;
 use crate::cluster::Cluster;
 use crate::process::{Process, Role, thread_time};
 use crate::wait;
@@ -24,9 +25,18 @@ pub struct Usage {
 
 /// Starts a cluster, and returns the usage of each kind of process.
 pub async fn run(nodes: usize) -> Result<BTreeMap<Role, Usage>> {
-    let cluster = Cluster::start(nodes).await?;
+    let cluster = start(nodes).await?;
     let usage = of(&cluster).await?;
     cluster.end().map(|()| usage)
+}
+
+/// Starts a cluster that reads its program from the disk, as after a boot. The kernel maps whole folios, so
+/// the result would otherwise depend on how the file has come into the page cache.
+pub(crate) async fn start(nodes: usize) -> Result<Cluster> {
+    let program = std::fs::File::open(binaries()?.fleetd)?;
+    program.sync_all()?;
+    rustix::fs::fadvise(program, 0, None, rustix::fs::Advice::DontNeed)?;
+    Cluster::start(nodes).await
 }
 
 pub(crate) async fn of(cluster: &Cluster) -> Result<BTreeMap<Role, Usage>> {

@@ -7,7 +7,8 @@ use anyhow::{Context as _, Result};
 use super::{Database, peers::Pair, programs};
 use crate::{cluster::Cluster, images::Registry, programs::run};
 
-const ROUNDS: usize = 5;
+/// The speed of a shared machine changes within seconds, so trials are short and compared within their round.
+const ROUNDS: usize = 15;
 
 enum Client {
     /// In the network of the machine, with this URL.
@@ -62,21 +63,22 @@ pub async fn measure(print: impl Fn(&str)) -> Result<()> {
     let mut rates = vec![Vec::new(); rows.len()];
     for _ in 0..ROUNDS {
         for ((_, client), rates) in rows.iter().zip(&mut rates) {
-            let output = client.pgbench(&database, "--client=8 --time=5").await?;
+            let output = client.pgbench(&database, "--client=8 --time=2").await?;
             let rate = output
                 .lines()
                 .find_map(|line| line.strip_prefix("tps = ")?.split(' ').next());
             rates.push(rate.context("pgbench printed no rate")?.parse::<f64>()?);
-            rates.sort_by(f64::total_cmp);
         }
     }
-    print(
-        "pgbench with a synchronous standby, scale 10, 8 clients: transactions/s, and the ratio of medians",
-    );
+    print("pgbench with a synchronous standby, scale 10, 8 clients: minimum, median and maximum");
     for ((title, _), own) in rows.iter().zip(&rates) {
+        let ratios = own.iter().zip(&rates[0]).map(|(own, plain)| own / plain);
+        let [own, ratios] = [own.clone(), ratios.collect()].map(|mut all: Vec<f64>| {
+            all.sort_by(f64::total_cmp);
+            [all[0], all[ROUNDS / 2], all[ROUNDS - 1]]
+        });
         print(&format!(
-            "  {title:<36} {own:.0?} ({:.2})",
-            own[ROUNDS / 2] / rates[0][ROUNDS / 2]
+            "  {title:<36} {own:.0?} transactions/s, ratio {ratios:.2?}"
         ));
     }
     cluster.end()

@@ -63,7 +63,9 @@ pub async fn measure(print: impl Fn(&str)) -> Result<()> {
     let mut rates = vec![Vec::new(); rows.len()];
     for _ in 0..ROUNDS {
         for ((_, client), rates) in rows.iter().zip(&mut rates) {
-            let output = client.pgbench(&database, "--client=8 --time=2").await?;
+            let output = client
+                .pgbench(&database, "--client=8 --transactions=150")
+                .await?;
             let rate = output
                 .lines()
                 .find_map(|line| line.strip_prefix("tps = ")?.split(' ').next());

@@ -27,6 +27,8 @@ build_release() {
 
 # `--target` keeps RUSTFLAGS away from build scripts and macros.
 compile_release() {
+    awk '/^(MemAvailable|SwapFree):/ { kb += $2 } END { exit kb < 6e6 }' /proc/meminfo ||
+        say "the compiler needs about 6 GB of free memory and may be killed; add swap, or build on a larger machine" >&2
     quiet_cargo build --locked --release --package fleetd --package fleet-client --target "$(rustc --print host-tuple)" "$@"
 }
 
@@ -55,12 +57,15 @@ train() {
     echo "running benchmarks for the profile" >>"$LOG_DIR/progress"
     printf '%s\n' commits queries "ingress GET" "scale 100" "ingress h2" cache |
         FLEET_BIN_DIR="$LOG_DIR/training" xargs --max-procs 4 --max-lines=1 "$(bin_dir)/fleet-bench" >/dev/null
-    "llvm-profdata-$llvm" merge --text --failure-mode=all --output - "$raw" | busy_functions >"$LOG_DIR/counts"
+    "llvm-profdata-$llvm" merge --text --failure-mode=all --output - "$raw" | select_functions >"$LOG_DIR/counts"
     "llvm-profdata-$llvm" merge --output "$LOG_DIR/profile" "$LOG_DIR/counts"
     gzip --best <"$LOG_DIR/profile" >"$1"
     rm -rf -- "$raw"
 }
 
-# Keeps the first paragraph, which has the header, and those with a count of 1,000. The others would double the size
-# of the file, and code that no benchmark runs would count as cold.
-busy_functions() { awk -v RS= -v 'ORS=\n\n' 'NR == 1 || /Counter Values:.*[0-9][0-9][0-9][0-9]/'; }
+# Keeps the first paragraph, which has the header, and those with a count of 1,000. All would make the file too large,
+# and code that no benchmark runs would count as cold. That is wanted only for the long functions of the two largest
+# crates, which are then optimised for size.
+select_functions() {
+    awk -v RS= -v 'ORS=\n\n' 'NR == 1 || /Counter Values:.*[0-9][0-9][0-9][0-9]/ || /fleet_(control|model).*Counters:\n[0-9][0-9]/'
+}

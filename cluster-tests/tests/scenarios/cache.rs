@@ -218,6 +218,35 @@ async fn hits_are_measured_and_let_a_service_sleep() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_large_page_is_compressed_once_for_later_hits() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let app = cache::deploy(&cluster).await?;
+    app.cli
+        .line("domains add pages.test --compress --no-dns-check --no-certificate --wait")
+        .await?;
+    let url = format!("http://{}/bytes/5000000", cluster.nodes[0].http());
+    wait::until("a stored coding", async || {
+        let options = [
+            "-sSi",
+            "--compressed",
+            "--noproxy",
+            "*",
+            "-HHost: pages.test",
+            &url,
+        ];
+        let text = run(Command::new("curl").args(options))?;
+        let (head, body) = text.split_once("\r\n\r\n").context("no response")?;
+        assert!(body == "x".repeat(5_000_000), "{head}");
+        // A body that is compressed while it is sent has no length.
+        let expected = ["fleet; hit", "content-encoding", "content-length"];
+        ensure!(expected.iter().all(|it| head.contains(it)), "{head}");
+        Ok(())
+    })
+    .await?;
+    cluster.end()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn a_million_urls_stay_within_the_limit() -> Result<()> {
     let cluster = Cluster::start(1).await?;

@@ -2,6 +2,7 @@
 //! a response waits for a later one.
 
 mod encoder;
+mod hit;
 
 use std::{
     pin::Pin,
@@ -15,16 +16,12 @@ use http_body_util::BodyExt as _;
 use hyper::body::{Body, Frame};
 
 pub(super) use self::encoder::Coding;
-use self::encoder::{Encoder, Step};
+use self::encoder::{BYTES_PER_TURN, Encoder, Step};
+pub(super) use self::hit::Hit;
 use super::{Proxy, response_body::ResponseBody, upstream::error::UpstreamError};
-use crate::cache::{entry::Entry, store::Store};
 
 /// A shorter body fits into one packet either way.
 const MIN_BYTES: u64 = 1024;
-/// After this much input, other requests get their turn.
-const BYTES_PER_TURN: usize = 256 << 10;
-/// A stored body is compressed in one turn, so a larger one is treated like that of an upstream.
-const MAX_STORED_BYTES: usize = 2 << 20;
 const TYPES: [&str; 7] = [
     "application/json",
     "application/javascript",
@@ -34,33 +31,6 @@ const TYPES: [&str; 7] = [
     "font/ttf",
     "font/otf",
 ];
-
-/// The extension of a response that comes from the cache.
-#[derive(Clone)]
-pub(super) struct Hit {
-    pub(super) entry: Arc<Entry>,
-    pub(super) store: Arc<Store>,
-}
-
-impl Hit {
-    /// Compresses the body once for all hits. Fails if it is large, or the cache has no memory.
-    fn compressed(&self, proxy: &Proxy, coding: Coding) -> Option<Bytes> {
-        let (body, stored) = (&self.entry.body, &self.entry.compressed[coding as usize]);
-        if stored.get().is_none() && body.len() <= MAX_STORED_BYTES {
-            let mut output = Vec::new();
-            Encoder::take(coding)?
-                .write(body, Step::Finish, &mut output)
-                .ok()?;
-            // Unlike `shrink_to_fit`, a copy frees all spare capacity.
-            let _ = stored.set(
-                proxy
-                    .charge(&self.store, output.len())?
-                    .attach(output.clone()),
-            );
-        }
-        stored.get().cloned()
-    }
-}
 
 /// Returns the coding that a client prefers (RFC 9110, section 12.5.3).
 pub(super) fn accepted<B>(request: &Request<B>) -> Option<Coding> {
@@ -84,7 +54,7 @@ pub(super) fn accepted<B>(request: &Request<B>) -> Option<Coding> {
 }
 
 pub(super) fn compress(
-    proxy: &Proxy,
+    proxy: &Arc<Proxy>,
     mut response: Response<ResponseBody>,
     coding: Option<Coding>,
 ) -> Response<ResponseBody> {
@@ -116,17 +86,7 @@ pub(super) fn compress(
         return response;
     };
     declare(headers, coding);
-    response.map(|inner| {
-        ResponseBody::Relayed(
-            Compressed {
-                inner,
-                encoder: Some(encoder),
-                has_unsent: false,
-                trailers: None,
-            }
-            .boxed_unsync(),
-        )
-    })
+    response.map(|inner| ResponseBody::Relayed(Compressed::new(inner, encoder).boxed_unsync()))
 }
 
 fn declare(headers: &mut HeaderMap, coding: Coding) {
@@ -180,8 +140,24 @@ struct Compressed {
     inner: ResponseBody,
     /// `None` after the end of the data.
     encoder: Option<Encoder>,
+    /// The rest of a frame that was too large for one turn. A stored body is one frame.
+    unread: Bytes,
+    read_in_turn: usize,
     has_unsent: bool,
     trailers: Option<Frame<Bytes>>,
+}
+
+impl Compressed {
+    fn new(inner: ResponseBody, encoder: Encoder) -> Self {
+        Self {
+            inner,
+            encoder: Some(encoder),
+            unread: Bytes::new(),
+            read_in_turn: 0,
+            has_unsent: false,
+            trailers: None,
+        }
+    }
 }
 
 impl Body for Compressed {
@@ -193,21 +169,27 @@ impl Body for Compressed {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, UpstreamError>>> {
         let this = self.get_mut();
-        let (mut output, mut read) = (Vec::new(), 0);
+        let mut output = Vec::new();
         while output.is_empty() {
             let Some(encoder) = &mut this.encoder else {
                 return Poll::Ready(this.trailers.take().map(Ok));
             };
-            if read >= BYTES_PER_TURN {
+            if this.read_in_turn >= BYTES_PER_TURN {
+                this.read_in_turn = 0;
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            let (data, step) = match Pin::new(&mut this.inner)
-                .poll_frame(cx)?
-                .map(|it| it.map(Frame::into_data))
-            {
+            let frame = match this.unread.is_empty() {
+                true => Pin::new(&mut this.inner).poll_frame(cx)?,
+                false => Poll::Ready(Some(Frame::data(std::mem::take(&mut this.unread)))),
+            };
+            let (data, step) = match frame.map(|it| it.map(Frame::into_data)) {
                 Poll::Pending if this.has_unsent => (Bytes::new(), Step::Flush),
                 Poll::Pending => return Poll::Pending,
+                Poll::Ready(Some(Ok(mut data))) if data.len() > BYTES_PER_TURN => {
+                    this.unread = data.split_off(BYTES_PER_TURN);
+                    (data, Step::Continue)
+                }
                 Poll::Ready(Some(Ok(data))) if this.inner.is_end_stream() => (data, Step::Finish),
                 Poll::Ready(Some(Ok(data))) => (data, Step::Continue),
                 Poll::Ready(end) => {
@@ -215,7 +197,7 @@ impl Body for Compressed {
                     (Bytes::new(), Step::Finish)
                 }
             };
-            read += data.len();
+            this.read_in_turn += data.len();
             encoder.write(&data, step, &mut output)?;
             this.has_unsent = step == Step::Continue;
             this.encoder.take_if(|_| step == Step::Finish);
@@ -225,5 +207,28 @@ impl Body for Compressed {
 
     fn is_end_stream(&self) -> bool {
         self.encoder.is_none() && self.trailers.is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use super::*;
+
+    #[test]
+    fn a_large_frame_is_compressed_in_several_turns() {
+        let page = Bytes::from_iter((0..4 * BYTES_PER_TURN).map(|_| rand::random::<u8>()));
+        let encoder = Encoder::take(Coding::Zstd).unwrap();
+        let mut body = Compressed::new(ResponseBody::Page(Some(page.clone())), encoder);
+        let (mut output, mut turns) = (Vec::new(), 1);
+        while !body.is_end_stream() {
+            match Pin::new(&mut body).poll_frame(&mut Context::from_waker(Waker::noop())) {
+                Poll::Ready(frame) => output.extend(frame.unwrap().unwrap().into_data().unwrap()),
+                Poll::Pending => turns += 1,
+            }
+        }
+        assert_eq!(turns, 4);
+        assert_eq!(zstd::decode_all(&output[..]).unwrap(), page);
     }
 }

@@ -170,13 +170,14 @@ impl Caching<'_> {
         let headers = stale.updated_headers(upstream.head.headers);
         let policy = Policy::of(stale.status, &headers, fetch.query.has_credentials);
         let is_storable = policy.is_ok();
-        let entry = Entry::new(
+        let mut entry = Entry::new(
             stale.status,
             &headers,
             policy.unwrap_or_default(),
             &self.request.headers,
         )
         .with_body(stale.body.clone());
+        entry.compressed.clone_from(&stale.compressed);
         let mut response = self.respond(&entry, BootTime::now(), Some(upstream.exchange.guard()));
         set_status(response.headers_mut(), "fwd=stale; fwd-status=304");
         upstream.exchange.complete();

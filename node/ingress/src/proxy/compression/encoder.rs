@@ -6,6 +6,8 @@ use flate2::{Compress, Compression, FlushCompress, Status};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use zstd::stream::raw::{self, CParameter, InBuffer, Operation as _, OutBuffer};
 
+/// After this much input, other requests get their turn.
+pub(super) const BYTES_PER_TURN: usize = 256 << 10;
 /// Further responses are sent as they are.
 static PERMITS: Semaphore = Semaphore::const_new(256);
 const MAX_IDLE_PER_THREAD: usize = 4;

@@ -7,11 +7,13 @@ claim_target() {
     mkdir -p "$CARGO_TARGET_DIR"
     flock --nonblock "$lock" true || say "waiting for another ./dev that uses $CARGO_TARGET_DIR" >&2
     # Another process holds the lock, so that no daemon inherits it. tail would exit when its output is closed.
-    read -r < <(exec flock "$lock" sh -c "echo; exec tail --pid=$$ --sleep-interval=0.1 -f /dev/null >/dev/null" </dev/null 2>&-)
+    read -r LOCK_HOLDER < <(exec flock "$lock" sh -c "echo \$\$; exec tail --pid=$$ --sleep-interval=0.1 -f /dev/null >/dev/null" </dev/null 2>&-)
     git rev-parse --git-dir >/dev/null 2>&1 || return 0 # an archive of the source
     file_times restore
     IS_TARGET_CLAIMED=yes
 }
+
+unlock_target() { kill "$LOCK_HOLDER"; }
 
 release_target() {
     [ -z "${IS_TARGET_CLAIMED:-}" ] || file_times save

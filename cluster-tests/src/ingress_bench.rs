@@ -1,8 +1,8 @@
 //! `./dev bench ingress`: the cost of a request in the ingress, compared with haproxy and nginx.
 //!
 //! Wall time is unreliable on a shared machine, so most rows report the CPU time of the proxy. All
-//! proxies have one worker thread and the same backend. Their runs alternate, and the medians are
-//! compared. The ingress is that of the release build.
+//! proxies have one worker thread and the same backend. Their runs alternate, and are compared
+//! within each round. The ingress is that of the release build.
 
 mod backend;
 pub mod cache;
@@ -26,12 +26,13 @@ use crate::cluster::Cluster;
 use crate::programs::KillOnDrop;
 use crate::workload::Load;
 
-/// The number of runs of each proxy per row.
-const RUNS: usize = 5;
+/// The number of runs of each proxy per row. The speed of a shared machine changes within seconds,
+/// so many short runs are more exact than a few long ones.
+const RUNS: usize = 15;
 /// Requests per run. A run takes a few tenths of a second.
-const REQUESTS: usize = 10_000;
+const REQUESTS: usize = 5_000;
 /// Requests per run if each needs a TLS handshake, which costs ten times as much as a request.
-const HANDSHAKES: usize = 2_000;
+const HANDSHAKES: usize = 1_000;
 const CONNECTIONS: usize = 64;
 const STREAMS: usize = 100;
 /// Concurrent connections if each request has its own.
@@ -39,6 +40,7 @@ const CONCURRENT_CONNECTS: usize = 16;
 /// The request rate and the duration of a latency run.
 const RATE: u32 = 300;
 const LATENCY_RUN: Duration = Duration::from_secs(4);
+const LATENCY_RUNS: usize = 5;
 /// The number of idle connections. It fits the common limit of 20,000 file descriptors, even if a
 /// proxy reserves two per connection.
 const IDLE: usize = 9_000;
@@ -51,6 +53,7 @@ pub struct Row {
     pub what: String,
     pub unit: &'static str,
     pub medians: Vec<Option<f64>>,
+    pub ratio: Option<f64>,
 }
 
 /// Measures the rows whose name contains `filter`.
@@ -66,9 +69,11 @@ pub async fn measure(filter: &str, mut print: impl FnMut(&Row, &[&'static str]))
             if !what.contains(filter) {
                 continue;
             }
+            let samples = measure_row(kind, &contenders, &certificate, routes).await?;
             let row = Row {
                 unit: kind.unit(),
-                medians: measure_row(kind, &contenders, &certificate, routes).await?,
+                ratio: ratio(&samples),
+                medians: samples.into_iter().map(median).collect(),
                 what,
             };
             print(&row, &names);
@@ -169,10 +174,13 @@ async fn measure_row(
     contenders: &[Contender],
     certificate: &Certificate,
     routes: usize,
-) -> Result<Vec<Option<f64>>> {
+) -> Result<Vec<Vec<f64>>> {
     let mut samples: Vec<Vec<f64>> = vec![Vec::new(); contenders.len()];
-    let once = [Kind::Fresh, Kind::Idle].contains(&kind);
-    let rounds = if once { 1 } else { RUNS };
+    let rounds = match kind {
+        Kind::Fresh | Kind::Idle => 1,
+        Kind::Latency => LATENCY_RUNS,
+        _ => RUNS,
+    };
     for round in 0..rounds {
         // The order alternates, so that a slowdown of the machine affects all proxies equally.
         let order: Vec<usize> = match round % 2 {
@@ -184,7 +192,7 @@ async fn measure_row(
                 .extend(measure_run(kind, &contenders[index], certificate, routes).await?);
         }
     }
-    Ok(samples.into_iter().map(median).collect())
+    Ok(samples)
 }
 
 async fn measure_run(
@@ -270,6 +278,15 @@ async fn latency(contender: &Contender) -> Result<f64> {
         .get(times.len() * 99 / 100)
         .copied()
         .unwrap_or_default())
+}
+
+/// Compares the first proxy with the best other one, by the median of their ratios within each round.
+fn ratio(samples: &[Vec<f64>]) -> Option<f64> {
+    let (own, peers) = samples.split_first()?;
+    peers
+        .iter()
+        .filter_map(|peer| median(own.iter().zip(peer).map(|(own, peer)| own / peer).collect()))
+        .max_by(f64::total_cmp)
 }
 
 pub(crate) fn median(mut samples: Vec<f64>) -> Option<f64> {

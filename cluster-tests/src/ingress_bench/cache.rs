@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, ensure};
 use super::connector::Connector;
 pub use super::load::PAGES_HOST as HOST;
 use super::load::{self, Request, Site};
-use super::{CONNECTIONS, REQUESTS, RUNS, median};
+use super::{CONNECTIONS, REQUESTS, RUNS, median, ratio};
 use crate::cluster::Cluster;
 use crate::images::Project;
 use crate::ports::PortBlock;
@@ -83,7 +83,7 @@ pub async fn measure(print: impl Fn(&str)) -> Result<()> {
         }
         print(&format!(
             "  ratio to the better peer (goal 0.8): {:.2}",
-            medians[0] / medians[1].min(medians[2])
+            ratio(&trials).unwrap_or(f64::NAN)
         ));
     }
     drop((nginx, varnish));

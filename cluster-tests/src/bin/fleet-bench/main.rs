@@ -291,10 +291,7 @@ async fn ingress() -> Result<()> {
             None => format!("{:>10}", "-"),
         };
         let columns: String = row.medians.iter().map(format_median).collect();
-        let peers = row.medians.iter().skip(1).flatten().copied();
-        let best = peers.min_by(f64::total_cmp);
-        let ratio = row.medians.first().copied().flatten().zip(best);
-        let ratio = ratio.map(|(own, best)| format!("  ({:.2} x)", own / best));
+        let ratio = row.ratio.map(|it| format!("  ({it:.2} x)"));
         println!(
             "  {:<52} {:<18}{columns}{}",
             row.what,

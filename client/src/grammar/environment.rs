@@ -146,7 +146,13 @@ fn missing_subverb(verb: &Verb, words: Vec<&str>, line: Line) -> Result<Vec<Stri
         return Ok(prefixed(&words, line));
     }
     let command_name = format!("env {}", verb.word);
-    Err(too_few(verb, command_name))
+    Err(match line.count() {
+        0 | 1 => too_few(verb, command_name),
+        _ => SyntaxError::NoForm {
+            usage: verb.usage(&command_name),
+            verb: command_name,
+        },
+    })
 }
 
 /// Inserts `flag`, the value of `-e`, after the verb, unless it is already there. Fails if the line

@@ -18,6 +18,8 @@ pub enum SyntaxError {
     },
     #[error("too few arguments for \"fleet {verb}\"")]
     TooFew { verb: String, usage: String },
+    #[error("the arguments fit no form of \"fleet {verb}\"")]
+    NoForm { verb: String, usage: String },
     #[error("too many arguments for \"fleet {verb}\": \"{}\"", redact_value(.extra))]
     TooMany {
         verb: String,
@@ -51,9 +53,9 @@ impl SyntaxError {
                 let noun = noun.split(' ').next().unwrap_or_default();
                 Some(format!("see: fleet help {noun}"))
             }
-            Self::TooFew { usage, .. } | Self::TooMany { usage, .. } => {
-                Some(format!("usage: fleet {usage}"))
-            }
+            Self::TooFew { usage, .. }
+            | Self::NoForm { usage, .. }
+            | Self::TooMany { usage, .. } => Some(format!("usage: fleet {usage}")),
             Self::NotAName { hint, .. } => Some(hint.clone()),
             Self::NotAConfig { .. } => Some("to set a variable: fleet env set NAME=VALUE".into()),
             Self::Unsupported { hint, .. } => Some((*hint).to_owned()),

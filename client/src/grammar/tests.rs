@@ -102,6 +102,7 @@ fn documented_environment_forms() {
         env varnish prod ON                        => envs varnish prod ON
         env prod cache OFF                         => envs varnish prod OFF
         env cache prod                             => ! too few arguments for \"fleet env cache\"
+        env cache purge prod                       => ! the arguments fit no form of \"fleet env cache\"
         env cache flush prod                       => envs cache flush prod
         env prod cache flush --tag news            => envs cache flush prod --tag news
         env protected prod OFF                     => envs protected prod OFF

@@ -13,7 +13,11 @@ claim_target() {
     IS_TARGET_CLAIMED=yes
 }
 
-unlock_target() { kill "$LOCK_HOLDER"; }
+unlock_target() {
+    release_target
+    IS_TARGET_CLAIMED=""
+    kill "$LOCK_HOLDER"
+}
 
 release_target() {
     [ -z "${IS_TARGET_CLAIMED:-}" ] || file_times save

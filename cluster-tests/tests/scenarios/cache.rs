@@ -225,21 +225,27 @@ async fn a_large_page_is_compressed_once_for_later_hits() -> Result<()> {
         .line("domains add pages.test --compress --no-dns-check --no-certificate --wait")
         .await?;
     let url = format!("http://{}/bytes/5000000", cluster.nodes[0].http());
-    wait::until("a stored coding", async || {
-        let options = [
-            "-sSi",
-            "--compressed",
-            "--noproxy",
-            "*",
-            "-HHost: pages.test",
-            &url,
-        ];
-        let text = run(Command::new("curl").args(options))?;
+    let get = |renew: bool| {
+        let text = run(Command::new("curl")
+            .args(["-sSi", "--compressed", "--noproxy", "*", &url])
+            .args(["-HHost: pages.test", &format!("-HX-Renew: {renew}")]))?;
         let (head, body) = text.split_once("\r\n\r\n").context("no response")?;
         assert!(body == "x".repeat(5_000_000), "{head}");
-        // A body that is compressed while it is sent has no length.
-        let expected = ["fleet; hit", "content-encoding", "content-length"];
-        ensure!(expected.iter().all(|it| head.contains(it)), "{head}");
+        anyhow::Ok(head.to_lowercase())
+    };
+    // A body that is compressed while it is sent has no length.
+    let expected = ["fleet; hit", "content-encoding", "content-length"];
+    let has_stored_coding = |head: &str| expected.iter().all(|it| head.contains(it));
+    wait::until("a stored coding", async || {
+        let head = get(false)?;
+        ensure!(has_stored_coding(&head), "{head}");
+        Ok(())
+    })
+    .await?;
+    wait::until("a renewal by a 304", async || {
+        let head = get(true)?;
+        assert!(has_stored_coding(&head), "{head}");
+        ensure!(head.contains("x-renewed"), "{head}");
         Ok(())
     })
     .await?;

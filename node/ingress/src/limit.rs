@@ -134,11 +134,8 @@ pub(crate) const RETIRE_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// closing handshake.
 pub(crate) const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The timeout for connecting to an upstream. Upstreams are on the local network, so a slower one
-/// is considered down.
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The timeout for a TLS handshake with an upstream. It is longer than [`CONNECT_TIMEOUT`], because
-/// the app itself must respond, and all its workers may be busy.
+/// The timeout for a TLS handshake with an upstream. The app itself must respond, and all its
+/// workers may be busy.
 pub(crate) const UPSTREAM_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// After this time, a retryable request starts to check whether the upstream's machine is
 /// reachable. Nearly all responses arrive sooner.

@@ -4,6 +4,7 @@ mod access_control;
 mod affinity;
 mod balancer_ports;
 mod buffering;
+mod busy_upstreams;
 mod cache;
 mod container_connections;
 mod control;

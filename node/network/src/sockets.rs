@@ -8,13 +8,14 @@ use std::time::Duration;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, accept_with, socket_with, sockopt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 
-/// Connecting takes time only while the server's backlog is full or its machine is unreachable.
+/// Connecting takes time only while the server's backlog is full, or its machine is overloaded or
+/// unreachable.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause after an error. Errors such as a lack of descriptors persist, and would otherwise
 /// cause a busy loop.
 pub const ERROR_PAUSE: Duration = Duration::from_millis(50);
 /// The connect timeout while another target is left to try. It allows for one lost SYN.
-const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
+pub const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// One connection tries at most this many targets.
 const MAX_ATTEMPTS: usize = 5;
 

@@ -10,6 +10,7 @@ mod response_timeout;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{OwnedSemaphorePermit, watch};
@@ -69,6 +70,8 @@ struct RetryState {
     delivered_attempts: u32,
     /// The last attempt failed, and `allows_attempt` has not yet allowed and counted the retry.
     retry_pending: bool,
+    /// The next retry has already been charged to the budget.
+    retry_reserved: AtomicBool,
     /// An idle connection has failed, so further attempts use new connections.
     needs_new_connection: bool,
     /// The upstream whose connection broke during the request. The request may have crashed it.
@@ -146,7 +149,10 @@ impl Attempts<'_> {
                 retryable,
                 now: started_at,
             };
-            let failed = match self.attempt(guard, outgoing, body, requirements).await {
+            let failed = match self
+                .attempt(guard, outgoing, body, requirements, &state)
+                .await
+            {
                 Attempt::Responded(response) => return Ok(response),
                 Attempt::NotSent(unsent) => {
                     body = unsent;
@@ -229,9 +235,12 @@ impl Attempts<'_> {
         outgoing: &UpstreamRequest<'_>,
         body: RequestBody,
         requirements: ConnectionRequirements,
+        state: &RetryState,
     ) -> Attempt {
         let (dialer, started_at) = (&self.proxy.dialer, requirements.now);
-        let mut connection = match Connection::get(&guard.upstream, requirements, dialer).await {
+        let can_fail_over = || state.reserve_retry(&guard, now_ms(self.proxy.started));
+        let connection = Connection::get(&guard.upstream, requirements, dialer, &can_fail_over);
+        let mut connection = match connection.await {
             Ok(connection) => connection,
             Err(error) => {
                 tracing::debug!(frontend = guard.upstream.id, %error, "failed to connect to an upstream");
@@ -394,18 +403,26 @@ impl RetryState {
         if broken_connection.reused && chosen.upstream.id == broken_connection.upstream {
             return false;
         }
-        let is_other = |id| id != chosen.upstream.id && id != broken_connection.upstream;
-        let mut others = chosen
-            .pool()
-            .iter()
-            .filter(|upstream| is_other(upstream.id));
-        !others.any(|upstream| !upstream.is_ejected(now_ms) && !self.tried.contains(&upstream.id))
+        chosen
+            .alternatives(&self.tried, now_ms)
+            .all(|id| id == broken_connection.upstream)
+    }
+
+    /// Returns whether the request could go to another upstream if it gave up on `chosen`. The
+    /// retry is charged now, because other requests may use up the budget before it starts.
+    fn reserve_retry(&self, chosen: &RequestGuard, now_ms: u64) -> bool {
+        let reserved = policy::below_limit(self.retries)
+            && chosen.alternatives(&self.tried, now_ms).next().is_some()
+            && chosen.environment.retry_budget.withdraw();
+        self.retry_reserved.store(reserved, Ordering::Relaxed);
+        reserved
     }
 
     /// Returns whether an attempt may start. A retry is charged to the budget.
     fn allows_attempt(&mut self, budget: &RetryBudget) -> bool {
         if self.retry_pending {
-            if !policy::below_limit(self.retries) || !budget.withdraw() {
+            let reserved = std::mem::take(self.retry_reserved.get_mut());
+            if !policy::below_limit(self.retries) || !(reserved || budget.withdraw()) {
                 return false;
             }
             self.retries += 1;

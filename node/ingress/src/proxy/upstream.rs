@@ -29,7 +29,7 @@ use self::client_conn::ClientConn;
 use self::error::{ConnectError, SendError, UpstreamError};
 use self::http2_conn::{Http2Pool, Http2Stream};
 use self::request::UpstreamRequest;
-use self::tcp_connect::UpstreamSocket;
+use self::tcp_connect::{CanFailOver, UpstreamSocket};
 use crate::body::RequestBody;
 use crate::clock;
 use crate::limit;
@@ -130,8 +130,9 @@ impl Connection {
         upstream: &Upstream<ConnectionPool>,
         requirements: ConnectionRequirements,
         dialer: &Dialer,
+        can_fail_over: CanFailOver<'_>,
     ) -> Result<Self, ConnectError> {
-        let connect = || UpstreamSocket::connect(&upstream.address, upstream.protocol, dialer);
+        let connect = || UpstreamSocket::connect(upstream, dialer, can_fail_over);
         if matches!(upstream.protocol, Protocol::Http2 | Protocol::Http2Tls) {
             let stream = Box::pin(upstream.connections.http2.open_stream(connect())).await?;
             return Ok(Self {

@@ -249,9 +249,18 @@ impl<C: Connections> RequestGuard<C> {
         self.environment.caches.by_upstream.get(&self.upstream.id)
     }
 
-    /// Returns all upstreams of the pool.
-    pub(crate) fn pool(&self) -> &[Arc<Upstream<C>>] {
-        &self.environment.pools[self.pool].upstreams
+    /// Returns the other upstreams of the pool that are neither in `tried` nor ejected.
+    pub(crate) fn alternatives(
+        &self,
+        tried: &[UpstreamId],
+        now_ms: u64,
+    ) -> impl Iterator<Item = UpstreamId> {
+        self.environment.pools[self.pool]
+            .upstreams
+            .iter()
+            .filter(move |it| !it.is_ejected(now_ms))
+            .map(|it| it.id)
+            .filter(|id| *id != self.upstream.id && !tried.contains(id))
     }
 
     /// Returns the name of the requested service.

@@ -11,6 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
 use super::forwarder::Forwarder;
+use crate::clock::now_ms;
 use crate::lifecycle::Phase;
 use crate::limit;
 use crate::net::{idle::IdleTimer, listener};
@@ -18,6 +19,7 @@ use crate::observe::Admission;
 use crate::proxy::upstream::{RequestGuard, tcp_connect};
 use crate::route::load::Outcome;
 use crate::route::request_guard::Selection;
+use crate::route::upstream::UpstreamId;
 
 /// How many upstreams one connection tries before it waits for a new route table.
 const MAX_ATTEMPTS: usize = 3;
@@ -110,7 +112,7 @@ async fn connect(
         };
         match forwarder.select(client, &tried) {
             Selection::Upstream(guard) if tried.len() < MAX_ATTEMPTS => {
-                match attempt(forwarder, &guard).await {
+                match attempt(forwarder, &guard, &tried).await {
                     Some(upstream) => return Ok((guard, upstream)),
                     None => tried.push(guard.upstream.id),
                 }
@@ -133,9 +135,17 @@ async fn connect(
     }
 }
 
-async fn attempt(forwarder: &Forwarder, guard: &RequestGuard) -> Option<Stream> {
+async fn attempt(
+    forwarder: &Forwarder,
+    guard: &RequestGuard,
+    tried: &[UpstreamId],
+) -> Option<Stream> {
     let started = Instant::now();
-    let connect = tcp_connect::connect(&guard.upstream.address, &forwarder.proxy.dialer);
+    let can_fail_over = || {
+        let mut others = guard.alternatives(tried, now_ms(forwarder.proxy.started));
+        tried.len() + 1 < MAX_ATTEMPTS && others.next().is_some()
+    };
+    let connect = tcp_connect::connect(&guard.upstream, &forwarder.proxy.dialer, &can_fail_over);
     match Box::pin(connect).await {
         Ok(upstream) => {
             guard.upstream.attempt_started();

@@ -7,15 +7,20 @@
 //! requests keep the TCP default: an upload or event stream cannot be repeated, and the network may
 //! recover.
 
+use std::pin::pin;
 use std::time::Duration;
 
-use fleet_network::{Address, Dialer, Stream, sockets::Keepalive};
+use fleet_network::sockets::{CONNECT_TIMEOUT, FAILOVER_TIMEOUT, Keepalive};
+use fleet_network::{Dialer, Stream};
 use fleet_proto::internal::backend::Protocol;
 use fleet_trust::AppStream;
+use tokio::time::timeout;
 
+use super::ConnectionPool;
 use super::error::ConnectError;
 use crate::limit;
 use crate::net::maybe_tls::MaybeTls;
+use crate::route::upstream::Upstream;
 
 /// Without a TCP user timeout, a connection fails after half a minute of unanswered probes.
 pub(crate) const KEEPALIVE: Keepalive = Keepalive {
@@ -24,24 +29,28 @@ pub(crate) const KEEPALIVE: Keepalive = Keepalive {
     probes: 30,
 };
 
+/// Returns whether the caller can try another upstream now. If so, this attempt ends.
+pub(crate) type CanFailOver<'a> = &'a (dyn Fn() -> bool + Sync);
+
 pub(crate) type UpstreamSocket = MaybeTls<AppStream<Stream>, Stream>;
 
 impl UpstreamSocket {
-    /// Connects, and performs the TLS handshake if `protocol` has one.
+    /// Connects, and performs the TLS handshake if the upstream's protocol has one.
     pub(crate) async fn connect(
-        address: &Address,
-        protocol: Protocol,
+        upstream: &Upstream<ConnectionPool>,
         dialer: &Dialer,
+        can_fail_over: CanFailOver<'_>,
     ) -> Result<Self, ConnectError> {
-        let stream = connect(address, dialer).await?;
+        let stream = connect(upstream, dialer, can_fail_over).await?;
+        let protocol = upstream.protocol;
         if !matches!(protocol, Protocol::Http1Tls | Protocol::Http2Tls) {
             return Ok(Self::Plain(stream));
         }
-        let address = address.to_string();
+        let address = upstream.address.to_string();
         let handshake = AppStream::connect(stream, &address, protocol == Protocol::Http2Tls);
         // Boxed, so that the TLS state does not enlarge the future of plain connections.
         let handshake = Box::pin(handshake);
-        let stream = tokio::time::timeout(limit::UPSTREAM_HANDSHAKE_TIMEOUT, handshake).await??;
+        let stream = timeout(limit::UPSTREAM_HANDSHAKE_TIMEOUT, handshake).await??;
         Ok(Self::Tls(Box::new(stream)))
     }
 
@@ -53,6 +62,21 @@ impl UpstreamSocket {
     }
 }
 
-pub(crate) async fn connect(address: &Address, dialer: &Dialer) -> Result<Stream, ConnectError> {
-    Ok(tokio::time::timeout(limit::CONNECT_TIMEOUT, dialer.connect(address)).await??)
+/// Gives up early only if there is another upstream, or this one is known to be gone. A slow
+/// upstream may just be busy, and each abandoned handshake with its gateway would add to its load.
+pub(crate) async fn connect(
+    upstream: &Upstream<ConnectionPool>,
+    dialer: &Dialer,
+    can_fail_over: CanFailOver<'_>,
+) -> Result<Stream, ConnectError> {
+    let is_gone = || upstream.is_withdrawn() || !dialer.reach().has(&upstream.address);
+    let mut connecting = pin!(dialer.connect(&upstream.address));
+    let mut waited = Duration::ZERO;
+    loop {
+        let result = timeout(FAILOVER_TIMEOUT, &mut connecting).await;
+        waited += FAILOVER_TIMEOUT;
+        if result.is_ok() || waited >= CONNECT_TIMEOUT || can_fail_over() || is_gone() {
+            return Ok(result??);
+        }
+    }
 }

@@ -52,7 +52,7 @@ impl Echo {
     }
 }
 
-pub(super) fn backend(id: u8, address: SocketAddr, protocol: Protocol) -> wire::Backend {
+pub(crate) fn backend(id: u8, address: SocketAddr, protocol: Protocol) -> wire::Backend {
     wire::Backend {
         frontend_id: id.into(),
         address: address.to_string(),
@@ -70,10 +70,10 @@ pub(crate) fn reserve_port() -> TcpSocket {
     socket
 }
 
-pub(super) struct Balancer {
+pub(crate) struct Balancer {
     pub(super) control: MockControl,
     pub(super) setup: Setup,
-    pub(super) address: SocketAddr,
+    pub(crate) address: SocketAddr,
     /// Changes reach a running ingress with the next [`Balancer::apply`].
     pub(super) routes: wire::EnvironmentRoutes,
     version: u64,
@@ -82,7 +82,7 @@ pub(super) struct Balancer {
 
 impl Balancer {
     /// The protocol of the port is that of the first backend.
-    pub(super) async fn new(backends: &[&wire::Backend]) -> Self {
+    pub(crate) async fn new(backends: &[&wire::Backend]) -> Self {
         let control = MockControl::start().await;
         let reserved = reserve_port();
         let address = reserved.local_addr().unwrap();
@@ -114,7 +114,7 @@ impl Balancer {
     }
 
     /// Starts an ingress, and waits until it has opened its ports.
-    pub(super) async fn start(&self) -> Ingress {
+    pub(crate) async fn start(&self) -> Ingress {
         self.control.set_table(self.table());
         let ingress = self.setup.start();
         wait_until(async || ingress.ready.load(std::sync::atomic::Ordering::SeqCst)).await;
@@ -140,7 +140,7 @@ impl Balancer {
     }
 }
 
-pub(super) async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
+pub(crate) async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(TIMEOUT, future)
         .await
         .expect("timed out")

@@ -17,10 +17,12 @@ quick_lints() {
         cluster-tests/tests/scenarios/moves/ledger.py
         cluster-tests/fixtures/{api/openapi,cloudflare_api,diary/diary,diary/load,mail_server,pages/pages,peer,routes/server,versions/versions}.py)
     local orders=(examples/orders/*.py cluster-tests/tests/scenarios/pairs/*.py) # apart, because both have an api.py
+    local format_4=(cluster-tests/compat/{fixture,v4/stored}.py) # and format 3 has a stored.py
     if has_python_module pyflakes mypy; then
-        step "pyflakes" /usr/bin/python3 -m pyflakes cluster-tests/fixtures/compose "${typed[@]}" "${orders[@]}" || true
+        step "pyflakes" /usr/bin/python3 -m pyflakes cluster-tests/fixtures/compose "${typed[@]}" "${orders[@]}" "${format_4[@]}" || true
         step "mypy" /usr/bin/python3 -m mypy --cache-dir=/dev/null "${typed[@]}" || true
         step "mypy: orders" /usr/bin/python3 -m mypy --cache-dir=/dev/null "${orders[@]}" || true
+        step "mypy: format 4" /usr/bin/python3 -m mypy --cache-dir=/dev/null "${format_4[@]}" || true
     else
         skip "pyflakes and mypy" "they are not installed"
     fi

@@ -1,7 +1,11 @@
 # shellcheck shell=bash
 # Builds the `fleetd` of earlier releases, for the scenarios that upgrade a running cluster (docs/formats.md).
 
-declare -rA RELEASES=([0.2.0]=eb8a6d2c1d21087edcfd1caec86b022a2282e082 [0.3.0]=8d1adc7047f10b04878039924b8f04eb675ae834)
+declare -rA RELEASES=(
+    [0.2.0]=eb8a6d2c1d21087edcfd1caec86b022a2282e082
+    [0.3.0]=8d1adc7047f10b04878039924b8f04eb675ae834
+    [0.4.0]=5fdf9e510509f3e654bb5116932e156261c8cb9c
+)
 
 ensure_releases() {
     local version

@@ -80,9 +80,9 @@ compatibility() {
 obstacle_to() {
     if ! is_root; then
         echo "it needs root"
-    elif [[ $1 == */v[23]/* && ! -x /usr/lib/postgresql/15/bin/postgres ]]; then
+    elif [[ $1 == */v[2-9]/* && ! -x /usr/lib/postgresql/15/bin/postgres ]]; then
         echo "its stored database needs postgresql-15, which only Debian 12 has"
-    elif [[ $1 == */v3/* && ! -x $CACHE/tools/rclone/bin/rclone ]]; then
+    elif [[ $1 == */v[3-9]/* && ! -x $CACHE/tools/rclone/bin/rclone ]]; then
         echo "it needs rclone; install micromamba"
     else
         return 1

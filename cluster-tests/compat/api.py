@@ -11,9 +11,16 @@ import os, re, subprocess, sys, tempfile
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet  # type: ignore
 
 HOST = "control.fleet.internal"  # what every control node is called in its certificate (docs/reference/security.md)
-# Typed by people and scripts, and listed by no help (docs/reference/cli.md).
-UNLISTED = [["fleet", *words.split()] for words in ("envs", "vars", "racks", "switch", "env healthcheck")]
-BY_NAME, BY_SYMBOL, LIST = 3, 4, 7  # questions of reflection
+# Aliases, flags and values that people and scripts type, and that no help lists. With `--help`, an unknown one prints nothing.
+UNLISTED = [["fleet", *words.split()] for words in """
+    envs, vars, racks, switch, env healthcheck, env healthcheck prod ON, env cache prod ON, env prod load,
+    contexts, domain, nodes, notify, previews, registry, robots, snapshots, tokens, users, volume,
+    deploy-debug, rack, rack params, services update, ssl, key show, user add,
+    env create qa --ha --no-ha --size small, env destroy qa --delete-logs, exec -i, exec --interactive,
+    key add --restrict-fleet --restrict-ssh --ssh-allow-environments qa, logs --no-follow --allow-previous,
+    registries add --password-stdin, registries add server user password, report usage --output_mode console,
+    resources proxy -t, resources proxy --tls, run --use-service-volume, scale web=1 worker=2,
+    snapshot create --force --type volume, test -t 5""".split(",")]
 
 
 def varint(data, at):
@@ -150,9 +157,10 @@ def commands(path):
         if not text.strip():
             continue
         options = text.partition("\nOptions:\n")[2]
-        takes = set(re.findall(r"^ +(?:-\w, )?(--[a-z][a-z-]*(?: <)?)", options, re.M)) | set(re.findall(r"^ +(-\w)\b", options, re.M))
-        for values in re.findall(r"\[possible values: ([^]]*)\]", text):
+        takes = set(re.findall(r"^ +(?:-\w, )?(--[a-z][a-z0-9-]*(?: <)?)", options, re.M)) | set(re.findall(r"^ +(-\w)\b", options, re.M))
+        for values in re.findall(r"\[(?:possible\s+values|alias|aliases):\s+([^]]*)\]", text):
             takes |= set(re.split(r",\s+", values))
+        takes |= set(re.findall(r"^ +- ([\w-]+)(?::|$)", text, re.M))  # values with descriptions
         usage = re.search(r"^Usage: (.*(?:\n {7}.*)*)", text, re.M)
         yield name, takes, len(re.findall(r" <[A-Z][A-Z_|]*>(?=\s|\.\.\.|$)", usage[1].splitlines()[0])) if usage else 0
 

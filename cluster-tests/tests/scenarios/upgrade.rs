@@ -20,7 +20,9 @@ use fleet_cluster_tests::writes::Writes;
 use fleet_cluster_tests::{faults, process_tracker, wait};
 use rustix::process::Signal;
 
-use self::installed::{DAEMONS, InstalledDaemon, LAST_RELEASE, RELEASE_AT_LEVEL_2, released};
+use self::installed::{
+    DAEMONS, InstalledDaemon, LAST_RELEASE, LEVEL_OF_LAST_RELEASE, RELEASE_AT_LEVEL_2, released,
+};
 
 /// A command that needs format level 2. It only stores the address, so no registry has to run
 /// there.
@@ -64,7 +66,7 @@ async fn cluster_upgrade_restarts_one_node_after_the_other_under_load() -> Resul
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn the_last_release_is_upgraded_and_downgraded_under_load() -> Result<()> {
-    upgrade_and_downgrade(LAST_RELEASE, 3).await
+    upgrade_and_downgrade(LAST_RELEASE, LEVEL_OF_LAST_RELEASE).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -145,8 +147,8 @@ async fn the_released_version_is_refused_once_the_format_level_is_raised() -> Re
     cluster.cli.line(&format!("env set KEY={secret}")).await?;
     ensure!(cluster.nodes[0].has_in_files(secret)?);
     let finished = cluster.cli.retry(&FINISH).await?;
-    ensure!(finished.stdout.contains("format level 4"), "{finished}");
-    expect_format_level(&cluster, 4).await?;
+    ensure!(finished.stdout.contains("format level 5"), "{finished}");
+    expect_format_level(&cluster, 5).await?;
     expect_network(&cluster, "private").await?;
     for node in &cluster.nodes {
         wait::until_true("the old entries to be erased", async || {
@@ -171,7 +173,7 @@ async fn the_released_version_is_refused_once_the_format_level_is_raised() -> Re
     );
     let mut late_node = cluster.start_unjoined_named("late").await?;
     let join = ["node", "join", &address, "--token", &token];
-    let refused = expect_refusal(&cluster.cli_on(&late_node), &join, "format level 4").await;
+    let refused = expect_refusal(&cluster.cli_on(&late_node), &join, "format level 5").await;
     late_node.stop().await.and(refused)?;
 
     restart_agent(&mut cluster.nodes[1]).await?;

@@ -23,10 +23,12 @@ impl FormatLevel {
     pub const V2: Self = Self(2);
     /// fleet 0.3.0.
     pub const V3: Self = Self(3);
-    /// Not released.
+    /// fleet 0.4.0.
     pub const V4: Self = Self(4);
+    /// Not released.
+    pub const V5: Self = Self(5);
     /// The highest level that this build supports.
-    pub const LATEST: Self = Self::V4;
+    pub const LATEST: Self = Self::V5;
 
     /// The level that a node reported. Version 0.1.0 reports none, which arrives as 0.
     #[must_use]

@@ -15,7 +15,9 @@ use fleet_cluster_tests::workload::{Load, RunningLoad};
 use fleet_cluster_tests::{process_tracker, wait};
 
 use super::{expect_no_failures, isolated_with_databases};
-use crate::upgrade::installed::{InstalledDaemon, LAST_RELEASE, RELEASE_AT_LEVEL_2, released};
+use crate::upgrade::installed::{
+    InstalledDaemon, LAST_RELEASE, LEVEL_OF_LAST_RELEASE, RELEASE_AT_LEVEL_2, released,
+};
 use crate::upgrade::{expect_format_level, expect_network};
 
 const APP: Framework = Framework::DJANGO;
@@ -136,7 +138,7 @@ async fn upgrade_and_deploy(
     let before = app_processes(cluster).await?;
     installed.replace(&binaries()?.fleetd)?;
     installed.upgrade_cluster(cluster).await?;
-    expect_format_level(cluster, 3).await?;
+    expect_format_level(cluster, LEVEL_OF_LAST_RELEASE).await?;
     app.cli.ok(&["cluster", "upgrade", "--finish"]).await?;
     let highest = cluster.api(0)?.status().await?.supported_format_level;
     expect_format_level(cluster, highest).await?;

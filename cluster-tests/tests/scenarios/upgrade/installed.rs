@@ -20,7 +20,8 @@ use tokio::process::Command;
 pub(crate) const DAEMONS: [Role; 3] = [Role::Supervisor, Role::Control, Role::Ingress];
 
 /// The versions that `./dev test --long upgrades` builds.
-pub(crate) const LAST_RELEASE: &str = "0.3.0";
+pub(crate) const LAST_RELEASE: &str = "0.4.0";
+pub(crate) const LEVEL_OF_LAST_RELEASE: u32 = 4;
 /// The last version without encryption and the private network.
 pub(crate) const RELEASE_AT_LEVEL_2: &str = "0.2.0";
 

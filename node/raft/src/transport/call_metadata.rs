@@ -22,7 +22,7 @@ const INSTANCE: &str = "fleet-raft-instance";
 
 /// The protocol versions that this node accepts. It sends the lowest until all members support a
 /// higher one, so adjacent releases interoperate.
-pub const PROTOCOL_VERSIONS: RangeInclusive<u64> = 1..=4;
+pub const PROTOCOL_VERSIONS: RangeInclusive<u64> = 1..=5;
 
 /// Adds this node's metadata to calls and checks that of other nodes. The server has already
 /// authenticated the sender by its certificate.

@@ -198,7 +198,7 @@ fn a_state_needs_a_known_version_ordered_records_and_an_end() {
         ),
         (
             vec![header(9), end(1)],
-            "a state has version 9, this fleet reads version 4".to_owned(),
+            "a state has version 9, this fleet reads version 5".to_owned(),
         ),
         (vec![end(0)], out_of_order(0)),
         (vec![header(1), end(2)], out_of_order(1)),
@@ -239,7 +239,7 @@ fn decoding_errors_name_the_field() {
     let cases: [(&[u8], &str); 5] = [
         (
             b"\x08\x09",
-            "a command has version 9, this fleet reads version 4",
+            "a command has version 9, this fleet reads version 5",
         ),
         (b"\x08\x01", "command is missing"),
         (

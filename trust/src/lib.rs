@@ -39,9 +39,8 @@ pub use seal::{ClusterKey, SealError};
 pub use token::{JoinToken, TokenError};
 pub use web::{
     Block, Blocks, CertResolver, Fault, Identity, IdentityError, InvalidCertificate,
-    SelfSignedIssuer, TicketKeys, WebAcceptor, WebCertificate, WebConnector, WebStream,
-    authority_key_and_serial, issuer_common_name, ordered_chain, self_signed_pem,
-    separate_pem_sections,
+    SelfSignedIssuer, TicketKeys, WebAcceptor, WebCertificate, WebStream, authority_key_and_serial,
+    issuer_common_name, ordered_chain, self_signed_pem, separate_pem_sections, web_client_config,
 };
 
 /// The ALPN id of HTTP/2, which gRPC requires.

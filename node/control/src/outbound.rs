@@ -8,23 +8,28 @@ use std::{
 
 use fleet_model::State;
 use fleet_model::traffic::addresses::is_private;
-use fleet_trust::WebConnector;
+use fleet_trust::web_client_config;
 use reqwest::{Client, ClientBuilder, Url, header::HeaderMap};
+use rustls::ClientConfig;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_URL_BYTES: usize = 2048;
 
 pub(crate) fn builder() -> Result<ClientBuilder, String> {
-    static TLS: LazyLock<Result<WebConnector, String>> = LazyLock::new(|| {
+    static TLS: LazyLock<Result<ClientConfig, String>> = LazyLock::new(|| {
         let roots = rustls_native_certs::load_native_certs().certs;
-        WebConnector::new(roots).map_err(|error| error.to_string())
+        web_client_config(roots).map_err(|error| error.to_string())
     });
-    Ok(Client::builder()
-        .tls_backend_preconfigured(TLS.as_ref()?.config())
+    TLS.clone().map(builder_with)
+}
+
+pub(crate) fn builder_with(tls: ClientConfig) -> ClientBuilder {
+    Client::builder()
+        .tls_backend_preconfigured(tls)
         .user_agent(concat!("fleet/", env!("CARGO_PKG_VERSION")))
         .redirect(reqwest::redirect::Policy::none())
         .timeout(TIMEOUT)
-        .no_proxy())
+        .no_proxy()
 }
 
 /// Returns a client that can reach any address.

@@ -3,7 +3,7 @@
 
 use std::{error::Error as StdError, io, time::Duration};
 
-use fleet_trust::WebConnector;
+use fleet_trust::web_client_config;
 use futures::StreamExt as _;
 use http::{HeaderMap, Method, StatusCode, header::DATE};
 use jiff::{SignedDuration, Timestamp};
@@ -39,10 +39,10 @@ pub(crate) struct Transport {
 impl Transport {
     /// Trusts the CAs in `ca_pem`, or the system's if it is empty.
     pub(crate) fn new(ca_pem: &str) -> Result<Self, Error> {
-        let tls = WebConnector::new(roots(ca_pem)?).map_err(|e| Error::Tls(e.to_string()))?;
+        let tls = web_client_config(roots(ca_pem)?).map_err(|e| Error::Tls(e.to_string()))?;
         let builder = || {
             reqwest::Client::builder()
-                .tls_backend_preconfigured(tls.config())
+                .tls_backend_preconfigured(tls.clone())
                 .user_agent(concat!("fleet/", env!("CARGO_PKG_VERSION")))
                 .connect_timeout(CONNECT_TIMEOUT)
                 // Requests go only to the endpoint that the operator has named.

@@ -1,20 +1,12 @@
-//! The cryptography for ACME: certificate requests, TLS-ALPN-01 challenge certificates, and TLS
-//! connections to the ACME server.
-
-use std::io;
-use std::sync::Arc;
-use std::time::Duration;
+//! The cryptography for ACME: certificate requests, TLS-ALPN-01 challenge certificates, and the TLS
+//! configuration of its client.
 
 use rcgen::{
     CertificateParams, CustomExtension, DistinguishedName, ExtendedKeyUsagePurpose, IsCa,
     KeyUsagePurpose, SanType,
 };
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, RootCertStore};
-use tokio::net::{TcpStream, lookup_host};
-use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 
 use super::blocks::Blocks;
 use super::content::WebCertificate;
@@ -24,9 +16,6 @@ use crate::{AuthorityError, NodeKey, pem, provider, sha256};
 
 /// The ALPN id of a TLS-ALPN-01 challenge (RFC 8737, section 3).
 pub(super) const ACME_TLS_1: &[u8] = b"acme-tls/1";
-
-/// The timeout for one address of a server, before the next one is tried.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl WebCertificate {
     /// Returns a certificate signing request for `names`, as DER (PKCS #10).
@@ -89,58 +78,16 @@ fn for_hosts<'a>(
     Ok(params)
 }
 
-/// A TLS client for public servers, with a given set of trusted roots.
-#[derive(Clone)]
-pub struct WebConnector(TlsConnector);
-
-impl WebConnector {
-    /// Roots that cannot be parsed are ignored.
-    pub fn new(
-        roots: impl IntoIterator<Item = CertificateDer<'static>>,
-    ) -> Result<Self, rustls::Error> {
-        let mut store = RootCertStore::empty();
-        store.add_parsable_certificates(roots);
-        let versions = [&rustls::version::TLS13, &rustls::version::TLS12];
-        let config = ClientConfig::builder_with_provider(provider())
-            .with_protocol_versions(&versions)?
-            .with_root_certificates(store)
-            .with_no_client_auth();
-        Ok(Self(TlsConnector::from(Arc::new(config))))
-    }
-
-    /// Returns the TLS configuration, for an HTTP client that makes its own connections.
-    #[must_use]
-    pub fn config(&self) -> ClientConfig {
-        ClientConfig::clone(self.0.config())
-    }
-
-    /// Connects and verifies the server. The caller must apply a timeout.
-    pub async fn connect(&self, host: &str, port: u16) -> io::Result<TlsStream<TcpStream>> {
-        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let tcp = connect_any(host, port).await?;
-        tcp.set_nodelay(true)?;
-        self.0.connect(name, tcp).await
-    }
-}
-
-/// Tries the addresses of a host in order. Many machines have an IPv6 address without connectivity,
-/// for which the kernel would wait for minutes.
-async fn connect_any(host: &str, port: u16) -> io::Result<TcpStream> {
-    let mut last_error = io::ErrorKind::NotFound.into();
-    for address in lookup_host((host, port)).await? {
-        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-            Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(error)) => last_error = error,
-            Err(_) => last_error = io::ErrorKind::TimedOut.into(),
-        }
-    }
-    Err(last_error)
-}
-
-impl std::fmt::Debug for WebConnector {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("WebConnector")
-    }
+/// Returns the TLS configuration of a client of public servers. Roots that cannot be parsed are ignored.
+pub fn web_client_config(
+    roots: impl IntoIterator<Item = CertificateDer<'static>>,
+) -> Result<ClientConfig, rustls::Error> {
+    let mut store = RootCertStore::empty();
+    store.add_parsable_certificates(roots);
+    Ok(ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])?
+        .with_root_certificates(store)
+        .with_no_client_auth())
 }
 
 #[cfg(test)]

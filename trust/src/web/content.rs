@@ -10,8 +10,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use webpki::{EndEntityCert, Error as VerifyError, KeyUsage};
 
 use super::blocks::{Blocks, Sections};
-use super::der::{self, Fields};
 use super::faults::{Block, Fault, InvalidCertificate};
+use super::fields::Fields;
 use super::identity::{Identity, IdentityError};
 use crate::provider;
 
@@ -55,7 +55,7 @@ impl WebCertificate {
                 Err(VerifyError::UnsupportedCertVersion) => Fault::OldVersion(section + 1),
                 _ => Fault::NotX509(section + 1),
             };
-            let entry = der::fields(der).filter(|_| parsed.is_ok());
+            let entry = Fields::read(der).filter(|_| parsed.is_ok());
             fields.push(entry.ok_or_else(|| block.with_fault(fault))?);
         }
         // Check the key first, because a weak key would otherwise be reported as a bad signature.
@@ -94,7 +94,7 @@ impl std::fmt::Debug for WebCertificate {
 /// certificate is invalid.
 #[must_use]
 pub fn issuer_common_name(certificate: &[u8]) -> String {
-    der::common_name(&subject_and_issuer(certificate).1)
+    Fields::read(certificate).map_or_else(String::new, |it| it.issuer_name)
 }
 
 /// Checks that a certificate is valid for a server, and returns its host names.
@@ -220,6 +220,8 @@ fn check_order(chain: &[Vec<u8>], leaf: &[u8], others: &[Vec<u8>]) -> Result<(),
     let subject_and_issuer: Vec<(Vec<u8>, Vec<u8>)> =
         chain.iter().map(|der| subject_and_issuer(der)).collect();
     let issuer_at = |at: usize| &subject_and_issuer[at].1;
+    let name_at =
+        |at: usize| Fields::read(&chain[at]).map_or_else(String::new, |it| it.common_name);
     for at in 0..subject_and_issuer.len() - 1 {
         if *issuer_at(at) == subject_and_issuer[at + 1].0 {
             continue;
@@ -229,16 +231,16 @@ fn check_order(chain: &[Vec<u8>], leaf: &[u8], others: &[Vec<u8>]) -> Result<(),
             .any(|(subject, _)| subject == issuer_at(at));
         return Err(match (at, issuer_is_in_chain) {
             (0, false) => Fault::NotIssuer {
-                issuer: der::common_name(issuer_at(0)),
+                issuer: issuer_common_name(&chain[0]),
             },
             // The issuer is later in the chain, so report the first entry as misplaced.
             (0, true) => Fault::Order {
                 position: 1,
-                name: der::common_name(&subject_and_issuer[1].0),
+                name: name_at(1),
             },
             (at, _) => Fault::Order {
                 position: at,
-                name: der::common_name(&subject_and_issuer[at].0),
+                name: name_at(at),
             },
         });
     }

@@ -8,7 +8,7 @@ use fleet_model::{
     command::AcmeChange,
     traffic::certificate::acme::{Account as StoredAccount, AcmeState, ORDER_TIMEOUT},
 };
-use fleet_trust::{CertificateDer, ClusterKey, WebConnector};
+use fleet_trust::{CertificateDer, ClusterKey, web_client_config};
 use instant_acme::{Account, AccountCredentials, NewAccount};
 
 use super::{
@@ -49,7 +49,7 @@ impl AcmeClient {
         let _lock = self.account_lock.lock().await;
         let stored = self.stored_account(managed)?;
         let retry_after = RetryAfter::default();
-        let http = Http::new(connector(&stored)?, retry_after.clone());
+        let http = http_client(&stored, &retry_after)?;
         let builder = Account::builder_with_http(Box::new(http));
         let failed =
             |error: instant_acme::Error| AcmeError::from_response(&error, retry_after.until());
@@ -126,8 +126,11 @@ fn credentials(
     })
 }
 
-/// Returns a TLS connector with the root certificates that verify the ACME server.
-pub(super) fn connector(stored: &StoredAccount) -> Result<WebConnector, AcmeError> {
+/// Returns a client with the root certificates that verify the ACME server.
+pub(super) fn http_client(
+    stored: &StoredAccount,
+    retry_after: &RetryAfter,
+) -> Result<Http, AcmeError> {
     let configured = stored.roots.iter();
     let mut roots: Vec<_> = configured
         .map(|der| CertificateDer::from(der.to_vec()))
@@ -141,5 +144,6 @@ pub(super) fn connector(stored: &StoredAccount) -> Result<WebConnector, AcmeErro
              CA of the directory with --directory-ca",
         ));
     }
-    WebConnector::new(roots).map_err(AcmeError::local)
+    let tls = web_client_config(roots).map_err(AcmeError::local)?;
+    Http::new(tls, retry_after.clone()).map_err(AcmeError::local)
 }

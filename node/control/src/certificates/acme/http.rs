@@ -1,6 +1,5 @@
-//! The HTTP client for ACME: HTTP/1.1 over TLS with one connection per request. A certificate needs
-//! only about a dozen requests in three months. In messages, "the authority" is the certificate
-//! authority that runs the ACME server.
+//! Connects instant-acme to reqwest, and keeps what it drops: the status of an error, and
+//! `Retry-After`. In messages, "the authority" is the certificate authority that runs the ACME server.
 
 use std::{
     future::Future,
@@ -11,19 +10,12 @@ use std::{
 
 use bytes::Bytes;
 use fleet_model::{Time, time::Millis};
-use fleet_trust::WebConnector;
-use http::{
-    HeaderMap, HeaderValue, Request, Response, StatusCode, Uri,
-    header::{HOST, RETRY_AFTER, USER_AGENT},
-    uri::PathAndQuery,
-};
+use http::{HeaderMap, Request, Response, StatusCode, header::RETRY_AFTER};
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient, Problem};
 use serde::de::DeserializeOwned;
 
-use crate::auth::authority::to_model_time;
+use crate::{auth::authority::to_model_time, outbound};
 
 /// The time limit of one request, including connecting and the response.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -34,7 +26,7 @@ const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// A client of one ACME server.
 #[derive(Clone, Debug)]
 pub(super) struct Http {
-    connector: WebConnector,
+    client: reqwest::Client,
     retry_after: RetryAfter,
 }
 
@@ -43,19 +35,21 @@ pub(super) struct Http {
 pub(super) struct RetryAfter(Arc<Mutex<Option<Time>>>);
 
 impl Http {
-    pub(super) fn new(connector: WebConnector, retry_after: RetryAfter) -> Self {
-        Self {
-            connector,
+    pub(super) fn new(tls: rustls::ClientConfig, retry_after: RetryAfter) -> reqwest::Result<Self> {
+        let builder = outbound::builder_with(tls).https_only(true);
+        // The time for connecting is divided among the addresses of the server. A POST is not repeated
+        // if the server has closed an idle connection, so none is kept.
+        let builder = builder.timeout(TIMEOUT).connect_timeout(TIMEOUT / 2);
+        Ok(Self {
+            client: builder.pool_max_idle_per_host(0).build()?,
             retry_after,
-        }
+        })
     }
 
     /// An unauthenticated GET.
     pub(super) async fn get_json<T: DeserializeOwned>(&self, url: &str) -> Result<T, Error> {
-        // RFC 8555, 6.1 requires a user agent.
-        let agent = concat!("fleet/", env!("CARGO_PKG_VERSION"));
-        let request = Request::get(url).header(USER_AGENT, agent);
-        let response = self.send(request.body(BodyWrapper::default())?).await?;
+        let request = Request::get(url).body(BodyWrapper::default())?;
+        let response = self.send(request).await?;
         match response.status() {
             StatusCode::OK => Ok(serde_json::from_slice(response.body())?),
             status => Err(Error::Other(
@@ -70,11 +64,7 @@ impl Http {
         let failed = |error: HttpError| Error::Other(Box::new(error));
         self.retry_after
             .update(&HeaderMap::new(), SystemTime::now());
-        let response =
-            tokio::time::timeout(TIMEOUT, send_request_once(&self.connector, request)).await;
-        let response = response
-            .unwrap_or(Err(HttpError::Timeout))
-            .map_err(failed)?;
+        let response = self.exchange(request).await.map_err(failed)?;
         self.retry_after
             .update(response.headers(), SystemTime::now());
         let status = response.status();
@@ -85,6 +75,17 @@ impl Http {
             return Err(failed(HttpError::Unavailable(text)));
         }
         Ok(response)
+    }
+
+    async fn exchange(
+        &self,
+        request: Request<BodyWrapper<Bytes>>,
+    ) -> Result<Response<Bytes>, HttpError> {
+        let request = request.map(reqwest::Body::wrap).try_into()?;
+        let (head, body) = Response::from(self.client.execute(request).await?).into_parts();
+        let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
+        let body = body.map_err(HttpError::InvalidResponse)?.to_bytes();
+        Ok(Response::from_parts(head, body))
     }
 }
 
@@ -136,8 +137,8 @@ impl HttpClient for Http {
 enum HttpError {
     #[error("the URL of the ACME server is not a valid https URL")]
     Address,
-    #[error("the authority cannot be reached from the leader")]
-    Connect(#[source] std::io::Error),
+    #[error("the authority cannot be reached from the leader: {0}")]
+    Connect(String),
     #[error("the authority did not answer in {} s", TIMEOUT.as_secs())]
     Timeout,
     #[error("{0}")]
@@ -156,51 +157,15 @@ pub(super) fn is_temporary(error: &Error) -> bool {
     cause.is_some_and(|cause| !matches!(cause, HttpError::Address))
 }
 
-async fn send_request_once(
-    connector: &WebConnector,
-    request: Request<BodyWrapper<Bytes>>,
-) -> Result<Response<Bytes>, HttpError> {
-    let (mut parts, body) = request.into_parts();
-    let (host, port) = host_and_port(&parts.uri).ok_or(HttpError::Address)?;
-    let authority = parts.uri.authority().ok_or(HttpError::Address)?;
-    let host_header = HeaderValue::try_from(authority.as_str()).map_err(|_| HttpError::Address)?;
-    parts.headers.insert(HOST, host_header);
-    // HTTP/1.1 sends only the path in the request line.
-    let path = parts.uri.path_and_query().cloned();
-    parts.uri = path
-        .unwrap_or_else(|| PathAndQuery::from_static("/"))
-        .into();
-
-    let stream = connector.connect(&host, port).await;
-    let stream = TokioIo::new(stream.map_err(HttpError::Connect)?);
-    let invalid = |error: hyper::Error| HttpError::InvalidResponse(Box::new(error));
-    let (mut sender, connection) = http1::handshake(stream).await.map_err(invalid)?;
-    let exchange = async {
-        let response = sender.send_request(Request::from_parts(parts, body)).await;
-        let (head, body) = response.map_err(invalid)?.into_parts();
-        let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
-        let body = body.map_err(HttpError::InvalidResponse)?.to_bytes();
-        Ok(Response::from_parts(head, body))
-    };
-    tokio::pin!(exchange);
-    let mut connection_task = std::pin::pin!(connection);
-    let mut closed = false;
-    loop {
-        tokio::select! {
-            response = &mut exchange => return response,
-            // `exchange` reports any error of the connection.
-            _ = &mut connection_task, if !closed => closed = true,
+impl From<reqwest::Error> for HttpError {
+    fn from(error: reqwest::Error) -> Self {
+        match error {
+            it if it.is_builder() => Self::Address,
+            it if it.is_connect() => Self::Connect(outbound::describe(it)),
+            it if it.is_timeout() => Self::Timeout,
+            it => Self::InvalidResponse(it.into()),
         }
     }
-}
-
-/// Returns the host and port of an `https` URI.
-fn host_and_port(uri: &Uri) -> Option<(String, u16)> {
-    let secure = uri.scheme_str() == Some("https");
-    // A URI has brackets around an IPv6 address.
-    let host = uri.host().filter(|_| secure)?;
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    Some((host.to_owned(), uri.port_u16().unwrap_or(443)))
 }
 
 /// Formats a problem document: the last part of its type, and its details.
@@ -241,24 +206,33 @@ mod tests {
         }
         let retry_after = RetryAfter::default();
         let mut headers = HeaderMap::new();
-        headers.insert(RETRY_AFTER, HeaderValue::from_static("5"));
+        headers.insert(RETRY_AFTER, http::HeaderValue::from_static("5"));
         retry_after.update(&headers, now);
         assert_eq!(retry_after.until(), Some(Time(1_000_005_000)));
         retry_after.update(&HeaderMap::new(), now);
         assert_eq!(retry_after.until(), None);
     }
 
-    #[test]
-    fn only_https_urls_are_accepted() {
-        let server = |uri: &'static str| host_and_port(&Uri::from_static(uri));
-        assert_eq!(server("http://ca.test/dir"), None);
-        assert_eq!(
-            server("https://ca.test/dir"),
-            Some(("ca.test".to_owned(), 443))
-        );
-        assert_eq!(
-            server("https://[::1]:14000/dir"),
-            Some(("::1".to_owned(), 14_000))
-        );
+    #[tokio::test]
+    async fn only_https_urls_are_accepted_and_a_refused_connection_is_temporary() {
+        let tls = fleet_trust::web_client_config([]).expect("a configuration");
+        let http = Http::new(tls, RetryAfter::default()).expect("a client");
+        // It reserves a port, and does not listen.
+        let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+        socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
+        let address = socket.local_addr().expect("an address");
+        for (scheme, words, temporary) in [
+            ("http", "not a valid https URL", false),
+            (
+                "https",
+                "cannot be reached from the leader: Connection refused",
+                true,
+            ),
+        ] {
+            let result = http.get_json::<()>(&format!("{scheme}://{address}/")).await;
+            let error = result.expect_err("no server");
+            assert!(error.to_string().contains(words), "{error}");
+            assert_eq!(is_temporary(&error), temporary);
+        }
     }
 }

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{
     AcmeClient,
-    account::connector,
+    account::http_client,
     error::AcmeError,
     http::{Http, RetryAfter},
 };
@@ -151,10 +151,7 @@ impl AcmeClient {
         let Some(id) = identifier(certificate) else {
             return Ok(());
         };
-        let http = Http::new(
-            connector(&self.stored_account(managed)?)?,
-            retry_after.clone(),
-        );
+        let http = http_client(&self.stored_account(managed)?, retry_after)?;
         let fetched = fetch(&http, &managed.directory, &id).await;
         let Some(info) = fetched.map_err(|error| AcmeError::from_response(&error, None))? else {
             return Ok(());
@@ -207,7 +204,12 @@ yNQwCgYIKoZIzj0EAwIDRwAwRAIge09+S5TZAlw5tgtiVvuERV6cT4mfutXIlwTb
 
     #[test]
     fn the_identifier_matches_the_example_of_the_rfc() {
-        let der = &fleet_trust::certificates_from_pem(EXAMPLE).unwrap()[0];
+        let mut der = fleet_trust::certificates_from_pem(EXAMPLE).unwrap()[0].to_vec();
+        // The example is valid in the year 1, and fleet stores no such certificate.
+        while let Some(at) = der.windows(8).position(|it| it == b"00010101") {
+            der[at] = b'3';
+        }
+        let der = &der[..];
         let id = identifier_of(der).unwrap().to_string();
         assert_eq!(id, "aYhba4dGQEHhs3uEe6CuLN4ByNQ.AIdlQyE");
         assert!(identifier_of(&der[..der.len() - 1]).is_none());

@@ -102,9 +102,6 @@ pub(super) async fn import(
                     "create the role first: echo 'CREATE ROLE NAME' | fleet resources console {}",
                     resource.name
                 )),
-                false if failure.message.contains("restart the resource") => {
-                    failure.hint(format!("fleet resources restart {}", resource.name))
-                }
                 false => failure,
             },
         )?;

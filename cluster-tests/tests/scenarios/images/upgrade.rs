@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
-use fleet_cluster_tests::binaries::binaries;
+use fleet_cluster_tests::binaries::{binaries, source_root};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::images::{Framework, Project};
 use fleet_cluster_tests::netns::{Capture, Lan};
@@ -146,12 +146,36 @@ async fn upgrade_and_deploy(
     cluster.wait_for_equal_states(NODES).await?;
     reads.wait_for_requests(30).await?;
     process_tracker::ensure_unchanged(&before, &app_processes(cluster).await?)?;
+    expect_current_tools(app).await?;
 
     let _registry = APP.start_mirror(cluster).await?;
     app.replace("notes/views.py", "} from django", "} after the upgrade")?;
     app.deploy().await?;
     app.expect_page("after the upgrade").await?;
     reads.wait_for_requests(30).await
+}
+
+/// The tools of this version work beside the server that the last release has started.
+async fn expect_current_tools(app: &Project) -> Result<()> {
+    let export = app.cli.ok(&["resources", "export", "database"]).await?;
+    ensure!(export.stdout.contains("row-0"), "{export}");
+    let print = r#"printf %s "$FLEET_SCRIPT""#;
+    let tool = [
+        "exec",
+        "resource-database",
+        "--",
+        "bash",
+        "-c",
+        print,
+        "postgres",
+    ];
+    let script = app.cli.ok(&tool).await?.stdout;
+    let current = source_root().join("model/src/data/resource/engine/common.sh");
+    ensure!(
+        script.starts_with(&std::fs::read_to_string(current)?),
+        "{script}"
+    );
+    Ok(())
 }
 
 /// Inserts rows through each ingress in turn, and returns them. Every request must succeed.

@@ -2,14 +2,16 @@
 //!
 //! Each engine has a shell script in `engine/`, which works in the official image and, without a
 //! container, with the distribution packages installed on a node. The script is passed in an
-//! environment variable, so that the arguments stay short and a running server keeps the tools that
-//! match its files.
+//! environment variable, so that the arguments stay short.
+//!
+//! A server keeps its start script and its check until it restarts. Tools get the current script with
+//! each call, so they must work beside a server of any earlier version.
 
 mod tools;
 
 use std::{collections::BTreeMap, time::Duration};
 
-pub use self::tools::{StandbyTool, Tool, archive_tool};
+pub use self::tools::{StandbyTool, Tool, archive_tool, current_tools};
 use crate::{
     cluster::node::Node,
     manifest::Run,
@@ -177,18 +179,11 @@ impl Engine {
                 version.map_or("", |version| self.series(version)),
             ),
         };
-        let adapter = match self {
-            Self::Postgres | Self::Postgis => include_str!("engine/postgres.awk"),
-            Self::Mysql | Self::Mariadb => include_str!("engine/mysql.awk"),
-            Self::Redis | Self::Valkey | Self::Memcached => "",
-        };
         let memory = server.memory_bytes.map(|bytes| (bytes >> 20).to_string());
         let volume_size = server.volume_bytes.map(|bytes| (bytes >> 20).to_string());
         let settings = server.settings.iter();
         let settings = Vec::from_iter(settings.map(|(name, value)| format!("{name} {value}")));
         let variables = [
-            ("FLEET_SCRIPT", self.script()),
-            ("FLEET_ADAPTER", adapter),
             ("FLEET_RUNTIME", runtime),
             ("FLEET_PACKAGE_VERSION", version),
             ("FLEET_PASSWORD", server.password),
@@ -196,9 +191,19 @@ impl Engine {
             ("FLEET_VOLUME_SIZE", &volume_size.unwrap_or_default()),
             ("FLEET_SETTINGS", &settings.join("\n")),
         ];
-        variables
-            .map(|(name, value)| (name.into(), value.into()))
-            .into()
+        let mut all = self.code();
+        all.extend(variables.map(|(name, value)| (name.into(), value.into())));
+        all
+    }
+
+    fn code(self) -> BTreeMap<String, String> {
+        let adapter = match self {
+            Self::Postgres | Self::Postgis => include_str!("engine/postgres.awk"),
+            Self::Mysql | Self::Mariadb => include_str!("engine/mysql.awk"),
+            Self::Redis | Self::Valkey | Self::Memcached => "",
+        };
+        let code = [("FLEET_SCRIPT", self.script()), ("FLEET_ADAPTER", adapter)];
+        code.map(|(name, value)| (name.into(), value.into())).into()
     }
 
     /// Whether fleet needs a setting of the server to keep its value.
@@ -375,6 +380,27 @@ mod tests {
             assert_eq!(image, format!("postgis/postgis:{tag}"));
         }
         assert_eq!(Engine::Postgres.image(Some("16")), "postgres:16");
+    }
+
+    #[test]
+    fn every_tool_gets_the_current_script_and_other_commands_do_not() {
+        let engine = Engine::Postgres;
+        for argv in [
+            engine.tool(Tool::Dump),
+            engine.tool(Tool::Import),
+            engine.inspection(),
+            engine.metric_query("SELECT 1"),
+            Some(archive_tool("analyze", &[])),
+            Some(crate::data::resource::conversion::tool("finish")),
+        ] {
+            let argv = argv.expect("a tool");
+            let code = current_tools(&argv).expect("its code");
+            assert_eq!(code["FLEET_SCRIPT"], engine.script());
+            let bytes: usize = argv.iter().chain(code.values()).map(String::len).sum();
+            assert!(bytes < 56 << 10, "workers refuse a command over 64 KiB");
+        }
+        let other = ["sh", "-c", "id $0", "postgres"].map(String::from);
+        assert_eq!(current_tools(&other), None);
     }
 
     #[test]

@@ -10,6 +10,7 @@ use fleet_exec::{
 use fleet_model::{
     Command, Detail, Rejection, State,
     command::NewSession,
+    data::resource::engine::current_tools,
     ids::{EnvironmentKey, FrontendId, NodeId, RequestId},
     rules::permission::Need,
     rules::session::{self, Process},
@@ -274,9 +275,13 @@ fn action(open: &SessionOpen) -> Result<String, Status> {
 pub(crate) async fn connect(
     context: &Context,
     process: &ExecProcess,
-    open: SessionOpen,
+    mut open: SessionOpen,
     requests: Requests,
 ) -> Result<Responses, Status> {
+    if let Some(Mode::Start(command)) = &mut open.mode {
+        let tools = current_tools(&command.argv);
+        command.env.extend(tools.unwrap_or_default());
+    }
     let channel = context.workers.channel(NodeId(process.node_id)).await?;
     let (frontend_id, kind) = (process.id, Some(Kind::Open(open)));
     let requests = stream::iter([SessionRequest { kind }]).chain(requests);

@@ -140,14 +140,15 @@ mod tests {
             (Engine::Mariadb, "", "", false),
             (Engine::Mysql, "--replace", "{}", true),
             (Engine::Postgres, "--replace", "", false),
-            (Engine::Postgres, "", "", true),
+            (Engine::Postgres, "", "{}", true),
             (Engine::Redis, "--replace", "", true),
         ] {
             let words = engine.tool(Tool::Import).unwrap();
             let mut command = std::process::Command::new(&words[0]);
             command.args(&words[1..]).arg(option);
             command.env("FLEET_SCRIPT", "do_import() { echo ran; }");
-            let output = command.env("FLEET_ADAPTER", adapter).output().unwrap();
+            command.envs((!adapter.is_empty()).then_some(("FLEET_ADAPTER", adapter)));
+            let output = command.output().unwrap();
             assert_eq!(output.status.success(), runs, "{engine:?} {option}");
             assert_eq!(output.stdout == b"ran\n", runs);
         }

@@ -1,5 +1,6 @@
 # shellcheck shell=sh disable=SC2034
 # The start of every engine's script. $0 is the name of the engine.
+# A tool can run beside a server of an earlier version, which lacks newer variables and files.
 set -eu
 unset FLEET_SCRIPT
 volume=${FLEET_MOUNT_RESOURCE:-}

@@ -1,10 +1,8 @@
 //! The commands that run beside a server.
 
-use super::Engine;
+use std::collections::BTreeMap;
 
-/// The client recognises "restart the resource", and adds the command.
-const OLD_SERVER: &str = "fleet 0.2.0 started this server, so it cannot check the input before it \
-                          deletes data; nothing was changed; restart the resource first";
+use super::Engine;
 
 /// A command that runs beside the server, through `exec`. It exits with a non-zero status at the
 /// first error, which it writes to stderr.
@@ -59,7 +57,6 @@ impl Engine {
     }
 
     /// Returns the arguments that run the query of an external metric and print one number per line.
-    /// They add no function to the script, which a server keeps from the version that started it.
     #[must_use]
     pub fn metric_query(self, query: &str) -> Option<Vec<String>> {
         let run = match self {
@@ -78,14 +75,10 @@ impl Engine {
         Some(argv)
     }
 
-    /// Returns the arguments that print `login` and `settings` for the fields of [`super::super::Damage`]. They
-    /// print nothing beside a server that an earlier version has started.
+    /// Returns the arguments that print `login` and `settings` for the fields of [`super::super::Damage`].
     #[must_use]
     pub fn inspection(self) -> Option<Vec<String>> {
-        let mut argv = self.call("");
-        argv[2] =
-            r#"eval "$FLEET_SCRIPT"; ! declare -F do_inspect >/dev/null || do_inspect"#.to_owned();
-        self.is_sql().then_some(argv)
+        self.is_sql().then(|| self.call("inspect"))
     }
 
     /// Returns the arguments that delete all keys of Redis or Valkey.
@@ -114,30 +107,29 @@ impl Engine {
     pub(super) fn call(self, action: &str) -> Vec<String> {
         // The Alpine images of Redis and Memcached have no bash.
         let shell = if self.is_sql() { "bash" } else { "sh" };
-        // A server that 0.2.0 has started has no adapter, and its script can delete data for an
-        // unusable input. A dump of MySQL drops tables even without `--replace`.
-        let is_safe = match (action, self) {
-            ("import", Self::Mysql | Self::Mariadb) => Some(r#"[ -n "$FLEET_ADAPTER" ]"#),
-            ("import", Self::Postgres | Self::Postgis) => {
-                Some(r#"[ -n "$FLEET_ADAPTER" ] || [ "$1" != --replace ]"#)
-            }
-            _ => None,
+        // During an upgrade, an older node can relay the call without the current tools. Those of
+        // 0.2.0 have no adapter, and can delete data for an unusable input.
+        let guard = match action == "import" && self.is_sql() {
+            true => r#"set -u; : "$FLEET_ADAPTER"; "#,
+            false => "",
         };
-        let guard =
-            is_safe.map(|test| format!("{test} || {{ echo '{OLD_SERVER}' >&2; exit 1; }}; "));
-        let guard = guard.unwrap_or_default();
         let line = format!(r#"{guard}eval "$FLEET_SCRIPT"; do_{action} "$@""#);
         vec![shell.into(), "-c".into(), line, self.name().into()]
     }
 }
 
+/// If `argv` calls a tool, returns the variables with which it runs the code of this version. The
+/// server's own are from the version that started it.
+#[must_use]
+pub fn current_tools(argv: &[String]) -> Option<BTreeMap<String, String>> {
+    let engine = Engine::named(argv.get(3)?)?;
+    argv[2].contains("$FLEET_SCRIPT").then(|| engine.code())
+}
+
 /// Returns the arguments that run the function `do_ACTION` of `postgres-archive.sh`.
 #[must_use]
 pub fn archive_tool(action: &str, arguments: &[&str]) -> Vec<String> {
-    let script = concat!(
-        include_str!("postgres-shared.sh"),
-        include_str!("postgres-archive.sh")
-    );
+    let script = include_str!("postgres-archive.sh");
     let line = format!("eval \"$FLEET_SCRIPT\"\n{script}do_{action} \"$@\"");
     ["bash", "-c", &line, "postgres"]
         .iter()

@@ -103,8 +103,11 @@ async fn follow(session: &mut Session, target: WaitTarget, style: Style) -> Resu
     let request = WaitRequest {
         target: Some(target),
     };
-    let receive = |request: &mut WaitRequest, line: ProgressLine| {
+    let receive = |request: &mut WaitRequest, mut line: ProgressLine| {
+        // For a cluster before 0.5.0.
+        line.collect_warnings();
         printer.print(&line)?;
+        printer.warn(&line);
         printer.set_resume_position(request.target.get_or_insert_default(), &line);
         Ok(match line.r#final {
             true => Next::Stop(line),
@@ -117,21 +120,8 @@ async fn follow(session: &mut Session, target: WaitTarget, style: Style) -> Resu
     printer.stop();
     let line = last?;
     if let (ProgressOutcome::Ok, Some(rollout)) = (line.outcome(), &line.rollout) {
-        let problems = rollout
-            .route_problems
-            .iter()
-            .chain(&rollout.size_warnings)
-            .chain(&rollout.durability_warnings)
-            .chain(&rollout.final_warnings);
-        let problems = problems.map(|problem| format!("warning: {problem}"));
-        for note in problems.chain(BalancerList::new(&rollout.balancers).notes()) {
+        for note in BalancerList::new(&rollout.balancers).notes() {
             session.console.eprintln(&note);
-        }
-    }
-    // With `-o json`, standard error has only the error.
-    if line.outcome() == ProgressOutcome::Failed && !session.console.is_json() {
-        for warning in line.rollout.iter().flat_map(|r| &r.failure_warnings) {
-            session.console.warn(warning);
         }
     }
     match line.outcome() {
@@ -150,6 +140,7 @@ struct Printer<'a> {
     last_text: String,
     /// The source and text of the steps printed so far, to skip duplicates after a reconnect.
     printed_steps: BTreeSet<(String, String)>,
+    printed_warnings: BTreeSet<String>,
     summary: Summary,
     was_queued: bool,
 }
@@ -165,6 +156,7 @@ impl<'a> Printer<'a> {
             bar,
             last_text: String::new(),
             printed_steps: BTreeSet::new(),
+            printed_warnings: BTreeSet::new(),
             summary: Summary::new(target),
             was_queued: false,
         }
@@ -210,6 +202,21 @@ impl<'a> Printer<'a> {
             Style::Waiting => {
                 self.print_pending(line);
                 Ok(())
+            }
+        }
+    }
+
+    fn warn(&mut self, line: &ProgressLine) {
+        // After a failure with `-o json`, standard error must have only the error.
+        if self.session.console.is_json() && line.outcome() != ProgressOutcome::Ok {
+            return;
+        }
+        let all = line.rollout.iter().flat_map(|it| &it.all_warnings);
+        for warning in all.filter(|it| self.printed_warnings.insert(it.to_string())) {
+            let mut print = || self.session.console.warn(warning);
+            match &self.bar {
+                Some(bar) => bar.suspend(print),
+                None => print(),
             }
         }
     }

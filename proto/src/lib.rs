@@ -60,3 +60,31 @@ impl v1::ListVariablesResponse {
             .collect()
     }
 }
+
+impl v1::ProgressLine {
+    /// Fills `all_warnings` of its rollout, unless the sender has done so.
+    pub fn collect_warnings(&mut self) {
+        let outcome = self.outcome();
+        let Some(it) = self
+            .rollout
+            .as_mut()
+            .filter(|it| it.all_warnings.is_empty())
+        else {
+            return;
+        };
+        it.all_warnings = match outcome {
+            v1::ProgressOutcome::Ok => [
+                &*it.warnings,
+                &it.route_problems,
+                &it.size_warnings,
+                &it.durability_warnings,
+                &it.final_warnings,
+            ]
+            .concat(),
+            v1::ProgressOutcome::Failed => it.failure_warnings.clone(),
+            // The others can still be resolved, and those about the standby end with the guard period.
+            _ if it.guard_ms > 0 => it.warnings.clone(),
+            _ => Vec::new(),
+        };
+    }
+}

@@ -119,11 +119,7 @@ impl Summary {
     fn end_rolling(&self, console: &mut Console) -> Result {
         console.end_task("OK");
         let lines = services(&self.rollout.services);
-        lines.iter().try_for_each(|line| console.line(line))?;
-        for warning in &self.rollout.warnings {
-            console.warn(warning);
-        }
-        Ok(())
+        lines.iter().try_for_each(|line| console.line(line))
     }
 
     fn end(&self, console: &mut Console, outcome: ProgressOutcome) -> Result {

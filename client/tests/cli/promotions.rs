@@ -1,7 +1,7 @@
 //! Following a rollout: success, rollback, and reattaching to a running one.
 
 use fleet_client::Exit;
-use fleet_proto::v1::ProgressOutcome;
+use fleet_proto::v1::{ProgressLine, ProgressOutcome, RolloutProgress};
 use tonic::Code;
 
 use crate::fake::{Fake, status};
@@ -260,4 +260,44 @@ async fn create_from_and_rollback_each_create_a_release() {
         plain.output,
         "Rolling back to RBCDEFGHIJ... OK, RDEFGHIJKL\nOK\n"
     );
+}
+
+#[tokio::test]
+async fn each_warning_that_applies_to_the_outcome_is_printed_once() {
+    let list = |words: &str| Vec::from_iter(words.split_whitespace().map(String::from));
+    for (outcome, of_cluster, expected) in [
+        (
+            ProgressOutcome::Ok,
+            "",
+            "standby route size durability final",
+        ),
+        (ProgressOutcome::Failed, "", "standby failure"),
+        (ProgressOutcome::Ok, "route newer", "route newer"),
+    ] {
+        let rollout = Some(RolloutProgress {
+            guard_ms: 1_000,
+            warnings: list("standby"),
+            route_problems: list("route"),
+            size_warnings: list("size"),
+            durability_warnings: list("durability"),
+            final_warnings: list("final"),
+            failure_warnings: list("failure"),
+            all_warnings: list(of_cluster),
+            ..RolloutProgress::default()
+        });
+        let lines = [ProgressLine::default(), final_line(outcome, "ended")];
+        let lines = lines.map(|it| ProgressLine {
+            rollout: rollout.clone(),
+            ..it
+        });
+        let fake = Fake::default();
+        fake.script
+            .lock()
+            .unwrap()
+            .progress_streams
+            .push_back(lines.into());
+        let errors = fleet(PROMOTE, &[&fake.serve().await]).run().await.errors;
+        let printed = errors.lines().filter_map(|it| it.strip_prefix("warning: "));
+        assert_eq!(Vec::from_iter(printed), list(expected));
+    }
 }

@@ -1,7 +1,7 @@
 // What a team does in the browser. Each journey continues from the one before it.
 
 import assert from "node:assert/strict";
-import { appendFileSync, cpSync, writeFileSync } from "node:fs";
+import { appendFileSync, cpSync, readFileSync, writeFileSync } from "node:fs";
 import http from "node:http";
 import { after } from "node:test";
 import { browser, errors, inspect, open, press, sees, visit } from "./browser.js";
@@ -143,6 +143,19 @@ journey("roll back with the keyboard, scale, restart and activate", async () => 
   await fleet(`env prod load ${withVariables} --wait`);
   await act("Activate");
   assert.equal(await activeRelease(), withVariables);
+});
+
+journey("a deploy shows its final warnings", async () => {
+  const manifest = readFileSync("fleet.yml", "utf8");
+  for (const text of [manifest.replace("  www:\n", "  www:\n    cache: true\n"), manifest]) {
+    writeFileSync("fleet.yml", text);
+    await fleet("deploy");
+  }
+  await fleet("env cache prod OFF");
+  await visit(page, PROD);
+  await submit("Roll back");
+  const outcome = page.locator(".outcomes > div", { hasText: /Done[^]*service www is not cached/ });
+  await outcome.getByRole("button", { name: "Dismiss" }).click();
 });
 
 journey("plan a deploy, and steer its canary", async () => {

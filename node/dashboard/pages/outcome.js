@@ -34,9 +34,7 @@ export async function report(title, receipt, warnings, refusal) {
     show(badge("busy", "In progress"));
     for await (const line of target ? follow("Progress/Wait", () => ({ target }), dismissed.signal) : []) {
       Object.assign(target ?? {}, { since_index: line.log_index });
-      for (const kind of /** @type {const} */ (["warnings", "failure_warnings", "route_problems", "size_warnings"])) {
-        line.rollout?.[kind].forEach((text) => notes.add(text));
-      }
+      line.rollout?.all_warnings.forEach((text) => notes.add(text));
       refresh();
       if (line.outcome === "PROGRESS_OUTCOME_OK") break;
       if (line.final) return show(badge("bad", "Failed"), line.text);

@@ -116,6 +116,7 @@ async fn send_progress(
             let is_final = line.r#final;
             let promotion = goal.promotion(&state);
             line.rollout = promotion.and_then(|p| rollout::progress(&api, &state, p));
+            line.collect_warnings();
             if lines.send(Ok(line)).await.is_err() || is_final {
                 return;
             }

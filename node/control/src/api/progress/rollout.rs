@@ -73,6 +73,7 @@ pub(super) fn progress(api: &Api, state: &State, rollout: &Rollout) -> Option<Ro
         changed_variables: changed.map(ToString::to_string).collect(),
         guard_ms,
         warnings,
+        all_warnings: Vec::new(),
         failure_warnings: Vec::from_iter(notes::discarded_variables(state, &key.release)),
         balancers: manifest
             .map(|manifest| balancers::ports(state, environment, manifest, &failures))

@@ -147,6 +147,8 @@ fn open(directory: &Path) -> Result<(DB, Inventory), Error> {
     options.set_stats_dump_period_sec(0);
     options.set_keep_log_file_num(2);
     options.set_max_log_file_size(1 << 20);
+    // The default depends on how RocksDB was built, and the build in the packages has no codec.
+    options.set_compression_type(rocksdb::DBCompressionType::None);
     options.create_if_missing(true);
     let (db, mut inventory) = (DB::open(&options, directory)?, Inventory::default());
     for entry in scan(&db, vec![INDEX]) {
@@ -289,6 +291,17 @@ mod tests {
             began.elapsed()
         );
         assert!(read >= 840 && sizes[2] < 2 * sizes[0]);
+    }
+
+    #[test]
+    fn tables_are_not_compressed() {
+        let directory = tempfile::tempdir().unwrap();
+        let tables = History::new(directory.path().to_owned()).with(|db, _| {
+            db.put("key", vec![0; 100_000])?;
+            db.flush()?;
+            Ok(db.live_files()?)
+        });
+        assert!(tables.unwrap().iter().any(|it| it.size > 100_000));
     }
 
     #[test]

@@ -216,6 +216,8 @@ fn database_options(create: bool) -> Options {
 
 fn family_options(write_buffer: usize) -> Options {
     let mut options = Options::default();
+    // The default depends on how RocksDB was built, and the build in the packages has no codec.
+    options.set_compression_type(rocksdb::DBCompressionType::None);
     options.set_write_buffer_size(write_buffer);
     options.set_max_write_buffer_number(3);
     options
@@ -242,4 +244,20 @@ fn to_io_error(error: rocksdb::Error) -> io::Error {
         _ => io::ErrorKind::Other,
     };
     io::Error::new(kind, error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tables_are_not_compressed() -> io::Result<()> {
+        let directory = tempfile::tempdir()?;
+        let rocks = Rocks::open(directory.path(), true)?;
+        rocks.write(vec![Op::PutEntry(1, vec![0; 100_000].into())])?;
+        rocks.compact()?;
+        let tables = rocks.db.live_files().map_err(to_io_error)?;
+        assert!(tables.iter().any(|it| it.size > 100_000));
+        Ok(())
+    }
 }

@@ -1,6 +1,7 @@
 //! The values that all other modules use. The crate root exports them.
 
 pub mod builtin;
+pub mod cause;
 pub mod ids;
 pub mod maps;
 pub mod network;

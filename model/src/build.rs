@@ -15,7 +15,7 @@ use fleet_wire::Wire;
 use imbl::OrdSet;
 
 use crate::{
-    Time,
+    Cause, CauseKind, Time,
     build::git::CommitId,
     build::image::{BuildImage, Image, ImageSource},
     cluster::format::FormatLevel,
@@ -82,7 +82,7 @@ impl Build {
     /// upload.
     #[must_use]
     pub fn step_failed(&self) -> bool {
-        matches!(&self.status, BuildStatus::Failed { reason } if reason != LOST_ARTEFACT)
+        matches!(&self.status, BuildStatus::Failed { reason } if reason.kind != CauseKind::LostArtefact)
     }
 
     /// Returns the archive and the layers, each with its size and replicas.
@@ -222,12 +222,8 @@ pub enum BuildStatus {
     #[wire(2)]
     Complete,
     #[wire(3, unhashed)]
-    Failed { reason: String },
+    Failed { reason: Cause },
 }
-
-/// The failure reason of a build whose artefact has no replica. The next upload restores the build.
-/// Stored reasons are compared with this text, so it cannot be reworded.
-pub const LOST_ARTEFACT: &str = "no copy of its artefact is left: upload the same content again";
 
 /// The number of replicas that a build needs to become AVAILABLE, so that it survives the loss of
 /// one machine. A cluster with one control node needs only one replica.

@@ -40,8 +40,9 @@ pub mod status;
 pub mod team;
 pub mod traffic;
 
-pub use base::{builtin, ids, maps, network, port, time};
+pub use base::{builtin, cause, ids, maps, network, port, time};
 use base::{outcome, rejection};
+pub use cause::{Cause, CauseKind};
 pub use command::{Command, Entry};
 pub use outcome::{Detail, Outcome};
 pub use rejection::Rejection;

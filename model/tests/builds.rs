@@ -253,7 +253,12 @@ fn a_step_that_failed_fails_its_build_and_keeps_its_log() {
     shop.commit(Command::ReportBuild(report.clone()));
     let build = shop.build("aaaa111");
     let reason = "build step of job exited with status 2; last output:\n  no header".to_owned();
-    assert_eq!(build.status, BuildStatus::Failed { reason });
+    assert_eq!(
+        build.status,
+        BuildStatus::Failed {
+            reason: reason.into()
+        }
+    );
     assert!(build.log.is_some());
     let again = shop.checked.commit(shop.now, Command::ReportBuild(report));
     assert_eq!(again.unwrap_err().code, Code::Stale);
@@ -294,7 +299,10 @@ fn a_lost_workers_step_moves_its_report_is_stale_and_three_losses_fail_the_build
     let BuildStatus::Failed { reason } = &shop.build("aaaa111").status else {
         panic!("the build has not failed");
     };
-    assert_eq!(reason, "3 workers were lost during the build (last: n3)");
+    assert_eq!(
+        reason.to_string(),
+        "3 workers were lost during the build (last: n3)"
+    );
 }
 
 #[test]
@@ -307,7 +315,7 @@ fn a_step_times_out() {
     let BuildStatus::Failed { reason } = &shop.build("aaaa111").status else {
         panic!("the build has not failed");
     };
-    assert_eq!(reason, "it timed out on n1 after 60 min");
+    assert_eq!(reason.to_string(), "it timed out on n1 after 60 min");
 }
 
 #[test]

@@ -89,7 +89,7 @@ fn finish(fleet: &mut Fleet) {
                 ports: Default::default(),
                 listens: None,
                 pid: None,
-                reason: String::new(),
+                reason: Default::default(),
                 exit: Some(exit),
             }];
             fleet.commit(Command::Observe { node, reports });

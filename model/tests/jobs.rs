@@ -82,7 +82,7 @@ fn observe(node: NodeId, frontend: FrontendId, phase: Phase, code: Option<i32>) 
         ports: [].into(),
         listens: None,
         pid: (phase == Phase::Healthy).then_some(7),
-        reason: String::new(),
+        reason: Default::default(),
         exit: code.map(|_| Exit {
             code,
             signal: None,

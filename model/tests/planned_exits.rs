@@ -24,7 +24,7 @@ fn exit_with_0(frontend: &Frontend) -> Command {
             out_of_memory: false,
             output: Vec::new(),
         };
-        (reports[0].reason, reports[0].exit) = (exit.to_string(), Some(exit));
+        (reports[0].reason, reports[0].exit) = (exit.cause(), Some(exit));
     }
     command
 }

@@ -220,7 +220,7 @@ fn a_recovery_keeps_the_frontends_of_the_survivor_and_of_worker_only_nodes() {
             ports: [].into(),
             listens: None,
             pid: None,
-            reason: String::new(),
+            reason: Default::default(),
             exit: None,
         }],
     };

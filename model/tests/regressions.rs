@@ -50,7 +50,7 @@ fn report(frontend: u64, phase: Phase, address: Option<&str>) -> Command {
             ports: [].into(),
             listens: None,
             pid: None,
-            reason: String::new(),
+            reason: Default::default(),
             exit: None,
         }],
     }

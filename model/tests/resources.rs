@@ -243,9 +243,9 @@ impl Shop {
             listens: None,
             pid: Some(7),
             reason: if failed {
-                exit.to_string()
+                exit.cause()
             } else {
-                String::new()
+                Default::default()
             },
             exit: failed.then_some(exit),
         }];
@@ -457,7 +457,7 @@ fn a_job_starts_its_resources_before_the_first_deploy() {
         ports: [].into(),
         listens: None,
         pid: Some(7),
-        reason: String::new(),
+        reason: Default::default(),
         exit: None,
     }];
     let node = NodeId(1);

@@ -29,6 +29,7 @@ mod ledger;
 mod network;
 mod nodes;
 mod postgres;
+mod scramble;
 mod script;
 mod timers;
 mod users;
@@ -37,10 +38,11 @@ mod world;
 
 use std::time::SystemTime;
 
-use fleet_model::Command;
+use fleet_model::{Command, State};
 
 use self::{
     flaws::Flaw,
+    scramble::Scrambler,
     script::{Setup, Topic},
     world::World,
 };
@@ -120,6 +122,40 @@ fn a_seed_always_gives_the_same_history() {
         (first.state(), &first.stats),
         (second.state(), &second.stats)
     );
+}
+
+#[test]
+fn scrambled_text_changes_no_decision() {
+    let some = (0..16).chain([Topic::Protection.seed(0)]);
+    for seed in campaign::requested_seeds().map_or(Vec::from_iter(some), Vec::from_iter) {
+        let plain = campaign::run_seed(seed, None).unwrap();
+        let scrambled = campaign::run_scrambled(seed, Scrambler::Text).unwrap();
+        assert_eq!(plain.stats, scrambled.stats, "seed {seed}");
+        assert!(plain.state() != scrambled.state(), "nothing was scrambled");
+        let [plain, scrambled] = [plain, scrambled].map(|it| hashed_part(it.state()));
+        assert!(plain == scrambled, "seed {seed} reaches another state");
+    }
+}
+
+/// The text of events quotes other text, so it does not become equal by scrambling.
+fn hashed_part(state: &State) -> (State, Vec<Vec<u8>>) {
+    use fleet_wire::Wire as _;
+    let mut state = state.clone();
+    Scrambler::TextAndKinds.state(&State::genesis(), &mut state);
+    let events = std::mem::take(&mut state.events);
+    (
+        state,
+        events.values().map(|it| it.encode_for_hash()).collect(),
+    )
+}
+
+#[test]
+fn a_scrambled_kind_of_cause_changes_a_decision() {
+    assert!((0..40).map(|n| Topic::Processes.seed(n)).any(|seed| {
+        let plain = campaign::run_seed(seed, None).unwrap();
+        let scrambled = campaign::run_scrambled(seed, Scrambler::TextAndKinds);
+        !scrambled.is_ok_and(|it| it.stats == plain.stats)
+    }));
 }
 
 #[test]

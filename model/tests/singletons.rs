@@ -107,7 +107,7 @@ fn observed(frontend: &Frontend, phase: Phase) -> Command {
             ports: [].into(),
             listens: None,
             pid: None,
-            reason: String::new(),
+            reason: Default::default(),
             exit: None,
         }],
     }

@@ -81,7 +81,7 @@ fn exit(fleet: &mut Fleet, name: &str, code: i32) {
                 out_of_memory: false,
                 output: Vec::new(),
             };
-            (reports[0].reason, reports[0].exit) = (exit.to_string(), Some(exit));
+            (reports[0].reason, reports[0].exit) = (exit.cause(), Some(exit));
         }
         fleet.commit(command);
     }

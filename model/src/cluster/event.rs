@@ -8,7 +8,7 @@ use fleet_wire::Wire;
 
 pub use self::types::*;
 use crate::{
-    Time,
+    Cause, Time,
     ids::{AppName, EnvironmentKey},
 };
 
@@ -46,6 +46,13 @@ pub struct Event {
     /// Not hashed, so that a type can get another field without a new format level.
     #[wire(11, unhashed)]
     pub fields: BTreeMap<String, String>,
+}
+
+impl Event {
+    /// Decodes the field `reason` of a failed process.
+    pub(crate) fn cause(&self) -> Option<Cause> {
+        Some(Cause::from_stored(self.fields.get("reason")?))
+    }
 }
 
 /// What happened. Each type of event has a function that returns one.

@@ -10,9 +10,9 @@ use super::{
     release, system_actor,
 };
 use crate::{
-    State, Time,
+    Cause, CauseKind, State, Time,
     app::environment::{LoadedStatus, MAX_FRONTENDS},
-    build::{Blob, Build, BuildStatus, BuildStep, LOST_ARTEFACT, git::CommitId, image::BuildImage},
+    build::{Blob, Build, BuildStatus, BuildStep, git::CommitId, image::BuildImage},
     cluster::event::{self, Description},
     ids::{AppName, BuildId, Digest, EnvironmentKey, EnvironmentName, NodeId},
     manifest::{Manifest, Scale},
@@ -222,11 +222,9 @@ pub(super) fn change(
     state.record_for_app(&system_actor(), &app, name, event);
 }
 
-pub(super) fn mark_failed(build: &mut Build, reason: &str) {
+pub(super) fn mark_failed(build: &mut Build, reason: Cause) {
     build.step = None;
-    build.status = BuildStatus::Failed {
-        reason: reason.to_owned(),
-    };
+    build.status = BuildStatus::Failed { reason };
 }
 
 /// Restores the builds that failed because no node had this blob any more. They then wait for more
@@ -235,7 +233,7 @@ fn restore_lost_builds(state: &mut State, digest: &Digest, replica: NodeId) {
     let lost = |build: &&Build| {
         build.content().any(|(part, ..)| part == digest)
             && build.pending_images().next().is_none()
-            && matches!(&build.status, BuildStatus::Failed { reason } if reason == LOST_ARTEFACT)
+            && matches!(&build.status, BuildStatus::Failed { reason } if reason.kind == CauseKind::LostArtefact)
     };
     let ids: Vec<_> = state
         .builds

@@ -11,6 +11,7 @@ use crate::{
     State,
     build::image::{BUILDER_CAPABILITY, BuildImage, Image},
     build::{Blob, Build, BuildStep, STEP_ATTEMPTS, steps_per_node},
+    cause::with_output,
     cluster::event,
     cluster::node::{Lease, Role},
     ids::{BuildId, Digest, NodeId},
@@ -123,7 +124,9 @@ pub(super) fn fail(
     }
     let message = format!("build of {} failed: {reason}", build.name);
     let event = event::build::failed(id, reason, message);
-    change(state, id, event, |build, _| mark_failed(build, reason));
+    change(state, id, event, |build, _| {
+        mark_failed(build, reason.into())
+    });
     super::base::discard_build(state, id);
     Ok(Detail::Done)
 }
@@ -200,7 +203,7 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
                 build.replicas = imbl::OrdSet::unit(stored_on);
             }
             BuildStepResult::Failed { reason, output } => {
-                mark_failed(build, &with_output(reason, &output))
+                mark_failed(build, with_output(reason, &output).into())
             }
         }
     });
@@ -228,18 +231,6 @@ fn with_images(
     }
     let layers = builds::layers_of(state, &images, layers, replica);
     Ok((images, layers.map_err(|missing| missing.message)?))
-}
-
-/// Appends the output in the same format as for a failed release.
-fn with_output(mut reason: String, output: &[String]) -> String {
-    if !output.is_empty() {
-        reason.push_str(crate::process::health::LAST_OUTPUT);
-    }
-    for line in output {
-        reason.push_str("\n  ");
-        reason.push_str(line);
-    }
-    reason
 }
 
 /// The build, if its step has not ended.

@@ -6,7 +6,7 @@ use fleet_wire::Wire;
 
 use super::{Code, Detail, Rejection, team};
 use crate::{
-    State,
+    Cause, State,
     cluster::event,
     team::Scope,
     team::channel::{Channel, MailServer, Progress, Topic},
@@ -44,7 +44,7 @@ pub enum ChannelChange {
         #[wire(2)]
         expected_revision: u64,
         #[wire(3)]
-        result: Result<Progress, String>,
+        result: Result<Progress, Cause>,
     },
 }
 

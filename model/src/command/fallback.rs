@@ -4,10 +4,11 @@ use super::frontend::record;
 use crate::{
     State,
     app::environment::{Fallback, Loaded, Scaling},
+    cause,
     cluster::{event, format::FormatLevel},
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     process::frontend::Frontend,
-    process::health::{Failure, START_ATTEMPTS},
+    process::health::START_ATTEMPTS,
     rules::mounts,
 };
 
@@ -111,7 +112,8 @@ pub(super) fn record_failure(state: &mut State, frontend: &Frontend) {
         fallback.failures = 0;
         return;
     }
-    let cause = Failure::summary(&frontend.observed.reason);
+    let reason = frontend.observed.reason.to_string();
+    let cause = cause::summary(&reason);
     let message = describe(&key.environment, service, fallback, size.is_some(), cause);
     fallback.reason.clone_from(&message);
     if let Some(size) = size {

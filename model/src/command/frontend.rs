@@ -4,7 +4,7 @@ use fleet_wire::Wire;
 
 use super::{Detail, Rejection, system_actor};
 use crate::{
-    State,
+    Cause, State,
     app::environment::Loaded,
     cluster::event::{self, Description},
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, ServiceName},
@@ -77,7 +77,7 @@ pub struct Report {
     #[wire(4)]
     pub pid: Option<u32>,
     #[wire(5)]
-    pub reason: String,
+    pub reason: Cause,
     #[wire(6)]
     pub exit: Option<Exit>,
     #[wire(2200)]
@@ -350,7 +350,7 @@ pub(super) fn mark_lost(state: &mut State, id: FrontendId, node: &str) {
         observed: Observed {
             phase: Phase::Lost,
             since: now,
-            reason: format!("node {node} is silent"),
+            reason: format!("node {node} is silent").into(),
             served,
             ..frontend.observed.clone()
         },

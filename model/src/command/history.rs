@@ -7,11 +7,11 @@ use imbl::OrdMap;
 use crate::{
     State,
     builtin::system_actor,
+    cause,
     cluster::event::{Description, Event, KEPT},
     cluster::format::FormatLevel,
     command::{Code, Outcome, Rejection},
     ids::{AppName, EnvironmentKey, RequestId},
-    process::health::Failure,
     state::{CachedResponse, MAX_CACHED_RESPONSES, RequestFingerprint},
 };
 
@@ -93,7 +93,7 @@ impl State {
         if self.format >= FormatLevel::V3 {
             // The last output of a process stands only once, in the message.
             let field = |(name, value): &(&str, String)| {
-                (name.to_string(), Failure::summary(value).to_owned())
+                (name.to_string(), cause::summary(value).to_owned())
             };
             stored.type_name = event.type_name.to_owned();
             stored.fields = event.fields.iter().map(field).collect();

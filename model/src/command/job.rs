@@ -284,12 +284,14 @@ pub(super) fn observe(state: &mut State, mut job: Job, report: Report) {
         (Phase::Stopped, _) => {
             format!(
                 "was stopped: {}",
-                job.stop_reason.as_ref().unwrap_or(&report.reason)
+                job.stop_reason
+                    .as_ref()
+                    .unwrap_or(&report.reason.to_string())
             )
         }
         (_, Some(exit)) if exit.code == Some(0) => String::new(),
         (_, Some(exit)) if exit.code.is_some() && !exit.out_of_memory => String::new(),
-        _ => report.reason,
+        _ => report.reason.to_string(),
     };
     end(state, job, exit, reason);
 }
@@ -327,8 +329,8 @@ fn end(state: &mut State, mut job: Job, mut exit: Option<Exit>, reason: String) 
                 .get(&job.spec.environment)
                 .and_then(|it| it.rehearsed())
             {
-                Some(_) => "it ran on a copy of the data".to_owned(),
-                None => format!("see fleet logs {}", job.name()),
+                Some(_) => "it ran on a copy of the data".into(),
+                None => format!("see fleet logs {}", job.name()).into(),
             },
             output: output.unwrap_or_default(),
         };

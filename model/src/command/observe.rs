@@ -181,7 +181,9 @@ fn record_phase_change(state: &mut State, before: &Frontend, after: &Frontend) {
         (Phase::Failed, Desired::Stop) => {
             event::frontend::stopped(format!("{name} ended while being stopped"))
         }
-        (Phase::Failed, _) => event::frontend::failed(reason, format!("{name} failed: {reason}")),
+        (Phase::Failed, _) => {
+            event::frontend::failed(reason.stored(), format!("{name} failed: {reason}"))
+        }
         // For example, a worker stops a singleton when the leader no longer confirms its
         // heartbeats.
         (Phase::Stopped, Desired::Run) if !reason.is_empty() => event::frontend::evicted(
@@ -243,7 +245,7 @@ fn record_failure(state: &mut State, before: &Frontend, after: &Frontend) {
     slot.last_failure = Some(Failure {
         at: now,
         reason: match after.observed.phase {
-            Phase::Unhealthy => format!("it was healthy and became unhealthy: {reason}"),
+            Phase::Unhealthy => format!("it was healthy and became unhealthy: {reason}").into(),
             _ => reason.clone(),
         },
         output: after

@@ -13,8 +13,8 @@ use super::{
     system_actor,
 };
 use crate::{
-    State,
-    build::{BuildStatus, LOST_ARTEFACT},
+    CauseKind, State,
+    build::BuildStatus,
     cluster::{event, format::FormatLevel, node::Role, trust::Trust},
     ids::{Digest, NodeId},
     maps::update,
@@ -239,7 +239,7 @@ fn fail_builds_without_replicas(state: &mut State) {
         .collect();
     for id in &lost {
         if let Some(build) = state.builds.get_mut(id) {
-            build::mark_failed(build, LOST_ARTEFACT);
+            build::mark_failed(build, CauseKind::LostArtefact.into());
             build.updated = now;
             build.revision = index;
         }

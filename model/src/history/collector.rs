@@ -11,10 +11,10 @@ use super::{
     visits::{Traffic, Visits},
 };
 use crate::{
-    State, Time,
+    State, Time, cause,
     cluster::event::Event,
     ids::{EnvironmentKey, FrontendId, NodeId, ServiceName},
-    process::{frontend::Frontend, health::LAST_OUTPUT},
+    process::frontend::Frontend,
     rules::cache,
     scaling::{FrontendTraffic, FrontendUsage, LATENCY_BUCKETS},
     time::Millis,
@@ -323,7 +323,7 @@ fn mark(event: &Event) -> Option<Mark> {
     let field = |name: &str| event.fields.get(name);
     let is_unchanged = field("from").is_some() && field("from") == field("to");
     // The history is not encrypted, and the output of a process can have secrets.
-    let text = event.message.split(LAST_OUTPUT).next()?.lines().next()?;
+    let text = cause::without_output(&event.message).lines().next()?;
     (MARKED_EVENTS.contains(&event.type_name.as_str()) && !is_unchanged).then(|| Mark {
         at: event.at,
         type_name: event.type_name.clone(),

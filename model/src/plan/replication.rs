@@ -5,10 +5,10 @@
 
 use super::{Draft, Observations};
 use crate::{
-    State, Time,
+    CauseKind, State, Time,
     cluster::node::{Lease, Node, SUSPECT_AFTER},
     command::ReplicationStep as Step,
-    data::resource::{Instance, Resource, engine::TERMINATION_GRACE, replication::HUNG_DISK},
+    data::resource::{Instance, Resource, engine::TERMINATION_GRACE},
     ids::NodeId,
     process::{
         frontend::Phase,
@@ -313,6 +313,7 @@ impl Planner<'_> {
         let hangs = self.is_stalled_for(self.standby, REPLACE_LOST_AFTER)
             || stopping.is_some_and(|it| self.has_lasted(it.observed.since, STUCK_AFTER));
         let cannot_follow = self.cannot_follow();
+        let replace = |reason| Some(Step::ReplaceStandby { reason });
         let reason = match self.standby.node {
             None => "its node was removed",
             Some(node) if node.lease == Lease::Lost => {
@@ -320,7 +321,7 @@ impl Planner<'_> {
                 (is_due && self.has_other_node()).then_some("its node is lost")?
             }
             Some(node) if node.draining && self.has_other_node() => "its node is being drained",
-            _ if hangs && self.has_other_node() => HUNG_DISK,
+            _ if hangs && self.has_other_node() => return replace(CauseKind::HungDisk.into()),
             _ if stream == Stream::Broken => "it has fallen too far behind",
             _ if cannot_follow => "it cannot continue from its data",
             _ if self.keeps_failing(standby) => "it keeps failing",
@@ -328,9 +329,7 @@ impl Planner<'_> {
                 .has_lasted(idle_since?, REPLACE_IDLE_AFTER)
                 .then_some("it does not connect")?,
         };
-        Some(Step::ReplaceStandby {
-            reason: reason.to_owned(),
-        })
+        replace(reason.into())
     }
 
     /// A new copy may meet the same error, so each further one waits longer.

@@ -57,7 +57,7 @@ fn slowest(state: &State, key: &LoadedKey, service: &ServiceName) -> Option<Stri
     );
     if !frontend.observed.reason.is_empty() {
         what.push_str(": ");
-        what.push_str(&frontend.observed.reason);
+        what.push_str(&frontend.observed.reason.to_string());
     }
     Some(what)
 }

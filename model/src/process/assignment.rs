@@ -27,7 +27,7 @@ pub use self::network::{
     ProcessVariables, Target, neighbors,
 };
 use crate::{
-    Time,
+    Cause, Time,
     ids::{Digest, FrontendId},
     manifest::{Compute, Run, SecurityContext},
     port::{NodePorts, TransportPort},
@@ -391,7 +391,7 @@ pub struct FrontendStatus {
     pub exit: Option<Exit>,
     /// Why the frontend is in this phase. May be empty.
     #[wire(8)]
-    pub reason: String,
+    pub reason: Cause,
     /// The Raft log index of the leader's last message that mentioned the frontend.
     #[wire(9)]
     pub based_on_index: u64,
@@ -412,7 +412,7 @@ impl FrontendStatus {
             pid: None,
             since_unix_ms: 0,
             exit: None,
-            reason: String::new(),
+            reason: Cause::default(),
             based_on_index: 0,
             listens: None,
         }

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, fmt};
 use fleet_wire::Wire;
 
 use crate::{
-    Time,
+    Cause, CauseKind, Time,
     cluster::format::FormatLevel,
     ids::{FrontendId, LoadedKey, NodeId, ServiceName},
     manifest::Service,
@@ -85,7 +85,7 @@ pub struct Observed {
     pub pid: Option<u32>,
     /// The reason for the phase, or empty.
     #[wire(5, unhashed)]
-    pub reason: String,
+    pub reason: Cause,
     #[wire(6)]
     pub exit: Option<Exit>,
     /// Whether it was healthy when its node was lost, or before it was restarted in place.
@@ -123,7 +123,7 @@ impl Observed {
             address: None,
             ports: NodePorts::new(),
             pid: None,
-            reason: String::new(),
+            reason: Cause::default(),
             exit: None,
             served: false,
             restarted_at: None,
@@ -228,14 +228,23 @@ pub struct Exit {
     pub output: Vec<String>,
 }
 
+impl Exit {
+    /// Returns the cause of a main process that has ended in this way by itself.
+    #[must_use]
+    pub fn cause(&self) -> Cause {
+        match (self.out_of_memory, self.code, self.signal) {
+            (true, ..) => CauseKind::OutOfMemory.into(),
+            (_, Some(0), _) => CauseKind::CleanExit.into(),
+            (_, Some(code), _) => format!("exited with status {code}").into(),
+            (_, _, Some(signal)) => format!("was ended by signal {signal}").into(),
+            _ => "ended, status unknown".into(),
+        }
+    }
+}
+
 impl fmt::Display for Exit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (self.out_of_memory, self.code, self.signal) {
-            (true, ..) => f.write_str("ran out of its memory limit"),
-            (_, Some(code), _) => write!(f, "exited with status {code}"),
-            (_, _, Some(signal)) => write!(f, "was ended by signal {signal}"),
-            _ => f.write_str("ended, status unknown"),
-        }
+        self.cause().fmt(f)
     }
 }
 
@@ -247,7 +256,7 @@ impl Frontend {
             && self.observed.phase == Phase::Failed
             && exit
                 .as_ref()
-                .is_some_and(|it| it.code == Some(0) && reason.starts_with(&it.to_string()))
+                .is_some_and(|it| it.code == Some(0) && reason.kind == it.cause().kind)
     }
 
     /// Whether it has been healthy for [`STABLE_AFTER`].

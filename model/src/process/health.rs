@@ -4,15 +4,12 @@ use std::fmt;
 
 use fleet_wire::Wire;
 
-use crate::{Time, time::Millis};
+use crate::{Cause, Time, cause, time::Millis};
 
 /// The number of consecutive failed starts of one frontend and its replacements after which a
 /// release that is being started (status LOADING) becomes FAILED. It is above 1 because a single
 /// failure may be caused by the machine.
 pub const START_ATTEMPTS: u32 = 3;
-
-/// In a reason, all that follows this is the output of a process. Viewers do not get it.
-pub const LAST_OUTPUT: &str = "; last output:";
 
 /// A release that is still LOADING after this time is FAILED.
 pub const LOAD_DEADLINE: Millis = Millis::seconds(600);
@@ -34,31 +31,16 @@ pub struct Failure {
     #[wire(1)]
     pub at: Time,
     #[wire(2, unhashed)]
-    pub reason: String,
+    pub reason: Cause,
     /// The last lines it wrote.
     #[wire(3)]
     pub output: Vec<String>,
 }
 
 impl Failure {
-    /// Returns the first line of a text, without the output that [`Self::explain`] has added.
-    #[must_use]
-    pub fn summary(text: &str) -> &str {
-        let line = text.lines().next().unwrap_or_default();
-        line.trim_end_matches(LAST_OUTPUT)
-    }
-
     /// Appends to `what` how the process ended, and its last output.
     pub(crate) fn explain(&self, what: &str) -> String {
-        let mut text = format!("{what}: {}", self.reason);
-        if !self.output.is_empty() {
-            text.push_str(LAST_OUTPUT);
-            for line in &self.output {
-                text.push_str("\n  ");
-                text.push_str(line);
-            }
-        }
-        text
+        cause::with_output(format_args!("{what}: {}", self.reason), &self.output)
     }
 }
 

@@ -161,9 +161,10 @@ pub fn status(state: &State, environment: &Environment) -> (Status, Option<Strin
         _ if running.is_some() && running.map(|it| &it.id) == build.map(|it| &it.id) => {
             (Status::Ready, None)
         }
-        (Some(BuildStatus::Failed { reason }), ..)
-        | (_, Some((_, Attempt::Refused(reason))), _)
-        | (.., Some(Phase::Failed { reason })) => failed(reason),
+        (Some(BuildStatus::Failed { reason }), ..) => failed(&reason.to_string()),
+        (_, Some((_, Attempt::Refused(reason))), _) | (.., Some(Phase::Failed { reason })) => {
+            failed(reason)
+        }
         _ if running.is_some() => (Status::Ready, None),
         _ => (Status::Empty, None),
     }

@@ -4,7 +4,7 @@ use std::{borrow::Cow, fmt};
 
 use crate::manifest::Condition;
 use crate::{
-    Time,
+    Cause, Time,
     ids::{EnvironmentKey, MoveId, NodeId, ReleaseId, ResourceName, ServiceName},
     process::health::Times,
     rules::mass_failure::MassFailure,
@@ -78,7 +78,7 @@ pub enum Reason {
         failures: u32,
         remaining: Millis,
         /// The reason of the last failure.
-        last: String,
+        last: Cause,
     },
     /// The incoming release does not have as many healthy frontends as it needs to replace the
     /// outgoing one.

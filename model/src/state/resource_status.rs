@@ -70,8 +70,8 @@ impl Instance {
         };
         let node = state.nodes.get(&process.node);
         let node = node.map_or("?", |node| &node.name);
-        let detail = process.stop_reason.as_ref();
-        Some(match detail.unwrap_or(&process.observed.reason).as_str() {
+        let detail = process.observed.reason.to_string();
+        Some(match process.stop_reason.as_deref().unwrap_or(&detail) {
             "" => format!("is {phase} on node {node}"),
             detail => format!("is {phase} on node {node}: {detail}"),
         })

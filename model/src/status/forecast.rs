@@ -261,10 +261,10 @@ fn work(state: &mut State, key: &EnvironmentKey) -> bool {
             listens: None,
             pid: None,
             reason: exit
-                .iter()
+                .as_ref()
                 .filter(|_| phase == Phase::Failed)
-                .map(Exit::to_string)
-                .collect(),
+                .map(Exit::cause)
+                .unwrap_or_default(),
             exit,
         };
         drop(apply(

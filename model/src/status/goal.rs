@@ -206,7 +206,7 @@ fn build(state: &State, id: &BuildId) -> Progress {
         Some((build, BuildStatus::Complete)) => {
             Progress::Reached(format!("release {} is AVAILABLE", build.name))
         }
-        Some((_, BuildStatus::Failed { reason })) => Progress::Failed(reason.clone()),
+        Some((_, BuildStatus::Failed { reason })) => Progress::Failed(reason.to_string()),
         Some((build, BuildStatus::Running)) if build.step.is_some() => {
             Progress::pending("building", 0, 0)
         }

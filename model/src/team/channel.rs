@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use fleet_wire::Wire;
 
 use super::{grant::Scope, problem::Key};
-use crate::{Rejection, Time, rejection::Code};
+use crate::{Cause, Rejection, Time, rejection::Code};
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Channel {
@@ -28,7 +28,7 @@ pub struct Channel {
     pub progress: Progress,
     /// Why the last delivery failed.
     #[wire(8)]
-    pub failure: Option<String>,
+    pub failure: Option<Cause>,
     #[wire(9)]
     pub revision: u64,
 }

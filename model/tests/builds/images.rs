@@ -378,7 +378,9 @@ fn layers_are_copied_once_and_kept_while_any_build_has_them() {
     assert_eq!(is_stored, [true, false, true]);
     shop.finish_build("cccc333", &[10, 11], &[]);
     let status = &shop.build("cccc333").status;
-    assert!(matches!(status, BuildStatus::Failed { reason } if reason.contains("build again")));
+    assert!(
+        matches!(status, BuildStatus::Failed { reason } if reason.detail.contains("build again"))
+    );
 }
 
 #[test]

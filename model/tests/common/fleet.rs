@@ -315,7 +315,7 @@ pub fn report(frontend: &Frontend, phase: Phase) -> Command {
                 20_000 + frontend.id.0
             )),
             pid: None,
-            reason: String::new(),
+            reason: Default::default(),
             exit: None,
         }],
     }

@@ -282,7 +282,7 @@ impl Run {
             ports: [].into(),
             listens: None,
             pid: None,
-            reason: String::new(),
+            reason: Default::default(),
             exit,
         };
         let command = Command::Observe {

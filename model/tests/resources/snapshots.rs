@@ -159,7 +159,7 @@ impl Shop {
                         ports: [].into(),
                         listens: None,
                         pid: None,
-                        reason: String::new(),
+                        reason: Default::default(),
                         exit: None,
                     }];
                     let is_alive = self.state().nodes[&node].lease != Lease::Lost;

@@ -229,7 +229,7 @@ impl Cluster {
                         ports: [].into(),
                         listens: None,
                         pid: None,
-                        reason: String::new(),
+                        reason: Default::default(),
                         exit: None,
                     }],
                 })

@@ -247,7 +247,7 @@ impl Runner {
                     20_000 + frontend.id.0
                 )),
                 pid: None,
-                reason: exit.as_ref().map(ToString::to_string).unwrap_or_default(),
+                reason: exit.as_ref().map(Exit::cause).unwrap_or_default(),
                 exit,
             };
             Some(Command::Observe {

@@ -10,6 +10,7 @@ use std::{
 use super::{
     commands,
     flaws::Flaw,
+    scramble::Scrambler,
     script::{Setup, Step, Topic},
     world::{Journal, Stats, World},
 };
@@ -75,6 +76,13 @@ fn run(world: &mut World, steps: &[Step]) -> Result<(), Failure> {
 
 pub fn run_seed(seed: u64, flaw: Option<Flaw>) -> Result<World, Failure> {
     let mut world = World::new(Setup::new(seed), flaw);
+    let steps = world.setup.steps();
+    run(&mut world, &steps).map(|()| world)
+}
+
+pub fn run_scrambled(seed: u64, scrambler: Scrambler) -> Result<World, Failure> {
+    let mut world = World::new(Setup::new(seed), None);
+    world.scrambler = Some(scrambler);
     let steps = world.setup.steps();
     run(&mut world, &steps).map(|()| world)
 }

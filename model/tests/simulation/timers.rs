@@ -232,7 +232,7 @@ impl Simulation {
                 ports: [].into(),
                 listens: None,
                 pid: None,
-                reason: String::new(),
+                reason: Default::default(),
                 exit: phase.has_ended().then(|| Exit {
                     code: Some(0),
                     signal: None,

@@ -95,7 +95,7 @@ impl Process {
             ports: [].into(),
             listens: None,
             pid: None,
-            reason: exit.iter().map(Exit::to_string).collect(),
+            reason: exit.as_ref().map(Exit::cause).unwrap_or_default(),
             exit,
         }
     }

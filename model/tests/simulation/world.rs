@@ -16,6 +16,7 @@ use super::{
     leader::Leader,
     ledger::Ledger,
     network::Network,
+    scramble::Scrambler,
     script::Setup,
     worker::Worker,
 };
@@ -35,6 +36,7 @@ pub struct World {
     /// The machine whose disk hangs under its databases.
     pub stalled_machine: Option<usize>,
     pub flaw: Option<Flaw>,
+    pub scrambler: Option<Scrambler>,
     /// The replicated state, with its log and the checks of its invariants.
     pub checked: CheckedState,
     /// True time of the last accepted command.
@@ -138,6 +140,7 @@ impl World {
             has_faults: false,
             stalled_machine: None,
             flaw,
+            scrambler: None,
             checked: CheckedState::new(),
             changed_at: now,
             backup: None,
@@ -207,9 +210,12 @@ impl World {
     pub fn commit_with(
         &mut self,
         actor: Actor,
-        command: Command,
+        mut command: Command,
         keeps_counts: bool,
     ) -> Option<Outcome> {
+        if let Some(scrambler) = self.scrambler {
+            scrambler.command(&mut command);
+        }
         let (before, now) = (self.state().clone(), self.clocks.cluster);
         let is_raise = matches!(command, Command::RaiseFormatLevel { .. });
         if command.format_level() > before.format_level() && !is_raise {
@@ -235,6 +241,9 @@ impl World {
         self.plant_in_state(&before, &command);
         self.check_command(&before, &command, &outcome);
         self.follow_data(&before, &command);
+        if let Some(scrambler) = self.scrambler {
+            scrambler.state(&before, &mut self.checked.state);
+        }
         Some(outcome)
     }
 

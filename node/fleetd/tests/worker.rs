@@ -96,7 +96,7 @@ async fn a_frontend_outlives_the_agent_and_is_adopted() {
         exit.output.iter().any(|line| line.contains("listening on")),
         "{exit:?}"
     );
-    assert_eq!(failed.reason, "was killed by SIGKILL");
+    assert_eq!(failed.reason.to_string(), "was killed by SIGKILL");
     agent.kill();
     node.finish().await;
 }
@@ -149,7 +149,7 @@ async fn an_app_that_exits_immediately_fails_with_its_output() {
         .send_assignments(10, vec![control.assignment(1)])
         .await;
     let failed = session.wait_for_phase(1, Phase::Failed).await;
-    assert_eq!(failed.reason, "exited with status 3");
+    assert_eq!(failed.reason.to_string(), "exited with status 3");
     let exit = failed.exit.unwrap();
     assert_eq!(exit.code, Some(3));
     assert!(
@@ -227,7 +227,7 @@ async fn a_failed_init_step_is_reported_with_its_output() {
     };
     session.send_assignments(10, vec![assignment]).await;
     let failed = session.wait_for_phase(1, Phase::Failed).await;
-    assert_eq!(failed.reason, "init step exited with status 3");
+    assert_eq!(failed.reason.to_string(), "init step exited with status 3");
     let exit = failed.exit.unwrap();
     assert_eq!(
         (exit.code, exit.output),
@@ -268,7 +268,11 @@ async fn a_failed_liveness_check_fails_the_frontend() {
     let failed = session.wait_for_phase(1, Phase::Failed).await;
     let expected = "failed its liveness check: GET /alive failed 2 times in a row: \
         answered with status 500 (Host: 127.0.0.1:";
-    assert!(failed.reason.starts_with(expected), "{}", failed.reason);
+    assert!(
+        failed.reason.to_string().starts_with(expected),
+        "{}",
+        failed.reason
+    );
     agent.kill();
     node.finish().await;
 }

@@ -3,7 +3,7 @@
 
 use std::{fmt, time::Duration};
 
-use fleet_model::{Time, cluster::node::SINGLETONS_STOP_AFTER, process::frontend::Exit};
+use fleet_model::{Cause, Time, cluster::node::SINGLETONS_STOP_AFTER, process::frontend::Exit};
 use fleet_wire::{Wire, with};
 
 use super::spec::{Claim, ProcessId, User};
@@ -143,25 +143,30 @@ impl From<ProcessExit> for Exit {
     }
 }
 
-/// The text of [`Exit`], with the names of this platform's signals.
-impl fmt::Display for ProcessExit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl ProcessExit {
+    /// Like [`Exit::cause`], with the names of this platform's signals.
+    #[must_use]
+    pub fn cause(&self) -> Cause {
         if self.lease_expired {
-            return write!(
-                f,
-                "no control node confirmed this worker for {SINGLETONS_STOP_AFTER}"
-            );
+            return format!("no control node confirmed this worker for {SINGLETONS_STOP_AFTER}")
+                .into();
         }
         if self.node_out_of_memory {
-            return f.write_str(
+            return Cause::from(
                 "was killed because its node ran out of memory; limit the memory of the node's \
                  services (scale.memory) or add memory",
             );
         }
         match self.signal.and_then(signal_name) {
-            Some(name) if !self.out_of_memory => write!(f, "was killed by {name}"),
-            _ => Exit::from(self.clone()).fmt(f),
+            Some(name) if !self.out_of_memory => format!("was killed by {name}").into(),
+            _ => Exit::from(self.clone()).cause(),
         }
+    }
+}
+
+impl fmt::Display for ProcessExit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.cause().fmt(f)
     }
 }
 

@@ -9,11 +9,11 @@ use crate::{
     State,
     app::rollout::{DEADLINE, Phase, Rollout},
     app::{environment::LoadedStatus, release::Outcome},
+    cause,
     cluster::event::{self, ROLLOUT_STATUS},
     command::status::{change_status, set_phase, set_status, touch},
     command::{Advance, Rejection, base, release, rollout::set_active_release},
     ids::{EnvironmentKey, LoadedKey, ServiceName},
-    process::health::Failure,
     rollout::canary,
     rollout::{rolling, standby},
     state::Group,
@@ -209,7 +209,7 @@ fn record_rollback_event(state: &mut State, rollout: &Rollout, reason: &str) {
         return;
     };
     // The frontend's last output stays in the rollout.
-    let cause = Failure::summary(reason);
+    let cause = cause::summary(reason);
     let event = match &rollout.outgoing {
         Some(to) => {
             let message = format!("Rolled back to {}: {cause}", state.release_label(to));

@@ -195,9 +195,10 @@ pub(in crate::command) fn observe(state: &mut State, mut resource: Resource, rep
     let reason = &report.reason;
     let event = match report.phase {
         phase if phase == before.phase => None,
-        Phase::Failed if !stop_requested => {
-            Some(event::resource::failed(reason, format!("failed: {reason}")))
-        }
+        Phase::Failed if !stop_requested => Some(event::resource::failed(
+            reason.stored(),
+            format!("failed: {reason}"),
+        )),
         Phase::Failed | Phase::Stopped => Some(event::resource::stopped("stopped")),
         Phase::Healthy => Some(event::resource::ready("is ready")),
         Phase::Unhealthy => Some(event::resource::unhealthy(

@@ -6,9 +6,8 @@ use fleet_wire::Wire;
 
 use super::{process, put, record, record_as, standby};
 use crate::{
-    Rejection, State,
+    Cause, CauseKind, Rejection, State,
     cluster::{event, format::FormatLevel, node::Lease},
-    data::resource::replication::HUNG_DISK,
     data::{
         kept::Reason,
         resource::{Resource, ResourceKey, replication::Failover},
@@ -31,7 +30,7 @@ pub enum ReplicationStep {
     PlaceStandby(NodeId),
     /// Gives up the standby's copy, so that a new one is made.
     #[wire(2)]
-    ReplaceStandby { reason: String },
+    ReplaceStandby { reason: Cause },
     #[wire(3)]
     Join,
     #[wire(4)]
@@ -94,7 +93,7 @@ pub(super) fn apply(
             };
             standby::retire(state, &mut resource, kept_as);
             resource.replication.avoids_disk =
-                reason == HUNG_DISK && state.format_level() >= FormatLevel::V4;
+                reason.kind == CauseKind::HungDisk && state.format_level() >= FormatLevel::V4;
         }
         (Step::Join, Mode::Alone) if replication.standby.volume.is_some() => {
             replication.enter(Mode::Joining, now)

@@ -9,9 +9,6 @@ use crate::{
     process::replication::{Duty, Member, Mode},
 };
 
-/// Why a standby is given up if it completes no write.
-pub(crate) const HUNG_DISK: &str = "its disk does not respond";
-
 /// The standby of a resource. It has the default value until the resource is durable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Replication {

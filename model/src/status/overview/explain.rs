@@ -142,7 +142,7 @@ pub(in crate::status) fn describe(state: &State, frontend: &Frontend) -> String 
         frontend.name(),
         frontend.observed.phase
     );
-    match frontend.observed.reason.as_str() {
+    match frontend.observed.reason.to_string().as_str() {
         "" => text,
         reason => format!("{text}: {reason}"),
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Problem, ProblemKind as Kind, Scene, Severity};
 use crate::{
-    State, Time,
+    CauseKind, State, Time,
     app::{
         environment::{Environment, Loaded, LoadedStatus},
         rollout,
@@ -184,7 +184,9 @@ fn of_waiting(state: &State, environment: &Environment, waiting: &Waiting) -> Op
             (kind, resource.service_name(), resource.temporary || is_new)
         }
         Reason::BackOff { service, last, .. } => {
-            (Kind::Unhealthy, service.to_string(), is_success(last))
+            // A worker may exit whenever its queue is empty.
+            let is_idle = last.kind == CauseKind::CleanExit;
+            (Kind::Unhealthy, service.to_string(), is_idle)
         }
         Reason::NoNode { service, .. } => (Kind::Blocked, service.to_string(), false),
         Reason::NoNodeForJob { .. }
@@ -205,11 +207,6 @@ fn of_waiting(state: &State, environment: &Environment, waiting: &Waiting) -> Op
     )
 }
 
-/// A worker may exit whenever its queue is empty.
-fn is_success(reason: &str) -> bool {
-    reason.starts_with("exited with status 0")
-}
-
 /// Returns the service or resource of each failure. Those of a rollout that has ended do not count.
 fn recent_failures(
     state: &State,
@@ -228,7 +225,7 @@ fn recent_failures(
         };
         let rollout = state.rollouts.get(event.environment.as_ref()?);
         let is_outdated = rollout.is_some_and(|it| it.phase.has_ended() && event.at <= it.since);
-        (!is_outdated && !is_success(event.fields.get("reason")?))
+        (!is_outdated && event.cause()?.kind != CauseKind::CleanExit)
             .then_some((event.environment.as_ref(), subject))
     })
 }
@@ -322,7 +319,9 @@ impl Service<'_> {
             .slots
             .range((self.name.clone(), 0)..=(self.name.clone(), u32::MAX));
         let mut failures = slots.filter_map(|(_, it)| it.last_failure.as_ref());
-        failures.any(|it| self.scene.now.since(it.at) < MEMORY && !is_success(&it.reason))
+        failures.any(|it| {
+            self.scene.now.since(it.at) < MEMORY && it.reason.kind != CauseKind::CleanExit
+        })
     }
 
     fn errors(&self) -> Option<Problem> {

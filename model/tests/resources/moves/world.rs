@@ -223,7 +223,7 @@ impl World {
             ports: [].into(),
             listens: None,
             pid: None,
-            reason: String::new(),
+            reason: Default::default(),
             exit: None,
         }];
         self.shop.fleet.commit(Command::Observe { node, reports });

@@ -189,7 +189,12 @@ fn data_never_becomes_a_cache_and_a_custom_valkey_stays_custom() {
 #[test]
 fn an_upgrade_needs_a_build_that_has_pulled_its_image() {
     let reason = "no such image".to_owned();
-    for status in [BuildStatus::Running, BuildStatus::Failed { reason }] {
+    for status in [
+        BuildStatus::Running,
+        BuildStatus::Failed {
+            reason: reason.into(),
+        },
+    ] {
         let mut shop = Shop::with(1, postgres());
         shop.build("second", Some(spec("postgres", "17")));
         let mut state = shop.state().clone();

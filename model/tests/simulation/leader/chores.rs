@@ -387,7 +387,7 @@ fn deliver(dice: &mut Dice<'_>) -> Option<Command> {
         result: dice
             .flip()
             .then_some(progress)
-            .ok_or_else(|| "refused".to_owned()),
+            .ok_or_else(|| "refused".into()),
     }))
 }
 

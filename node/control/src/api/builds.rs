@@ -372,9 +372,9 @@ fn build(state: &State, build: &Build) -> v1::Build {
     let release_description =
         release.and_then(|release| release.description.strip_prefix("build "));
     let (status, reason) = match &build.status {
-        BuildStatus::Running => (v1::BuildStatus::Creating, ""),
-        BuildStatus::Complete => (v1::BuildStatus::Available, ""),
-        BuildStatus::Failed { reason } => (v1::BuildStatus::Failed, reason.as_str()),
+        BuildStatus::Running => (v1::BuildStatus::Creating, None),
+        BuildStatus::Complete => (v1::BuildStatus::Available, None),
+        BuildStatus::Failed { reason } => (v1::BuildStatus::Failed, Some(reason)),
     };
     let loaded_in: BTreeSet<String> = state
         .loaded
@@ -386,7 +386,7 @@ fn build(state: &State, build: &Build) -> v1::Build {
         id: build.id.to_string(),
         name: build.name.clone(),
         status: status.into(),
-        reason: reason.to_owned(),
+        reason: or_empty(reason),
         message: build.message.clone(),
         created: Some(instant(build.created)),
         updated: Some(instant(build.updated)),

@@ -6,9 +6,9 @@ mod settings;
 use fleet_model::{
     Command, State,
     app::{environment::Environment, preview::Status as PreviewStatus},
+    cause,
     command::PreviewCommand,
     ids::{AppName, EnvironmentKey},
-    process::health::Failure,
     rules::{permission::Need, previews},
     team::Role,
 };
@@ -223,7 +223,7 @@ fn row(
     v1::Preview {
         environment: or_empty(environment.map(|it| &it.key.name)),
         status: status.to_owned(),
-        reason: or_empty(reason.as_deref().map(Failure::summary)),
+        reason: or_empty(reason.as_deref().map(cause::summary)),
         url: or_empty(
             environment
                 .and_then(|it| it.preview.as_ref())

@@ -217,7 +217,7 @@ fn process(state: &State, frontend: &Frontend) -> v1::Process {
         // Distinguishes the successive frontends of one slot.
         incarnation: u32::try_from(frontend.incarnation).unwrap_or(u32::MAX),
         address: frontend.observed.address.clone().unwrap_or_default(),
-        reason: frontend.observed.reason.clone(),
+        reason: frontend.observed.reason.to_string(),
         cpu_millicores: requests.cpu_millicores.unwrap_or(0),
         memory_bytes: requests.memory_bytes.unwrap_or(0),
         job: None,

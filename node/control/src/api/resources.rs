@@ -488,7 +488,7 @@ pub(super) fn process(state: &State, resource: &Resource, process: &Process) -> 
         node_id: process.node.0,
         node: resolve::node_name(state, process.node),
         address: or_empty(observed.address.as_ref()),
-        reason: observed.reason.clone(),
+        reason: observed.reason.to_string(),
         cpu_millicores: limits.cpu_millicores.unwrap_or(0),
         memory_bytes: limits.memory_bytes.unwrap_or(0),
         ..v1::Process::default()

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use fleet_model::{
-    State,
+    Cause, CauseKind, State,
     team::channel::{Channel, Format},
 };
 use reqwest::{Response, StatusCode};
@@ -13,7 +13,6 @@ use serde_json::Value;
 
 use crate::outbound;
 
-const GIVEN_UP: &str = "; fleet sends nothing more until the channel is added again";
 /// Only these are trusted to explain a refusal without a secret of the receiver.
 const CHAT_HOSTS: [&str; 5] = [
     "hooks.slack.com",
@@ -24,7 +23,7 @@ const CHAT_HOSTS: [&str; 5] = [
 ];
 
 pub(crate) struct Undelivered {
-    pub(crate) reason: String,
+    pub(crate) reason: Cause,
     /// The server limits the rate, and has asked for this pause.
     pub(crate) retry_after: Option<Duration>,
 }
@@ -32,7 +31,7 @@ pub(crate) struct Undelivered {
 impl From<String> for Undelivered {
     fn from(reason: String) -> Self {
         Self {
-            reason,
+            reason: reason.into(),
             retry_after: None,
         }
     }
@@ -43,7 +42,7 @@ pub(crate) fn is_given_up(channel: &Channel) -> bool {
     channel
         .failure
         .as_ref()
-        .is_some_and(|it| it.ends_with(GIVEN_UP))
+        .is_some_and(|it| it.kind == CauseKind::ReceiverGone)
 }
 
 pub(super) fn has_host(channel: &Channel, hosts: &[&str]) -> bool {
@@ -93,18 +92,18 @@ pub(super) async fn post(
 
 async fn refusal(channel: &Channel, mut response: Response) -> Undelivered {
     let status = response.status();
-    let mut reason = format!("the server returned {status}");
+    let mut reason = Cause::from(format!("the server returned {status}"));
     let pause = outbound::retry_after(response.headers());
     if has_host(channel, &CHAT_HOSTS)
         && let Ok(Some(body)) = response.chunk().await
     {
         let cause = String::from_utf8_lossy(&body).replace(char::is_control, " ");
-        reason += &format!(": {:.120}", cause.trim());
+        reason.detail += &format!(": {:.120}", cause.trim());
     }
     if status == StatusCode::GONE
         || status == StatusCode::NOT_FOUND && channel.format == Format::Discord
     {
-        reason += GIVEN_UP;
+        reason.kind = CauseKind::ReceiverGone;
     }
     let retry_after =
         (status == StatusCode::TOO_MANY_REQUESTS).then(|| pause.unwrap_or(Duration::from_secs(5)));

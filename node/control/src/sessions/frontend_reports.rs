@@ -103,7 +103,8 @@ fn decode(node: NodeId, bytes: &[u8]) -> Option<FrontendStatus> {
         .filter(|status| status.phase != Phase::Lost)
 }
 
-fn report(status: FrontendStatus, level: FormatLevel) -> Report {
+fn report(mut status: FrontendStatus, level: FormatLevel) -> Report {
+    status.reason.detail = truncated(status.reason.detail);
     Report {
         frontend: status.id,
         phase: status.phase,
@@ -111,7 +112,7 @@ fn report(status: FrontendStatus, level: FormatLevel) -> Report {
         ports: status.ports,
         listens: status.listens.clone().filter(|_| level >= FormatLevel::V4),
         pid: status.pid,
-        reason: truncated(status.reason),
+        reason: status.reason,
         exit: status.exit.map(|exit| Exit {
             output: exit.output.into_iter().map(truncated).collect(),
             ..exit
@@ -155,7 +156,7 @@ mod tests {
             let text = "€".repeat(characters);
             let failed = |pid| FrontendStatus {
                 pid: Some(pid),
-                reason: text.clone(),
+                reason: text.clone().into(),
                 exit: Some(Exit {
                     code: None,
                     signal: None,

@@ -4,8 +4,8 @@ use std::{io, pin::pin, sync::Arc};
 
 use bytes::Bytes;
 use fleet_exec::client::{Input, Output};
+use fleet_model::cause::with_inline_output;
 use fleet_model::ids::FrontendId;
-use fleet_model::process::health::LAST_OUTPUT;
 use fleet_proto::v1::SessionCommand;
 use futures::{Stream, StreamExt as _, stream};
 use tokio::sync::mpsc;
@@ -19,7 +19,7 @@ const STDERR_BYTES: usize = 1_000;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    #[error("exit status {code}{LAST_OUTPUT} {stderr}")]
+    #[error("exit status {}", with_inline_output(.code, .stderr))]
     Failed { code: u32, stderr: String },
     #[error("its tool was ended by signal {0}")]
     Killed(i32),

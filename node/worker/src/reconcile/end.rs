@@ -1,5 +1,6 @@
 //! How a frontend ended.
 
+use fleet_model::Cause;
 use fleet_model::process::{assignment::Assignment, frontend::Exit};
 use fleet_supervisor::ProcessExit;
 
@@ -7,15 +8,15 @@ use fleet_supervisor::ProcessExit;
 pub(crate) struct End {
     /// The frontend was stopped on purpose and does not count as failed.
     pub(crate) requested: bool,
-    pub(crate) reason: String,
+    pub(crate) reason: Cause,
     pub(crate) exit: Option<Exit>,
 }
 
 impl End {
-    pub(crate) fn failed(reason: String, exit: Option<ProcessExit>) -> Self {
+    pub(crate) fn failed(reason: impl Into<Cause>, exit: Option<ProcessExit>) -> Self {
         Self {
             requested: false,
-            reason,
+            reason: reason.into(),
             exit: exit.map(Exit::from),
         }
     }
@@ -23,7 +24,7 @@ impl End {
     pub(crate) fn stopped(reason: &str, exit: Option<ProcessExit>) -> Self {
         Self {
             requested: true,
-            ..Self::failed(reason.to_owned(), exit)
+            ..Self::failed(reason, exit)
         }
     }
 
@@ -33,7 +34,7 @@ impl End {
     pub(crate) fn unrequested(exit: ProcessExit) -> Self {
         Self {
             requested: exit.lease_expired,
-            ..Self::failed(exit.to_string(), Some(exit))
+            ..Self::failed(exit.cause(), Some(exit))
         }
     }
 
@@ -50,8 +51,7 @@ impl End {
     pub(super) fn with_port_hint(mut self, assignment: &Assignment) -> Self {
         let bind_failed = self.exit.as_ref().is_some_and(failed_to_bind);
         if bind_failed && assignment.wants_port && assignment.container_port().is_none() {
-            self.reason
-                .push_str(" (it could not open its port: make it listen on $PORT)");
+            self.reason.detail += " (it could not open its port: make it listen on $PORT)";
         }
         self
     }

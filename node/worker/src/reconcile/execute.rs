@@ -54,7 +54,7 @@ impl<E: Executor> EventLoop<E> {
 
     pub(super) fn fail_start(&mut self, id: FrontendId, reason: String) {
         self.spawn(id, async move |_| Outcome::StartFailed {
-            reason,
+            reason: reason.into(),
             exit: None,
         });
     }
@@ -113,10 +113,13 @@ impl<E: Executor> EventLoop<E> {
                     match executor.start(launch).await {
                         StartResult::Running { pid } => Outcome::Started { pid },
                         StartResult::Exited(exit) => Outcome::StartFailed {
-                            reason: exit.to_string(),
+                            reason: exit.cause(),
                             exit: Some(exit),
                         },
-                        StartResult::Failed(reason) => Outcome::StartFailed { reason, exit: None },
+                        StartResult::Failed(reason) => Outcome::StartFailed {
+                            reason: reason.into(),
+                            exit: None,
+                        },
                     }
                 });
             }

@@ -5,6 +5,7 @@
 
 use fleet_local::clock::Now;
 use fleet_model::{
+    Cause,
     process::assignment::{Assignment, Desired, FrontendStatus},
     process::frontend::Phase,
 };
@@ -99,7 +100,7 @@ impl Frontend {
         let stage = match inventory_state {
             // Only an init command or a hook exists, so the main process can still be started.
             InventoryState::OnlyStep { .. } => Stage::Accepted,
-            InventoryState::Exited(exit) => Stage::Ended(End::failed(exit.to_string(), Some(exit))),
+            InventoryState::Exited(exit) => Stage::Ended(End::failed(exit.cause(), Some(exit))),
             InventoryState::Running { pid, .. } => Stage::Stopping {
                 pid: Some(pid),
                 stop_reason: StopReason::Failed(reason),
@@ -260,17 +261,17 @@ impl Frontend {
         }
     }
 
-    fn reason(&self) -> String {
+    fn reason(&self) -> Cause {
         match &self.stage {
-            _ if self.stops_with_node => "its node is stopping".to_owned(),
-            Stage::FetchFailed { reason, .. } => reason.clone(),
-            Stage::Initialising { .. } => "running its init step".to_owned(),
-            Stage::Interrupted { .. } | Stage::Resetting => "its node was down".to_owned(),
-            Stage::Running(running) => running.reason().unwrap_or_default().to_owned(),
+            _ if self.stops_with_node => "its node is stopping".into(),
+            Stage::FetchFailed { reason, .. } => reason.into(),
+            Stage::Initialising { .. } => "running its init step".into(),
+            Stage::Interrupted { .. } | Stage::Resetting => "its node was down".into(),
+            Stage::Running(running) => running.reason().unwrap_or_default().into(),
             Stage::Stopping {
                 stop_reason: StopReason::Failed(reason),
                 ..
-            } => reason.clone(),
+            } => reason.into(),
             _ => self
                 .stage
                 .end()

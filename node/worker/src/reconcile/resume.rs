@@ -6,6 +6,7 @@
 
 use fleet_local::clock::Now;
 use fleet_model::{
+    Cause,
     process::assignment::{Assignment, FrontendStatus},
     process::frontend::Phase,
 };
@@ -161,7 +162,7 @@ fn running(
     pid: u32,
     started_unix_ms: u64,
     phase: Phase,
-    reason: &str,
+    reason: &Cause,
     assignment: &Assignment,
     now: Now,
 ) -> Stage {
@@ -188,7 +189,7 @@ fn running(
 
 /// Repeats a stop that the previous agent began, because the control plane may not request it
 /// again.
-fn stopping(pid: Option<u32>, reason: &str, now: Now) -> Stage {
+fn stopping(pid: Option<u32>, reason: &Cause, now: Now) -> Stage {
     Stage::Stopping {
         pid,
         stop_reason: stop_reason(reason),
@@ -199,10 +200,10 @@ fn stopping(pid: Option<u32>, reason: &str, now: Now) -> Stage {
 
 /// In phase `Stopping`, an empty `reason` means that the stop was requested; otherwise it names the
 /// failure that caused the stop.
-fn stop_reason(reason: &str) -> StopReason {
-    match reason {
-        "" => StopReason::Requested,
-        reason => StopReason::Failed(reason.to_owned()),
+fn stop_reason(reason: &Cause) -> StopReason {
+    match reason.is_empty() {
+        true => StopReason::Requested,
+        false => StopReason::Failed(reason.to_string()),
     }
 }
 
@@ -213,7 +214,7 @@ fn end_without_status(phase: Phase, same_boot: bool) -> End {
     };
     End {
         requested: phase == Phase::Stopping,
-        reason: reason.to_owned(),
+        reason: reason.into(),
         exit: None,
     }
 }

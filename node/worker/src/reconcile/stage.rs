@@ -11,6 +11,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use fleet_local::clock::Now;
+use fleet_model::Cause;
 use fleet_model::process::assignment::Assignment;
 use fleet_supervisor::ProcessExit;
 use tokio::time::Instant;
@@ -93,7 +94,7 @@ pub(crate) enum Outcome {
         pid: u32,
     },
     StartFailed {
-        reason: String,
+        reason: Cause,
         exit: Option<ProcessExit>,
     },
     /// The init step has exited. `Err` if it could not be started.

@@ -399,7 +399,7 @@ impl WorkerState {
                     let status = FrontendStatus {
                         incarnation,
                         since_unix_ms: now.unix_ms,
-                        reason,
+                        reason: reason.into(),
                         based_on_index: index,
                         ..FrontendStatus::new(id, Phase::Failed)
                     };

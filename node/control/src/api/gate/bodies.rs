@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fleet_model::process::health::LAST_OUTPUT;
+use fleet_model::cause;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use http::{HeaderMap, Response};
 use http_body::Frame;
@@ -55,15 +55,12 @@ pub(super) fn without_output(
     descriptor: MessageDescriptor,
 ) -> Response<Body> {
     if let Some(status) = Status::from_header_map(response.headers()) {
-        let message = status
-            .message()
-            .split(LAST_OUTPUT)
-            .next()
-            .unwrap_or_default();
+        let message = cause::without_output(status.message());
         return Status::with_details(status.code(), message, status.details().to_vec().into())
             .into_http();
     }
-    let strip = move |data: Bytes| match String::from_utf8_lossy(&data).contains(LAST_OUTPUT) {
+    let has_output = |text: &str| cause::without_output(text).len() < text.len();
+    let strip = move |data: Bytes| match has_output(&String::from_utf8_lossy(&data)) {
         true => strip_messages(&data, &descriptor).into(),
         false => data,
     };
@@ -86,7 +83,7 @@ fn strip_messages(mut data: &[u8], descriptor: &MessageDescriptor) -> Vec<u8> {
 
 fn strip(value: &mut Value) {
     match value {
-        Value::String(text) => text.truncate(text.find(LAST_OUTPUT).unwrap_or(text.len())),
+        Value::String(text) => text.truncate(cause::without_output(text).len()),
         Value::Message(message) => message.fields_mut().for_each(|(_, value)| strip(value)),
         Value::List(items) => items.iter_mut().for_each(strip),
         Value::Map(map) => map.values_mut().for_each(strip),

@@ -8,11 +8,10 @@
 use std::collections::BTreeMap;
 
 use fleet_model::{
-    State,
+    State, cause,
     cluster::event::{Event, Kind, ROLLOUT_STATUS},
     ids::{EnvironmentKey, FrontendId},
     process::frontend::{Frontend, Phase},
-    process::health::Failure,
     status::goal::Progress,
 };
 use fleet_proto::v1::ProgressLine;
@@ -135,7 +134,7 @@ pub(super) fn text(event: &Event) -> String {
     let field = |name: &str| event.fields.get(name).map_or("", String::as_str);
     let reason = field("reason");
     // The last output of a failed frontend is shown in the final line instead.
-    let message = Failure::summary(&event.message);
+    let message = cause::summary(&event.message);
     match event.type_name.as_str() {
         "frontend.placed" => format!(
             "Placed on {} (slot {}, incarnation {})",

@@ -127,7 +127,7 @@ async fn an_exit_is_reported_and_the_frontend_is_not_restarted() {
     node.machine.die(FrontendId(1), oom.clone()).await;
     let failed = wait_for_phase(&reconciler, 1, Phase::Failed).await;
     assert_eq!(failed.exit, Some(oom.into()));
-    assert_eq!(failed.reason, "ran out of its memory limit");
+    assert_eq!(failed.reason.to_string(), "ran out of its memory limit");
     // A repeated assignment causes no restart. The leader assigns a new frontend instead.
     reconciler.apply(full(11, vec![run(1)])).await.unwrap();
     assert_eq!(
@@ -147,11 +147,14 @@ async fn failed_checks_mark_a_frontend_unhealthy_without_stopping_it() {
     wait_for_phase(&reconciler, 1, Phase::Healthy).await;
     node.machine.unhealthy.lock().unwrap().insert(FrontendId(1));
     let unhealthy = wait_for_phase(&reconciler, 1, Phase::Unhealthy).await;
-    assert_eq!(unhealthy.reason, "answered with status 500");
+    assert_eq!(unhealthy.reason.to_string(), "answered with status 500");
     assert_eq!(unhealthy.pid, Some(1001));
     node.machine.unhealthy.lock().unwrap().clear();
     assert_eq!(
-        wait_for_phase(&reconciler, 1, Phase::Healthy).await.reason,
+        wait_for_phase(&reconciler, 1, Phase::Healthy)
+            .await
+            .reason
+            .to_string(),
         ""
     );
 }
@@ -169,7 +172,7 @@ async fn a_frontend_that_never_becomes_healthy_is_stopped_and_fails() {
         .unwrap();
     let failed = wait_for_phase(&reconciler, 1, Phase::Failed).await;
     let expected = "did not pass the health check GET /health within 2.5 s of its start: answered with status 500";
-    assert_eq!(failed.reason, expected);
+    assert_eq!(failed.reason.to_string(), expected);
     assert!(node.machine.running.lock().unwrap().is_empty());
 }
 
@@ -194,7 +197,7 @@ async fn ports_are_unique_and_exhaustion_is_reported() {
     assert_eq!(ports.len(), 3, "{ports:?}");
     let failed = wait_for_phase(&reconciler, 4, Phase::Failed).await;
     assert_eq!(
-        failed.reason,
+        failed.reason.to_string(),
         "no port in 20000-20003 is free on this node; widen its setting frontend_ports"
     );
 }
@@ -213,7 +216,10 @@ async fn an_invalid_assignment_is_reported_as_failed() {
         .await
         .unwrap();
     assert_eq!(
-        wait_for_phase(&reconciler, 9, Phase::Failed).await.reason,
+        wait_for_phase(&reconciler, 9, Phase::Failed)
+            .await
+            .reason
+            .to_string(),
         "no command"
     );
     reconciler.apply(full(11, Vec::new())).await.unwrap();

@@ -56,7 +56,7 @@ async fn a_new_agent_adopts_running_frontends() {
     );
     let failed = wait_for_phase(&reconciler, 2, Phase::Failed).await;
     assert_eq!(
-        (failed.reason.as_str(), failed.exit.clone()),
+        (failed.reason.to_string().as_str(), failed.exit.clone()),
         ("exited with status 3", Some(exit(3).into()))
     );
     reconciler
@@ -85,9 +85,12 @@ async fn after_a_power_cut_all_but_singletons_start_again_without_control() {
 
     let reconciler = node.start().await;
     let ended = wait_for_phase(&reconciler, 2, Phase::Failed).await;
-    assert_eq!(ended.reason, "ended when the machine was restarted");
+    assert_eq!(
+        ended.reason.to_string(),
+        "ended when the machine was restarted"
+    );
     let waiting_status = wait_for_phase(&reconciler, 1, Phase::Starting).await;
-    assert_eq!(waiting_status.reason, "its node was down");
+    assert_eq!(waiting_status.reason.to_string(), "its node was down");
     let after = wait_for_phase(&reconciler, 1, Phase::Healthy).await;
     assert_eq!(after.address, before.address, "the address is unchanged");
     let starts = node.machine.starts.lock().unwrap().clone();
@@ -116,7 +119,7 @@ async fn after_a_power_cut_a_stop_order_prevents_the_restart() {
     let orders = full(20, vec![replaced, run(2)]);
     reconciler.apply(orders).await.unwrap();
     let stopped = wait_for_phase(&reconciler, 1, Phase::Stopped).await;
-    assert_eq!(stopped.reason, "ended when its node went down");
+    assert_eq!(stopped.reason.to_string(), "ended when its node went down");
     wait_for_phase(&reconciler, 2, Phase::Healthy).await;
     let starts = node.machine.starts.lock().unwrap().clone();
     let started: Vec<_> = starts.iter().map(|(id, _)| id.0).collect();
@@ -222,7 +225,10 @@ async fn a_damaged_ledger_fails_frontends_but_not_the_worker() {
         .unwrap();
     let failed = wait_for_phase(&reconciler, 1, Phase::Failed).await;
     assert!(
-        failed.reason.contains("lost its record of the port"),
+        failed
+            .reason
+            .to_string()
+            .contains("lost its record of the port"),
         "{}",
         failed.reason
     );
@@ -298,7 +304,7 @@ async fn a_singleton_whose_lease_expired_is_stopped_and_not_restarted() {
     node.machine.die(FrontendId(1), ended).await;
     let stopped = wait_for_phase(&reconciler, 1, Phase::Stopped).await;
     assert_eq!(
-        stopped.reason,
+        stopped.reason.to_string(),
         "no control node confirmed this worker for 10 s"
     );
     reconciler

@@ -42,7 +42,7 @@ async fn a_resource_stops_after_the_hooks_of_its_users() {
     node.machine.hold_step(Step::PreStop);
     let during_hook = async {
         let web = wait_for_phase(&stopping, 2, Phase::Starting).await;
-        assert_eq!(web.reason, "its node is stopping");
+        assert_eq!(web.reason.to_string(), "its node is stopping");
         node.machine.step_started(Step::PreStop, web.id).await;
         assert_eq!(node.machine.running.lock().unwrap().len(), 2);
         node.machine.finish_step(Step::PreStop, exit(0));

@@ -66,7 +66,7 @@ async fn a_failed_init_step_fails_the_frontend_with_its_output() {
         .await
         .unwrap();
     let failed = wait_for_phase(&reconciler, 1, Phase::Failed).await;
-    assert_eq!(failed.reason, "init step exited with status 3");
+    assert_eq!(failed.reason.to_string(), "init step exited with status 3");
     assert_eq!(failed.exit, Some(exit(3).into()));
     assert!(node.machine.starts.lock().unwrap().is_empty());
 }
@@ -87,7 +87,7 @@ async fn a_running_init_step_is_adopted_and_can_be_stopped() {
     let reconciler = node.start().await;
     let reported = reconciler.view().borrow().statuses[&FrontendId(1)].clone();
     assert_eq!(reported.phase, Phase::Starting);
-    assert_eq!(reported.reason, "running its init step");
+    assert_eq!(reported.reason.to_string(), "running its init step");
     // The second frontend is removed.
     reconciler
         .apply(full(11, vec![with_init(1)]))
@@ -130,7 +130,7 @@ async fn post_start_runs_once_and_its_failure_ends_the_frontend() {
     };
     reconciler.apply(full(12, vec![second])).await.unwrap();
     let failed = wait_for_phase(&reconciler, 2, Phase::Failed).await;
-    assert_eq!(failed.reason, "postStart exited with status 4");
+    assert_eq!(failed.reason.to_string(), "postStart exited with status 4");
 }
 
 #[tokio::test]
@@ -147,7 +147,7 @@ async fn a_failed_liveness_check_stops_the_frontend() {
     let failed = wait_for_phase(&reconciler, 1, Phase::Failed).await;
     let expected =
         "failed its liveness check: GET /alive failed 3 times in a row: answered with status 500";
-    assert_eq!(failed.reason, expected);
+    assert_eq!(failed.reason.to_string(), expected);
 }
 
 /// A frontend that has just started, with a simulated clock.

@@ -43,7 +43,7 @@ fn next_returns_the_expected_action_for_each_stage() {
     let now = clock::now();
     let assignment = assignment(1);
     let soon = now.instant + SECOND;
-    let end = End::failed("broke".into(), None);
+    let end = End::failed("broke", None);
     let failed = |at: Instant| Stage::FetchFailed {
         attempt: 1,
         reason: "x".into(),
@@ -232,7 +232,7 @@ fn an_exit_during_a_start_or_stop_call_takes_effect_after_the_call() {
 
     let stopped = Stage::Ended(End {
         requested: true,
-        reason: String::new(),
+        reason: Default::default(),
         exit: Some(super::fake::exit(3).into()),
     });
     let stopping = stopping(StopAttempt::InFlight).after(exit_outcome(), &assignment, now);

@@ -366,7 +366,7 @@ fn report() -> impl Strategy<Value = Report> {
             ports: [].into(),
             listens: None,
             pid,
-            reason,
+            reason: reason.into(),
             exit,
         })
 }

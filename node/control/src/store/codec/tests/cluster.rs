@@ -179,7 +179,7 @@ pub(super) fn worker_reports(state: &State) -> Vec<Command> {
             ports: [].into(),
             listens: None,
             pid: Some(4),
-            reason: String::new(),
+            reason: Default::default(),
             exit: None,
         };
         Some(Command::Observe {

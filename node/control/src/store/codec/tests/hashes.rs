@@ -27,7 +27,7 @@ fn worded(level: FormatLevel, text: &str) -> State {
     cache(&mut state, rejection.candidates(vec![text.to_owned()]));
     let (id, mut build) = state.builds.get_min().unwrap().clone();
     build.status = BuildStatus::Failed {
-        reason: text.to_owned(),
+        reason: text.into(),
     };
     state.builds.insert(id, build);
     state

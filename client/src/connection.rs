@@ -63,6 +63,16 @@ enum CallKind {
     Write,
 }
 
+struct Call {
+    kind: CallKind,
+    deadline: Instant,
+    /// No further round begins after it. It is not after the deadline.
+    retry_until: Instant,
+    attempts: usize,
+    backoff: Duration,
+    failed: FailedAttempts,
+}
+
 /// A connection to one node of a cluster at a time, opened on first use.
 pub(crate) struct Connection {
     addresses: Vec<String>,
@@ -91,6 +101,9 @@ impl Connection {
     /// `user` is the user name that is sent with each call. `timeout` replaces both
     /// [`CALL_TIMEOUT`] and [`RETRY_WINDOW`].
     pub(crate) fn new(target: &Target, user: &str, timeout: Option<Duration>) -> Result<Self> {
+        if target.addresses.is_empty() {
+            return Err(Failure::usage(format!("{} has no address", target.origin)));
+        }
         let bearer = format!("Bearer {}", target.token.trim());
         let mut bearer: MetadataValue<Ascii> = bearer.parse().map_err(|_| {
             Failure::usage(format!(
@@ -157,27 +170,39 @@ impl Connection {
         attempt: impl AsyncFn(Instant) -> Result<A, AttemptError>,
     ) -> Result<A> {
         let start = Instant::now();
-        let deadline = start + self.timeout.unwrap_or(CALL_TIMEOUT + self.extra_time);
-        let retry_until = start + self.timeout.unwrap_or(RETRY_WINDOW + self.extra_time);
-        let mut failed = FailedAttempts::default();
-        let mut backoff = MIN_BACKOFF;
+        let mut call = Call {
+            kind,
+            deadline: start + self.timeout.unwrap_or(CALL_TIMEOUT + self.extra_time),
+            retry_until: start + self.timeout.unwrap_or(RETRY_WINDOW + self.extra_time),
+            attempts: 0,
+            backoff: MIN_BACKOFF,
+            failed: FailedAttempts::default(),
+        };
         loop {
-            for _ in 0..self.addresses.len() {
-                match attempt(deadline).await {
-                    Ok(response) => return Ok(response),
-                    Err(error) => failed.record(error)?,
-                }
-                self.next_address().await;
-                if Instant::now() >= deadline {
-                    return Err(failed.into_failure(kind, &self.addresses));
-                }
+            match attempt(call.deadline).await {
+                Ok(response) => return Ok(response),
+                Err(error) => self.prepare_retry(&mut call, error).await?,
             }
-            if Instant::now() + backoff >= retry_until.min(deadline) {
-                return Err(failed.into_failure(kind, &self.addresses));
-            }
-            tokio::time::sleep(backoff).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
+    }
+
+    /// Separate from [`Self::retry`], which is compiled once for each method.
+    async fn prepare_retry(&self, call: &mut Call, error: AttemptError) -> Result {
+        call.failed.record(error)?;
+        call.attempts += 1;
+        self.next_address().await;
+        let (now, ends_round) = (
+            Instant::now(),
+            call.attempts.is_multiple_of(self.addresses.len()),
+        );
+        if now >= call.deadline || ends_round && now + call.backoff >= call.retry_until {
+            return Err(std::mem::take(&mut call.failed).into_failure(call.kind, &self.addresses));
+        }
+        if ends_round {
+            tokio::time::sleep(call.backoff).await;
+            call.backoff = (call.backoff * 2).min(MAX_BACKOFF);
+        }
+        Ok(())
     }
 
     /// Makes one unary call to the current address.

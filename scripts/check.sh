@@ -11,6 +11,7 @@ check() {
     else
         mapfile -t TEST_PROGRAMS < <(programs_of_changes)
     fi
+    rm -rf -- "$REPORTS"
     begin_tests
     stages "${PREPARE[@]}" "installing the test runner" ensure_nextest "compiling and testing" run_selected
     summary
@@ -27,6 +28,7 @@ run_selected() {
     if [ -n "$FILTER" ]; then
         filter=(-E "test($FILTER)")
     else
+        ensure_rust_lints
         step "format" cargo fmt --all -- --check || true
     fi
     # cargo resolves the features of dependencies per selection of packages. fleetd has no library, and enables them all.

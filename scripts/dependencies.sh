@@ -22,11 +22,22 @@ have_libclang() {
         compgen -G '/usr/lib/*/libclang*.so*' >/dev/null
 }
 
-ensure_all_test_tools() {
-    ensure_nextest
+ensure_demo_tools() {
     ensure_python
+    ensure_container_tools
+    ensure_postgres
+}
+
+ensure_quick_test_tools() {
+    ensure_demo_tools
+    ensure_nextest
     ensure_network_tools
     ensure_test_tools
+    ensure_program promtool promtool prometheus
+}
+
+ensure_all_test_tools() {
+    ensure_quick_test_tools
     ensure_ingress_peers
     ensure_acme_server
     ensure_name_servers
@@ -36,8 +47,6 @@ ensure_all_test_tools() {
     ensure_identity_provider
     ensure_browser
     ensure_api_client_tools
-    ensure_container_tools
-    ensure_postgres
 }
 
 ensure_nextest() {
@@ -64,6 +73,7 @@ ensure_lint_tools() {
     has_python_module aiosmtpd || missing+=(python3-aiosmtpd) # mypy reads its types
     install_packages ${missing[@]+"${missing[@]}"}
     ensure_page_tools
+    ensure_rust_lints
 }
 
 # Only the checks and tests of the dashboard use Node.
@@ -122,7 +132,6 @@ ensure_ingress_peers() {
     [ -e /usr/share/java/perfmark-api.jar ] || missing+=(libperfmark-java)
     install_packages ${missing[@]+"${missing[@]}"}
     ensure_proxies
-    ensure_program promtool promtool prometheus
 }
 
 ensure_proxies() {
@@ -261,21 +270,32 @@ ensure_program() {
     rm -rf -- "$work"
 }
 
+# Any supported compiler will do, so one is downloaded only if the machine has none.
 ensure_rust() {
     rust_is_new_enough && return
+    if ! command -v rustup >/dev/null && can_install && is_packaged rustup; then install_packages rustup; fi
     if command -v rustup >/dev/null; then
-        rustup toolchain install stable --profile minimal --component rustfmt --component clippy
-    elif ! can_install; then
-        :
-    elif is_packaged rustup; then
-        install_packages rustup
-        rustup toolchain install stable --profile minimal --component rustfmt --component clippy
-    elif is_packaged cargo-web; then
+        local installed
+        for installed in $(rustup toolchain list | awk '/^(stable|[0-9])/ { print $1 }'); do
+            if RUSTUP_TOOLCHAIN=$installed rust_is_new_enough; then export RUSTUP_TOOLCHAIN=$installed && return; fi
+        done
+        rustup toolchain install "$RUST_PINNED" --profile minimal
+        export RUSTUP_TOOLCHAIN=$RUST_PINNED
+    elif can_install && is_packaged cargo-web; then
         # Debian stable keeps a current toolchain under this name, for building browsers.
         install_packages cargo-web rustc-web rustfmt-web rust-web-clippy
     fi
     rust_is_new_enough ||
         die "Rust $RUST_FLOOR or newer is needed; install it with rustup (see the Rust project's site), then run this again"
+}
+
+ensure_rust_lints() {
+    { cargo fmt --version && cargo clippy --version; } >/dev/null 2>&1 || rustup component add rustfmt clippy ||
+        die "install rustfmt and clippy for your compiler, then run this again"
+}
+
+prefer_pinned_rust() {
+    if [[ $(rustup toolchain list 2>/dev/null) == *"$RUST_PINNED-"* ]]; then export RUSTUP_TOOLCHAIN=${RUSTUP_TOOLCHAIN:-$RUST_PINNED}; fi
 }
 
 # A standard library works only with the compiler that built it, so this is a second toolchain.
@@ -288,9 +308,7 @@ ensure_rust_for_macos() {
 rust_is_new_enough() {
     local version
     version=$(rustc --version 2>/dev/null | awk '{ print $2 }') || return 1
-    command -v cargo >/dev/null &&
-        cargo fmt --version >/dev/null 2>&1 && cargo clippy --version >/dev/null 2>&1 &&
-        is_at_least "$RUST_FLOOR" "$version"
+    command -v cargo >/dev/null && is_at_least "$RUST_FLOOR" "$version"
 }
 
 ensure_cargo_deny() {

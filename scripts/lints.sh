@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# `./dev lint`, and the first steps of `./dev test`.
+# `./dev lint`.
 
 lint() {
     stages "${PREPARE[@]}" "installing lint tools" ensure_lint_tools "quick lints" quick_lints "slow lints" slow_lints
@@ -8,8 +8,8 @@ lint() {
 
 quick_lints() {
     step "format" cargo fmt --all -- --check || true
-    step_with "shellcheck" shellcheck --external-sources dev scripts/*.sh scripts/build-rocksdb scripts/package \
-        scripts/rustc-for-profile contrib/*.sh contrib/debian/fleetd.p* .ci/run cluster-tests/base-images cluster-tests/*/*.sh \
+    step_with "shellcheck" shellcheck --external-sources dev scripts/*.sh scripts/*-rocksdb scripts/package \
+        scripts/rustc-for-* contrib/*.sh contrib/debian/fleetd.p* .ci/run cluster-tests/base-images cluster-tests/*/*.sh \
         cluster-tests/compat/v*/*.sh examples/api/*.sh model/src/data/resource/engine/*.sh \
         client/src/hosts/remote.sh node/builder/src/build/buildah/runtime.sh node/dashboard/tools/*.sh
     step_with "pages: types, lints, format" npm --prefix node/dashboard run --silent --no-update-notifier check

@@ -4,10 +4,9 @@
 readonly REPORTS="$PWD/target/test-results"
 
 begin_tests() {
-    rm -rf -- "$REPORTS"
     mkdir -p "$REPORTS"
     export RUST_BACKTRACE=0 # backtraces of the test harness would hide the failure message
-    export FLEET_LISTS_SKIPS=1 FLEET_TEST_LOGS="${FLEET_TEST_LOGS:-$REPORTS/logs}" FLEET_BIN_DIR="${FLEET_BIN_DIR:-$(bin_dir)}"
+    export FLEET_TEST_LOGS="${FLEET_TEST_LOGS:-$REPORTS/logs}" FLEET_BIN_DIR="${FLEET_BIN_DIR:-$(bin_dir)}"
     # Short, because the path of a socket has at most 107 bytes. Frontends have other users.
     TEST_TMP=$(mktemp -d -t f.XXX)
     chmod 1777 "$TEST_TMP"

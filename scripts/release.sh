@@ -15,7 +15,7 @@ build_release() {
         [ -e "$packed" ] || train "$packed"
     fi
     if [ ! -e "$packed" ]; then
-        say "scripts/profiles has nothing for this compiler, so fleetd will need more CPU; FLEET_PGO=1 makes a profile" >&2
+        say "scripts/profiles has nothing for this compiler, so fleetd will need more CPU; use Rust $RUST_PINNED on x86-64, or FLEET_PGO=1 to make a profile" >&2
         compile_release
         return
     fi
@@ -26,11 +26,12 @@ build_release() {
 }
 
 # `--target` keeps RUSTFLAGS away from build scripts and macros.
-compile_release() {
+compile_release() (
+    use_rocksdb build-rocksdb || exit
     awk '/^(MemAvailable|SwapFree):/ { kb += $2 } END { exit kb < 6e6 }' /proc/meminfo ||
         say "the compiler needs about 6 GB of free memory and may be killed; add swap, or build on a larger machine" >&2
     quiet_cargo build --locked --release --package fleetd --package fleet-client --target "$(rustc --print host-tuple)" "$@"
-}
+)
 
 # compile_with FLAGS ARGUMENT...: a mapped profile has no data about indirect calls, and cannot be read unless
 # `-disable-vp` turns that off.

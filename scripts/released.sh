@@ -23,11 +23,13 @@ ensure_releases() {
 # directory, the build would replace the current programs.
 compile_release_of() (
     local directory="$CACHE/released/$1" manifest=$PWD/Cargo.toml
+    use_rocksdb build-rocksdb || exit # as in the packages
     rm -rf -- "$directory" && mkdir -p "$directory/source/target" || exit
     git archive "${RELEASES[$1]}" | tar -x -C "$directory/source" && cd "$directory/source" || exit
     env --chdir="$CARGO_TARGET_DIR" find debug/{.fingerprint,build,deps} -mindepth 1 -maxdepth 1 \
         ! -name 'fleet*' ! -name 'libfleet*' \( -type d -o -name '*.*' \) -exec cp -a --parents -t "$PWD/target" {} +
     sed -i '/^\[profile\./,$d' Cargo.toml && sed -n '/^\[profile\./,$p' "$manifest" >>Cargo.toml
+    rm -f rust-toolchain.toml # rustup would download a compiler
     unset FLEET_BUILD_VERSION
     CARGO_INCREMENTAL=0 quiet_cargo build --locked --target-dir target --workspace --bin fleetd &&
         mv target/debug/fleetd "$directory/" && rm -rf -- "$directory/source"

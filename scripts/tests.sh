@@ -1,64 +1,84 @@
 # shellcheck shell=bash
-# `./dev test`. The cheap checks report first. Compiling overlaps with the downloads of a new machine.
+# `./dev test`. Compiling overlaps with the downloads of a new machine.
 
 readonly LONG_PARTS=(unit macos processes containers pairs upgrades packages costs)
 readonly ALL_TESTS=(--workspace --lib --bins --test '*') # `--tests` would omit the scenarios
 readonly SCENARIOS='binary(scenarios)' UPGRADES='test(/^(images::)?upgrade::/)'
 readonly DEFAULT_IMAGES=(busybox nginx postgres python redis)
 
+# What `./dev test` compiles and runs. `--rest` runs the complement, so CI misses no test.
+readonly QUICK_PROGRAMS=(--workspace --lib --test model --test scenarios)
+# The exceptions need large tools, or run simulations for minutes.
+readonly QUICK_UNIT_TESTS='(kind(lib) | binary(model)) - test(/interoperability::|^simulation::/)'
+# In the order of the README.
+readonly GUARANTEES=(whole_cluster_killed manual_changes frontend_killed rollback without_quorum images::durable::faults images::protection)
+
 run_tests() {
-    local part parts=()
+    local part parts=() tools=ensure_all_test_tools compile=compile_all_tests
     case "$*" in
-        "") parts=("unit tests" unit_tests "scenarios" default_scenarios) ;;
+        "")
+            tools=ensure_quick_test_tools compile=compile_quick_tests
+            parts=("unit tests" quick_unit_tests "guarantees" guarantees)
+            ;;
+        --rest) parts=("integration tests" other_tests "scenarios" other_scenarios) ;;
         --long) for part in "${LONG_PARTS[@]}"; do parts+=("$part" "long_$part"); done ;;
         "--long "*)
             [[ $# -eq 2 && " ${LONG_PARTS[*]} " == *" $2 "* ]] || die "choose one part of: ${LONG_PARTS[*]}"
             parts=("$2" "long_$2")
             ;;
-        *) die "unknown option '$*' of ./dev test; it takes --long [PART]" ;;
+        *) die "unknown option '$*' of ./dev test; it takes --rest or --long [PART]" ;;
     esac
-    [ $# -eq 0 ] || export FLEET_LONG=1
+    [ "${1:-}" != --long ] || export FLEET_LONG=1
+    [ "$*" = --rest ] || rm -rf -- "$REPORTS"
     begin_tests
-    stages "installing build tools" prepare_build "test tools and lints" tools_and_lints \
-        "compiling fleet and base images" compile_for_tests "${parts[@]}"
+    stages "${PREPARE[@]}" "compiling the tests and installing their tools" prepare_tests "${parts[@]}"
+    [ $# -gt 0 ] || say "CI also runs ./dev lint and ./dev test --rest"
     summary
 }
 
-tools_and_lints() {
-    start_job rocksdb_and_slow_lints
-    ensure_lint_tools
-    quick_lints
-    ensure_all_test_tools
-    finish_job rocksdb_and_slow_lints
-    ensure_rocksdb # for its variables
-}
-
-rocksdb_and_slow_lints() {
-    ensure_rocksdb
-    slow_lints
-}
-
-compile_for_tests() {
-    start_job compile_tests
+# Uses $tools and $compile of run_tests.
+prepare_tests() {
+    start_job "$compile"
+    "$tools"
     if is_root; then step "base images" base_images "${DEFAULT_IMAGES[@]}" || true; fi
-    finish_job compile_tests
+    finish_job "$compile"
     if grep -q '^failed: compiling' "$RESULTS"; then summary; fi
 }
 
-compile_tests() { step "compiling" quiet_cargo test --no-run "${ALL_TESTS[@]}" || true; }
+# `cargo test` would build only the programs of the packages whose tests it runs.
+compile_quick_tests() {
+    if step "compiling fleet" build_binaries; then step "compiling the tests" quiet_cargo test --no-run "${QUICK_PROGRAMS[@]}" || true; fi
+}
+
+compile_all_tests() { step "compiling" quiet_cargo test --no-run "${ALL_TESTS[@]}" || true; }
 
 # The tests make a missing image themselves, but that would count against their time.
 base_images() { cluster-tests/base-images "$@" >/dev/null; }
 
-unit_tests() {
-    nextest "unit tests" "${ALL_TESTS[@]}" -E "not $SCENARIOS"
+quick_unit_tests() { nextest "unit tests" "${QUICK_PROGRAMS[@]}" -E "$QUICK_UNIT_TESTS"; }
+
+guarantees() {
+    local name
+    nextest "guarantees" "${QUICK_PROGRAMS[@]}" -E "$SCENARIOS & $(of_guarantees)"
+    for name in "${GUARANTEES[@]}"; do
+        grep -qs "name=\"$name::" "$REPORTS/guarantees.xml" || fail "guarantees" "there is no scenario $name"
+    done
+}
+
+of_guarantees() { (IFS='|' && echo "test(/^(${GUARANTEES[*]})::/)"); }
+
+other_tests() { without_clusters "integration tests" "not ($QUICK_UNIT_TESTS)"; }
+
+# without_clusters NAME FILTER
+without_clusters() {
+    nextest "$1" "${ALL_TESTS[@]}" -E "($2) - $SCENARIOS"
     step "examples in comments" quietly cargo test --workspace --doc || true
 }
 
 # The compatibility checks mostly wait, and end long before the scenarios that run alone.
-default_scenarios() {
+other_scenarios() {
     start_job compatibility
-    scenarios "scenarios" "all()"
+    scenarios "scenarios" "not $(of_guarantees)"
     finish_job compatibility
 }
 
@@ -93,7 +113,7 @@ obstacle_to() {
 
 long_unit() {
     local name="builder tests with the current buildah"
-    unit_tests
+    without_clusters "unit tests" "all()"
     if ! is_root || ! command -v micromamba >/dev/null; then
         skip "$name" "they need root and micromamba"
     elif step "buildah of conda-forge" ensure_current_buildah; then

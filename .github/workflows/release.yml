@@ -10,13 +10,19 @@ jobs:
   package:
     strategy:
       matrix:
-        # The oldest supported system, because the programs need at least its glibc.
-        runner: [ubuntu-22.04, ubuntu-22.04-arm]
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
+    # The compiler of scripts/profiles, on the oldest supported system: the programs need at least its glibc.
+    container: rust:1.95.0-bookworm
     steps:
       - uses: actions/checkout@v4
+      - run: git config --global --add safe.directory "$PWD"
       - name: Check that the tag is the version
         run: grep -Fqx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - name: Check that the compiler has a stored profile
+        if: runner.arch == 'X64'
+        shell: bash
+        run: source scripts/release.sh && ls "scripts/profiles/$(profile_name)"
       - run: ./dev package
       - uses: actions/upload-artifact@v4
         with:

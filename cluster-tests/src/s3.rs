@@ -134,7 +134,7 @@ impl S3Server {
         let program = cache_dir()?.join(format!("tools/{package}/bin/{program}"));
         if !program.is_file() {
             fleet_testing::skip(format!(
-                "{package} is not installed; ./dev test installs it if micromamba is"
+                "{package} is not installed; ./dev test --rest installs it if micromamba is"
             ));
             return Ok(None);
         }

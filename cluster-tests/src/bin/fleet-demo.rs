@@ -31,6 +31,14 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use self::table::Table;
 
+const PLAN: &str = "\
+The demo starts three nodes on this machine and deploys an app. Ctrl-C ends it and cleans up. After that come:
+  1. releases, a rollback, killed processes and autoscaling, all under load
+  2. the failover of PostgreSQL (needs root)
+  3. an app with a Dockerfile, and the loss of the node with its files (needs root)
+Each part takes one to three minutes.
+";
+
 /// Requests per second, through both ingresses together.
 const RATE: u32 = 200;
 
@@ -81,6 +89,7 @@ async fn demo_until_signal(arguments: &Arguments) -> Result<()> {
 }
 
 async fn demo(arguments: &Arguments) -> Result<()> {
+    println!("{PLAN}");
     let mut table = Table::start();
     let mut cluster = Cluster::start(3).await?;
     table.row("start three nodes", "all nodes vote and are ready");
@@ -174,7 +183,9 @@ async fn create_two_releases(
     app::load(&cli, first).await?;
     table.row("load the first", "its frontends are healthy");
     app::activate(&cli, first).await?;
-    table.row("activate the first", "every ingress serves it");
+    let (host, ingress) = (app::host("www"), cluster.nodes[0].http());
+    let result = format!("it is live: curl -H 'Host: {host}' http://{ingress}/version");
+    table.row("activate the first", &result);
     Ok((first.clone(), second.clone()))
 }
 

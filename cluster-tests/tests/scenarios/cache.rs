@@ -274,7 +274,7 @@ async fn a_million_urls_stay_within_the_limit() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn at_least_130_required_tests_of_http_cache_tests_pass() -> Result<()> {
-    let node = installed("node").context("Node.js is missing; ./dev test installs it")?;
+    let node = installed("node").context("Node.js is missing; ./dev test --rest installs it")?;
     let cluster = Cluster::start(1).await?;
     let app = Project::create(&cluster, "suite").await?;
     run(Command::new("npm")

@@ -18,7 +18,7 @@ const WIKI: &str =
 #[ignore = "long"]
 async fn journeys_in_chromium() -> Result<()> {
     if !browser::is_installed() || images::check_machine().is_err() {
-        fleet_testing::skip("this needs root, and the browser that ./dev test installs");
+        fleet_testing::skip("this needs root, and the browser that ./dev test --rest installs");
         return Ok(());
     }
     let cluster = Cluster::start_configured(3, "resource_packages = \"postgres\"").await?;
@@ -33,13 +33,13 @@ async fn journeys_in_chromium() -> Result<()> {
 #[ignore = "long"]
 async fn an_empty_cluster_gets_apps_in_chromium() -> Result<()> {
     if !browser::is_installed() || images::check_machine().is_err() {
-        fleet_testing::skip("this needs root, and the browser that ./dev test installs");
+        fleet_testing::skip("this needs root, and the browser that ./dev test --rest installs");
         return Ok(());
     }
     let cluster = Cluster::start(1).await?;
     let (Some(gitea), Some(bucket)) = (Gitea::start(&cluster).await?, S3Server::start().await?)
     else {
-        fleet_testing::skip("this needs Gitea and rclone, which ./dev test installs");
+        fleet_testing::skip("this needs Gitea and rclone, which ./dev test --rest installs");
         return Ok(());
     };
     let registry = images::Registry::start_mirror(&cluster, "busybox:1").await?;

@@ -80,6 +80,13 @@ const RULES: &[(Rule, &str)] = &[
 /// One test, because each has its own process, and parsing the sources takes most of the time.
 #[test]
 fn the_sources_follow_every_rule() {
+    // `cargo test` would not mention them.
+    if std::env::var_os("NEXTEST").is_none() {
+        fleet_testing::skip_named(
+            "scenarios",
+            "they start real clusters; run ./dev test and ./dev test --rest",
+        );
+    }
     let workspace = Workspace::load();
     let mut report = String::new();
     for (rule, reason) in RULES {

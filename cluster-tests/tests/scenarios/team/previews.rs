@@ -134,7 +134,7 @@ fn text(value: &Value) -> Result<&str> {
 async fn a_pull_request_is_opened_updated_and_closed() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let Some(gitea) = Gitea::start(&cluster).await? else {
-        fleet_testing::skip("Gitea is not installed; ./dev test installs it");
+        fleet_testing::skip("Gitea is not installed; ./dev test --rest installs it");
         return cluster.end();
     };
     let mut shop = Shop::connect(&cluster, gitea).await?;

@@ -16,7 +16,7 @@ const HOST: &str = "localhost";
 async fn a_member_of_a_group_signs_in_with_gitea() -> Result<()> {
     let cluster = Cluster::start(2).await?;
     let Some(gitea) = Gitea::start(&cluster).await? else {
-        fleet_testing::skip("Gitea is not installed; ./dev test installs it");
+        fleet_testing::skip("Gitea is not installed; ./dev test --rest installs it");
         return cluster.end();
     };
     let origin = format!("http://{}", cluster.nodes[1].http());

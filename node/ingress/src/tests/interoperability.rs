@@ -1,4 +1,4 @@
-//! Tests the ingress with real clients, load balancers and app servers. `./dev test` installs them.
+//! Tests the ingress with real clients, load balancers and app servers. `./dev test --rest` installs them.
 
 mod balancers;
 mod curl;

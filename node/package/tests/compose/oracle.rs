@@ -49,7 +49,7 @@ fn services_equal_those_of_docker_compose() {
         .unwrap_or_default();
     let program = cache.join("tools/docker-compose/bin/docker-compose");
     if !program.exists() {
-        return fleet_testing::skip("./dev test installs docker-compose");
+        return fleet_testing::skip("./dev test --rest installs docker-compose");
     }
     let [untracked, tracked] = [(); 2].map(|()| directory(&[
         ("compose.yaml", COMPOSE),

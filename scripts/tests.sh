@@ -11,7 +11,7 @@ readonly QUICK_PROGRAMS=(--workspace --lib --test model --test scenarios)
 # The exceptions need large tools, or run simulations for minutes.
 readonly QUICK_UNIT_TESTS='(kind(lib) | binary(model)) - test(/interoperability::|^simulation::/)'
 # In the order of the README.
-readonly GUARANTEES=(whole_cluster_killed manual_changes frontend_killed rollback without_quorum images::durable::faults images::protection)
+readonly GUARANTEES=(whole_cluster_killed activations frontend_killed rollback without_quorum images::durable::faults images::protection)
 
 run_tests() {
     local part parts=() tools=ensure_all_test_tools compile=compile_all_tests

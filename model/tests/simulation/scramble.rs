@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use fleet_model::{Cause, CauseKind, Command, State};
+use fleet_model::{Cause, CauseKind, Command, State, cause::without_output};
 use fleet_wire::Wire;
 use imbl::{OrdMap, ordmap::DiffItem};
 
@@ -100,7 +100,9 @@ impl Scrambler {
             'a'..='z' => char::from(b'Z' - (letter as u8 - b'a')),
             other => other,
         };
-        cause.detail = cause.detail.chars().map(replace).collect();
+        // The output of a process is not fleet's wording.
+        let (message, output) = cause.detail.split_at(without_output(&cause.detail).len());
+        cause.detail = message.chars().map(replace).chain(output.chars()).collect();
     }
 }
 

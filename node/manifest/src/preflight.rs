@@ -175,6 +175,9 @@ impl Report {
                 .notes
                 .push(format!("empty unless they are set or imported: {names}"));
         }
+        let resources = selection.manifest.resources.iter();
+        let in_cloud = resources.filter(|(_, it)| it.cloud_engine().is_some());
+        let of_cloud = Vec::from_iter(in_cloud.filter_map(|(name, it)| it.check_type(name).err()));
         for problem in selection.problems {
             let hint = problem.hint.as_deref().unwrap_or_default();
             match problem.code {
@@ -183,7 +186,7 @@ impl Report {
                     findings.notes.push(note);
                 }
                 // A database outside the cluster works once its URL is set.
-                _ if hint.contains("fleet env set") => {
+                _ if of_cloud.contains(&problem) => {
                     findings.notes.push(format!("{}; {hint}", problem.message));
                 }
                 _ => findings.problems.push(problem),

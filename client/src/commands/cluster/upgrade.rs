@@ -25,6 +25,8 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Nodes report every 2 s.
 const RECHECK: Duration = Duration::from_millis(500);
+/// After the operator has removed its cause, an agent reports a refusal until it has checked again.
+const RECHECK_TIME: Duration = Duration::from_secs(15);
 
 /// Raises the format level, and makes the network private.
 pub(super) async fn finish(session: &mut Session) -> Result {
@@ -121,6 +123,7 @@ async fn wait_for_next(
 ) -> Result<Option<NodeUpgrade>> {
     const HINT: &str = "fix the problem, then run this command again; see fleet cluster status";
     let deadline = Instant::now() + session.globals.timeout.unwrap_or(NODE_TIMEOUT);
+    let rechecked_by = deadline.min(Instant::now() + RECHECK_TIME);
     let request = NextUpgradeStepRequest {
         restarted_node_id: restarted.map_or(0, |node| node.node_id),
     };
@@ -140,9 +143,7 @@ async fn wait_for_next(
                 session.console.set_task_wait_reason(Some(condition));
                 continue;
             }
-            Some(Step::Stop(reason))
-                if Instant::now() < deadline && is_outdated(session, &reason).await? =>
-            {
+            Some(Step::Stop(_)) if Instant::now() < rechecked_by => {
                 sleep(RECHECK).await;
                 continue;
             }
@@ -150,17 +151,6 @@ async fn wait_for_next(
         };
         return Err(Failure::failed(format!("the upgrade has stopped: {reason}")).hint(HINT));
     }
-}
-
-/// Whether a node asks for a format level that the cluster has reached. Its agent reports the
-/// previous result until it has checked the installed program again.
-async fn is_outdated(session: &mut Session, refusal: &str) -> Result<bool> {
-    if !refusal.ends_with("fleet cluster upgrade --finish") {
-        return Ok(false);
-    }
-    let status = session.read(ClusterClient::status, ClusterStatusRequest {});
-    let status = status.await?;
-    Ok(status.format_level == status.supported_format_level)
 }
 
 /// Returns the hint on how to continue or undo an upgrade that failed after it had reached `nodes`.

@@ -21,6 +21,7 @@ UNLISTED = [["fleet", *words.split()] for words in """
     registries add --password-stdin, registries add server user password, report usage --output_mode console,
     resources proxy -t, resources proxy --tls, run --use-service-volume, scale web=1 worker=2,
     snapshot create --force --type volume, test -t 5""".split(",")]
+BY_NAME, BY_SYMBOL, LIST = 3, 4, 7  # questions of reflection
 
 
 def varint(data, at):

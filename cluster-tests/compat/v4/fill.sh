@@ -1,4 +1,4 @@
-# shellcheck shell=sh
+# shellcheck shell=sh disable=SC2016,SC2086
 # What `stored.py make` puts into three new nodes. It runs in a temporary directory; `client/` is stored with the data.
 set -eux
 here=$(dirname "$0")

@@ -24,7 +24,7 @@ COMMANDS = ["apps", "builds", "builds -a idle", "releases", "env --reveal", "env
             "resources", "resources url main", "volumes", "cluster protect --dry-run", "cluster dns",
             "cluster backup drill --last", "notifications heartbeat"]
 PROD = {"app": "store", "environment": "prod"}
-CALLS = [("Builds/GetManifestFiles", PROD), ("Offsite/GetDrills", {}), ("Exports/CheckApp", PROD)]
+CALLS: list[tuple[str, Answers]] = [("Builds/GetManifestFiles", PROD), ("Offsite/GetDrills", {}), ("Exports/CheckApp", PROD)]
 WEB, FILES = "web.prod.store.apps.example", "files.prod.store.apps.example"
 NODES = ["one", "two", "three"]
 DNS_KEY = "c3RvcmVkIGZvcm1hdCA0"

@@ -152,7 +152,7 @@ fn hashed_part(state: &State) -> (State, Vec<Vec<u8>>) {
 #[test]
 fn a_scrambled_kind_of_cause_changes_a_decision() {
     assert!((0..40).map(|n| Topic::Processes.seed(n)).any(|seed| {
-        let plain = campaign::run_seed(seed, None).unwrap();
+        let plain = campaign::run_scrambled(seed, Scrambler::Text).unwrap();
         let scrambled = campaign::run_scrambled(seed, Scrambler::TextAndKinds);
         !scrambled.is_ok_and(|it| it.stats == plain.stats)
     }));

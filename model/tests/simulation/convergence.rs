@@ -48,7 +48,10 @@ impl World {
         if self.state().format_level() >= FormatLevel::V3 && self.random.one_in(4) {
             self.check_dry_run();
         }
-        self.checked.replay();
+        // A replay has the original wording.
+        if self.scrambler.is_none() {
+            self.checked.replay();
+        }
     }
 
     fn await_convergence(&mut self) {

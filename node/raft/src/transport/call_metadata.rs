@@ -184,7 +184,7 @@ mod tests {
             1
         );
         let refused = Some(Code::FailedPrecondition);
-        for (version, expected) in [(0, refused), (1, None), (3, None), (4, None), (5, refused)] {
+        for (version, expected) in [(0, refused), (1, None), (4, None), (5, None), (6, refused)] {
             caller.set_version(version);
             let checked = receiver.check(caller.request(2, ()).metadata());
             assert_eq!(checked.err().map(|status| status.code()), expected);

@@ -6,7 +6,7 @@ readonly CARGO_CONFIG=.cargo/config.toml CARGO_CONFIG_HEADER="# Written by ./dev
 ensure_rocksdb() {
     if ! use_rocksdb fetch-rocksdb; then
         [ -e "$(rocksdb_dir build-rocksdb)/librocksdb.a" ] ||
-            say "compiling RocksDB once, for about 8 minutes; a prebuilt one needs micromamba and conda-forge" >&2
+            say "compiling RocksDB once, for about 7 minutes; a prebuilt one needs micromamba and conda-forge" >&2
         use_rocksdb build-rocksdb
     fi
     configure_cargo

@@ -5,11 +5,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use x509_cert::{
     certificate::{CertificateInner, Raw},
     der::{
-        Decode as _,
+        AnyRef, Decode as _,
         oid::{ObjectIdentifier, db::rfc4519},
     },
     ext::pkix::{AuthorityKeyIdentifier, name::DirectoryString},
     name::Name,
+    time::Validity,
 };
 
 /// The default profile refuses long serial numbers, which private authorities issue.
@@ -26,16 +27,20 @@ pub(super) struct Fields {
 }
 
 impl Fields {
-    /// Returns `None` if the input is not a certificate, or has a date before 1970.
+    /// Returns `None` if the input is not a certificate of version 3, or has a date before 1970.
     pub(super) fn read(der: &[u8]) -> Option<Self> {
-        let certificate = Certificate::from_der(der).ok()?;
-        let it = certificate.tbs_certificate();
+        // The extensions stay encoded, because x509-cert refuses an OID with a number over 32 bits.
+        let parts = Vec::<AnyRef<'_>>::from_der(der).ok()?;
+        let signed: Vec<AnyRef<'_>> = parts.first()?.decode_as().ok()?;
+        let [_version, _serial, _algorithm, issuer, validity, subject] = *signed.first_chunk()?;
+        let validity: Validity = validity.decode_as().ok()?;
+        let (issuer, subject) = (issuer.decode_as().ok()?, subject.decode_as().ok()?);
         Some(Self {
-            begins: UNIX_EPOCH + it.validity().not_before.to_unix_duration(),
-            expires: UNIX_EPOCH + it.validity().not_after.to_unix_duration(),
-            common_name: attribute(it.subject(), rfc4519::COMMON_NAME),
-            organization: attribute(it.subject(), rfc4519::ORGANIZATION_NAME),
-            issuer_name: attribute(it.issuer(), rfc4519::COMMON_NAME),
+            begins: UNIX_EPOCH + validity.not_before.to_unix_duration(),
+            expires: UNIX_EPOCH + validity.not_after.to_unix_duration(),
+            common_name: attribute(&subject, rfc4519::COMMON_NAME),
+            organization: attribute(&subject, rfc4519::ORGANIZATION_NAME),
+            issuer_name: attribute(&issuer, rfc4519::COMMON_NAME),
         })
     }
 }
@@ -96,7 +101,7 @@ mod tests {
     fn the_habits_of_private_authorities_are_accepted() {
         let fields = read(|it| {
             it.serial_number = Some(vec![0xff; 32].into());
-            let oid = [1, 3, 6, 1, 4, 1, 311, 21, 7];
+            let oid = [2, 25, u64::MAX];
             it.custom_extensions = vec![CustomExtension::from_oid_content(&oid, vec![5, 0])];
             let name = &mut it.distinguished_name;
             name.push(

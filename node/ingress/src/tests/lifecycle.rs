@@ -108,10 +108,9 @@ async fn a_stop_lets_requests_in_flight_finish() {
     );
     assert_eq!(ingress.wait_until_stopped().await.aborted, 0);
     // The final report shows that no upstream is busy.
-    let final_status = control
-        .status(|status| status.stopping && status.connections == 0)
+    control
+        .status(|it| it.stopping && it.connections == 0 && it.busy.is_empty())
         .await;
-    assert!(final_status.busy.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -143,10 +142,11 @@ async fn a_replaced_ingress_aborts_a_blocked_request_after_a_stop_or_its_timeout
         }
         assert_eq!(ingress.wait_until_stopped().await.aborted, 1);
         busy.wait_for_close().await;
-        let last = control
-            .status(|status| status.stopping && status.connections == 0)
+        // A periodic report can fall between the end of the connection and the release of its
+        // upstream. The leader needs a report with both.
+        control
+            .status(|it| it.stopping && it.connections == 0 && it.busy.is_empty())
             .await;
-        assert!(last.busy.is_empty(), "upstreams are still busy: {last:?}");
     }
 }
 

@@ -261,7 +261,7 @@ pub enum Noun {
     Database(DatabaseVerb),
     /// Run a command or a shell in a running frontend
     Exec(ExecArgs),
-    /// Copy a file or directory from or to a frontend
+    /// Copy files from or to a frontend, or from a kept volume
     Cp(CopyArgs),
     /// Forward local ports to a service, a frontend, or an address that they can reach
     Proxy(ProxyArgs),

@@ -80,7 +80,7 @@ pub(crate) use drill::DrillsView;
 pub(crate) use environment::EnvironmentList;
 pub(crate) use event::EventView;
 pub(crate) use hosts::{CreatedClusterView, HostsView};
-pub(crate) use kept::KeptList;
+pub(crate) use kept::{KeptFiles, KeptList};
 pub(crate) use key::{HostKey, KeyList, KeyView};
 pub(crate) use local::{InitView, JoinedView, LocalView};
 pub(crate) use log::{LogLineView, LogList, LogSettingsView, OutputLine};

@@ -410,7 +410,7 @@ impl Cluster {
         const MOUNTS: [&str; 2] = ["worker/mounts", "volumes"];
         let outcomes: Vec<Result<()>> = self.nodes.iter_mut().map(Node::end).collect();
         // A killed node leaves its volumes with a size mounted, and the tmpfs of its processes.
-        for line in std::fs::read_to_string("/proc/self/mounts")?.lines() {
+        for line in std::fs::read_to_string("/proc/self/mounts")?.lines().rev() {
             let point = Path::new(line.split(' ').nth(1).unwrap_or_default());
             // The directory can be that of a node that was removed from `nodes`.
             let in_node = point

@@ -104,19 +104,6 @@ impl Ledger {
         Ok(task.await?)
     }
 
-    /// Waits until the orders that are in flight now have ended.
-    pub async fn drain(&self) -> Result<()> {
-        let placed = lock(&self.book).placed;
-        let began = Instant::now();
-        wait::until_within("the orders in flight", DEADLINE, async || {
-            let book = lock(&self.book);
-            let ended = book.entries.iter().filter(|it| it.sent <= began).count();
-            ensure!(ended >= placed, "{ended} of {placed} have ended");
-            Ok(())
-        })
-        .await
-    }
-
     /// Waits until `count` orders that are sent from now on have ended.
     pub async fn until_ended(&self, count: usize) -> Result<()> {
         self.until_in_a_row(count, |_| true).await

@@ -2,10 +2,12 @@
  * requests, and then takes LINGER seconds to exit. Each line starts with the milliseconds since the boot.
  *
  *   app            serves on $PORT: /slow responds after 5 s, /eat takes all memory, any other path responds at once
+ *                  /put appends a byte to a log in the volume, as the exit does; /size responds with their number in a header
  *   app eat        takes all memory
  *   app WORD       prints the word
  */
 #define _GNU_SOURCE
+#include <fcntl.h>
 #include <netinet/in.h>
 #include <poll.h>
 #include <signal.h>
@@ -35,6 +37,14 @@ static void eat(void) {
     for (;;) mmap(NULL, 1 << 20, PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_POPULATE, -1, 0);
 }
 
+/* Returns the size of the log afterwards, or -1 without a volume. It does not sync. */
+static long append(const char *text) {
+    const char *volume = getenv("FLEET_MOUNT_DATA");
+    if (!volume) return -1;
+    int log = openat(open(volume, O_PATH), "log", O_WRONLY | O_APPEND | O_CREAT, 0644);
+    return write(log, text, strlen(text)) < 0 ? -1 : lseek(log, 0, SEEK_END);
+}
+
 /* `stopping` is a pipe that the server closes at SIGTERM. */
 static void respond(int client, int stopping) {
     char request[4096] = "";
@@ -44,7 +54,8 @@ static void respond(int client, int stopping) {
         note("request");
         if (poll(&(struct pollfd){stopping, POLLIN, 0}, 1, 5000) != 0) return;
     }
-    dprintf(client, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
+    long size = strstr(request, "GET /put") == request ? append("w") : strstr(request, "GET /size") == request ? append("") : 0;
+    dprintf(client, "HTTP/1.1 200 OK\r\nSize: %ld\r\nContent-Length: 0\r\nConnection: close\r\n\r\n", size);
 }
 
 static void on_eat(int signal) {
@@ -85,5 +96,6 @@ int main(int argc, char **argv) {
             close(client);
         }
     }
+    append("x");
     note("exit");
 }

@@ -30,6 +30,7 @@ first_boot() {
 
 second_boot() {
     check_reboot
+    check_writes
     # A singleton stops when its lease expires: without the agent, and during a slow restart of control.
     fleet apps delete store --no-confirm --no-snapshot >/dev/null
     start_load
@@ -102,7 +103,16 @@ remember_supervisor() { pid_of hold >/srv/supervisor; }
 
 prepare_reboot() {
     start_load
+    systemd-run --quiet --property=DefaultDependencies=no --property=StandardOutput=append:/srv/writes \
+        sh -c 'while curl -fs http://web.prod.store.localhost/put; do echo; sleep 1; done'
+    retry test -s /srv/writes
     remember_supervisor
+}
+
+# The volume has each acknowledged write, and the one of the exit.
+check_writes() {
+    expect 'writes in the volume' "$(curl -fsS -w '%header{size}' http://web.prod.store.localhost/size)" \
+        "$(($(wc -l </srv/writes) + 1))"
 }
 
 # check_reboot [APP...]: checks what the apps recorded during the last boot.

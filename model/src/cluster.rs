@@ -9,5 +9,6 @@ pub mod network;
 pub mod node;
 pub mod offsite;
 pub mod registry;
+pub mod shutdown;
 pub mod ssh;
 pub mod trust;

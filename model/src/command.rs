@@ -106,7 +106,7 @@ pub use kept::KeptCommand;
 pub use load::LoadResult;
 pub use logs::LogChange;
 pub use moves::{MoveCommand, MoveStep};
-pub use node::{NodeChange, Registration};
+pub use node::{NodeChange, Registration, check_leave};
 pub use offsite::OffsiteCommand;
 pub use preview::PreviewCommand;
 pub use problem::ProblemChange;

@@ -27,7 +27,7 @@ use self::{
 };
 use crate::{
     State, Time,
-    app::environment::Loaded,
+    app::environment::{Loaded, LoadedStatus},
     build::image::{CONTAINERS_CAPABILITY, Image},
     cluster::node::{Lease, Node, Role},
     ids::{LoadedKey, NodeId, ServiceName},
@@ -54,6 +54,7 @@ pub struct Placer<'a> {
     total: BTreeMap<NodeId, u32>,
     /// The placements that this `Placer` has made.
     placed: BTreeMap<(LoadedKey, ServiceName), Vec<NodeId>>,
+    may_overcommit: bool,
 }
 
 /// A possible node for a new frontend.
@@ -70,6 +71,8 @@ struct Candidate<'a> {
     has_same_agent: bool,
     /// See [`VolumeNeeds::outlasts_drain`].
     outlasts_drain: bool,
+    /// See [`VolumeNeeds::is_tied_to`].
+    has_its_data: bool,
 }
 
 /// A predicate that accepts a node, and the reason for the nodes that it rejects.
@@ -93,9 +96,10 @@ const FILTERS: &[Filter] = &[
     ),
     (
         |c| {
-            c.node
-                .quarantined_until()
-                .is_none_or(|until| until <= c.now)
+            c.has_its_data
+                || c.node
+                    .quarantined_until()
+                    .is_none_or(|until| until <= c.now)
         },
         "are quarantined after repeated failures",
     ),
@@ -250,18 +254,36 @@ pub fn admits(state: &State, loaded: &LoadedKey, service: &ServiceName, node: No
     let candidate = Candidate {
         node,
         outlasts_drain: needs.outlasts_drain(node, state.now),
+        has_its_data: needs.is_tied_to(node),
         now: state.now,
         private: state.is_private(),
         service: spec,
         images: &images(state, loaded, service),
         fits: match capacity::request(state, loaded, service) {
             no_request if no_request == Compute::default() => Fit::ALL,
+            request if needs.is_tied_to(node) && is_down(state, loaded, service) => {
+                Requested::on(state, node.id)
+                    .overcommitted()
+                    .has_capacity(node, request)
+            }
             request => Requested::on(state, node.id).has_capacity(node, request),
         },
         has_same_agent: spec.is_some_and(|spec| spec.agent)
             && state.frontends_of(loaded).any(is_same_agent),
     };
     candidate.refusal().is_none() && needs.refusal(node).is_none()
+}
+
+/// Whether the active release has no frontend of a service. The node with its data then takes one
+/// in spite of the requests of others, as it does for a resource.
+fn is_down(state: &State, key: &LoadedKey, service: &ServiceName) -> bool {
+    state
+        .loaded
+        .get(key)
+        .is_some_and(|it| it.status == LoadedStatus::Active)
+        && !state
+            .frontends_of(key)
+            .any(|it| it.service == *service && it.is_live())
 }
 
 /// Whether a frontend needs a replacement on another node, because its own is drained or removed.
@@ -332,6 +354,7 @@ impl<'a> Placer<'a> {
             space: Space::default(),
             total: state.frontends_per_node(),
             placed: BTreeMap::new(),
+            may_overcommit: false,
         };
         for node in state.jobs.active().filter_map(|job| job.node) {
             *placer.total.entry(node).or_default() += 1;
@@ -340,6 +363,13 @@ impl<'a> Placer<'a> {
             *placer.total.entry(process.node).or_default() += 1;
         }
         placer
+    }
+
+    /// Lets a service that [`is_down`] start on the node with its data. Checks and predictions do
+    /// not count on that.
+    pub(crate) fn overcommitting(mut self) -> Self {
+        self.may_overcommit = true;
+        self
     }
 
     /// Makes these nodes the last choice.
@@ -358,7 +388,14 @@ impl<'a> Placer<'a> {
         if request == Compute::default() {
             return Fit::ALL;
         }
-        let sum = || Requested::on(self.state, node.id);
+        let sum = || {
+            let mut sum = Requested::on(self.state, node.id);
+            // Frontends without data are replaced first, but only they can run elsewhere.
+            for group in mirrors::arriving(self.state, node.id) {
+                group.desired_requests().for_each(|it| sum.add(it));
+            }
+            sum
+        };
         self.requested
             .get(&node.id)
             .map_or_else(sum, |it| *it.get_or_init(sum))

@@ -39,6 +39,7 @@ pub mod replication;
 pub mod resources;
 pub mod rollout;
 pub mod scaling;
+pub mod shutdowns;
 mod sizes;
 mod sleep;
 pub mod slots;
@@ -80,6 +81,10 @@ pub struct Observations {
     pub workers: BTreeMap<NodeId, Time>,
     /// When a worker was last added to `workers`.
     pub last_arrival: Time,
+    /// Whether each worker is shutting down, according to its last heartbeat.
+    pub shutting_down: BTreeMap<NodeId, bool>,
+    /// How long the leader's process had been running at [`Self::since`].
+    pub uptime: Option<Millis>,
     /// The reports of ingresses, by node and process id (a random number). A node has two processes
     /// while its ingress is being replaced.
     pub ingresses: BTreeMap<NodeId, BTreeMap<u64, IngressObservation>>,
@@ -160,6 +165,7 @@ pub fn plan(state: &State, observations: &Observations, now: Time) -> Plan {
     let ingresses = ingress::Ingresses::of(state, observations, now);
     // Updates the lease of each worker from its heartbeats.
     lease::plan(state, observations, &mut draft);
+    shutdowns::plan(state, observations, &mut draft);
     let liveness_changes = draft.commands.len();
     sizes::plan(state, observations, &mut draft);
     resources::plan(state, observations, &mut draft);

@@ -7,6 +7,7 @@
 //!
 //! 1. An acknowledged write stays readable or kept, unless a user accepts its loss ([`ledger`]).
 //!    A mirror takes over with all but the last writes, and only when its sources have no writer.
+//!    A shutdown loses no write, and a promised survival happens ([`shutdowns`], [`convergence`]).
 //! 2. No two primaries or singletons run, and a timer fires at most once per time ([`checks`]).
 //! 3. Without faults, no request fails outside a documented pause ([`ingress`]).
 //! 4. A command changes no environment that it does not name.
@@ -31,6 +32,7 @@ mod nodes;
 mod postgres;
 mod scramble;
 mod script;
+mod shutdowns;
 mod timers;
 mod users;
 mod worker;
@@ -61,12 +63,18 @@ fn fixed_seeds_keep_the_invariants_and_accept_every_command() {
             stats +=
                 campaign::run_seeds((0..FIXED_PROTECTION_SEEDS).map(|n| Topic::Protection.seed(n)));
             assert!(stats.mirror_failovers > 0);
+            assert!(stats.handovers > 0 && stats.survivals > 0);
             // Any change of the planner changes the histories, and so which seed has a rare command.
             for seed in FIXED_SEEDS..5 * FIXED_SEEDS {
                 let missing = commands::never_accepted(&stats.accepted);
                 if !missing.is_empty() {
                     eprintln!("seed {seed} runs for {missing:?}");
-                    stats += campaign::run_seeds([seed]);
+                    let is_of_mirrors = missing.iter().any(|it| it.1.starts_with("MirrorStep"));
+                    stats += campaign::run_seeds([if is_of_mirrors {
+                        Topic::Protection.seed(seed)
+                    } else {
+                        seed
+                    }]);
                 }
             }
             campaign::check_coverage(&stats);
@@ -88,6 +96,11 @@ fn a_mirror_does_not_take_over_from_a_volume_that_was_found_again() {
 #[test]
 fn data_that_returns_to_a_drained_node_gets_its_users() {
     campaign::run_seeds([92, 150, 226].map(|n| Topic::Protection.seed(n)));
+}
+
+#[test]
+fn a_service_that_a_drain_keeps_down_at_level_3_is_reported() {
+    campaign::run_seeds([7_700_003_003]);
 }
 
 #[test]
@@ -204,6 +217,7 @@ flaws_are_found! {
     a_rename_that_leaves_the_data: RenameLeavesData, Volumes, 3, "is deleted by Rename";
     a_mirror_without_a_fence: MirrorLacksFence, Protection, 0, "second writer";
     a_mirror_that_claims_newer_data: MirrorClaimsNewerData, Protection, 0, "lacks an acknowledged write";
+    a_handover_without_a_last_round: HandoverLacksLastRound, Protection, 0, "lacks an acknowledged write";
     a_singleton_that_outlives_its_lease: LeaseNeverEnds, Processes, 17, "singleton";
     a_stateful_service_that_runs_twice: StoppingCountsAsStopped, Processes, 0, "stateful";
     a_timer_that_fires_twice: TimerForgetsItsRun, Processes, 0, "runs twice";

@@ -29,7 +29,11 @@ pub struct CopyArgs {
     /// A file or directory: PATH, SERVICE:PATH or FRONTEND:PATH
     pub source: String,
     /// Its new name, or a directory to copy it into
-    pub destination: String,
+    #[arg(required_unless_present = "kept")]
+    pub destination: Option<String>,
+    /// SOURCE is a path in this volume of fleet kept. Without DESTINATION, lists its files
+    #[arg(long, value_name = "ID")]
+    pub kept: Option<u64>,
 }
 
 // In the help of `--service`, `admin` means the service with that name.

@@ -1,6 +1,8 @@
 //! Kept volumes and snapshots.
 
-use fleet_proto::v1::KeptData;
+use std::path::PathBuf;
+
+use fleet_proto::v1::{CopyRecord, Instant, KeptData};
 use indicatif::HumanBytes;
 use serde::Serialize;
 
@@ -46,6 +48,39 @@ impl From<&KeptData> for KeptView {
             writes_until: Time(kept.writes_until),
             note: kept.note.clone(),
         }
+    }
+}
+
+/// `cp --kept` without a destination.
+pub(crate) type KeptFiles = List<FileView>;
+
+#[derive(Debug, Serialize)]
+pub(crate) struct FileView {
+    path: String,
+    size_bytes: u64,
+    modified: Time,
+}
+
+impl From<&(PathBuf, CopyRecord)> for FileView {
+    fn from((path, record): &(PathBuf, CopyRecord)) -> Self {
+        let seconds = u32::try_from(record.modified_unix_seconds).ok();
+        Self {
+            path: path.strip_prefix(".").unwrap_or(path).display().to_string(),
+            size_bytes: record.size_bytes,
+            modified: Time(seconds.map(|it| Instant {
+                unix_ms: u64::from(it) * 1000,
+            })),
+        }
+    }
+}
+
+impl KeptFiles {
+    pub(crate) fn text(&self) -> String {
+        Table::plain(&self.0)
+            .column("MODIFIED", |it| it.modified.to_the_second())
+            .right("SIZE", |it| HumanBytes(it.size_bytes))
+            .column("PATH", |it| &it.path)
+            .render()
     }
 }
 

@@ -74,7 +74,7 @@ impl<'a> Worker<'a> {
                 _ = seconds.tick() => {
                     sequence += 1;
                     self.usage(sequence % 5 == 0).into_iter().for_each(send);
-                    send(Report::Heartbeat(wire::WorkerHeartbeat { sequence }));
+                    send(Report::Heartbeat(wire::WorkerHeartbeat { sequence, is_shutting_down: false }));
                 }
             }
         }

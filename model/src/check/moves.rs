@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::{State, data::moves::Phase, data::volume::Kind, rules::moves};
+use crate::{State, data::mirror, data::moves::Phase, data::volume::Kind, rules::moves};
 
 pub(super) fn violations(state: &State, problems: &mut Vec<String>) {
     let mut mirrored = BTreeSet::new();
@@ -12,7 +12,7 @@ pub(super) fn violations(state: &State, problems: &mut Vec<String>) {
             let copy = state.volumes.get(&item.copy).map(|it| (it.kind, it.node));
             if node.is_none()
                 || copy != Some((Kind::Temporary, node))
-                || !mirrored.insert(item.source)
+                || it.phase != mirror::Phase::Retired && !mirrored.insert(item.source)
             {
                 problems.push(format!("mirror {} lacks a copy, or shares a volume", it.id));
             }

@@ -4,7 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_wire::Wire;
 
-use crate::{Time, ids::NodeId, time::Millis};
+use crate::{
+    Time,
+    cluster::shutdown::{Phase, Shutdown},
+    ids::NodeId,
+    time::Millis,
+};
 
 /// A worker reports this capability once for each of its GPUs.
 pub const GPU_CAPABILITY: &str = "gpu";
@@ -59,6 +64,11 @@ pub struct Node {
     /// node has reported the effect.
     #[wire(2400)]
     pub purges_paused_until: Option<Time>,
+    #[wire(6000)]
+    pub shutdown: Option<Shutdown>,
+    /// When it last returned from a shutdown in time.
+    #[wire(6001)]
+    pub rebooted_at: Option<Time>,
     /// The worker's version, capacity and capabilities; `None` until it first connects.
     #[wire(11)]
     pub facts: Option<Facts>,
@@ -253,6 +263,25 @@ impl Node {
         self.labels.get("zone").map(String::as_str)
     }
 
+    /// Whether it is shutting down, or has shut down and is still expected back.
+    #[must_use]
+    pub fn is_rebooting(&self) -> bool {
+        self.shutdown.is_some_and(|it| it.phase != Phase::Overdue)
+    }
+
+    /// Returns when its shutdown began, while its worker can still hand over its work.
+    #[must_use]
+    pub fn handover_since(&self) -> Option<Time> {
+        let it = self.shutdown?;
+        (it.phase == Phase::Announced && self.lease == Lease::Ready).then_some(it.since)
+    }
+
+    /// Whether a user drains it. Unlike a shutdown, that also moves replicas.
+    #[must_use]
+    pub fn is_drained_by_user(&self) -> bool {
+        self.draining && !self.shutdown.is_some_and(|it| it.owns_drain)
+    }
+
     /// Whether the deadline of its drain has passed.
     #[must_use]
     pub fn drain_is_forced(&self, now: Time) -> bool {
@@ -291,6 +320,8 @@ impl Node {
             flap_count: 0,
             returned_at: None,
             purges_paused_until: None,
+            shutdown: None,
+            rebooted_at: None,
             facts: None,
             revision: 0,
         }

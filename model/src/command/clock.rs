@@ -63,8 +63,10 @@ fn shift_timeouts(state: &mut State, shift: Shift) {
     update(&mut state.nodes, |node| {
         shift.apply([&mut node.lease_since]);
         shift.apply(&mut node.drain_until);
+        shift.apply(node.shutdown.as_mut().map(|it| &mut it.since));
         shift.apply(&mut node.unreachable_since);
         shift.apply(&mut node.returned_at);
+        shift.apply(&mut node.rebooted_at);
         shift.apply(&mut node.purges_paused_until);
     });
     update(&mut state.kept_volumes, |kept| {

@@ -29,7 +29,7 @@ impl Command {
             StartEmpty as E, VolumeCommand as V, OffsiteCommand as O,
         };
         use super::KeptCommand as Kept;
-        use super::MoveCommand as M;
+        use super::{MirrorStep as Mirror, MoveCommand as M, ProtectionChange as P};
         const V1: FormatLevel = FormatLevel::V1;
         const V2: FormatLevel = FormatLevel::V2;
         match self {
@@ -39,7 +39,15 @@ impl Command {
             Self::CreateBuild(build) if build.manifest.format_level() > FormatLevel::V3 => FormatLevel::V4,
             Self::Import(_) => FormatLevel::V4,
             Self::RestoreCluster(restore) if restore.with_archives => FormatLevel::V4,
-            Self::Resource(_, R::Rotate | R::Inspected { .. }) | Self::Problem(_) | Self::Protection(_) => FormatLevel::V4,
+            Self::Resource(_, R::Rotate | R::Inspected { .. }) | Self::Problem(_) => FormatLevel::V4,
+            Self::Protection(change) => match &**change {
+                P::Set { .. } | P::BeginMirror { .. } | P::SetDns { .. } | P::RecordDns { .. } => FormatLevel::V4,
+                P::Mirror { step, .. } => match step {
+                    Mirror::Copied | Mirror::Lagging { .. } | Mirror::Close | Mirror::Closed { .. }
+                    | Mirror::Discard => FormatLevel::V4,
+                    Mirror::Unconfirmed | Mirror::Broken | Mirror::Retire { .. } | Mirror::HandOver => FormatLevel::V5,
+                },
+            },
             Self::PromoteWith(..) | Self::Canary(..) | Self::Sleep(..) | Self::Wake(_) | Self::Preview(..)
             | Self::AdvanceRollout { step: super::Advance::Canary(_), .. }
             | Self::Resource(_, R::Sleep) => FormatLevel::V3,
@@ -70,6 +78,7 @@ impl Command {
                 N::Drain { .. } | N::Undrain | N::Vote(_) | N::SetLabels { .. } | N::Leave
                 | N::Remove { .. } | N::Duplicate { .. } | N::Unreachable(_) => V1,
                 N::Address(_) => V2,
+                N::Shutdown { .. } => FormatLevel::V5,
             },
             Self::Trust(change) => match **change {
                 T::Init { .. } | T::CreateToken(_) | T::RevokeToken { .. } | T::Join { .. }

@@ -7,15 +7,16 @@ use std::{collections::BTreeSet, sync::Arc};
 use fleet_wire::Wire;
 
 pub use self::steps::MoveStep;
-pub(super) use self::steps::{create_copy, inherit, keep_copy};
+pub(super) use self::steps::{complete_handover, create_copy, inherit, keep_copy};
 use super::{Code, Detail, Rejection, checks::find_node};
 use crate::{
     State,
     cluster::{event, node::Node},
-    data::moves::{Location, Move, Phase, Space},
+    data::mirror::Mirror,
+    data::moves::{Item, Location, Move, Phase, Space},
     data::volume::{COPY_CAPABILITY, Kind, Volume},
     ids::{EnvironmentKey, MoveId, NodeId, VolumeId},
-    placement::moves::VolumeGroup,
+    placement::{mirrors, moves::VolumeGroup},
     rules::{moves, reference, report::Refusal},
 };
 
@@ -162,6 +163,35 @@ fn begin(
     let requested = to.map(|id| find_node(&before, id)).transpose()?;
     let destination = group.choose(to, space);
     let destination = destination.map_err(|why| no_destination(&group, requested, &why))?;
+    create(state, &group, (from, destination), None, actor)
+}
+
+/// Begins a move to the copies of a current mirror.
+pub(super) fn begin_handover(state: &mut State, mirror: &Mirror) -> Option<()> {
+    let before = state.clone();
+    let sources = mirror.items.iter().map(|it| before.volumes.get(&it.source));
+    let sources: Vec<_> = sources.collect::<Option<_>>()?;
+    sources
+        .iter()
+        .all(|it| mirrors::awaits_handover(&before, it))
+        .then_some(())?;
+    let mut group = VolumeGroup::of(&before, sources.first()?);
+    // A mirror keeps volumes that no service ties together any more.
+    group.volumes = sources;
+    let nodes = (mirror.source_node(&before)?, mirror.node(&before)?);
+    create(state, &group, nodes, Some(mirror), &super::system_actor())
+        .ok()
+        .map(drop)
+}
+
+fn create(
+    state: &mut State,
+    group: &VolumeGroup<'_>,
+    (from, destination): (&Node, &Node),
+    mirror: Option<&Mirror>,
+    actor: &Arc<str>,
+) -> Result<MoveId, Rejection> {
+    let volume = group.volumes[0];
     let location = |node: &Node| Location {
         node: node.id,
         name: node.name.clone(),
@@ -182,10 +212,18 @@ fn begin(
         switched: false,
         failure: None,
         revision: state.index,
+        mirror: mirror.map(|it| it.id),
     };
     state.next_id += 1;
-    for volume in &group.volumes {
-        steps::add_item(state, &mut new, volume);
+    for (position, volume) in group.volumes.iter().enumerate() {
+        match mirror.and_then(|it| it.items.get(position)) {
+            Some(it) => new.items.push(Item {
+                name: volume.name.clone(),
+                source: it.source,
+                copy: it.copy,
+            }),
+            None => steps::add_item(state, &mut new, volume),
+        }
     }
     if let Some(reason) = moves::failure(state, &new) {
         let message = format!("{new} of {} cannot move: {reason}", new.environment);
@@ -330,7 +368,9 @@ pub(super) fn fail_all(state: &mut State, reason: &str, matches: impl Fn(&Move) 
 /// in the part of the log that is lost, so its copies can have the latest writes and are kept.
 pub(super) fn abandon_all(state: &mut State) {
     let before = state.clone();
-    let undecided = before.running_moves().filter(|it| it.is_undecided());
+    let undecided = before
+        .running_moves()
+        .filter(|it| it.is_undecided() && it.mirror.is_none());
     for item in undecided.flat_map(|it| &it.items) {
         keep_copy(state, item.source, item.copy);
     }

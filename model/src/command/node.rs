@@ -11,7 +11,7 @@ use std::{
 
 use fleet_wire::Wire;
 
-pub use self::change::NodeChange;
+pub use self::change::{NodeChange, check_leave};
 pub(super) use self::{change::change, forget::forget};
 use super::{Code, Detail, Rejection, checks::find_node, system_actor};
 use crate::{
@@ -107,6 +107,8 @@ pub(super) fn register(
         flap_count: 0,
         returned_at: None,
         purges_paused_until: None,
+        shutdown: None,
+        rebooted_at: None,
         facts: None,
         revision: state.index,
     };
@@ -149,10 +151,11 @@ pub(super) fn mark(
             node.name
         )));
     }
-    let name = node.name.clone();
+    let (name, is_rebooting) = (node.name.clone(), node.is_rebooting());
     if from == Lease::Lost {
         let lost_for = now.since(node.lease_since);
         super::kept::node_returned(state, id, lost_for);
+        super::protection::mirrors::node_returned(state, id);
     }
     let failure = MassFailure::of(state, now);
     edit(state, id, |node| {
@@ -178,6 +181,7 @@ pub(super) fn mark(
             until.since(now)
         )),
         (Lease::Ready, _) => event::node::ready(format!("node {name} is ready")),
+        (Lease::Lost, _) if is_rebooting => event::node::shutdown(format!("node {name} is off")),
         (Lease::Suspect, _) => event::node::suspect(format!(
             "node {name} is not responding; its frontends are not replaced yet"
         )),
@@ -198,6 +202,7 @@ pub(super) fn mark(
 /// Counts how often a lost node has returned, and resets the count after a stable period.
 fn count_flap(node: &mut Node, from: Lease, now: Time) {
     match (from, node.lease) {
+        (Lease::Lost, Lease::Ready) if node.shutdown.is_some() => {}
         (Lease::Lost, Lease::Ready) => {
             node.flap_count = node.flap_count.saturating_add(1);
             node.returned_at = Some(now);

@@ -145,6 +145,11 @@ impl KeptVolume {
         self.volume.source_name()
     }
 
+    /// A redundant copy has all writes before this time.
+    pub(crate) fn writes_until(&self) -> Time {
+        self.complete_until.unwrap_or(self.since)
+    }
+
     /// Describes a found volume, and what the user can do with it.
     #[must_use]
     pub fn found_problem(&self) -> Option<String> {

@@ -6,9 +6,11 @@
 //! The users of the sources run under the [singleton lease](crate::cluster::node::SINGLETONS_STOP_AFTER),
 //! so they have ended when their node is lost. The two times bound what a fail-over loses.
 
+use std::collections::BTreeMap;
+
 use fleet_wire::Wire;
 
-use crate::{Time, ids::VolumeId, time::Millis};
+use crate::{Time, ids::NodeId, ids::VolumeId, time::Millis};
 
 /// The worker can be the source and the destination of a mirror.
 pub const MIRROR_CAPABILITY: &str = "mirrors";
@@ -45,6 +47,22 @@ pub struct Mirror {
     /// Log index of the last change.
     #[wire(6)]
     pub revision: u64,
+    /// A new leader hears from the source, but has completed no round. It cannot know when the
+    /// copies become older than [`MAX_AGE`].
+    #[wire(7)]
+    pub is_unconfirmed: bool,
+    /// Rounds keep failing on the node of the copies.
+    #[wire(8)]
+    pub is_broken: bool,
+    /// Until it is current: the nodes of the mirrors that it has replaced.
+    #[wire(9)]
+    pub former_nodes: Vec<NodeId>,
+    /// Until it is current: for each copy, the kept volume whose directory it takes over.
+    #[wire(10)]
+    pub bases: BTreeMap<VolumeId, VolumeId>,
+    /// The bases have all writes before this time.
+    #[wire(11)]
+    pub bases_until: Option<Time>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
@@ -65,13 +83,17 @@ pub enum Phase {
     Current,
     #[wire(3)]
     Behind,
-    /// The node of the sources was lost. The mirror's node completes the last round and accepts no
-    /// other, so the mirror ends even if that node returns.
+    /// The node of the sources was lost, or hands them over. The mirror's node completes the last
+    /// round and accepts no other, so the mirror ends even if that node returns.
     #[wire(4)]
     Closing {
         #[wire(1)]
         was_current: bool,
     },
+    /// It is no longer the mirror of its sources. Its node closes it, and the copies are kept until
+    /// another mirror is current.
+    #[wire(5)]
+    Retired,
 }
 
 impl Mirror {
@@ -82,7 +104,7 @@ impl Mirror {
 
     #[must_use]
     pub fn is_closing(&self) -> bool {
-        matches!(self.phase, Phase::Closing { .. })
+        matches!(self.phase, Phase::Closing { .. } | Phase::Retired)
     }
 }
 

@@ -66,6 +66,10 @@ pub struct Move {
     /// Log index of the last change.
     #[wire(15)]
     pub revision: u64,
+    /// Set for the handover in a shutdown. The copies are those of this mirror, whose rounds take the
+    /// place of the passes. They stay with the mirror if the move fails.
+    #[wire(16)]
+    pub mirror: Option<VolumeId>,
 }
 
 /// A node, with its name for messages after its removal.

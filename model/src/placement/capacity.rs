@@ -66,6 +66,14 @@ impl Requested {
         self.gpus = add(self.gpus, request.gpus.unwrap_or(0).into());
     }
 
+    /// Leaves out what processes can share.
+    pub(super) fn overcommitted(self) -> Self {
+        Self {
+            gpus: self.gpus,
+            ..Self::default()
+        }
+    }
+
     /// Checks whether `request` fits on `node` in addition to this sum.
     pub(super) fn has_capacity(self, node: &Node, request: Compute) -> Fit {
         let gpus = request.gpus.filter(|gpus| *gpus > 0);

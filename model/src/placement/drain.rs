@@ -168,6 +168,19 @@ pub fn staying_data(state: &State, node: NodeId) -> Option<String> {
     ))
 }
 
+/// Whether a frontend on a node that stays can take the requests of this one.
+pub(crate) fn has_stand_in(state: &State, frontend: &Frontend) -> bool {
+    let stays = |it: &Frontend| {
+        state
+            .nodes
+            .get(&it.node)
+            .is_some_and(|it| it.lease == Lease::Ready && !it.draining)
+    };
+    let mut all = state.frontends_of(&frontend.loaded);
+    all.any(|it| it.service == frontend.service && it.holds_slot() && it.healthy() && stays(it))
+        && !placement::stops_first(state, &frontend.loaded, &frontend.service)
+}
+
 pub(crate) fn describe(state: &State, frontend: &Frontend) -> Remaining {
     Remaining {
         name: frontend.name(),

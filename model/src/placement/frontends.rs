@@ -92,14 +92,25 @@ impl<'a> Placer<'a> {
             && let Some((zone, score)) = take_best(&mut zones)
         {
             let node = self.nodes[score.node];
+            let mut fits = self.fits(node, demand.compute);
+            if self.may_overcommit
+                && chosen.is_empty()
+                && needs.is_tied_to(node)
+                && super::is_down(state, loaded, service)
+            {
+                fits = capacity::Requested::on(state, node.id)
+                    .overcommitted()
+                    .has_capacity(node, demand.compute);
+            }
             let candidate = Candidate {
                 node,
                 outlasts_drain: needs.outlasts_drain(node, self.now),
+                has_its_data: needs.is_tied_to(node),
                 now: self.now,
                 private: state.is_private(),
                 service: spec,
                 images: &images,
-                fits: self.fits(node, demand.compute),
+                fits,
                 has_same_agent: with_agent.as_ref().is_some_and(|it| it.contains(&node.id)),
             };
             // Check the volumes first, so that the other reasons count only nodes that can mount them.

@@ -66,6 +66,7 @@ impl<'a> Requirements<'a> {
             // The limit of one frontend per node for `agent` services does not apply to jobs.
             has_same_agent: false,
             outlasts_drain: self.needs.outlasts_drain(node, now),
+            has_its_data: self.needs.is_tied_to(node),
         };
         let is_too_old = !node.supports(JOBS_CAPABILITY);
         candidate

@@ -89,6 +89,22 @@ impl<'a> VolumeGroup<'a> {
         of_frontends.chain(of_resource).collect()
     }
 
+    /// Like [`Self::requests`], including the frontends that are lost or have stopped.
+    pub(super) fn desired_requests(&self) -> impl Iterator<Item = Compute> {
+        let of_frontends = self.services().flat_map(|(key, name, _)| {
+            let count = self
+                .state
+                .loaded
+                .get(key)
+                .and_then(|it| it.desired.get(name));
+            std::iter::repeat_n(
+                capacity::request(self.state, key, name),
+                count.map_or(0, |it| *it as usize),
+            )
+        });
+        of_frontends.chain(self.resource.map(|it| it.definition.limits))
+    }
+
     /// Returns the groups of other moves that are on their way to a node.
     fn arriving(&self, node: NodeId) -> impl Iterator<Item = VolumeGroup<'a>> {
         let moves = self.state.running_moves();
@@ -137,6 +153,7 @@ impl<'a> VolumeGroup<'a> {
                 fits,
                 has_same_agent: false,
                 outlasts_drain: false,
+                has_its_data: false,
             };
             candidate.refusal()
         };

@@ -109,6 +109,7 @@ fn software_refusal(
         },
         has_same_agent: false,
         outlasts_drain: false,
+        has_its_data: false,
     };
     if let Some(why) = candidate.refusal() {
         return Some(why);

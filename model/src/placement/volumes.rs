@@ -76,11 +76,21 @@ impl<'a> VolumeNeeds<'a> {
     /// Whether a drained node still takes the service, because a volume keeps it from running anywhere
     /// else. A crash or a deploy during the drain would otherwise leave it down.
     pub(super) fn outlasts_drain(&self, node: &Node, now: Time) -> bool {
-        let is_only_here = |it: &&Volume| it.node == Some(node.id) && is_local(self.state, it);
         node.draining
             && !(node.leaving || node.drain_is_forced(now) || self.is_agent)
             && self.state.format_level() >= FormatLevel::V4
-            && self.required.iter().any(is_only_here)
+            && self.has_volume_on(node)
+    }
+
+    /// Whether the service has no alternative to a node, so that preferences must not exclude it.
+    pub(super) fn is_tied_to(&self, node: &Node) -> bool {
+        self.state.format_level() >= FormatLevel::V5 && self.has_volume_on(node)
+    }
+
+    fn has_volume_on(&self, node: &Node) -> bool {
+        self.required
+            .iter()
+            .any(|it| it.node == Some(node.id) && is_local(self.state, it))
     }
 
     /// Returns why a worker cannot run the service, as a phrase that follows a number of nodes: "3

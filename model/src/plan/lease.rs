@@ -10,6 +10,14 @@ use crate::{
 };
 
 impl Observations {
+    /// Whether a worker's last message is recent.
+    #[must_use]
+    pub fn hears(&self, node: NodeId, now: Time) -> bool {
+        self.workers
+            .get(&node)
+            .is_some_and(|at| now.since(*at) < SUSPECT_AFTER)
+    }
+
     /// Records a message of a worker. Returns whether that can change its lease.
     pub fn record_worker_message(&mut self, node: NodeId, now: Time) -> bool {
         let before = self.workers.insert(node, now);

@@ -209,7 +209,7 @@ fn choose(candidates: &[&Node], count: usize, membership: &Membership) -> BTreeS
                 chosen.iter().filter(in_same_zone).count(),
                 !membership.voters.contains(&node.id),
                 // A draining node does not take over as the leader, so it cannot become the only voter.
-                node.draining,
+                node.is_drained_by_user(),
                 node.id,
             )
         };
@@ -230,8 +230,9 @@ fn successor(
 ) -> Option<NodeId> {
     let leader = membership.leader?;
     let node = state.nodes.get(&leader);
-    let must_step_down =
-        node.is_none_or(|node| node.draining || node.leaving) || !desired_voters.contains(&leader);
+    // A leader that shuts down steps down last, because a new leader would delay its handover.
+    let must_step_down = node.is_none_or(|node| node.is_drained_by_user() || node.leaving)
+        || !desired_voters.contains(&leader);
     if !must_step_down {
         return None;
     }

@@ -44,7 +44,8 @@ pub(super) fn plan(
     // The moves of one node run in the order of their requests.
     let mut sending = BTreeSet::new();
     for it in state.running_moves() {
-        let has_turn = sending.insert(it.from.node) && active < MAX_CONCURRENT;
+        let has_turn =
+            it.mirror.is_some() || sending.insert(it.from.node) && active < MAX_CONCURRENT;
         let step = failure(state, it, draft).or_else(|| match it.phase {
             Phase::Waiting => (has_turn && may_copy(state, it, draft)).then_some(MoveStep::Copy),
             Phase::Holding { route_version } => {

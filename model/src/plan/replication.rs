@@ -6,7 +6,7 @@
 use super::{Draft, Observations};
 use crate::{
     CauseKind, State, Time,
-    cluster::node::{Lease, Node, SUSPECT_AFTER},
+    cluster::node::{Lease, Node},
     command::ReplicationStep as Step,
     data::resource::{Instance, Resource, engine::TERMINATION_GRACE},
     ids::NodeId,
@@ -93,6 +93,11 @@ impl<'a> Server<'a> {
         self.node.is_none_or(|node| node.lease == Lease::Lost)
     }
 
+    fn is_shutting_down(self) -> bool {
+        self.node
+            .is_some_and(|node| node.handover_since().is_some())
+    }
+
     fn is_draining(self) -> bool {
         self.node.is_some_and(|node| node.draining)
     }
@@ -122,7 +127,7 @@ pub(super) fn step(
         let heard = node
             .and_then(|node| observations.workers.get(&node.id))
             .copied();
-        let is_heard = heard.is_some_and(|at| draft.now.since(at) < SUSPECT_AFTER);
+        let is_heard = node.is_some_and(|it| observations.hears(it.id, draft.now));
         Server {
             instance,
             node,
@@ -188,7 +193,8 @@ impl Planner<'_> {
 
     fn join(&self) -> Option<Step> {
         self.standby.instance.healthy_process()?;
-        (self.is_near() && self.unsafe_setting().is_none()).then_some(Step::Join)
+        (self.is_near() && self.unsafe_setting().is_none() && !self.standby.is_shutting_down())
+            .then_some(Step::Join)
     }
 
     fn confirm(&self) -> Option<Step> {
@@ -200,24 +206,27 @@ impl Planner<'_> {
         if let Some(reason) = self.unsafe_setting() {
             return Some(Step::Release { reason });
         }
-        let reason =
-            if self.resource.replication.mode == Mode::Joining && self.standby.up().is_none() {
-                // The primary does not report during its checkpoint.
-                let has_waited = self.has_lasted(self.resource.replication.since, RELEASE_AFTER);
-                has_waited.then_some("the standby does not respond")?
-            } else if self.primary.up()?.stream != Stream::Live
-                && self.has_lasted(self.primary.observation?.since, RELEASE_AFTER)
-            {
-                "the standby is not connected"
-            } else if self.is_stalled_for(self.standby, RELEASE_AFTER) {
-                "the standby completes no write"
-            } else if self.standby.is_lost() {
-                "the node of the standby is lost"
-            } else if self.standby.is_draining() && self.has_other_node() {
-                "the node of the standby is being drained"
-            } else {
-                return None;
-            };
+        let reason = if self.resource.replication.mode == Mode::Joining
+            && self.standby.up().is_none()
+        {
+            // The primary does not report during its checkpoint.
+            let has_waited = self.has_lasted(self.resource.replication.since, RELEASE_AFTER);
+            has_waited.then_some("the standby does not respond")?
+        } else if self.primary.up()?.stream != Stream::Live
+            && self.has_lasted(self.primary.observation?.since, RELEASE_AFTER)
+        {
+            "the standby is not connected"
+        } else if self.is_stalled_for(self.standby, RELEASE_AFTER) {
+            "the standby completes no write"
+        } else if self.standby.is_lost() {
+            "the node of the standby is lost"
+        } else if self.standby.is_shutting_down() {
+            "the node of the standby is shutting down"
+        } else if self.standby.node.is_some_and(Node::is_drained_by_user) && self.has_other_node() {
+            "the node of the standby is being drained"
+        } else {
+            return None;
+        };
         Some(Step::Release {
             reason: reason.to_owned(),
         })
@@ -316,6 +325,7 @@ impl Planner<'_> {
         let replace = |reason| Some(Step::ReplaceStandby { reason });
         let reason = match self.standby.node {
             None => "its node was removed",
+            Some(node) if node.is_rebooting() && !node.is_drained_by_user() => return None,
             Some(node) if node.lease == Lease::Lost => {
                 let is_due = self.has_lasted(node.lease_since, REPLACE_LOST_AFTER);
                 (is_due && self.has_other_node()).then_some("its node is lost")?
@@ -350,6 +360,8 @@ impl Planner<'_> {
         let standby = self.standby.instance;
         let has_source = self.resource.is_ready(self.state) && self.primary.up().is_some();
         if standby.process.is_some()
+// An interrupted rewind would need a whole new copy.
+|| self.standby.is_shutting_down()
             || standby.volume.is_none() && !has_source
             || standby
                 .backs_off_until()

@@ -33,6 +33,7 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
     // Limits the new frontends while many workers are lost at once.
     let mut throttle = Throttle::of(state, draft.now);
     draining::enforce_deadlines(state, draft);
+    draining::withdraw_for_shutdowns(state, draft);
     let on_draining_nodes = draining::frontends(state);
     for (key, loaded) in steady::other_releases(state, |key| on_draining_nodes.contains_key(key)) {
         let Some(environment) = state.environments.get(&key.environment) else {
@@ -107,7 +108,8 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
                 throttle.limit(&mut missing);
             }
             if !missing.is_empty() {
-                let placer = placer.get_or_insert_with(|| observations.placer(state, draft.now));
+                let placer = placer
+                    .get_or_insert_with(|| observations.placer(state, draft.now).overcommitting());
                 place(key, loaded, service, &missing, placer, draft);
             }
         }

@@ -80,7 +80,13 @@ pub(crate) fn needs_decision(state: &State, node: NodeId, finding: &Finding) -> 
     let label = finding.label.as_ref();
     let is_related = is_in_lineage(state, directory)
         || label.is_some_and(|label| label.cluster_created == state.cluster.created);
-    is_related && !is_recorded && !is_being_deleted
+    let mut bases = state
+        .mirrors
+        .values()
+        .filter(|it| it.node(state).is_some_and(|it| it.id == node))
+        .flat_map(|it| it.bases.values());
+    let is_base = is_own && bases.any(|id| *id == directory.id);
+    is_related && !is_recorded && !is_being_deleted && !is_base
 }
 
 /// Whether a directory is of this cluster, or of one that it descends from.

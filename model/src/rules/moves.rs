@@ -64,7 +64,8 @@ pub fn obstacle(state: &State, it: &Move, now: Time) -> Option<String> {
     if let Some(snapshot) = reading {
         return Some(format!("snapshot {} to copy the data", snapshot.name));
     }
-    if (it.delayed_since).is_some_and(|since| since.plus(MAX_DELAY) <= now) {
+    // A shutdown would end the jobs anyway.
+    if it.mirror.is_some() || (it.delayed_since).is_some_and(|since| since.plus(MAX_DELAY) <= now) {
         return None;
     }
     // On a draining node, it is the deploy that waits for the move.

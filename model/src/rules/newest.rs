@@ -73,10 +73,24 @@ pub fn of<'a>(
     let all = (snapshot.zip(taken).into_iter())
         .map(|(it, taken)| ranked(Origin::Snapshot(it), taken))
         .chain(archive)
-        .chain(copies.map(|it| ranked(Origin::Kept(it), it.complete_until.unwrap_or(it.since))))
+        .chain(copies.map(|it| ranked(Origin::Kept(it), it.writes_until())))
         .chain(standby.map(|(it, until)| ranked(Origin::Standby(it), until)))
         .chain(mirror);
     all.max_by_key(|(rank, _)| *rank).map(|(_, it)| it)
+}
+
+/// Returns the newest snapshot of some data that no control node has, and that the leader tries to
+/// load from the bucket.
+pub(crate) fn returning_snapshot<'a>(
+    state: &'a State,
+    key: &'a EnvironmentKey,
+    source: &SourceName,
+) -> Option<&'a Snapshot> {
+    state.backups.offsite.as_ref()?;
+    let all = state
+        .snapshots_of(key)
+        .filter(|it| it.is_available() && it.part(source).is_some() && it.copies() == 0);
+    all.max_by_key(|it| it.id)
 }
 
 /// Whether the bucket can have more than the state records: the archive was being filled, or the
@@ -161,7 +175,7 @@ impl fmt::Display for Newest<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.origin {
             Origin::Standby(_) => f.write_str("its standby"),
-            Origin::Mirror => return f.write_str("its mirror, which fleet opens within a minute"),
+            Origin::Mirror => return f.write_str("its mirror, which fleet opens within minutes"),
             Origin::Kept(kept) => {
                 write!(f, "the copy that is kept on node {}", kept.volume.node_name)
             }
@@ -196,10 +210,7 @@ impl Resource {
             false => "it starts again when the machine with that disk joins; ",
         };
         let restore = of(state, key, &source).map(|it| it.advice(state, key, &source));
-        let mut snapshots = state.snapshots_of(key).filter(|it| it.is_available());
-        let may_return = state.backups.offsite.is_some()
-            && snapshots.any(|it| it.part(&source).is_some() && it.copies() == 0);
-        if restore.is_none() && may_return {
+        if restore.is_none() && returning_snapshot(state, key, &source).is_some() {
             return Some(format!(
                 "{join}no control node has its snapshots; `fleet snapshot list {target}` shows when one is back from the bucket"
             ));

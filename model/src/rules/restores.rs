@@ -93,6 +93,43 @@ pub fn replacing(
     Ok(items)
 }
 
+/// Checks that a restore of the newest data leaves out nothing that is coming from the bucket.
+///
+/// # Errors
+/// If lost data would stay lost, or get an older snapshot.
+pub fn check_nothing_is_returning(
+    state: &State,
+    key: &EnvironmentKey,
+    selection: &Selection,
+) -> Result<(), Rejection> {
+    if selection.snapshot.is_some() || selection.at.is_some() {
+        return Ok(());
+    }
+    let sources = state.snapshot_sources(key);
+    for Source { name, .. } in sources
+        .iter()
+        .filter(|it| selection.filter.matches(&it.name) && state.source_outage(it).is_some())
+    {
+        let Some(snapshot) = newest::returning_snapshot(state, key, name) else {
+            continue;
+        };
+        if Saved::of(snapshot, name).map(|it| it.taken)
+            > newest::of(state, key, name).map(|it| it.until)
+        {
+            let message = format!(
+                "the newest data of {name} is in snapshot {}, which is not back from the bucket yet",
+                snapshot.name
+            );
+            return Err(Rejection::new(Code::NotReady, message).hint(format!(
+                "repeat this when `fleet snapshot list {}` shows it as available; if the bucket lacks it, name an \
+                 older snapshot, or select the other data with --only",
+                key.flags()
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// Returns a warning if selected data stays lost, because the chosen snapshots do not contain it.
 #[must_use]
 pub fn unrestorable_data_warning(

@@ -173,8 +173,15 @@ impl State {
 impl KeptVolume {
     /// Whether it may be the newest data that is left. Only a user can then delete it.
     pub(crate) fn may_be_newest(&self, state: &State) -> bool {
-        matches!(self.reason, Reason::Found | Reason::FailedOver)
-            || self.is_copy_of_lost_data(state)
+        match self.reason {
+            Reason::Found => true,
+            Reason::FailedOver => {
+                state.format < FormatLevel::V5
+                    || self.has_later_writes()
+                    || state.is_data_lost(&self.volume.environment, &self.source())
+            }
+            _ => self.is_copy_of_lost_data(state),
+        }
     }
 
     /// Whether it may have writes that the snapshot or mirror which has replaced it lacks.
@@ -211,10 +218,14 @@ impl KeptVolume {
         let (id, node, source) = (self.volume.id, &self.volume.node_name, self.source());
         let from = self.snapshot_taken.map(|at| format!(" from {}", at.utc()));
         let until = last_write.map(|at| format!(" until {}", at.utc()));
+        let command = match self.resource {
+            Some(_) => format!("kept restore {id} --to rescue"),
+            None => format!("cp --kept {id} . rescued-{id}"),
+        };
         let end = self.expires(state).map(Time::utc);
         Some(format!(
             "node {node} has returned with writes{}{} that {source} lacks; they are kept until {}; \
-             to read them: fleet kept restore {id} --to rescue",
+             to read them: fleet {command}",
             from.unwrap_or_default(),
             until.unwrap_or_default(),
             end.unwrap_or_else(|| format!("fleet kept purge {id}")),

@@ -6,7 +6,9 @@ use crate::{
     app::environment::Loaded,
     cluster::node::{Lease, Node},
     data::{
-        mirror::Mirror,
+        kept::{KeptVolume, Reason},
+        mirror::{Mirror, Phase},
+        moves::{self, Move},
         resource::{Definition, Resource},
         volume::{Kind, Volume},
     },
@@ -17,7 +19,24 @@ use crate::{
 impl State {
     #[must_use]
     pub fn mirror_of(&self, source: VolumeId) -> Option<&Mirror> {
-        self.mirrors.values().find(|it| it.has_source(source))
+        self.mirrors
+            .values()
+            .find(|it| it.has_source(source) && it.phase != Phase::Retired)
+    }
+
+    /// Returns the kept copies of a volume that have no write which the volume lacks, oldest first.
+    pub(crate) fn outdated_copies<'a>(
+        &'a self,
+        volume: &'a Volume,
+    ) -> impl Iterator<Item = &'a KeptVolume> {
+        let all = || {
+            self.kept_volumes_of(&volume.environment)
+                .filter(|it| it.source() == volume.source_name())
+        };
+        // The volume may have gone back to older data then.
+        let replaced = all().filter(|it| matches!(it.reason, Reason::Replaced | Reason::Destroyed));
+        let since = replaced.map(|it| it.since).fold(volume.created, Time::max);
+        all().filter(move |it| it.reason.is_redundant() && it.since > since)
     }
 
     #[must_use]
@@ -104,7 +123,12 @@ impl State {
         })
     }
 
-    fn mounts_source(&self, key: &EnvironmentKey, manifest: &Manifest, name: &ServiceName) -> bool {
+    pub(crate) fn mounts_source(
+        &self,
+        key: &EnvironmentKey,
+        manifest: &Manifest,
+        name: &ServiceName,
+    ) -> bool {
         let volumes = manifest.services.get(name).into_iter();
         volumes
             .flat_map(|it| it.volumes())
@@ -159,6 +183,27 @@ impl Mirror {
                 .map(move |name| (loaded, name))
         });
         (state.resource_with_volume(source), services.collect())
+    }
+
+    /// Returns the move that hands the sources over to this mirror.
+    #[must_use]
+    pub fn handover<'a>(&self, state: &'a State) -> Option<&'a Move> {
+        state
+            .running_moves()
+            .find(|it| it.mirror == Some(self.id) && it.is_undecided())
+    }
+
+    /// Returns its handover if all writers have stopped, so that the next round has every write.
+    #[must_use]
+    pub fn awaiting_last_round<'a>(&self, state: &'a State) -> Option<&'a Move> {
+        self.handover(state)
+            .filter(|it| it.phase == moves::Phase::Finishing)
+    }
+
+    /// Whether the node of the sources has shut down with writes that the copies may lack.
+    pub(crate) fn awaits_source(&self, state: &State) -> bool {
+        self.source_node(state)
+            .is_some_and(|it| it.shutdown.is_some())
     }
 
     /// Whether a round can run.

@@ -67,6 +67,12 @@ impl State {
     pub fn volume_outage(&self, volume: &Volume) -> Option<String> {
         let problem = match self.nodes.get(&volume.node?) {
             None => "was removed",
+            Some(node) if node.lease == Lease::Lost && node.shutdown.is_some() => {
+                return Some(format!(
+                    "has its newest data on node {}, which was shut down",
+                    node.name
+                ));
+            }
             Some(node) if node.lease == Lease::Lost => "is lost",
             Some(_) => return None,
         };

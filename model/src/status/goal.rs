@@ -15,7 +15,7 @@ use crate::{
         BuildId, EnvironmentKey, LoadedKey, MoveId, NodeId, ReleaseId, RestoreId, RolloutId,
         SnapshotId,
     },
-    placement::drain,
+    placement::{drain, mirrors},
     rollout::{rolling, warm_up},
     rules::copies,
     rules::report::{Reason, Waiting},
@@ -157,7 +157,18 @@ pub fn remaining_on(state: &State, node: NodeId) -> Vec<String> {
         ))
     });
     let remaining = drain::remaining(state, node).into_iter();
-    remaining.map(|it| it.to_string()).chain(exposed).collect()
+    let mirrored = mirrors::leaving(state, node).map(|it| {
+        format!(
+            "{} of {} waits for a mirror on another node, which needs the disk space",
+            it.source_name(),
+            it.environment
+        )
+    });
+    remaining
+        .map(|it| it.to_string())
+        .chain(exposed)
+        .chain(mirrored)
+        .collect()
 }
 
 fn drained(state: &State, id: NodeId) -> Progress {
@@ -186,6 +197,9 @@ fn drained(state: &State, id: NodeId) -> Progress {
         let mut exposed = exposed_by(state, id);
         if let Some(progress) = exposed.find_map(|it| resources::protecting(state, it)) {
             return progress;
+        }
+        if let count @ 1.. = mirrors::leaving(state, id).count() {
+            return Progress::pending("copying mirrors", 0, count as u32);
         }
         let staying: String = remaining
             .iter()

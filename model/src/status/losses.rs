@@ -150,7 +150,7 @@ fn loss(before: &State, of: String, lost: &BTreeSet<NodeId>) -> Option<Loss> {
     let is_lost = |node: Option<NodeId>| node.is_some_and(|it| lost.contains(&it));
     let current = before.mirrors.values().filter(|it| {
         let node = it.node(&state).filter(|it| is_up(it));
-        has_quorum && it.phase == Phase::Current && node.is_some()
+        has_quorum && it.phase == Phase::Current && node.is_some() && !it.awaits_source(before)
     });
     for item in Vec::from_iter(current).into_iter().flat_map(|it| &it.items) {
         let source = before.volumes.get(&item.source);
@@ -186,6 +186,14 @@ fn loss(before: &State, of: String, lost: &BTreeSet<NodeId>) -> Option<Loss> {
             format!("the shared volume {} is unavailable", it.name),
         )
     }));
+    // The node of a mirror has reserved room for the services that follow its data.
+    let mut missing = Vec::from_iter(missing);
+    missing.sort_by_key(|((key, service), _)| {
+        !before
+            .loaded
+            .get(*key)
+            .is_some_and(|it| before.mounts_source(&key.environment, &it.manifest, service))
+    });
     effects.extend(
         missing
             .into_iter()

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{Problem, ProblemKind, durability, losses};
 use crate::{
     State,
+    cluster::format::FormatLevel,
     cluster::node::Lease,
     data::{
         mirror::{MIRROR_CAPABILITY, Mirror, Phase},
@@ -121,6 +122,9 @@ pub fn of_mirror(state: &State, mirror: &Mirror) -> Option<Gap> {
         (_, Some(failure)) => Gap::lasting(format!(
             "its mirror on node {name} is not current: {failure}"
         )),
+        (Phase::Current, _) if mirror.is_unconfirmed => Gap::pending(format!(
+            "it is being compared with its mirror on node {name}"
+        )),
         (Phase::Current, _) => return None,
         (Phase::Closing { .. }, _) => {
             Gap::pending(format!("its mirror on node {name} is being opened"))
@@ -164,6 +168,8 @@ fn of_missing_mirror(
 #[must_use]
 pub fn gaps(state: &State, space: &Space) -> Vec<Gap> {
     let mut all = Vec::from_iter(durability::of_quorum(state).map(Gap::lasting));
+    let rebooting = state.nodes.values().filter(|it| it.is_rebooting());
+    all.extend(rebooting.map(|it| Gap::pending(format!("node {} is rebooting", it.name))));
     all.extend(copies(state, space).into_iter().filter_map(|it| {
         let Gap { text, is_pending } = it.gap?;
         let text = format!("{} of {}: {text}", it.data, it.environment);
@@ -213,6 +219,10 @@ pub fn summary(state: &State, gaps: &[Gap]) -> String {
 #[must_use]
 pub fn advice(state: &State) -> Vec<String> {
     let all = [
+        (
+            state.format_level() < FormatLevel::V5,
+            "a reboot without a drain can lose the last writes, until you run fleet cluster upgrade --finish",
+        ),
         (
             state.cluster.dns.is_none(),
             "visitors are still sent to a dead node, unless a load balancer checks the nodes; see fleet cluster dns --help",

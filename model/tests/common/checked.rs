@@ -465,10 +465,10 @@ fn only_replaced_were_withdrawn(
     withdrawn.all(has_successor) && is.iter().filter(|f| f.healthy()).count() >= viable
 }
 
-/// Whether the deadline of any drain has passed.
+/// Whether the deadline of any drain has passed, or a shutdown will not wait.
 fn any_drain_is_forced(state: &State) -> bool {
     let mut nodes = state.nodes.values();
-    nodes.any(|node| node.drain_is_forced(state.now))
+    nodes.any(|node| node.drain_is_forced(state.now) || node.handover_since().is_some())
 }
 
 fn begins_initial_snapshot(command: &Command) -> bool {

@@ -51,6 +51,8 @@ pub enum Part {
     Durable,
     /// PostgreSQL as the service `sql`, which users convert.
     DatabaseService,
+    /// It gets a standby in a protected cluster.
+    Mariadb,
     Cache,
     Timers,
     ReleaseCommand,
@@ -193,6 +195,13 @@ fn app_manifest(dice: &mut Dice<'_>, parts: &[Part], version: &str) -> Manifest 
                     ..ResourceSpec::default()
                 };
                 app.resources.insert(name("main"), spec);
+            }
+            Part::Mariadb => {
+                let spec = ResourceSpec {
+                    kind: "mariadb".to_owned(),
+                    ..ResourceSpec::default()
+                };
+                app.resources.insert(name("maria"), spec);
             }
             Part::Cache => {
                 let kind = "memcached".to_owned();

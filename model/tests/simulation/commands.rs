@@ -115,12 +115,12 @@ catalogue! {
     KeptCommand { User: Restore Purge; Node: Release; Leader: Expire FreeSpace; }
     KeyChange { User: Add Remove; }
     LoadResult { Leader: Running Failed Gone; }
-    MirrorStep { Leader: Copied Lagging Close Closed Discard; }
+    MirrorStep { Leader: Copied Lagging Close Closed Discard Unconfirmed Broken Retire HandOver; }
     MoveCommand { User: Begin Evacuate Cancel; [nested Step.step: MoveStep] }
     MoveStep { Leader: Copy Copied Stop Stopped Switch Started Interrupted Failed; }
     NodeChange {
         User: Drain Undrain Vote SetLabels Leave Remove;
-        Leader: Duplicate Unreachable Address;
+        Leader: Duplicate Unreachable Address Shutdown;
     }
     OffsiteCommand {
         User: SetBucket TurnOff Request;

@@ -48,6 +48,7 @@ impl World {
         if self.state().format_level() >= FormatLevel::V3 && self.random.one_in(4) {
             self.check_dry_run();
         }
+        self.check_promised_survival();
         // A replay has the original wording.
         if self.scrambler.is_none() {
             self.checked.replay();

@@ -23,6 +23,7 @@ impl World {
         let it = &mut self.machines[machine];
         (it.health, it.recovers_at) = (health, until);
         if health == Health::Off {
+            it.stopping_since = None;
             it.ingress.requests.clear();
             it.ingress.held.clear();
             let (random, has_faults) = (&mut self.random, self.has_faults);
@@ -34,7 +35,7 @@ impl World {
     }
 
     /// Chooses a machine, and prefers those with the server of a resource.
-    fn victim(&mut self) -> usize {
+    pub fn victim(&mut self) -> usize {
         let servers = Vec::from_iter(self.state().resource_processes().map(|it| it.1.node));
         let node = self
             .random
@@ -122,6 +123,28 @@ impl World {
         }
     }
 
+    pub fn break_mirror(&mut self) {
+        let all = Vec::from_iter(self.state().mirrors.keys().copied());
+        self.broken_mirror = self.random.pick(&all).copied();
+    }
+
+    /// All machines lose power, and return at different times.
+    pub fn cut_all_power(&mut self) {
+        let outage = Millis(self.random.between(5_000, 90_000));
+        for machine in 0..self.machines.len() {
+            let longest = if self.random.one_in(3) {
+                120_000
+            } else {
+                2_000
+            };
+            let until = self.after(0, longest).plus(outage);
+            self.set_health(machine, Health::Off, until);
+        }
+        self.elect_after(outage);
+        self.leader.observations.uptime = Some(Millis(0));
+        self.run_for(outage);
+    }
+
     /// Gives the servers of a machine a setting that prevents synchronous replication, for a while.
     pub fn make_server_unsafe(&mut self) {
         let machine = self.victim();
@@ -195,6 +218,10 @@ impl World {
     /// Elects a new leader after a delay. Proposals of the old one may still be committed.
     pub fn elect(&mut self) {
         let delay = Millis(self.random.between(200, 4_000));
+        self.elect_after(delay);
+    }
+
+    pub fn elect_after(&mut self, delay: Millis) {
         let late = std::mem::take(&mut self.leader.late);
         self.leader = Leader::new(self.now.plus(delay), self.clocks.cluster.plus(delay));
         self.leader.late = late;
@@ -247,6 +274,7 @@ impl World {
 
     pub fn end_faults(&mut self) {
         self.has_faults = false;
+        self.broken_mirror = None;
         self.correct_clocks();
         self.leader.observations.full_disks.clear();
         self.leader.observations.volume_shortages.clear();

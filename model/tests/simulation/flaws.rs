@@ -30,6 +30,7 @@ pub enum Flaw {
     RenameLeavesData,
     MirrorLacksFence,
     MirrorClaimsNewerData,
+    HandoverLacksLastRound,
     // Processes and traffic.
     LeaseNeverEnds,
     StoppingCountsAsStopped,

@@ -226,7 +226,11 @@ impl World {
             let leader = &mut self.leader;
             match message {
                 Message::Hello(findings) => self.welcome(node, findings),
-                Message::Heartbeat(sent) => {
+                Message::Heartbeat(sent, is_shutting_down) => {
+                    if let Some(node) = self.checked.state.nodes.get(&node) {
+                        leader.needs_plan |=
+                            leader.observations.record_shutdown(node, is_shutting_down);
+                    }
                     leader.heartbeats.insert(node, self.now);
                     leader.needs_plan |= leader.observations.record_worker_message(node, now);
                     self.send(machine, Message::Lease(sent));

@@ -90,6 +90,13 @@ fn in_use(state: &State) -> BTreeMap<String, VolumeId> {
     resources.chain(volumes).collect()
 }
 
+/// Whether a copy of a mirror has replaced its source in a shutdown, and so owes all its writes.
+pub fn is_handed_over(state: &State, copy: VolumeId) -> bool {
+    state
+        .move_of(copy)
+        .is_some_and(|it| it.switched && it.mirror.is_some() && it.revision == state.index)
+}
+
 /// Whether the user has asked for other data than the current.
 fn replaces_data(before: &State, command: &Command) -> bool {
     match command {
@@ -199,7 +206,9 @@ impl World {
             if let (Some(old), true) = (old, is_forced_switchover) {
                 ledger.owed.remove(&directory(state, *old));
                 ledger.abandoned.insert(*old);
-            } else if let Some(old) = old.filter(|_| !replaces_data(before, command)) {
+            } else if let Some(old) =
+                old.filter(|_| !replaces_data(before, command) || is_handed_over(state, new))
+            {
                 ledger.successors.insert(*old, new);
                 ledger.transfer(&directory(state, *old), directory(state, new));
             }

@@ -25,7 +25,8 @@ pub enum Message {
     /// The first message of a session: the volume directories on its disk.
     Hello(Vec<Finding>),
     /// With the true time at which it was sent.
-    Heartbeat(Time),
+    /// When it was sent, and whether the node is shutting down.
+    Heartbeat(Time, bool),
     Propose(Box<Command>),
     Databases(Vec<replication::Report>),
     Sizes(Vec<size::Report>),

@@ -1,10 +1,12 @@
 //! What the safety of a standby depends on in PostgreSQL. The WAL is a list of transactions.
+//!
+//! MariaDB differs in that it cannot rewind, and that the standby judges its own stream.
 
 use fleet_model::{
     ids::VolumeId,
     process::replication::{
         Duty, Settings, Stream,
-        driver::{Action, Driver, Server},
+        driver::{Action, Driver, Replica, Server},
     },
 };
 
@@ -46,6 +48,8 @@ pub struct Postgres {
     pub obstacle: Option<String>,
     /// Its disk hangs: it stays connected, and writes nothing.
     pub is_stalled: bool,
+    /// What a server of MariaDB reports while it is a standby.
+    pub replica: Option<Replica>,
 }
 
 impl Postgres {
@@ -63,6 +67,7 @@ impl Postgres {
             receives: false,
             obstacle: None,
             is_stalled: false,
+            replica: None,
         }
     }
 
@@ -102,7 +107,7 @@ impl Postgres {
     pub fn observe(&self, files: &Files) -> Server {
         let flushed = self.flushed_by(&self.duty.standby_name());
         let is_synchronous = self.settings.awaited == self.duty.standby_name();
-        Server {
+        let server = Server {
             is_writable: files.is_writable,
             timeline: files.timeline,
             settings: self.settings.clone(),
@@ -117,6 +122,25 @@ impl Postgres {
             flushed: flushed.filter(|_| is_synchronous).map(|at| at as u64),
             lag_bytes: flushed.map(|at| (files.wal.len() - at) as u64),
             ..Server::default()
+        };
+        match self.replica {
+            None => server,
+            Some(_) if files.is_writable => Server {
+                lag_bytes: None,
+                ..server
+            },
+            Some(replica) => {
+                let (stream, obstacle) = Replica {
+                    is_receiving: self.receives,
+                    ..replica
+                }
+                .judge(self.duty.mode);
+                Server {
+                    stream,
+                    obstacle: obstacle.or(server.obstacle.clone()),
+                    ..server
+                }
+            }
         }
     }
 

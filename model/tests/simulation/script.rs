@@ -154,6 +154,9 @@ const ACTIONS: &[Action] = {
         action("recover the cluster", &[], 1, Fault(World::recover_cluster)),
         action("protect", &[Protection], 2, Cluster(cluster::protection)),
         action("cut off a side of a mirror", &[Protection], 8, Fault(World::cut_off_mirror)),
+        action("reboot", &[Protection], 8, Fault(World::reboot_some)),
+        action("break a mirror", &[Protection], 2, Fault(World::break_mirror)),
+        action("cut all power", &[Protection], 1, Fault(World::cut_all_power)),
     ]
 };
 
@@ -257,6 +260,9 @@ fn parts(topic: Topic, level: FormatLevel, random: &mut Random) -> Vec<Part> {
     let mut parts = Vec::from_iter(chosen.map(|(part, ..)| part));
     if level >= FormatLevel::V4 && parts.contains(&Volume) && !parts.contains(&Postgres) {
         parts.push(DatabaseService);
+    }
+    if topic == Topic::Protection {
+        parts.extend(random.one_in(2).then_some(Mariadb));
     }
     parts
 }

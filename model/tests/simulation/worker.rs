@@ -184,7 +184,10 @@ impl World {
         let worker = &mut self.machines[machine].worker;
         if worker.session.is_some() && self.now.since(worker.last_heartbeat) >= Millis(1_000) {
             worker.last_heartbeat = self.now;
-            self.send(machine, Message::Heartbeat(self.now));
+            self.send(
+                machine,
+                Message::Heartbeat(self.now, self.machines[machine].stopping_since.is_some()),
+            );
             self.keep_house(machine);
         }
     }

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use fleet_model::{
-    Command, Detail, Outcome, State, Time, cluster::format::FormatLevel, ids::NodeId, time::Millis,
+    Command, Detail, Outcome, State, Time,
+    cluster::format::FormatLevel,
+    ids::{NodeId, VolumeId},
+    time::Millis,
 };
 use fleet_wire::Wire as _;
 
@@ -35,6 +38,8 @@ pub struct World {
     pub has_faults: bool,
     /// The machine whose disk hangs under its databases.
     pub stalled_machine: Option<usize>,
+    /// The mirror whose node cannot store a round.
+    pub broken_mirror: Option<VolumeId>,
     pub flaw: Option<Flaw>,
     pub scrambler: Option<Scrambler>,
     /// The replicated state, with its log and the checks of its invariants.
@@ -65,6 +70,10 @@ pub struct Machine {
     pub recovers_at: Time,
     /// When the leader has last received a report of its ingress.
     pub last_seen: Time,
+    /// When `fleetd stop` began, while that runs.
+    pub stopping_since: Option<Time>,
+    /// It is off after a shutdown that the cluster has recorded.
+    pub has_shut_down: bool,
     pub worker: Worker,
     pub ingress: Ingress,
 }
@@ -101,6 +110,9 @@ pub struct Stats {
     pub failovers: u64,
     pub moves: u64,
     pub mirror_failovers: u64,
+    pub handovers: u64,
+    /// The losses of a node after fleet has promised to survive any.
+    pub survivals: u64,
 }
 
 impl std::ops::AddAssign for Stats {
@@ -112,6 +124,8 @@ impl std::ops::AddAssign for Stats {
         self.failovers += other.failovers;
         self.moves += other.moves;
         self.mirror_failovers += other.mirror_failovers;
+        self.handovers += other.handovers;
+        self.survivals += other.survivals;
     }
 }
 
@@ -131,6 +145,8 @@ impl World {
             health: Health::Good,
             recovers_at: now,
             last_seen: now,
+            stopping_since: None,
+            has_shut_down: false,
             worker: Worker::default(),
             ingress: Ingress::default(),
         };
@@ -139,6 +155,7 @@ impl World {
             random: Random::new(setup.seed),
             has_faults: false,
             stalled_machine: None,
+            broken_mirror: None,
             flaw,
             scrambler: None,
             checked: CheckedState::new(),
@@ -277,6 +294,7 @@ impl World {
         let is_calm = self.is_idle() && self.machines.iter().all(|it| it.health == Health::Good);
         self.advance_clocks(if is_calm { Millis(1_000) } else { TICK });
         self.run_machines();
+        self.run_shutdowns();
         self.deliver();
         self.lead();
         for machine in 0..self.machines.len() {
@@ -294,7 +312,8 @@ impl World {
         let is_settled = |machine: usize| {
             let it = &self.machines[machine];
             let is_connected = it.worker.session.is_some() && it.ingress.session.is_some();
-            (is_connected || !self.reaches_leader(machine))
+            it.stopping_since.is_none()
+                && (is_connected || !self.reaches_leader(machine))
                 && (!it.runs() || it.worker.is_idle() && it.ingress.held.is_empty())
         };
         self.now.since(self.changed_at) >= Millis::seconds(3)

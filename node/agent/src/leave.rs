@@ -43,8 +43,9 @@ pub(super) async fn leave(
         // A forced leave prepares a restore or a new join, which need the data where it is.
         moves_data: !force,
         moves: Vec::new(),
+        has_ingress: true,
     };
-    let removal = wait_for_removal(&node, request, progress).await;
+    let removal = wait_for_removal(agent, &node, request, progress).await;
     let was_removed = removal.is_ok();
     match removal {
         Ok(warnings) => {
@@ -56,7 +57,12 @@ pub(super) async fn leave(
             tracing::warn!(%error, "leaving although the cluster has not removed this node");
             progress.report(&format!("{error}; leaving anyway")).await;
         }
-        Err(error) => return Err(error),
+        Err(error) => {
+            if let Err(error) = agent.processes.ensure(&node).await {
+                tracing::error!("cannot start the ingress again: {error:#}");
+            }
+            return Err(error);
+        }
     }
     progress.report("stopping the processes of this node").await;
     // Clearing `agent.node` ends the task that runs frontends, and the task that would restart the
@@ -124,6 +130,7 @@ fn current_node(agent: &Agent) -> Result<Arc<Node>, MembershipError> {
 /// Repeats the request for as long as the cluster moves this node's data, and reports the progress.
 /// Returns the cluster's warnings.
 async fn wait_for_removal(
+    agent: &Agent,
     node: &Node,
     mut request: wire::LeaveRequest,
     progress: &Progress,
@@ -147,6 +154,10 @@ async fn wait_for_removal(
         }
         if response.pending != reported {
             progress.report(&response.pending).await;
+        }
+        if response.stop_ingress {
+            super::processes::drain_ingresses(&agent.supervisor).await;
+            request.has_ingress = false;
         }
         (reported, request.moves, retry_until) = (response.pending, response.moves, None);
     }
@@ -175,7 +186,7 @@ async fn request_removal(
     Err(MembershipError::Unreachable(errors.join("; ")))
 }
 
-async fn membership_client(
+pub(super) async fn membership_client(
     node: &Node,
     address: &Endpoint,
 ) -> Result<MembershipClient<Channel>, Status> {

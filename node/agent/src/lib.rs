@@ -10,6 +10,7 @@ mod disk_usage;
 mod emergency_space;
 mod executable;
 mod gateway_port;
+mod handover;
 mod ingress_ports;
 mod init;
 mod join;

@@ -166,8 +166,8 @@ mod tests {
     use bytes::Bytes;
     use fleet_proto::internal::{
         LeaveRequest, LeaveResponse, MemberAddresses, RegisterRequest, RegisterResponse,
-        RenewExpiredRequest, RenewExpiredResponse, RenewRequest, RenewResponse, TrustRequest,
-        TrustResponse,
+        RenewExpiredRequest, RenewExpiredResponse, RenewRequest, RenewResponse, ShutdownRequest,
+        ShutdownResponse, TrustRequest, TrustResponse,
     };
     use http_body_util::Full;
     use tonic::{Code, Request, Response, Status, body::Body};
@@ -188,6 +188,13 @@ mod tests {
 
         async fn leave(&self, _: Request<LeaveRequest>) -> Result<Response<LeaveResponse>, Status> {
             Err(Status::unimplemented("leave"))
+        }
+
+        async fn shutdown(
+            &self,
+            _: Request<ShutdownRequest>,
+        ) -> Result<Response<ShutdownResponse>, Status> {
+            Err(Status::unimplemented("shutdown"))
         }
 
         async fn trust(&self, _: Request<TrustRequest>) -> Result<Response<TrustResponse>, Status> {

@@ -3,6 +3,7 @@
 
 #[cfg(feature = "node")]
 mod connect;
+mod list;
 mod pack;
 mod record;
 #[cfg(feature = "node")]
@@ -15,9 +16,14 @@ use std::{io, path::Path};
 
 use fleet_proto::v1::SessionCommand;
 
+pub use self::{
+    list::list,
+    pack::{pack, pack_open},
+    record::Totals,
+    unpack::unpack,
+};
 #[cfg(feature = "node")]
-pub use self::run::run;
-pub use self::{pack::pack, record::Totals, unpack::unpack};
+pub use self::{pack::open_in, run::run};
 
 /// A tool and its arguments, as described in `fleet/v1/exec.proto`.
 #[derive(Clone, Debug, PartialEq, Eq)]

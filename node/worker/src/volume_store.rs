@@ -15,6 +15,7 @@
 
 mod file_system;
 mod found;
+mod mirror;
 #[cfg(test)]
 mod tests;
 mod tools;

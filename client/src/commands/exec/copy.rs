@@ -1,11 +1,14 @@
 //! `fleet cp`: the source side packs the files into an archive, and the destination side unpacks
 //! it.
 
+mod kept;
+
 use std::io;
 use std::path::Path;
 
 use fleet_exec::client::Streams;
 use fleet_exec::tools::{self, Tool, Totals};
+use fleet_proto::v1::ReadKeptRequest;
 use futures::StreamExt as _;
 use tokio::sync::mpsc;
 
@@ -17,16 +20,35 @@ use crate::session::Session;
 
 pub(crate) async fn run(session: &mut Session, options: CopyArgs) -> Result {
     let directory = session.invocation.directory.clone();
+    if let Some(id) = options.kept
+        && options.destination.is_none()
+    {
+        return kept::list(session, id, options.source).await;
+    }
+    let destination = options.destination.unwrap_or_default();
     let totals = match (
+        options.kept,
         parse_remote_path(&options.source),
-        parse_remote_path(&options.destination),
+        parse_remote_path(&destination),
     ) {
-        (Some((target, path)), None) => {
-            let (name, destination) = (base_name(&path), directory.join(&options.destination));
+        (Some(id), ..) => {
+            let (name, destination) = (base_name(&options.source), directory.join(destination));
+            let request = ReadKeptRequest {
+                id,
+                path: options.source,
+                without_data: false,
+            };
+            kept::read(session, request, move |from| {
+                tools::unpack(from, &destination, &name)
+            })
+            .await?
+        }
+        (_, Some((target, path)), None) => {
+            let (name, destination) = (base_name(&path), directory.join(&destination));
             let unpack = move |from, _: &mut _, _: &mut _| tools::unpack(from, &destination, &name);
             transfer(session, target, Tool::Pack { path }, unpack).await?
         }
-        (None, Some((target, path))) if !options.source.is_empty() => {
+        (_, None, Some((target, path))) if !options.source.is_empty() => {
             let (name, source) = (base_name(&options.source), directory.join(&options.source));
             let unreadable = |error| Failure::unreadable(Path::new(&options.source), &error);
             source.metadata().map_err(unreadable)?;

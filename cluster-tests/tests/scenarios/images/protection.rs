@@ -8,6 +8,7 @@
     reason = "the tests show what each fault has cost"
 )]
 
+mod events;
 mod mariadb;
 mod writers;
 
@@ -63,6 +64,7 @@ struct Trial {
     writers: Writers,
     /// The writes that each store has lost so far.
     lost: BTreeMap<&'static str, BTreeSet<u64>>,
+    _registry: (Registry, tokio::task::JoinSet<()>),
 }
 
 fn survive(stores: &[&'static str], faults: &[(Fault, Side)]) -> Result<()> {
@@ -91,29 +93,10 @@ fn with_trial(
     stores: &[&'static str],
     test: impl AsyncFnOnce(&mut Trial) -> Result<()>,
 ) -> Result<()> {
-    let has_mariadb = stores.contains(&"mariadb");
-    let engines = &["redis:7.2", "mariadb:11.4"][..=usize::from(has_mariadb)];
-    if images::check_machine().is_ok() {
-        engines
-            .iter()
-            .try_for_each(|it| images::base_image(it).map(drop))?;
-    }
+    prepare_images(stores)?;
     isolated("python:3.11", async {
-        let cluster = Cluster::start_in_namespaces(3).await?;
-        let registry = Registry::start_mirror(&cluster, "python:3.11").await?;
-        engines
-            .iter()
-            .try_for_each(|it| registry.add_base(it).map(drop))?;
-        let _forwarding = cluster.lan()?.forward(registry.address())?;
-        let app = Project::copy_of(&cluster, "diary", "cluster-tests/fixtures/diary").await?;
-        if !has_mariadb {
-            app.replace("fleet.yml", "  mariadb: {type: mariadb}\n", "")?;
-            app.replace("fleet.yml", ", mariadb]", "]")?;
-        }
-        app.cli.line("env guard prod 0").await?;
-        app.cli.line("--timeout 10m deploy").await?;
-        let writers = Writers::start(&app, stores, cluster.nodes[0].http());
-        writers.progress(5).await?;
+        let mut trial = Trial::start(Cluster::start_in_namespaces(3).await?, stores, "").await?;
+        let app = &trial.app;
         app.cli
             .expect_failure(1, &["nothing was done"], &["cluster", "protect"])
             .await?;
@@ -124,13 +107,6 @@ fn with_trial(
             "{shown}"
         );
 
-        let lost = stores.iter().map(|it| (*it, BTreeSet::new())).collect();
-        let mut trial = Trial {
-            cluster,
-            app,
-            writers,
-            lost,
-        };
         Box::pin(test(&mut trial)).await?;
         trial.until_protected().await?;
         trial.app.cli.line("cluster protect --off --yes").await?;
@@ -139,10 +115,70 @@ fn with_trial(
     })
 }
 
+fn images_of(stores: &[&str]) -> Vec<&'static str> {
+    let mut all = vec!["redis:7.2", "mariadb:11.4", "postgres:17"];
+    all.retain(|image| {
+        ["redis"]
+            .iter()
+            .chain(stores)
+            .any(|it| image.starts_with(it))
+    });
+    all
+}
+
+/// It may download packages, so it must precede [`isolated`].
+fn prepare_images(stores: &[&str]) -> Result<()> {
+    let mut all = images_of(stores)
+        .into_iter()
+        .filter(|_| images::check_machine().is_ok());
+    all.try_for_each(|it| images::base_image(it).map(drop))
+}
+
 /// The node of each store, and that of its mirror or standby.
 type Places = BTreeMap<String, [String; 2]>;
 
 impl Trial {
+    /// `keys` are further keys of the service with the volume.
+    async fn start(cluster: Cluster, stores: &[&'static str], keys: &str) -> Result<Self> {
+        let registry = Registry::start_mirror(&cluster, "python:3.11").await?;
+        images_of(stores)
+            .into_iter()
+            .try_for_each(|it| registry.add_base(it).map(drop))?;
+        let forwarding = cluster.lan()?.forward(registry.address())?;
+        let app = Project::copy_of(&cluster, "diary", "cluster-tests/fixtures/diary").await?;
+        if !stores.contains(&"mariadb") {
+            app.replace("fleet.yml", "  mariadb: {type: mariadb}\n", "")?;
+            app.replace("fleet.yml", ", mariadb]", "]")?;
+        }
+        if stores.contains(&"postgres") {
+            app.replace(
+                "fleet.yml",
+                "services:",
+                "  postgres: {type: postgres}\nservices:",
+            )?;
+            app.replace("fleet.yml", "[redis", "[postgres, redis")?;
+        }
+        if stores.contains(&"web") {
+            // The requests of a service wait while its Redis moves, which would hide the other pauses.
+            app.replace("fleet.yml", "redis, ", "")
+                .or_else(|_| app.replace("fleet.yml", "redis]", "]"))?;
+            app.append("fleet.yml", "  queue: {build: ., port: 8000, scale: 2, resources: [redis], termination: {grace: 1}}\n")?;
+        }
+        app.replace("fleet.yml", "volumes:", &format!("{keys}volumes:"))?;
+        app.cli.line("env guard prod 0").await?;
+        app.cli.line("--timeout 10m deploy").await?;
+        let writers = Writers::start(&app, stores, cluster.nodes[0].http());
+        writers.progress(5).await?;
+        let lost = stores.iter().map(|it| (*it, BTreeSet::new())).collect();
+        Ok(Self {
+            cluster,
+            app,
+            writers,
+            lost,
+            _registry: (registry, forwarding),
+        })
+    }
+
     async fn places(&self, node: usize) -> Result<Places> {
         let it = self.cluster.api(node)?.environment("diary", "prod").await?;
         let volumes = it
@@ -227,31 +263,23 @@ impl Trial {
         }
         self.cluster.wait_until_ready().await?;
         for store in Vec::from_iter(self.lost.keys().copied()) {
-            let checked = self
-                .check(store, (before[store][0] == name).then_some(victim), began)
-                .await;
+            let checked = self.check(store, before[store][0] == name, began).await;
             checked.context(store)?;
         }
         Ok(())
     }
 
-    /// `old` is the node that the store has left.
-    async fn check(
-        &mut self,
-        store: &'static str,
-        old: Option<usize>,
-        fault: Instant,
-    ) -> Result<()> {
+    async fn check(&mut self, store: &'static str, has_moved: bool, fault: Instant) -> Result<()> {
         let (acknowledged, missing) = self.writers.compare(store).await?;
         let lost = &missing - &self.lost[store];
         self.lost.insert(store, missing);
-        let Some(old) = old.filter(|_| store != "mariadb") else {
+        if !has_moved || store == "mariadb" {
             ensure!(
                 lost.is_empty(),
                 "it has lost {lost:?}, although no mirror took over"
             );
             return Ok(());
-        };
+        }
         if let Some((first, last)) = lost.first().zip(lost.last()) {
             let span = acknowledged[last] - acknowledged[first];
             eprintln!("  {store} has lost {} writes of {span:.1?}", lost.len());
@@ -264,7 +292,7 @@ impl Trial {
                 "the surviving writes are no prefix: {lost:?}"
             );
         }
-        let kept = self.read_kept(store, old).await?;
+        let kept = self.read_kept(store).await?;
         ensure!(
             lost.is_subset(&kept),
             "the kept copy lacks {:?}",
@@ -282,14 +310,18 @@ impl Trial {
     }
 
     /// Reads the old data of a store as the hint in `fleet kept` proposes, and removes it.
-    async fn read_kept(&self, store: &str, node: usize) -> Result<BTreeSet<u64>> {
+    async fn read_kept(&self, store: &str) -> Result<BTreeSet<u64>> {
         let cli = &self.app.cli;
         let id = &self.kept_id(store).await?;
         if store == "sqlite" {
-            let cluster = self.cluster.api(node)?.status().await?.cluster_id;
-            let file = self.cluster.nodes[node]
-                .dir
-                .join(format!("volumes/{cluster}/{id}/data/diary.db"));
+            let files = cli.retry(&["cp", "--kept", id, "."]).await?;
+            ensure!(files.stdout.contains(" diary.db\n"), "{files}");
+            cli.expect_failure(4, &["No such file"], &["cp", "--kept", id, "../label"])
+                .await?;
+            let directory = self.cluster.path().join(format!("rescued-{id}"));
+            cli.line(&format!("cp --kept {id} . {}", directory.display()))
+                .await?;
+            let file = directory.join("diary.db");
             let script = "import sqlite3, sys; print(sqlite3.connect(sys.argv[1]).execute('SELECT n FROM numbers').fetchall())";
             let rows = run(Command::new("/usr/bin/python3")
                 .args(["-c", script])

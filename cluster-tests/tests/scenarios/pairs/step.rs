@@ -54,6 +54,8 @@ pub(super) enum Step {
     /// Protects the cluster. That need not succeed while a node is out of service.
     Protect,
     KillLeader,
+    /// Stops the victim if it is alive, or else the node with Redis, and starts it again.
+    Reboot,
     /// Makes the node with the least data that has no second copy the victim.
     ChooseVictim,
     /// Moves that data away, and kills all processes of the victim.
@@ -224,6 +226,7 @@ impl Step {
                 faults::wait_for_replacement(node, &killed).await?;
                 world.cluster.leader().await?;
             }
+            Self::Reboot => reboot(world).await?,
             Self::ChooseVictim => choose_victim(world).await?,
             Self::KillVictim => kill_victim(world).await?,
             Self::ReleaseVictim => {
@@ -398,6 +401,26 @@ async fn kill_victim(world: &mut World) -> Result<()> {
     Ok(())
 }
 
+async fn reboot(world: &mut World) -> Result<()> {
+    let name = match &world.victim {
+        // A reboot of another node would end the quorum.
+        Some(victim) if victim.is_dead => return Ok(()),
+        Some(victim) => victim.name.clone(),
+        None => single_copies(world)
+            .await?
+            .remove("queue")
+            .context("Redis has no volume")?,
+    };
+    world.use_nodes_except(&name)?;
+    let index = world.cluster.index_of(&name)?;
+    world.cluster.nodes[index].stop().await?;
+    world.cluster.nodes[index].start().await?;
+    if world.victim.is_none() {
+        State::NodesReady.wait(world).await?;
+    }
+    Ok(())
+}
+
 async fn replace_node(world: &mut World) -> Result<Command> {
     let queue = single_copies(world).await?.remove("queue");
     let default = Victim {
@@ -413,8 +436,6 @@ async fn replace_node(world: &mut World) -> Result<Command> {
     let new = world.cluster.nodes.last().context("no node")?;
     workload::wait_until_served(new.http(), &world.host(), "/up").await?;
     world.use_nodes_except(&name)?;
-    // A node that has left no longer reaches the frontends, not even for requests in flight.
-    world.ledger.drain().await?;
     let node = &world.cluster.nodes[world.cluster.index_of(&name)?];
     Ok(match is_dead {
         true => Command {

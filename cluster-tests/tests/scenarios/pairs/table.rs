@@ -168,6 +168,13 @@ pub(super) const OPERATIONS: &[Operation] = &[
         steps: &[Step::KillLeader],
         ..OPERATION
     },
+    // docs/reference/install.md: data without a replica is unavailable while its node is off.
+    Operation {
+        name: "reboot",
+        steps: &[Step::Reboot],
+        pause: Pause::All,
+        ..OPERATION
+    },
     Operation {
         name: "upgrade_fleet",
         steps: &[Step::Upgrade],

@@ -52,6 +52,7 @@ types! {
     problem: Cluster { opened(key, severity), closed(key), muted(key, for_ms) }
     node: Node {
         joined(address), new(), ready(), suspect(), lost(), draining(), drained(), undrained(),
+        shutdown(),
         vote_changed(), labels_changed(), address_changed(address), unreachable(), reachable(),
         duplicated(), leaving(), removed(),
     }

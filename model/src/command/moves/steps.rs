@@ -10,6 +10,7 @@ use crate::{
     cluster::event,
     command::{Action, Step, frontend, job, resource},
     data::kept::{Doubt, Reason},
+    data::mirror,
     data::moves::{Item, Move, PAUSE_DEADLINE, Phase, Space},
     data::volume::{Attachment, Directory, Kind, Volume},
     ids::{NodeId, VolumeId},
@@ -81,7 +82,16 @@ pub(super) fn apply(state: &mut State, mut it: Move, step: MoveStep) -> Option<(
         }
         (MoveStep::Switch, Phase::Finishing) => match conflict(state, &it) {
             Some(reason) => fail(state, it, reason),
-            None => switch(state, it),
+            None => match it.mirror {
+                Some(id) => {
+                    // Its node must first make the copies volumes. `complete_handover` follows.
+                    let mirror = state.mirrors.get_mut(&id).filter(|it| !it.is_closing())?;
+                    mirror.phase = mirror::Phase::Closing { was_current: true };
+                    (mirror.failure, mirror.revision) = (None, state.index);
+                    put(state, it);
+                }
+                None => switch(state, it),
+            },
         },
         (MoveStep::Started { problem }, Phase::Starting) => {
             it.failure = it.failure.or(problem);
@@ -150,7 +160,7 @@ fn pause(state: &mut State, mut it: Move, took: Millis) {
         return fail(state, it, reason);
     }
     if let Some(tied) = left_behind(&before, &it) {
-        if before.move_of(tied.id).is_some_and(Move::is_undecided) {
+        if it.mirror.is_some() || before.move_of(tied.id).is_some_and(Move::is_undecided) {
             return fail(state, it, now_tied_to(tied));
         }
         add_item(state, &mut it, tied);
@@ -199,6 +209,16 @@ fn conflict(state: &State, it: &Move) -> Option<String> {
     }
     let writer = it.writer(state).map(|name| format!("{name} still uses it"));
     writer.or_else(|| left_behind(state, it).map(now_tied_to))
+}
+
+/// Called when the mirror of a handover is closed. Returns whether its copies have replaced the sources.
+pub(in crate::command) fn complete_handover(state: &mut State, it: Move) -> bool {
+    if let Some(reason) = moves::failure(state, &it).or_else(|| conflict(state, &it)) {
+        fail(state, it, reason);
+        return false;
+    }
+    switch(state, it);
+    true
 }
 
 fn switch(state: &mut State, mut it: Move) {
@@ -272,14 +292,12 @@ pub(in crate::command) fn keep_copy(state: &mut State, source: VolumeId, copy: V
 
 /// Lets its mirror, the snapshots in progress and the record of the last restore follow the data.
 fn redirect(state: &mut State, source: VolumeId, copy: VolumeId, node: NodeId) {
-    let (index, mirror) = (state.index, state.mirror_of(source).map(|it| it.id));
-    if let Some(mirror) = mirror.and_then(|id| state.mirrors.get_mut(&id)) {
-        let items = mirror.items.iter_mut();
-        items
-            .filter(|it| it.source == source)
-            .for_each(|it| it.source = copy);
-        mirror.revision = index;
-    }
+    let index = state.index;
+    update(&mut state.mirrors, |mirror| {
+        for item in mirror.items.iter_mut().filter(|it| it.source == source) {
+            (item.source, mirror.revision) = (copy, index);
+        }
+    });
     update(&mut state.snapshots, |snapshot| {
         let pending = snapshot.parts.iter_mut().filter(|part| part.data.is_none());
         for part in pending.filter(|part| part.source.volume == source) {
@@ -299,9 +317,14 @@ fn redirect(state: &mut State, source: VolumeId, copy: VolumeId, node: NodeId) {
 pub(super) fn fail(state: &mut State, mut it: Move, reason: String) {
     for item in &it.items {
         let copy = state.volumes.get(&item.copy);
-        if copy.is_some_and(|copy| copy.kind == Kind::Temporary) {
+        if it.mirror.is_none() && copy.is_some_and(|copy| copy.kind == Kind::Temporary) {
             state.discard_volume(item.copy);
         }
+    }
+    // The sources get further writes, which a mirror that is closing no longer receives.
+    let mirror = it.mirror.and_then(|id| state.mirrors.get_mut(&id));
+    if let Some(mirror::Phase::Closing { was_current }) = mirror.map(|it| &mut it.phase) {
+        *was_current = false;
     }
     let (from, evacuates) = (it.from.node, it.evacuates);
     let consequence = format!("the move of {it} of {} has failed", it.environment);
@@ -344,7 +367,9 @@ fn undrain_for_users(state: &mut State, it: &Move) {
     for id in nodes.collect::<BTreeSet<NodeId>>() {
         let (now, index) = (state.now, state.index);
         let node = state.nodes.get_mut(&id);
-        if let Some(node) = node.filter(|node| node.draining && !node.drain_is_forced(now)) {
+        if let Some(node) = node
+            .filter(|node| node.draining && node.shutdown.is_none() && !node.drain_is_forced(now))
+        {
             (node.draining, node.drain_until, node.revision) = (false, None, index);
             let name = node.name.clone();
             let message = format!("node {name} takes frontends again, for the users of {it}");

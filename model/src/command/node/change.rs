@@ -12,6 +12,7 @@ use crate::{
     State,
     cluster::event,
     cluster::node::{Lease, Node, Role, Vote},
+    cluster::shutdown::{Phase, Shutdown},
     command::checks::{find_node, refuse_if_used_by_jobs},
     command::{Code, Detail, Rejection, build, volume::refuse_if_node_has_volumes},
     ids::NodeId,
@@ -57,6 +58,14 @@ pub enum NodeChange {
     /// The node advertises another address.
     #[wire(10)]
     Address(String),
+    /// From the planner: the shutdown of the node enters a phase, or ends.
+    #[wire(11)]
+    Shutdown {
+        #[wire(1)]
+        phase: Option<Phase>,
+        #[wire(2)]
+        expected_revision: u64,
+    },
 }
 
 const MAX_LABELS: usize = 64;
@@ -89,6 +98,12 @@ pub(in crate::command) fn change(
         NodeChange::Address(address) => {
             event::node::address_changed(address.clone(), set_address(state, &node, address)?)
         }
+        NodeChange::Shutdown {
+            expected_revision, ..
+        } if expected_revision != node.revision => {
+            return Err(Rejection::stale("the node"));
+        }
+        NodeChange::Shutdown { phase, .. } => set_shutdown(state, &node, phase),
         NodeChange::Leave => event::node::leaving(leave(state, &node)?),
         NodeChange::Unreachable(true) => {
             event::node::unreachable(set_unreachable(state, &node, true)?)
@@ -121,10 +136,43 @@ fn set_address(state: &mut State, node: &Node, address: String) -> Result<String
     Ok(event)
 }
 
+fn set_shutdown(state: &mut State, node: &Node, phase: Option<Phase>) -> event::Description {
+    let (since, is_drained) = (state.now, node.is_drained_by_user());
+    let owns_drain = phase == Some(Phase::Announced) && !is_drained;
+    edit(state, node.id, |node| {
+        node.rebooted_at = (node.is_rebooting() && phase.is_none()).then_some(since);
+        node.draining = is_drained || owns_drain;
+        node.shutdown = phase.map(|phase| Shutdown {
+            phase,
+            since,
+            owns_drain,
+        });
+    });
+    state.postpone_rebalancing();
+    let name = &node.name;
+    match phase {
+        Some(Phase::Announced) => event::node::shutdown(format!("node {name} is shutting down")),
+        Some(Phase::Presumed) => event::node::shutdown(format!(
+            "node {name} may have shut down with the other nodes"
+        )),
+        Some(Phase::Overdue) => {
+            event::node::lost(format!("node {name} has not returned from its shutdown"))
+        }
+        None => event::node::ready(format!("node {name} is running again")),
+    }
+}
+
+fn drain_for_user(node: &mut Node) {
+    node.draining = true;
+    if let Some(shutdown) = &mut node.shutdown {
+        shutdown.owns_drain = false;
+    }
+}
+
 fn drain(state: &mut State, node: &Node, deadline: Option<Millis>) -> String {
     let until = deadline.map(|deadline| state.now.plus(deadline));
     edit(state, node.id, |node| {
-        node.draining = true;
+        drain_for_user(node);
         // Keep an existing deadline if none is given, as when `node leave` follows `node drain`.
         node.drain_until = until.or(node.drain_until);
     });
@@ -154,7 +202,13 @@ fn undrain(state: &mut State, node: &Node) -> Result<String, Rejection> {
         .hint("join it again when it has left: fleet node join"));
     }
     edit(state, node.id, |node| {
-        node.draining = false;
+        // A node that is shutting down takes frontends only after its return.
+        let shutdown = node
+            .shutdown
+            .as_mut()
+            .filter(|it| it.phase == Phase::Announced);
+        node.draining = shutdown.is_some();
+        shutdown.into_iter().for_each(|it| it.owns_drain = true);
         node.drain_until = None;
     });
     state.postpone_rebalancing();
@@ -239,7 +293,10 @@ fn label(
     Ok(Some(message))
 }
 
-fn leave(state: &mut State, node: &Node) -> Result<String, Rejection> {
+/// # Errors
+/// If the cluster cannot do without the node.
+pub fn check_leave(state: &State, id: NodeId) -> Result<(), Rejection> {
+    let node = find_node(state, id)?;
     let name = &node.name;
     let is_other_member = |other: &Node| other.id != node.id && !other.leaving;
     if node.has(Role::Control) && !state.nodes_with(Role::Control).any(is_other_member) {
@@ -256,12 +313,16 @@ fn leave(state: &mut State, node: &Node) -> Result<String, Rejection> {
         )
         .hint("promote another first: fleet node promote NODE"));
     }
-    refuse_if_node_has_volumes(state, node.id)?;
+    refuse_if_node_has_volumes(state, id)
+}
+
+fn leave(state: &mut State, node: &Node) -> Result<String, Rejection> {
+    check_leave(state, node.id)?;
     edit(state, node.id, |node| {
         node.leaving = true;
-        node.draining = true;
+        drain_for_user(node);
     });
-    Ok(format!("node {name} is leaving"))
+    Ok(format!("node {} is leaving", node.name))
 }
 
 fn set_unreachable(

@@ -8,12 +8,17 @@ use std::collections::BTreeMap;
 use super::{Draft, Reconciler, shut_down};
 use crate::{
     State,
+    cluster::shutdown::HANDOVER_DEADLINE,
     ids::{LoadedKey, ServiceName},
     placement,
     placement::drain::{self, WaitReason},
     process::frontend::{Desired, Frontend},
     rules::report::{Reason, Waiting},
+    time::Millis,
 };
+
+/// How long a shutdown waits for a replacement. The rest of its time is for requests in flight.
+const REPLACE_WITHIN: Millis = Millis(HANDOVER_DEADLINE.0 / 2);
 
 /// Returns the frontends on draining nodes, by release.
 pub(super) fn frontends(state: &State) -> BTreeMap<&LoadedKey, Vec<&Frontend>> {
@@ -42,6 +47,31 @@ pub(super) fn enforce_deadlines(state: &State, draft: &mut Draft) {
         let remaining = state.frontends_on(node.id);
         for frontend in remaining.filter(|f| f.desired == Desired::Run) {
             shut_down(frontend, &why, draft);
+        }
+    }
+}
+
+/// Withdraws the frontends of a node that is shutting down if they get no replacement in time, so
+/// that their requests finish. The last frontends of a service serve until the node stops them.
+pub(super) fn withdraw_for_shutdowns(state: &State, draft: &mut Draft) {
+    for (node, since) in state
+        .nodes
+        .values()
+        .filter_map(|it| Some((it.id, it.handover_since()?)))
+    {
+        let is_late = draft.has_come(since.plus(REPLACE_WITHIN));
+        for frontend in state
+            .frontends_on(node)
+            .filter(|it| it.holds_slot() && drain::has_stand_in(state, it))
+        {
+            if is_late
+                || matches!(
+                    drain::describe(state, frontend).reason,
+                    WaitReason::Stuck { .. }
+                )
+            {
+                shut_down(frontend, "its node is shutting down", draft);
+            }
         }
     }
 }

@@ -23,7 +23,7 @@ pub(super) fn problems(
             .about(node.map_or(&problem.subject, |it| &it.name));
         // A drained node has no work, and may be off for its maintenance.
         problem.noted_if(node.is_some_and(|it| {
-            it.draining
+            it.is_drained_by_user()
                 && state
                     .volumes_on(it.id)
                     .all(|it| state.is_mirror_copy(it.id))

@@ -15,6 +15,9 @@ const MAX_GAP: Millis = Millis::seconds(12);
 /// A problem closes when it has been absent for its delay, but at most for this time. A new leader
 /// closes none for as long, because it lacks reports.
 const CLOSE_AFTER: Millis = Millis::seconds(30);
+/// How long a node and its replicas may take to catch up after a reboot.
+const CATCH_UP_TIME: Millis = Millis::seconds(60);
+
 const MAX_PER_COMMAND: usize = 200;
 /// Further problems are listed, but not sent.
 const MAX_STORED: usize = 5_000;
@@ -85,7 +88,9 @@ impl Tracker {
                 .recent(key.clone(), is_note, now)
                 .unwrap_or(now.minus(problem.age));
             self.seen.insert((key.clone(), is_note), [since, now]);
-            let is_due = !is_note && now.since(since) >= problem.kind.delay();
+            let is_due = !is_note
+                && now.since(since) >= problem.kind.delay()
+                && !is_part_of_reboot(state, &problem, now);
             if is_due && opened.len() < room && state.open_incident(&key).is_none() {
                 opened.insert(key.clone(), since);
             }
@@ -125,5 +130,23 @@ impl Tracker {
     pub(super) fn recent(&self, key: Key, is_note: bool, now: Time) -> Option<Time> {
         let [first, last] = *self.seen.get(&(key, is_note))?;
         (last <= now && now.since(last) <= MAX_GAP).then_some(first)
+    }
+}
+
+/// A node and its replicas are missing in each reboot. That is listed, so that a script can wait for
+/// its end, but it causes no alert. What the reboot stops has problems of its own.
+fn is_part_of_reboot(state: &State, problem: &Problem, now: Time) -> bool {
+    use ProblemKind::*;
+    let is_catching_up = |at: Time| now.since(at) < CATCH_UP_TIME;
+    let mut nodes = state
+        .nodes
+        .values()
+        .filter(|it| it.is_rebooting() || it.rebooted_at.is_some_and(is_catching_up));
+    match problem.kind {
+        Unprotected | DatabaseUnprotected => nodes.next().is_some(),
+        NotFollowing | NoQuorum | AgentLost | IngressLost | GatewayLost | NodeUnreachable => {
+            nodes.any(|it| Some(it.id) == problem.node)
+        }
+        _ => false,
     }
 }

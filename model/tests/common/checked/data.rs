@@ -3,7 +3,10 @@
 use fleet_model::{
     Command, State,
     cluster::node::Lease,
-    command::{KeptCommand, ReplicationStep, ResourceCommand, SnapshotCommand},
+    command::{
+        KeptCommand, MirrorStep, ProtectionChange, ReplicationStep, ResourceCommand,
+        SnapshotCommand,
+    },
     data::{kept::Reason, volume::Kind},
     ids::VolumeId,
 };
@@ -47,6 +50,16 @@ pub(super) fn volumes_are_kept(before: &State, after: &State, command: &Command,
                     ..
                 },
             ) => kept.reason == Reason::Standby,
+            Command::Protection(change) => {
+                kept.reason == Reason::Standby
+                    && matches!(
+                        **change,
+                        ProtectionChange::Mirror {
+                            step: MirrorStep::Copied,
+                            ..
+                        }
+                    )
+            }
             _ => false,
         };
         assert!(is_allowed, "kept volume {id} is deleted early {context}");

@@ -222,6 +222,33 @@ fn frontends_follow_a_lost_volume_to_the_node_where_it_is_restored() {
 }
 
 #[test]
+fn lost_data_is_not_restored_while_its_newest_snapshot_is_coming_from_the_bucket() {
+    let mut shop = shop();
+    shop.take_snapshot("first", None);
+    shop.lose_node_by_id(shop.data()[1].1);
+    shop.set_bucket("s3://a", 1, None).unwrap();
+    let check = |state: &_, selection: &Selection| {
+        restores::check_nothing_is_returning(state, &prod(), selection).map_err(|it| it.code)
+    };
+    assert_eq!(check(shop.state(), &only_lost_data()), Ok(()));
+
+    let mut state = shop.state().clone();
+    for id in shop.state().snapshots.keys() {
+        let parts = state.snapshots[id]
+            .parts
+            .iter_mut()
+            .flat_map(|it| &mut it.data);
+        parts.for_each(|it| it.blob.replicas.clear());
+    }
+    assert_eq!(check(&state, &only_lost_data()), Err(Code::NotReady));
+    let named = Selection {
+        snapshot: Some(name("older")),
+        ..only_lost_data()
+    };
+    assert_eq!(check(&state, &named), Ok(()));
+}
+
+#[test]
 fn a_restore_fails_if_the_node_of_a_filled_volume_is_lost() {
     let mut shop = shop();
     shop.take_snapshot("first", None);

@@ -45,7 +45,12 @@ struct Output {
 
 /// Returns the work that needs a task, with its revision.
 fn pending(state: &State) -> Vec<(Work, u64)> {
-    let has_pass = |it: &&Move| matches!(it.phase, Phase::Copying { .. } | Phase::Finishing);
+    let has_pass = |it: &&Move| {
+        matches!(
+            (it.phase, it.mirror),
+            (Phase::Copying { .. }, _) | (Phase::Finishing, None)
+        )
+    };
     let moves = state.running_moves().filter(has_pass);
     let moves = moves.map(|it| (Work::Move(it.id), it.revision));
     let transfers = state.transfers();
@@ -61,7 +66,7 @@ fn transfer_step(work: TransferId, expected_revision: u64, step: TransferStep) -
     })
 }
 
-fn move_step(id: MoveId, expected_revision: u64, step: MoveStep) -> Command {
+pub(super) fn move_step(id: MoveId, expected_revision: u64, step: MoveStep) -> Command {
     Command::MoveData(MoveCommand::Step {
         id,
         expected_revision,
@@ -125,7 +130,7 @@ impl World {
         let it = self.state().moves[&id].clone();
         self.reach(it.from.node)?;
         let mut volumes = Vec::new();
-        for item in &it.items {
+        for item in it.items.iter().filter(|_| it.mirror.is_none()) {
             let files = self.read(it.from.node, item.source)?;
             volumes.push((it.to.node, item.copy, files, Vec::new()));
         }

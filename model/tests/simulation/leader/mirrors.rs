@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 
 use fleet_model::{
     Command, State, Time,
-    command::{MirrorStep, ProtectionChange},
+    command::{MirrorStep, MoveStep, ProtectionChange},
     data::mirror::{Item, MAX_LOSS, Mirror, ROUND_INTERVAL},
     ids::VolumeId,
     plan::{addresses, mirrors::Rounds},
     time::Millis,
 };
 
+use crate::simulation::ledger::is_handed_over;
 use crate::simulation::{commands::Actor, flaws::Flaw, worker::directory, world::World};
 
 /// For each mirror: its items, what the leader knows, and the true time of its next round.
@@ -27,10 +28,10 @@ fn a_long_first_round_after_a_short_failure_is_no_gap() {
     let mut mirror = world.state().mirrors.values().next().unwrap().clone();
     (mirror.phase, mirror.failure) = (fleet_model::data::mirror::Phase::Filling, None);
     let (mut rounds, later) = (Rounds::new(Time(0)), Time(600_000));
-    rounds.failed("not fenced yet".to_owned(), Time(0), Time(5));
+    rounds.failed("not fenced yet".to_owned(), false, Time(0), Time(5));
     assert_eq!(rounds.step(world.state(), &mirror, later), None);
     let reason = "the disk is full".to_owned();
-    rounds.failed(reason.clone(), Time(1_000), later);
+    rounds.failed(reason.clone(), false, Time(1_000), later);
     assert_eq!(
         rounds.step(world.state(), &mirror, later),
         Some(MirrorStep::Lagging { reason })
@@ -44,16 +45,31 @@ impl World {
             let known = before.remove(&it.id).filter(|known| known.0 == it.items);
             let (items, mut rounds, mut due) =
                 known.unwrap_or((it.items.clone(), Rounds::new(time), self.now));
-            if due <= self.now && it.can_copy(self.state()) {
+            let handover = it
+                .awaiting_last_round(self.state())
+                .map(|it| (it.id, it.revision));
+            if (due <= self.now || handover.is_some()) && it.can_copy(self.state()) {
                 due = self.now.plus(ROUND_INTERVAL);
-                match self.round(it) {
-                    Some(()) => rounds.completed(time, time, Millis(50)),
-                    None => rounds.failed("a fault".to_owned(), time, time),
+                let is_skipped =
+                    handover.is_some() && self.flaw == Some(Flaw::HandoverLacksLastRound);
+                let (reason, is_broken) = ("a fault".to_owned(), self.broken_mirror == Some(it.id));
+                let step = if !is_broken && (is_skipped || self.round(it).is_some()) {
+                    rounds.completed(time, time, Millis(50));
+                    MoveStep::Switch
+                } else {
+                    rounds.failed(reason.clone(), is_broken, time, time);
+                    MoveStep::Interrupted { reason }
+                };
+                if let Some((id, revision)) = handover {
+                    self.commit_unreliably(super::copies::move_step(id, revision, step));
                 }
             }
+            let is_heard = it
+                .source_node(self.state())
+                .is_some_and(|it| self.leader.observations.hears(it.id, time));
             let step = match it.is_closing() {
                 true => self.close(it),
-                false => rounds.step(self.state(), it, time),
+                false => rounds.step(self.state(), it, time).filter(|_| is_heard),
             };
             self.leader.rounds.insert(it.id, (items, rounds, due));
             let Some(step) = step else { continue };
@@ -63,13 +79,7 @@ impl World {
                 expected_revision,
                 step,
             });
-            if self.fails(4) {
-                let at = self.after(0, 20_000);
-                self.leader.late.push((at, command.clone()));
-            }
-            if !self.fails(4) {
-                self.commit(Actor::Leader, command);
-            }
+            self.commit_unreliably(command);
         }
         if let Some(dns) = &self.state().cluster.dns {
             let reported =
@@ -88,12 +98,33 @@ impl World {
         }
     }
 
+    fn commit_unreliably(&mut self, command: Command) {
+        if self.fails(4) {
+            let at = self.after(0, 20_000);
+            self.leader.late.push((at, command.clone()));
+        }
+        if !self.fails(4) {
+            self.commit(Actor::Leader, command);
+        }
+    }
+
+    /// Returns the machine of the copies, which has then renamed their bases.
+    fn open_copies(&mut self, it: &Mirror) -> Option<usize> {
+        let machine = self.reach(it.node(self.state())?.id)?;
+        let (state, disk) = (&self.checked.state, &mut self.machines[machine].worker.disk);
+        for (copy, base) in &it.bases {
+            if let Some(files) = disk.files.remove(&directory(state, *base)) {
+                disk.files.insert(directory(state, *copy), files);
+                disk.rounds
+                    .insert(directory(state, it.id), (it.bases_until?, Time(0)));
+            }
+        }
+        Some(machine)
+    }
+
     fn round(&mut self, it: &Mirror) -> Option<()> {
-        let (from, to) = (it.source_node(self.state())?.id, it.node(self.state())?.id);
-        let (orders, to) = (
-            &self.machines[self.reach(from)?].worker.orders,
-            self.reach(to)?,
-        );
+        let (from, to) = (it.source_node(self.state())?.id, self.open_copies(it)?);
+        let orders = &self.machines[self.reach(from)?].worker.orders;
         let is_fenced = it
             .items
             .iter()
@@ -117,10 +148,9 @@ impl World {
         Some(())
     }
 
-    fn close(&self, it: &Mirror) -> Option<MirrorStep> {
-        let disk = &self.machines[self.reach(it.node(self.state())?.id)?]
-            .worker
-            .disk;
+    fn close(&mut self, it: &Mirror) -> Option<MirrorStep> {
+        let machine = self.open_copies(it)?;
+        let disk = &self.machines[machine].worker.disk;
         let until = disk
             .rounds
             .get(&directory(self.state(), it.id))
@@ -141,6 +171,12 @@ impl World {
         else {
             return;
         };
+        if is_handed_over(self.state(), mirror) {
+            self.stats.handovers += 1;
+            return;
+        }
+        let source = it.source_node(before).and_then(|it| self.machine_of(it.id));
+        let has_shut_down = source.is_some_and(|it| self.machines[it].has_shut_down);
         let (_, copied_at) = self.machines[machine].worker.disk.rounds[&directory(before, mirror)];
         for item in &it.items {
             let running = self
@@ -156,6 +192,10 @@ impl World {
                 .into_iter()
                 .flatten()
                 .partition(|it| self.ledger.time_of(**it) < copied_at);
+            assert!(
+                !has_shut_down || lost.is_empty(),
+                "a shutdown has lost the writes {lost:?}"
+            );
             let lost = lost
                 .last()
                 .map(|it| self.ledger.time_of(*it).since(copied_at));

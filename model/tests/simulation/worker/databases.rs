@@ -4,7 +4,7 @@ use fleet_model::{
     ids::{FrontendId, VolumeId},
     process::replication::{
         Condition, Member, Mode, Report,
-        driver::{Action, Driver},
+        driver::{Action, Driver, Replica},
     },
     route::link,
     time::Millis,
@@ -39,7 +39,12 @@ impl World {
             .disk
             .files
             .get(&directory(&orders, volume));
-        if follows && files.is_none_or(|it| it.is_writable) {
+        let is_mariadb = orders
+            .resource_process(id)
+            .is_some_and(|it| it.0.definition.is_mariadb());
+        if follows && is_mariadb && files.is_some() {
+            self.files(machine, volume).is_writable = false;
+        } else if follows && files.is_none_or(|it| it.is_writable) {
             // pg_basebackup or pg_rewind.
             let Some((primary, _, source)) = self.upstream(machine, id) else {
                 return false;
@@ -51,6 +56,10 @@ impl World {
         }
         let mut server = Postgres::start(volume, duty, self.files(machine, volume));
         server.settings.admits |= self.flaw == Some(Flaw::AdmitsAtStart) && duty.leads();
+        server.replica = is_mariadb.then(|| Replica {
+            is_applying: true,
+            ..Replica::default()
+        });
         process.server = Some(server);
         true
     }
@@ -202,8 +211,18 @@ impl World {
             let source = self.files(primary, source).clone();
             let (is_slow, flaw) = (self.has_faults && !self.random.one_in(6), self.flaw);
             let is_slow = is_slow || self.server(standby, id).is_stalled;
+            let has_diverged = !source.wal.starts_with(&self.files(standby, volume).wal);
+            if let Some(replica) = self
+                .server(standby, id)
+                .replica
+                .as_mut()
+                .filter(|_| has_diverged)
+            {
+                // The primary's log lacks the position of the standby.
+                replica.receive_error = 1236;
+                continue;
+            }
             let files = self.files(standby, volume);
-            let has_diverged = !source.wal.starts_with(&files.wal);
             assert!(!has_diverged || flaw.is_some(), "the standby has diverged");
             if !is_slow || has_diverged {
                 (files.wal, files.timeline) = (source.wal, source.timeline);

@@ -12,10 +12,14 @@ use fleet_model::{
     team::Role,
 };
 use fleet_proto::v1::{self, KeptReason, KeptType, Receipt, WaitGoal, kept_server};
+use futures::{
+    StreamExt as _, TryStreamExt as _,
+    stream::{self, BoxStream},
+};
 use tonic::{Request, Status};
 
 use super::{Api, Reply, instant, message, page, receipt, reply, request_id};
-use crate::errors::{invalid_field, not_found};
+use crate::errors::{failed_precondition, invalid_field, not_found};
 
 const DAYS: u64 = KEPT_FOR.0 / 86_400_000;
 
@@ -23,7 +27,7 @@ const DAYS: u64 = KEPT_FOR.0 / 86_400_000;
 impl kept_server::Kept for Api {
     async fn list(&self, call: Request<v1::ListKeptRequest>) -> Reply<v1::ListKeptResponse> {
         let request = message(call);
-        let state = self.read(request.stale).await?;
+        let state = Api::read(self, request.stale).await?;
         let matches = |kept: &Kept<'_>| {
             let EnvironmentKey { app, name } = kept.environment();
             ["", app.as_str()].contains(&request.app.as_str())
@@ -93,6 +97,38 @@ impl kept_server::Kept for Api {
             waits: waits.collect(),
             receipt: Some(receipt),
         })
+    }
+
+    type ReadStream = BoxStream<'static, Result<v1::ExportResponse, Status>>;
+
+    async fn read(&self, call: Request<v1::ReadKeptRequest>) -> Reply<Self::ReadStream> {
+        let request = message(call);
+        self.checked_ids(&[request.id]).await?;
+        let (state, id) = (self.local_state(), request.id);
+        let kept = state.kept_volumes.get(&VolumeId(id));
+        let Some((kept, node)) = kept.and_then(|it| Some((it, it.volume.node?))) else {
+            let hint = "list them: fleet kept; a snapshot opens with fleet kept restore";
+            return Err(not_found(
+                "UNKNOWN_VOLUME",
+                format!("no kept volume has the id {id}"),
+                hint,
+            ));
+        };
+        if let Some(outage) = state.volume_outage(&kept.volume) {
+            let message = format!("kept {} {outage}", kept.source());
+            return Err(failed_precondition(
+                "NO_DATA",
+                message,
+                "bring that node back first",
+            ));
+        }
+        let chunks = self.read_kept(node, request).await?;
+        let last = v1::ExportResponse {
+            last: true,
+            ..Default::default()
+        };
+        let chunks = chunks.map_ok(|chunk| v1::ExportResponse { chunk, last: false });
+        reply(chunks.chain(stream::iter([Ok(last)])).boxed())
     }
 
     async fn purge(&self, call: Request<v1::PurgeKeptRequest>) -> Reply<v1::PurgeKeptResponse> {

@@ -17,11 +17,12 @@ use fleet_model::{
     command::{PresentedToken, Registration, TrustChange, format},
     ids::{NodeId, RequestId},
     plan::membership::address_change,
+    plan::shutdowns,
 };
 use fleet_proto::internal::{
     LeaveRequest, LeaveResponse, MemberAddresses, NodeRole, RegisterRequest, RegisterResponse,
-    RenewExpiredRequest, RenewExpiredResponse, RenewRequest, RenewResponse, TrustRequest,
-    TrustResponse, membership_server::Membership,
+    RenewExpiredRequest, RenewExpiredResponse, RenewRequest, RenewResponse, ShutdownRequest,
+    ShutdownResponse, TrustRequest, TrustResponse, membership_server::Membership,
 };
 use fleet_trust::{Caller, Fingerprint, NODE_CERTIFICATE_LIFETIME, Peer, Proof, PublicKey};
 use tonic::{Request, Response, Status};
@@ -102,6 +103,31 @@ impl Membership for Service {
             return Err(wrong_node_id(caller.name.node));
         }
         self.remove_node(request).await.map(Response::new)
+    }
+
+    async fn shutdown(&self, call: Request<ShutdownRequest>) -> Reply<ShutdownResponse> {
+        let id = NodeId(calling_node(&call)?.name.node);
+        let state = self.context.quorum_read().await?;
+        let node = state
+            .nodes
+            .get(&id)
+            .ok_or_else(|| not_a_member(&state, id))?;
+        let pending = if call.get_ref().has_stopped {
+            shutdowns::needs_vote_of(&state, id)
+                .map(|it| format!("node {} to stop its frontends", it.name))
+        } else if node.handover_since().is_some() {
+            shutdowns::pending(&state, id, self.context.now())
+                .map(|it| format!("the handover of {it}"))
+        } else if node.has(Role::Worker) && shutdowns::are_recorded(&state) {
+            return Err(Status::unavailable(
+                "the agent has not reported the shutdown",
+            ));
+        } else {
+            None
+        };
+        reply(ShutdownResponse {
+            pending: pending.unwrap_or_default(),
+        })
     }
 
     /// Every node calls this periodically. Records the node's address, its issuer and the CAs

@@ -174,6 +174,7 @@ pub(super) const METHODS: &[Method] = methods! {
         List: read(Visible),
         Restore: change(Somewhere(Admin)),
         Purge: change(Somewhere(Admin)),
+        Read: audited(Somewhere(Admin)),
     }
     keys_server::KeysServer as Keys {
         Add: change(Visible).needs_sign_in(),

@@ -141,6 +141,7 @@ impl Snapshots for Api {
             }
             found => found.ok(),
         };
+        restores::check_nothing_is_returning(&state, &key, &selection).map_err(rejected)?;
         let warnings = [
             snapshot.and_then(|it| copies::warning(&state, &it.environment, &key)),
             skipped_scripts_warning(&state, &key, &request.name),

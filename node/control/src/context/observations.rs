@@ -3,6 +3,8 @@
 //!
 //! An ingress process is identified by its node and a random number (`process`).
 
+mod workers;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -11,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use fleet_model::{
     State, Time,
-    cluster::node::{LOST_AFTER, SUSPECT_AFTER},
+    cluster::node::LOST_AFTER,
     data::{resource::Resource, volume::size},
     history::Collector,
     ids::{BuildId, FrontendId, MoveId, NodeId, VolumeId},
@@ -25,6 +27,7 @@ use fleet_model::{
 use fleet_proto::internal::VolumeStatus;
 use tokio::sync::{Notify, watch};
 
+pub(crate) use self::workers::{DuplicateNode, Incarnation};
 use crate::{
     context::build_output::{Output, Outputs},
     context::route_failures::{IngressSupport, RouteFailures},
@@ -61,27 +64,12 @@ struct Reports {
     leaves: BTreeMap<String, Time>,
 }
 
-/// Identifies one run of the agent on one machine.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Incarnation {
-    /// The kernel's boot id.
-    pub(crate) boot: String,
-    /// A random number that the agent chooses when it starts.
-    pub(crate) nonce: u64,
-}
-
-/// The error when two machines use the same node identity.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct DuplicateNode {
-    /// This duplicate has not been reported before.
-    pub(crate) is_first_report: bool,
-}
-
 impl ObservationStore {
     /// Clears everything. Called when this node becomes the leader.
-    pub(crate) fn reset(&self, now: Time) {
+    pub(crate) fn reset(&self, now: Time, uptime: Millis) {
         let data = Observations {
             since: now,
+            uptime: Some(uptime),
             signals: Signals::new(now),
             ..Observations::default()
         };
@@ -159,43 +147,6 @@ impl ObservationStore {
     /// Drops the measurements of frontends and services that no longer exist.
     pub(crate) fn prune_measurements(&self, state: &State) {
         self.lock().data.signals.forget(state);
-    }
-
-    /// Records a message of a worker. It wakes the planner only if the worker was unresponsive
-    /// before.
-    pub(crate) fn record_worker_message(&self, node: NodeId, now: Time) {
-        if self.lock().data.record_worker_message(node, now) {
-            self.changed.notify_one();
-        }
-    }
-
-    /// Registers a worker session. It is rejected as a duplicate if another incarnation of the node
-    /// has a session that is open and responsive. An unresponsive session does not count, because
-    /// it has lost its connection. Neither does a closed one, because its agent was restarted.
-    pub(crate) fn worker_opened(
-        &self,
-        node: NodeId,
-        incarnation: &Incarnation,
-        now: Time,
-    ) -> Result<(), DuplicateNode> {
-        let mut reports = self.lock();
-        let last = reports.data.workers.get(&node).copied();
-        // After `restart`, an open session has no heartbeat yet, so count from the restart.
-        let alive = now.since(last.unwrap_or(reports.data.since)) < SUSPECT_AFTER;
-        let other = reports.workers.get(&node);
-        if alive && other.is_some_and(|other| other != incarnation) {
-            let is_first_report = reports.duplicates.insert((node, incarnation.clone()));
-            return Err(DuplicateNode { is_first_report });
-        }
-        reports.workers.insert(node, incarnation.clone());
-        Ok(())
-    }
-
-    pub(crate) fn worker_closed(&self, node: NodeId, incarnation: &Incarnation) {
-        let mut reports = self.lock();
-        if reports.workers.get(&node) == Some(incarnation) {
-            reports.workers.remove(&node);
-        }
     }
 
     pub(crate) fn record_volumes(&self, node: NodeId, volumes: Vec<VolumeStatus>) {

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use fleet_local::duties::PerKey;
 use fleet_model::{
     State,
-    command::{MirrorStep, ProtectionChange},
+    command::{MirrorStep, MoveStep, ProtectionChange},
     data::mirror::{self, Item, Mirror},
     ids::VolumeId,
     plan::mirrors::Rounds,
@@ -18,7 +18,7 @@ use fleet_proto::internal::{
 use futures::FutureExt as _;
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, sleep_until},
+    time::{Instant, sleep, timeout},
 };
 use tonic::{Code, Status};
 
@@ -80,33 +80,45 @@ async fn keep(context: Arc<Context>, it: Mirror) {
 async fn copy(context: &Context, it: &Mirror, rounds: &watch::Sender<Rounds>) {
     loop {
         let (state, start, time) = (context.local_state(), Instant::now(), context.now());
-        if !state
-            .mirrors
-            .get(&it.id)
-            .is_some_and(|it| it.can_copy(&state))
-        {
+        let Some(current) = state.mirrors.get(&it.id).filter(|it| it.can_copy(&state)) else {
             sleep(POLL).await;
             continue;
-        }
-        match round(context, &state, it, time.0).await {
+        };
+        let handover = current.awaiting_last_round(&state);
+        let (step, delay) = match round(context, &state, current, time.0, handover.is_some()).await
+        {
             Ok(pause) => {
                 context
                     .observations
                     .record_round(it.id, Some((time, pause)));
                 rounds.send_modify(|it| it.completed(time, context.now(), pause));
-                sleep_until(start + Duration::from(mirror::interval_after(pause))).await;
+                (
+                    MoveStep::Switch,
+                    Duration::from(mirror::interval_after(pause)).saturating_sub(start.elapsed()),
+                )
             }
             Err(status) => {
-                tracing::info!(mirror = %it.id, reason = status.message(), "a round has failed");
-                rounds
-                    .send_modify(|it| it.failed(status.message().to_owned(), time, context.now()));
-                // Other errors would recur, and the next round reads all files.
+                let (reason, at_copy) = (
+                    status.message().to_owned(),
+                    volumes::is_from_destination(&status),
+                );
+                tracing::info!(mirror = %it.id, reason, "a round has failed");
+                rounds.send_modify(|it| it.failed(reason.clone(), at_copy, time, context.now()));
+                // Other errors would recur.
                 let delay = match status.code() {
                     Code::Unavailable | Code::Aborted => POLL,
                     _ => (5 * start.elapsed()).clamp(POLL, MAX_RETRY_DELAY),
                 };
-                sleep(delay).await;
+                (MoveStep::Interrupted { reason }, delay)
             }
+        };
+        if let Some(handover) = handover {
+            super::moves::commit(context, handover, step).await;
+            sleep(POLL).await;
+        } else {
+            let mut states = context.state.clone();
+            let is_awaited = states.wait_for(|state| it.awaiting_last_round(state).is_some());
+            drop(timeout(delay, is_awaited.map(drop)).await);
         }
     }
 }
@@ -117,6 +129,7 @@ async fn round(
     state: &State,
     it: &Mirror,
     started_unix_ms: u64,
+    is_last: bool,
 ) -> Result<Millis, Status> {
     let (Some(from), Some(to)) = (it.source_node(state), it.node(state)) else {
         return Err(Status::unavailable("a node was removed"));
@@ -124,6 +137,7 @@ async fn round(
     let start = |volume: fn(&Item) -> VolumeId| CopyStart {
         round: Some(MirrorRound {
             started_unix_ms,
+            is_last,
             ..describe(state, it, volume)
         }),
         ..CopyStart::default()
@@ -138,15 +152,29 @@ async fn round(
 }
 
 fn describe(state: &State, it: &Mirror, volume: fn(&Item) -> VolumeId) -> MirrorRound {
-    let volumes = it.items.iter().map(volume).map(|id| CopyStart {
-        volume_id: id.0,
-        size_bytes: state.volumes.get(&id).and_then(|it| it.size_to_enforce()),
+    // A copy with a size grows with its source.
+    let size = |item: &Item| {
+        let source = state
+            .volumes
+            .get(&item.source)
+            .and_then(|it| it.size.as_ref()?.enforced_bytes().or(it.size_for_copy()));
+        Some(state.volumes.get(&item.copy)?.size_to_enforce()?).max(source)
+    };
+    let volumes = it.items.iter().map(|item| CopyStart {
+        volume_id: volume(item).0,
+        size_bytes: size(item),
         ..CopyStart::default()
     });
     MirrorRound {
         mirror_id: it.id.0,
         volumes: volumes.collect(),
-        started_unix_ms: 0,
+        bases: it
+            .bases
+            .iter()
+            .map(|(copy, base)| (copy.0, base.0))
+            .collect(),
+        bases_until_unix_ms: it.bases_until.unwrap_or_default().0,
+        ..MirrorRound::default()
     }
 }
 
@@ -155,7 +183,10 @@ async fn report(context: &Context, it: &Mirror, mut rounds: watch::Receiver<Roun
     loop {
         let state = context.local_state();
         let current = state.mirrors.get(&it.id);
-        if let Some(current) = current.filter(|current| current.items == it.items) {
+        let is_heard = it
+            .source_node(&state)
+            .is_some_and(|it| context.observations.hears(it.id, context.now()));
+        if let Some(current) = current.filter(|current| is_heard && current.items == it.items) {
             let step = rounds
                 .borrow_and_update()
                 .step(&state, current, context.now());
@@ -163,7 +194,7 @@ async fn report(context: &Context, it: &Mirror, mut rounds: watch::Receiver<Roun
                 commit(context, current, step).await;
             }
         }
-        drop(tokio::time::timeout(POLL, rounds.changed()).await);
+        drop(timeout(POLL, rounds.changed()).await);
     }
 }
 

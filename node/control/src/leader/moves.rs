@@ -42,7 +42,8 @@ async fn run_passes(context: &Arc<Context>) {
         for it in state.running_moves() {
             let pass = match it.phase {
                 Phase::Copying { .. } => Pass::Live,
-                Phase::Finishing => Pass::Final,
+                // The task of the mirror runs its last round.
+                Phase::Finishing if it.mirror.is_none() => Pass::Final,
                 _ => continue,
             };
             attempts.ensure(it.id, || attempt(context.clone(), it.clone(), pass));
@@ -102,6 +103,10 @@ async fn step(context: &Arc<Context>, it: &Move, pass: Pass) -> MoveStep {
 /// The images are fetched meanwhile. That counts for the duration of the pass, so after a long fetch
 /// another pass copies what has changed.
 async fn live_pass(context: &Arc<Context>, it: &Move) -> Result<MoveStep, Status> {
+    if it.mirror.is_some() {
+        fetch_images(context, it).boxed().await?;
+        return Ok(MoveStep::Copied { took: Millis(0) });
+    }
     checkpoint(context, it).await;
     let start = Instant::now();
     let copied = copy(context, it, Pass::Live).boxed();
@@ -165,7 +170,7 @@ async fn copy(context: &Context, it: &Move, pass: Pass) -> Result<(), Status> {
     Ok(())
 }
 
-async fn commit(context: &Context, it: &Move, step: MoveStep) {
+pub(super) async fn commit(context: &Context, it: &Move, step: MoveStep) {
     let command = Command::MoveData(MoveCommand::Step {
         id: it.id,
         expected_revision: it.revision,

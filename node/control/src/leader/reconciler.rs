@@ -32,6 +32,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool>) {
     let mut leadership = context.consensus.leadership();
+    let started = std::time::Instant::now();
     loop {
         let term = tokio::select! {
             biased;
@@ -45,7 +46,10 @@ pub(crate) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
         tracing::info!(term, "this node is the leader");
         // From here on, a jump of the wall clock takes effect only through `cluster_time::adjust`.
         context.clock.set(context.now());
-        context.observations.reset(context.now());
+        context.observations.reset(
+            context.now(),
+            fleet_model::time::Millis::seconds(started.elapsed().as_secs()),
+        );
         tokio::select! {
             // Check leadership first. Otherwise a former leader could forward its pending change of
             // cluster time to the new leader.

@@ -179,6 +179,9 @@ async fn receive_reports(
             // `record_worker_message` has already marked the worker as alive, so a heartbeat is
             // never confirmed before it is recorded.
             Some(worker_report::Report::Heartbeat(beat)) => {
+                if let Some(it) = context.state.borrow().nodes.get(&node) {
+                    observations.record_shutdown(it, beat.is_shutting_down);
+                }
                 queues.heartbeat.send_replace(beat.sequence);
             }
             Some(worker_report::Report::Usage(mut usage)) => {

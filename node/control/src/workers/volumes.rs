@@ -11,14 +11,15 @@ use fleet_model::{
     ids::{NodeId, VolumeId},
 };
 use fleet_proto::internal::{
-    ExportVolumeRequest, ImportVolumeRequest, node_volumes_client::NodeVolumesClient,
+    ExportVolumeRequest, ImportVolumeRequest, ReadFilesRequest,
+    node_volumes_client::NodeVolumesClient,
 };
 use futures::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
-pub(crate) use self::copy::{Pass, PassReport, Transfer, connect, copy};
+pub(crate) use self::copy::{Pass, PassReport, Transfer, connect, copy, is_from_destination};
 use crate::Context;
 
 const CHUNK_BYTES: usize = 256 << 10;
@@ -45,6 +46,25 @@ pub(crate) async fn export(
     let volume_id = volume.0;
     let chunks = worker.export(ExportVolumeRequest { volume_id }).await?;
     Ok(chunks.into_inner().map_ok(|chunk| chunk.data))
+}
+
+/// Returns a file or directory of a kept volume.
+pub(crate) async fn read_files(
+    context: &Context,
+    node: NodeId,
+    request: fleet_proto::v1::ReadKeptRequest,
+) -> Result<impl Stream<Item = Result<Bytes, Status>> + Send + use<>, Status> {
+    let mut worker = NodeVolumesClient::new(context.workers.channel(node).await?);
+    let request = ReadFilesRequest {
+        volume_id: request.id,
+        path: request.path,
+        without_data: request.without_data,
+    };
+    Ok(worker
+        .read_files(request)
+        .await?
+        .into_inner()
+        .map_ok(|chunk| chunk.data))
 }
 
 /// Creates a volume from `archive` atomically: after an error, no partial volume exists.

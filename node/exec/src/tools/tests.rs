@@ -26,6 +26,7 @@ fn stream(records: &[(&str, Kind)]) -> Vec<u8> {
     let mut stream = Vec::new();
     for (name, kind) in records {
         let record = CopyRecord {
+            size_bytes: 0,
             name: name.as_bytes().to_vec().into(),
             mode: 0o6700,
             modified_unix_seconds: i64::MAX,
@@ -133,4 +134,31 @@ fn nothing_is_written_outside_the_destination() {
         let error = unpack(&stream[..], root.path(), "other").unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     }
+}
+
+#[test]
+#[cfg(feature = "node")]
+fn a_volume_is_listed_without_its_data_and_no_path_leads_out_of_it() -> io::Result<()> {
+    let outside = tempdir()?;
+    let (root, secret) = (outside.path().join("data"), outside.path().join("secret"));
+    fs::create_dir_all(root.join("uploads"))?;
+    fs::write(&secret, "password")?;
+    fs::write(root.join("uploads/photo"), vec![1; 100_000])?;
+    symlink(&secret, root.join("link"))?;
+    for path in ["link".as_ref(), "../secret".as_ref(), secret.as_path()] {
+        assert_eq!(
+            open_in(&root, path).err().map(|it| it.kind()),
+            Some(io::ErrorKind::NotFound)
+        );
+    }
+
+    let (top, mut records, mut found) = (Path::new(""), Vec::new(), Vec::new());
+    pack_open(open_in(&root, top)?, top, false, &mut records, &mut |_| {})?;
+    list(&records[..], top, |path, it| {
+        found.push((path.to_owned(), it.size_bytes))
+    })?;
+    found.sort();
+    assert_eq!(found[1..], [("uploads/photo".into(), 100_000)]);
+    assert!(records.len() < 1_000 && list(&records[..records.len() - 1], top, |_, _| {}).is_err());
+    Ok(())
 }

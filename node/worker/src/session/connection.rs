@@ -2,6 +2,7 @@
 //! orders, and the worker sends reports. The reconciler starts and stops frontends to match the
 //! orders, and publishes their statuses as a `View`.
 
+use std::fs::{File, TryLockError};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -182,9 +183,18 @@ async fn receive_orders(
     }
 }
 
-fn next_heartbeat(heartbeats: &Mutex<Heartbeats>) -> Report {
+/// `fleetd stop` holds `stop_lock`. So a stop that is interrupted leaves nothing to undo.
+fn next_heartbeat(heartbeats: &Mutex<Heartbeats>, stop_lock: Option<&File>) -> Report {
+    let is_shutting_down = stop_lock.is_some_and(|lock| {
+        let attempt = lock.try_lock_shared();
+        drop(lock.unlock());
+        matches!(attempt, Err(TryLockError::WouldBlock))
+    });
     let sequence = locked(heartbeats).next(BootTime::now());
-    Report::Heartbeat(wire::WorkerHeartbeat { sequence })
+    Report::Heartbeat(wire::WorkerHeartbeat {
+        sequence,
+        is_shutting_down,
+    })
 }
 
 fn locked(heartbeats: &Mutex<Heartbeats>) -> MutexGuard<'_, Heartbeats> {
@@ -210,6 +220,7 @@ async fn send_reports(
     if !databases.borrow().is_empty() {
         databases.mark_changed();
     }
+    let stop_lock = File::open(session.paths.stop_lock()).ok();
     let mut heartbeat = interval(HEARTBEAT_INTERVAL);
     // After a pause of the process, send one heartbeat instead of a burst.
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -236,7 +247,7 @@ async fn send_reports(
                 }
                 // The heartbeat shares the packet of the sample, and so one wake-up of the leader.
                 heartbeat.reset_after(HEARTBEAT_INTERVAL + SAMPLE_JITTER);
-                next_heartbeat(heartbeats)
+                next_heartbeat(heartbeats, stop_lock.as_ref())
             }
             Ok(()) = capabilities.changed() => {
                 let capabilities = capabilities.borrow_and_update().clone();
@@ -248,7 +259,7 @@ async fn send_reports(
                 let reports = all.values().map(|it| it.encode().into()).collect();
                 Report::Databases(wire::WorkerDatabases { reports })
             }
-            _ = heartbeat.tick() => next_heartbeat(heartbeats),
+            _ = heartbeat.tick() => next_heartbeat(heartbeats, stop_lock.as_ref()),
         };
         if let Err(reason) = report::send(&reports, next).await {
             return reason;

@@ -15,7 +15,7 @@ use fleet_proto::internal::{FoundVolume, VolumeDirectory};
 use super::{Store, create_durably, failed, names};
 use crate::error::VolumeError;
 
-const LABEL: &str = "label";
+pub(super) const LABEL: &str = "label";
 
 /// A longer file is not a label.
 const MAX_LABEL_BYTES: u64 = 24 << 10;

@@ -41,6 +41,10 @@ pub(super) async fn send(
     // Before the destination reads all its files in a round that cannot succeed.
     let fenced = runtime.fenced_users(claims.clone()).await;
     fenced.map_err(|error| status(error.into()))?;
+    let is_last = round.is_last;
+    for id in ids.iter().filter(|_| is_last) {
+        runtime.ensure_unused(*id).await.map_err(status)?;
+    }
     let open = move |id| Ok::<_, VolumeError>((store.open(id)?, store.find(id)?));
     let sources = blocking(move || {
         ids.into_iter()
@@ -53,7 +57,8 @@ pub(super) async fn send(
         VolumeId(round.mirror_id),
         requests,
         move |sides, link| {
-            let users = &mut own.users(claims);
+            let mut users = own.users(claims);
+            let users = (!is_last).then_some(&mut users as &mut dyn mirror::Users);
             (sides.mirror_source).round(&targets(&sources), users, MAX_PAUSE.into(), link)?;
             Ok(Pass::Live)
         },
@@ -72,10 +77,11 @@ pub(super) fn receive(
         VolumeId(round.mirror_id),
         requests,
         move |sides, link| {
+            take_bases(&store, &round)?;
             let copies = round.volumes.iter().map(|it| {
                 let id = VolumeId(it.volume_id);
                 Ok((
-                    store.open_unfinished(id, it.size_bytes)?,
+                    store.open_mirror_copy(id, it.size_bytes)?,
                     store.unfinished_dir(id),
                 ))
             });
@@ -92,9 +98,10 @@ pub(super) async fn close(
 ) -> Result<Option<u64>, Status> {
     let (id, store, ids) = (VolumeId(round.mirror_id), runtime.volumes(), ids(round));
     let turn = runtime.copies.begin(id);
-    let own = turn.clone();
+    let (own, round) = (turn.clone(), round.clone());
     let closed = blocking(move || {
         let _exclusive = own.sides();
+        take_bases(&store, &round)?;
         publish(&store, &ids)
     });
     let closed = closed.await;
@@ -102,11 +109,17 @@ pub(super) async fn close(
     closed.map_err(status)
 }
 
+fn take_bases(store: &Store, round: &MirrorRound) -> Result<(), VolumeError> {
+    round.bases.iter().try_for_each(|(copy, base)| {
+        store.take_base(VolumeId(*copy), VolumeId(*base), round.bases_until_unix_ms)
+    })
+}
+
 /// Can be repeated, also after a crash between two copies.
 fn publish(store: &Store, ids: &[VolumeId]) -> Result<Option<u64>, VolumeError> {
     let copies = ids.iter().map(|&id| match store.find(id) {
         Err(VolumeError::Unfinished(_)) => {
-            Ok((store.open_unfinished(id, None)?, store.unfinished_dir(id)))
+            Ok((store.open_mirror_copy(id, None)?, store.unfinished_dir(id)))
         }
         directory => Ok((store.open(id)?, directory?)),
     });

@@ -6,10 +6,11 @@ use std::{
 };
 
 use bytes::{Buf as _, Bytes};
+use fleet_exec::tools;
 use fleet_model::ids::VolumeId;
 use fleet_proto::internal::{
     ClosedMirror, CopyRequest, ExportVolumeRequest, ImportVolumeRequest, ImportVolumeResponse,
-    MirrorRound, VolumeChunk, node_volumes_server::NodeVolumes,
+    MirrorRound, ReadFilesRequest, VolumeChunk, node_volumes_server::NodeVolumes,
 };
 use futures::{
     StreamExt as _,
@@ -33,6 +34,7 @@ pub(crate) struct Service {
 #[tonic::async_trait]
 impl NodeVolumes for Service {
     type ExportStream = Chunks;
+    type ReadFilesStream = Chunks;
     type SendCopyStream = copy::Responses;
     type ReceiveCopyStream = copy::Responses;
 
@@ -42,15 +44,33 @@ impl NodeVolumes for Service {
     ) -> Result<Response<Chunks>, Status> {
         let id = VolumeId(request.into_inner().volume_id);
         let archive = self.runtime.export_volume(id).await.map_err(status)?;
-        let chunks = stream::try_unfold(archive, |mut archive| {
-            blocking(move || {
-                let mut data = Vec::with_capacity(CHUNK_BYTES as usize);
-                let length = archive.by_ref().take(CHUNK_BYTES).read_to_end(&mut data)?;
-                let chunk = VolumeChunk { data: data.into() };
-                Ok::<_, Status>((length > 0).then_some((chunk, archive)))
-            })
+        Ok(Response::new(chunks(archive)))
+    }
+
+    async fn read_files(
+        &self,
+        request: Request<ReadFilesRequest>,
+    ) -> Result<Response<Chunks>, Status> {
+        let ReadFilesRequest {
+            volume_id,
+            path,
+            without_data,
+        } = request.into_inner();
+        let store = self.runtime.volumes();
+        let (file, path) = blocking(move || {
+            let root = store.open(VolumeId(volume_id)).map_err(status)?;
+            let file = tools::open_in(&root, path.as_ref());
+            Ok::<_, Status>((file.map_err(|it| Status::not_found(it.to_string()))?, path))
+        })
+        .await?;
+        let (records, output) = io::pipe()?;
+        let pack =
+            move || tools::pack_open(file, path.as_ref(), !without_data, output, &mut |_| {});
+        let end = stream::once(tokio::task::spawn_blocking(pack)).filter_map(async |packed| {
+            let error = packed.map_err(io::Error::other).flatten().err()?;
+            Some(Err(Status::internal(error.to_string())))
         });
-        Ok(Response::new(chunks.boxed()))
+        Ok(Response::new(chunks(records).chain(end).boxed()))
     }
 
     async fn import(
@@ -104,6 +124,18 @@ impl NodeVolumes for Service {
         let until_unix_ms = mirror::close(self.runtime.clone(), request.get_ref()).await?;
         Ok(Response::new(ClosedMirror { until_unix_ms }))
     }
+}
+
+fn chunks(reader: impl Read + Send + 'static) -> Chunks {
+    let chunks = stream::try_unfold(reader, |mut reader| {
+        blocking(move || {
+            let mut data = Vec::with_capacity(CHUNK_BYTES as usize);
+            let length = reader.by_ref().take(CHUNK_BYTES).read_to_end(&mut data)?;
+            let chunk = VolumeChunk { data: data.into() };
+            Ok::<_, Status>((length > 0).then_some((chunk, reader)))
+        })
+    });
+    chunks.boxed()
 }
 
 /// A blocking reader for the data of an import. Reading fails if the stream ends before the message

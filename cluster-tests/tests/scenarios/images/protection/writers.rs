@@ -20,14 +20,20 @@ pub(super) struct Writers {
 
 impl Writers {
     pub(super) fn start(app: &Project, stores: &[&'static str], ingress: SocketAddr) -> Self {
-        let host = |store| app.host(if store == "sqlite" { store } else { "web" });
+        let host = |store| match store {
+            "sqlite" => app.host(store),
+            "redis" if stores.contains(&"web") => app.host("queue"),
+            _ => app.host("web"),
+        };
+        // Two clusters with five stores each must not fill two cores.
+        let period = Duration::from_millis(if stores.len() > 3 { 300 } else { 100 });
         let hosts = BTreeMap::from_iter(stores.iter().map(|it| (*it, host(it))));
         let (ingress, mut tasks) = (watch::Sender::new(ingress), JoinSet::new());
         let acknowledged = BTreeMap::from_iter(hosts.clone().into_iter().map(|(store, host)| {
             let ((log, acknowledged), ingress) =
                 (watch::channel(BTreeMap::new()), ingress.subscribe());
             tasks.spawn(async move {
-                let mut clock = tokio::time::interval(Duration::from_millis(100));
+                let mut clock = tokio::time::interval(period);
                 for number in 1.. {
                     clock.tick().await;
                     clock.reset();
@@ -65,6 +71,21 @@ impl Writers {
             Ok(())
         })
         .await
+    }
+
+    /// Returns the longest time without an acknowledged write since `start`, and the failed writes.
+    pub(super) fn outage(&self, store: &str, start: Instant) -> (Duration, u64) {
+        let log = self.acknowledged[store].borrow();
+        let gaps = log
+            .iter()
+            .zip(log.iter().skip(1))
+            .filter(|(_, (_, at))| **at > start);
+        gaps.fold(Default::default(), |(longest, failed), (before, after)| {
+            (
+                longest.max(*after.1 - *before.1),
+                failed + after.0 - before.0 - 1,
+            )
+        })
     }
 
     /// Returns the acknowledged writes, and those of them that the store lacks.

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use bytes::Bytes;
 use fleet_exec::client::{Requests, Responses};
 use fleet_model::{
     State,
@@ -12,6 +13,7 @@ use fleet_model::{
     status::Problem,
 };
 use fleet_proto::v1::{self, environments_client::EnvironmentsClient};
+use futures::stream::BoxStream;
 use tokio::sync::watch;
 use tonic::Status;
 
@@ -24,7 +26,7 @@ use crate::{
     sources::{remote, repo::Repo},
     store::history::{self, History},
     workers::exec,
-    workers::tool,
+    workers::{tool, volumes},
 };
 
 impl Api {
@@ -62,6 +64,16 @@ impl Api {
     pub(in crate::api) async fn wake(&self, request: &exec::Request) -> Result<(), Status> {
         crate::workers::wake::for_session(&self.0.context, &request.call, &request.environment)
             .await
+    }
+
+    pub(in crate::api) async fn read_kept(
+        &self,
+        node: NodeId,
+        request: v1::ReadKeptRequest,
+    ) -> Result<BoxStream<'static, Result<Bytes, Status>>, Status> {
+        Ok(Box::pin(
+            volumes::read_files(&self.0.context, node, request).await?,
+        ))
     }
 
     /// Runs a tool without input or output in a database server.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use fleet_model::{
     Command, State,
+    command::check_leave,
     command::{NodeChange, refuse_if_node_has_volumes},
     data::volume::Kind,
     ids::{MoveId, NodeId, RequestId},
@@ -72,6 +73,15 @@ impl Service {
             tokio::time::sleep(PROGRESS_INTERVAL).await;
             return Ok(LeaveResponse {
                 pending: "waiting a minute, until resolvers no longer have its address".to_owned(),
+                ..LeaveResponse::default()
+            });
+        }
+        if request.has_ingress {
+            // A leave that will be refused must not interrupt the ingress.
+            check_leave(&context.local_state(), node).map_err(rejected)?;
+            return Ok(LeaveResponse {
+                pending: "waiting until the requests in its ingress have finished".to_owned(),
+                stop_ingress: true,
                 ..LeaveResponse::default()
             });
         }

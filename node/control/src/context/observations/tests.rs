@@ -172,7 +172,7 @@ fn enable_autoscaling(state: &mut State) {
 #[test]
 fn only_measurements_of_autoscaled_services_wake_the_planner() {
     let observations = ObservationStore::default();
-    observations.reset(Time(0));
+    observations.reset(Time(0), Millis(0));
     let reading = |at: u64| FrontendUsage {
         frontend: FrontendId(1),
         sampled: Time(at),
@@ -206,7 +206,7 @@ fn only_measurements_of_autoscaled_services_wake_the_planner() {
     );
     assert!(!wakes(), "the measurement was consumed");
 
-    observations.reset(Time(3_000));
+    observations.reset(Time(3_000), Millis(0));
     assert!(
         observations.snapshot().signals.is_empty(),
         "a new leader starts without measurements"

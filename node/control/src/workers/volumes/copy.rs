@@ -30,6 +30,8 @@ const LIMITS: Limits = Limits {
     stall: Duration::from_mins(5),
 };
 
+const FROM_DESTINATION: &str = "fleet-from-destination";
+
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
@@ -125,6 +127,16 @@ pub(crate) async fn connect(
     relay(source, open(to, false).await?, LIMITS, progress).await
 }
 
+/// Whether the receiving worker itself has returned an error of [`connect`].
+pub(crate) fn is_from_destination(status: &Status) -> bool {
+    status.code() != Code::Unavailable && status.metadata().contains_key(FROM_DESTINATION)
+}
+
+fn mark_destination(mut status: Status) -> Status {
+    status.metadata_mut().insert(FROM_DESTINATION, 1.into());
+    status
+}
+
 /// The call to one worker.
 struct Side<S> {
     name: String,
@@ -156,7 +168,8 @@ async fn relay<S: Stream<Item = Result<CopyResponse, Status>> + Unpin>(
             source.requests,
             &received,
             limits
-        ),
+        )
+        .map(|result| result.map_err(mark_destination)),
     ));
     let (mut last_steps, mut last_progress) = ([0; 2], Instant::now());
     loop {

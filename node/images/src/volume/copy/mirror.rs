@@ -21,7 +21,7 @@ mod watcher;
 use std::{io, time::Instant};
 
 pub use self::{
-    destination::{MirrorDestination, close},
+    destination::{MirrorDestination, begin_from, close},
     source::MirrorSource,
 };
 

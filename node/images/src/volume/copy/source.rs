@@ -128,7 +128,11 @@ pub(super) fn settled() -> i64 {
 /// happens only if the page was clean. Returns false for tmpfs, whose pages never become clean.
 fn watch_mapped_writes(root: &File) -> io::Result<bool> {
     rustix::fs::syncfs(root)?;
-    Ok(u64::try_from(rustix::fs::fstatfs(root)?.f_type) != Ok(TMPFS_MAGIC))
+    Ok(!is_tmpfs(root)?)
+}
+
+pub(super) fn is_tmpfs(root: &File) -> io::Result<bool> {
+    Ok(u64::try_from(rustix::fs::fstatfs(root)?.f_type) == Ok(TMPFS_MAGIC))
 }
 
 /// A renamed file that the destination has moved out of its tree.

@@ -1,6 +1,10 @@
 //! The records of an index, in a form that finds and replaces a few without reading all.
 
-use std::{collections::BTreeMap, io, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::Path,
+};
 
 use super::super::{
     listing::{Record, is_below, sort_key},
@@ -19,6 +23,11 @@ pub(super) struct Catalogue {
     count: usize,
     /// What has changed since. `None` is a removal.
     newer: BTreeMap<Key, Option<Record>>,
+    /// The keys that were set since the last commit, and what `newer` had for them.
+    touched: BTreeSet<Key>,
+    overwritten: Vec<(Key, Option<Record>)>,
+    /// The catalogue of the last commit, if this one has replaced it.
+    replaced: Option<Box<Self>>,
 }
 
 impl Catalogue {
@@ -40,6 +49,9 @@ impl Catalogue {
             positions,
             count,
             newer: BTreeMap::new(),
+            touched: BTreeSet::new(),
+            overwritten: Vec::new(),
+            replaced: None,
         })
     }
 
@@ -79,6 +91,29 @@ impl Catalogue {
     }
 
     pub(super) fn set(&mut self, path: &[u8], record: Option<Record>) {
-        self.newer.insert(sort_key(path).collect(), record);
+        let key = Key::from_iter(sort_key(path));
+        let old = self.newer.insert(key.clone(), record);
+        if self.touched.insert(key.clone()) {
+            self.overwritten.extend(old.map(|old| (key, old)));
+        }
+    }
+
+    pub(super) fn replace(&mut self, new: Self) {
+        self.roll_back();
+        self.replaced = Some(Box::new(std::mem::replace(self, new)));
+    }
+
+    pub(super) fn commit(&mut self) {
+        (self.touched, self.overwritten, self.replaced) = Default::default();
+    }
+
+    pub(super) fn roll_back(&mut self) {
+        if let Some(committed) = self.replaced.take() {
+            *self = *committed;
+        }
+        for key in std::mem::take(&mut self.touched) {
+            self.newer.remove(&key);
+        }
+        self.newer.extend(self.overwritten.drain(..));
     }
 }

@@ -47,6 +47,21 @@ pub fn close(copies: &[Target<'_>]) -> Result<Option<u64>, CopyError> {
     Ok(Copies::open(copies, &Progress::default())?.receipt.until)
 }
 
+/// Records that the volume in the directory `state` is a copy with all writes before `until`. It
+/// then stays complete while a round arrives.
+pub fn begin_from(state: &Path, until: u64) -> io::Result<()> {
+    let receipt = Receipt {
+        until: Some(until),
+        ..Receipt::default()
+    };
+    Copies {
+        all: &[],
+        directory: state,
+        receipt,
+    }
+    .save()
+}
+
 impl MirrorDestination {
     /// Receives a round that has begun after the time `until`.
     pub fn round(
@@ -84,9 +99,9 @@ impl MirrorDestination {
         self.previous = None;
         copies.receipt.until = Some(until);
         copies.save()?;
-        copies.apply_journal(progress)?;
+        // If this fails, the next round applies the rest first.
         self.previous = Some(id);
-        Ok(())
+        Ok(copies.apply_journal(progress)?)
     }
 }
 

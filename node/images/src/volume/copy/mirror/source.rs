@@ -2,6 +2,7 @@
 
 use std::{
     io,
+    path::Path,
     sync::atomic::Ordering::Relaxed,
     time::{Duration, Instant},
 };
@@ -36,12 +37,12 @@ struct Round {
 }
 
 impl MirrorSource {
-    /// Sends one round. Temporary files are created
-    /// in the `state` directories of the sources.
+    /// Sends one round. Temporary files are created in the `state` directories of the sources.
+    /// Without `users`, no process may use the sources, and all their files are compared.
     pub fn round(
         &mut self,
         sources: &[Target<'_>],
-        users: &mut dyn Users,
+        users: Option<&mut dyn Users>,
         max_pause: Duration,
         link: Link<'_>,
     ) -> Result<(), CopyError> {
@@ -78,48 +79,74 @@ impl MirrorSource {
             volumes,
         };
         round.volumes.iter_mut().try_for_each(Tracked::compact)?;
-        let (start, mut pause) = (Instant::now(), Duration::ZERO);
-        if round.part(users, false, link.progress, &mut output)? || !is_continued {
-            round.id = begin.pass;
-            let scratch = sources.first().ok_or(CopyError::Interrupted)?.state;
-            let (mut before, mut took) = (Duration::MAX, start.elapsed());
-            let mut problem = CopyError::TooBusy(max_pause).into();
-            for count in 1.. {
-                let is_last = count >= MAX_LIVE_PARTS;
-                if took <= QUICK || took <= max_pause && (is_last || took > before / 4 * 3) {
-                    let mut spool = Spool::new(scratch)?;
-                    let kept_still = round.frozen_part(users, max_pause, &mut pause, &mut spool)?;
-                    link.progress
-                        .paused_ms
-                        .store(pause.as_millis() as u64, Relaxed);
-                    for change in spool.read()? {
-                        output.send(&change?)?;
-                        link.progress.step()?;
-                    }
-                    match kept_still {
-                        Ok(()) => break,
-                        Err(error) => problem = error,
-                    }
-                }
-                if is_last || pause > max_pause {
-                    return Err(CopyError::from(problem));
-                }
-                let start = Instant::now();
-                round.part(users, false, link.progress, &mut output)?;
-                (before, took) = (took, start.elapsed());
+        let scratch = sources.first().ok_or(CopyError::Interrupted)?.state;
+        let sent = match users {
+            Some(users) => round.parts(users, max_pause, scratch, link.progress, &mut output),
+            None => {
+                round.volumes.iter_mut().for_each(Tracked::distrust_events);
+                round.part(&[], true, link.progress, &mut output)
             }
+        };
+        let committed = sent.and_then(|has_changed| {
+            let id = if has_changed { begin.pass } else { round.id };
+            output.send(&Change::Commit(id))?;
+            output.flush().map(|()| round.id = id)
+        });
+        if committed.is_ok() {
+            round.volumes.iter_mut().for_each(Tracked::commit);
+            self.previous = Some(round);
+        } else if is_continued && round.volumes.iter_mut().all(|it| it.roll_back().is_ok()) {
+            self.previous = Some(round);
         }
-        output.send(&Change::Commit(round.id))?;
-        self.previous = Some(round);
-        Ok(output.flush()?)
+        Ok(committed?)
     }
 }
 
 impl Round {
+    /// Sends parts until one ends with the users frozen. Returns whether anything has changed.
+    fn parts(
+        &mut self,
+        users: &mut dyn Users,
+        max_pause: Duration,
+        scratch: &Path,
+        progress: &Progress,
+        output: &mut dyn Sink,
+    ) -> io::Result<bool> {
+        let (start, mut pause) = (Instant::now(), Duration::ZERO);
+        if !self.part(&users.pids()?, false, progress, output)? {
+            return Ok(false);
+        }
+        let (mut before, mut took) = (Duration::MAX, start.elapsed());
+        let mut problem = CopyError::TooBusy(max_pause).into();
+        for count in 1.. {
+            let is_last = count >= MAX_LIVE_PARTS;
+            if took <= QUICK || took <= max_pause && (is_last || took > before / 4 * 3) {
+                let mut spool = Spool::new(scratch)?;
+                let kept_still = self.frozen_part(users, max_pause, &mut pause, &mut spool)?;
+                progress.paused_ms.store(pause.as_millis() as u64, Relaxed);
+                for change in spool.read()? {
+                    output.send(&change?)?;
+                    progress.step()?;
+                }
+                match kept_still {
+                    Ok(()) => break,
+                    Err(error) => problem = error,
+                }
+            }
+            if is_last || pause > max_pause {
+                return Err(problem);
+            }
+            let start = Instant::now();
+            self.part(&users.pids()?, false, progress, output)?;
+            (before, took) = (took, start.elapsed());
+        }
+        Ok(true)
+    }
+
     /// Returns whether anything has changed.
     fn part(
         &mut self,
-        users: &mut dyn Users,
+        pids: &[u32],
         is_frozen: bool,
         progress: &Progress,
         output: &mut dyn Sink,
@@ -127,7 +154,7 @@ impl Round {
         let part = Part {
             seed: self.seed,
             is_frozen,
-            open_files: &OpenFiles::of(&users.pids()?),
+            open_files: &OpenFiles::of(pids),
             progress,
         };
         let mut has_changed = false;
@@ -154,7 +181,9 @@ impl Round {
             limit: Some((start, max_pause)),
             ..Progress::default()
         };
-        let sent = self.part(users, true, &progress, spool);
+        let sent = users
+            .pids()
+            .and_then(|pids| self.part(&pids, true, &progress, spool));
         let thawed = users.thaw();
         *pause += start.elapsed();
         sent.map(|_| thawed)

@@ -24,7 +24,7 @@ use super::{
             property::{Edit, Edits, apply, edits},
         },
     },
-    MirrorDestination, MirrorSource, Users, close,
+    MirrorDestination, MirrorSource, Users, begin_from, close,
 };
 
 type Trees = [BTreeMap<PathBuf, String>; 2];
@@ -81,6 +81,8 @@ enum Fault {
     /// Stops the destination after this many steps, which can be within its journal.
     Crash(u64),
     EarlyThaw,
+    /// The users have stopped.
+    Shutdown,
 }
 
 struct Outcome {
@@ -130,7 +132,7 @@ impl Fixture {
             Fault::RestartDestination => self.destination = MirrorDestination::default(),
             Fault::CutAfter(bytes) => limit = bytes,
             Fault::Crash(steps) => last_step = Some(steps),
-            Fault::None | Fault::EarlyThaw => {}
+            Fault::None | Fault::EarlyThaw | Fault::Shutdown => {}
         }
         let (lock, is_done, before) = (Mutex::new(()), AtomicBool::new(false), trees(&self.from));
         let mut users = Writer {
@@ -168,7 +170,12 @@ impl Fixture {
             });
             let receiving = scope.spawn(|| run_side(far, &mut cut_after(usize::MAX), receive).0);
             let send = |link: Link<'_>| {
-                (self.source).round(&targets(&self.from), &mut users, self.max_pause, link)
+                (self.source).round(
+                    &targets(&self.from),
+                    (fault != Fault::Shutdown).then_some(&mut users as &mut dyn Users),
+                    self.max_pause,
+                    link,
+                )
             };
             let (sent, bytes, progress) = run_side(near, &mut cut_after(limit), send);
             is_done.store(true, Relaxed);
@@ -295,6 +302,97 @@ fn a_copy_that_another_program_has_changed_equals_no_instant_until_it_is_repaire
     it.quiet_round();
     assert_eq!(it.close(), Some(2));
     assert!(!it.directory.path().join("copy-a/journal").exists());
+}
+
+/// Returns a mirror with a file of 100 blocks, whose change time has become trustworthy.
+fn with_settled_file() -> Fixture {
+    let mut it = Fixture::new();
+    write(&it.from[0], "database", noise(100 * BLOCK));
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        fs::File::options()
+            .write(true)
+            .open(it.from[0].join("database"))
+            .unwrap();
+        let round = it.quiet_round();
+        if round.steps < 100 && !round.has_frozen {
+            return it;
+        }
+        assert!(
+            Instant::now() < deadline,
+            "a file that is only opened is read in each round"
+        );
+    }
+}
+
+fn is_on_tmpfs() -> bool {
+    let is =
+        super::super::source::is_tmpfs(&fs::File::open(std::env::temp_dir()).unwrap()).unwrap();
+    if is {
+        fleet_testing::skip("the temporary directory is a tmpfs");
+    }
+    is
+}
+
+#[test]
+fn a_file_that_was_opened_is_read_only_if_a_short_mapping_has_changed_it() {
+    if is_on_tmpfs() {
+        return;
+    }
+    let mut it = with_settled_file();
+    let script =
+        "import mmap, sys; file = open(sys.argv[1], 'r+b'); mmap.mmap(file.fileno(), 0)[0] ^= 1";
+    let python = Command::new("/usr/bin/python3")
+        .args(["-I", "-c", script])
+        .arg(it.from[0].join("database"))
+        .status();
+    assert!(python.unwrap().success());
+    assert!(it.quiet_round().has_frozen);
+}
+
+#[test]
+fn the_round_after_a_failure_reads_only_what_has_changed() {
+    if is_on_tmpfs() {
+        return;
+    }
+    let mut it = with_settled_file();
+    write(&it.from[0], "upload", noise(8 * BLOCK));
+    it.round(&Vec::new(), Fault::CutAfter(BLOCK))
+        .result
+        .unwrap_err();
+    // Without users, a round has one part, however slow the machine is.
+    let next = it.round(&Vec::new(), Fault::Shutdown);
+    next.result.unwrap();
+    assert_eq!(trees(&it.to), trees(&it.from));
+    assert!(next.steps < 100, "{}", next.steps);
+}
+
+#[test]
+fn the_last_round_finds_a_write_that_caused_no_event() {
+    let mut it = Fixture::new();
+    write(&it.from[0], "table", "old");
+    it.quiet_round();
+    let outside = it.directory.path().join("link");
+    fs::hard_link(it.from[0].join("table"), &outside).unwrap();
+    fs::write(&outside, "new").unwrap();
+    fs::remove_file(outside).unwrap();
+    it.round(&Vec::new(), Fault::Shutdown).result.unwrap();
+    assert_eq!(trees(&it.to), trees(&it.from));
+}
+
+#[test]
+fn a_former_source_stays_complete_until_it_has_received_the_difference() {
+    let mut it = Fixture::new();
+    write(&it.from[0], "database", noise(100 * BLOCK));
+    it.quiet_round();
+    std::mem::swap(&mut it.from, &mut it.to);
+    begin_from(it.to[0].parent().unwrap(), 0).unwrap();
+    write(&it.from[0], "upload", noise(3 * BLOCK));
+    it.round(&Vec::new(), Fault::CutAfter(2 * BLOCK))
+        .result
+        .unwrap_err();
+    assert_eq!(it.close(), Some(0));
+    assert!(it.quiet_round().sent < 5 * BLOCK);
 }
 
 fn fault() -> impl Strategy<Value = Fault> {

@@ -14,12 +14,12 @@ use super::{
         index::{Hashes, Index},
         listing::{self, Listing, Record, as_path, compare, is_below, split},
         protocol::{Change, Sink},
-        source::{Changes, settled},
+        source::{Changes, is_tmpfs, settled},
         spool::Spool,
     },
     catalogue::Catalogue,
     open_files::OpenFiles,
-    watcher::{MAX_PATHS, Paths, Watcher},
+    watcher::{MAX_PATHS, Paths, Touch, Watcher},
 };
 use crate::tree::{self, Node};
 
@@ -29,6 +29,10 @@ const LIST_INTERVAL: Duration = Duration::from_hours(1);
 /// The hashes that are no longer needed may take this much more than the others.
 const SPARE_HASH_BYTES: u64 = if cfg!(test) { 256 } else { 16 << 20 };
 
+/// A file that was read just after a change must be read once more. From this size, the next round
+/// does that, so that it does not prolong a pause or the last round.
+const SETTLE_FROM_BYTES: u64 = 16 << 20;
+
 pub(super) struct Tracked {
     pub(super) root: PathBuf,
     scratch: PathBuf,
@@ -37,9 +41,16 @@ pub(super) struct Tracked {
     needed_hash_bytes: u64,
     /// `None` if the limits of the kernel allow none. Each part then lists the whole tree.
     watcher: Option<Watcher>,
-    /// A process can write to a mapping, and remove it before the next part.
-    mapped: BTreeSet<Vec<u8>>,
-    listed_at: Instant,
+    /// The next part reads these whatever their change time is. A process can write to a mapping, and
+    /// remove it before then.
+    suspects: BTreeSet<Vec<u8>>,
+    /// The suspects of the parts since the last commit.
+    uncommitted: BTreeSet<Vec<u8>>,
+    /// The large files without a usable change time: of this round, and of the one before.
+    unsettled: BTreeSet<Vec<u8>>,
+    to_settle: BTreeSet<Vec<u8>>,
+    /// `None` if the next part must list the whole tree.
+    listed_at: Option<Instant>,
 }
 
 /// What the parts of all volumes have in common.
@@ -60,9 +71,35 @@ impl Tracked {
             needed_hash_bytes: index.hashes.len(),
             hashes: index.hashes,
             watcher: Watcher::new().ok(),
-            mapped: BTreeSet::new(),
-            listed_at: Instant::now(),
+            suspects: BTreeSet::new(),
+            uncommitted: BTreeSet::new(),
+            unsettled: BTreeSet::new(),
+            to_settle: BTreeSet::new(),
+            listed_at: None,
         })
+    }
+
+    /// Called when the destination has all parts.
+    pub(super) fn commit(&mut self) {
+        self.catalogue.commit();
+        self.uncommitted.clear();
+        self.to_settle = std::mem::take(&mut self.unsettled);
+    }
+
+    /// Returns to what the destination has, so that the round after a failure need not read all files.
+    pub(super) fn roll_back(&mut self) -> io::Result<()> {
+        self.catalogue.roll_back();
+        self.suspects.append(&mut self.uncommitted);
+        // Rounds can fail for days, and a file that is gone needs no reading.
+        self.suspects
+            .retain(|it| self.root.join(as_path(it)).symlink_metadata().is_ok());
+        self.distrust_events();
+        self.hashes.end_file();
+        self.hashes.flush()
+    }
+
+    pub(super) fn distrust_events(&mut self) {
+        self.listed_at = None;
     }
 
     /// Frees the memory and the disk space of outdated records.
@@ -96,17 +133,28 @@ impl Tracked {
     ) -> io::Result<bool> {
         let (settled, root) = (settled(), File::open(&self.root)?);
         let events = self.watcher.as_ref().and_then(Watcher::take);
-        let has_events = (events.as_ref()).map_or(self.watcher.is_some(), |it| !it.is_empty());
-        let [open, mapped] = part.open_files.below(&self.root);
-        // These are read whatever their change time is.
-        let mut suspects = std::mem::replace(&mut self.mapped, mapped.clone());
-        suspects.extend(
-            mapped
-                .into_iter()
-                .chain(events.iter().flat_map(Paths::keys).cloned()),
-        );
-
-        let is_due = !part.is_frozen && self.listed_at.elapsed() > LIST_INTERVAL;
+        // The first write to a new mapping updates the change time, except in tmpfs.
+        let least = if is_tmpfs(&root)? {
+            Touch::Opened
+        } else {
+            Touch::Changed
+        };
+        let changed = events
+            .iter()
+            .flatten()
+            .filter(|(_, touch)| **touch >= least);
+        let changed = Vec::from_iter(changed.map(|(path, _)| path.clone()));
+        let has_events = !changed.is_empty()
+            || self.listed_at.is_none()
+            || events.is_none() && self.watcher.is_some();
+        let [mut open, mapped] = part.open_files.below(&self.root);
+        open.append(&mut self.to_settle);
+        let mut suspects = std::mem::replace(&mut self.suspects, mapped.clone());
+        suspects.extend(mapped.into_iter().chain(changed));
+        self.uncommitted.extend(suspects.iter().cloned());
+        let is_due = self
+            .listed_at
+            .is_none_or(|at| !part.is_frozen && at.elapsed() > LIST_INTERVAL);
         let mut some = None;
         if let Some(mut paths) = events.filter(|_| !is_due) {
             for path in open.iter().chain(&suspects) {
@@ -146,22 +194,38 @@ impl Tracked {
             return Err(CopyError::SourceChanged.into());
         }
         let has_changed = has_events || changes.has_differences;
-        if is_whole {
-            self.catalogue = Catalogue::new(records.read()?, &self.scratch)?;
-            return Ok(has_changed);
-        }
-        for record in known {
-            self.catalogue.set(&record.entry.path, None);
-        }
-        for record in records.read()? {
-            let record = record?;
-            self.catalogue.set(&record.entry.path.clone(), Some(record));
-        }
+        self.remember(&mut records, (!is_whole).then_some(known))?;
         Ok(has_changed)
     }
 
+    /// Stores the records of a part. They take the place of `known`, or else of all.
+    fn remember(
+        &mut self,
+        records: &mut Spool<Record>,
+        known: Option<Vec<Record>>,
+    ) -> io::Result<()> {
+        let records = records.read()?.inspect(|record| {
+            let unsettled = record
+                .iter()
+                .filter(|it| it.changed.is_none() && it.entry.size >= SETTLE_FROM_BYTES);
+            self.unsettled
+                .extend(unsettled.map(|it| it.entry.path.clone()));
+        });
+        let Some(known) = known else {
+            return Catalogue::new(records, &self.scratch).map(|it| self.catalogue.replace(it));
+        };
+        for record in known {
+            self.catalogue.set(&record.entry.path, None);
+        }
+        for record in records {
+            let record = record?;
+            self.catalogue.set(&record.entry.path.clone(), Some(record));
+        }
+        Ok(())
+    }
+
     fn list_all(&mut self, progress: &Progress) -> io::Result<Listing> {
-        self.listed_at = Instant::now();
+        self.listed_at = Some(Instant::now());
         listing::collect(&self.scratch, progress, |visit| {
             tree::walk(&self.root, |node| {
                 watch(&mut self.watcher, node);
@@ -188,7 +252,8 @@ impl Tracked {
         paths.sort_by(|a, b| compare(&a.0, &b.0));
         let (mut known, mut done) = (Vec::new(), None::<Vec<u8>>);
         let mut listing = listing::collect(&self.scratch, progress, |visit| {
-            for (path, is_replaced) in paths {
+            for (path, touch) in paths {
+                let is_replaced = touch == Touch::Replaced;
                 if done.as_ref().is_some_and(|it| is_below(&path, it))
                     || known.len() > 2 * MAX_PATHS
                 {

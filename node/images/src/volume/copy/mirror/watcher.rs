@@ -22,8 +22,18 @@ pub(super) const MAX_PATHS: usize = if cfg!(test) { 40 } else { 20_000 };
 /// The kernel queues 16,384 events by default, which a busy database causes in a second or two.
 const READ_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Changed paths, each with whether anything below it may have changed too.
-pub(super) type Paths = BTreeMap<Vec<u8>, bool>;
+pub(super) type Paths = BTreeMap<Vec<u8>, Touch>;
+
+/// What has happened to a path.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Touch {
+    /// It was open for writing. Databases open their files like that also to read them.
+    #[default]
+    Opened,
+    Changed,
+    /// Anything below it may have changed too.
+    Replaced,
+}
 
 pub(super) struct Watcher(Arc<Mutex<Events>>);
 
@@ -109,7 +119,13 @@ impl Events {
                 path.extend((!path.is_empty()).then_some(b'/'));
                 path.extend(name.to_bytes());
             }
-            *self.paths.entry(path).or_default() |= flags.intersects(replaced);
+            let touch = match flags {
+                ReadFlags::CLOSE_WRITE => Touch::Opened,
+                _ if flags.intersects(replaced) => Touch::Replaced,
+                _ => Touch::Changed,
+            };
+            let known = self.paths.entry(path).or_default();
+            *known = touch.max(*known);
         }
         self.has_missed_some = true;
     }

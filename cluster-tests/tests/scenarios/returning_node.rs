@@ -82,7 +82,7 @@ async fn writes_after_a_restore_elsewhere_are_kept_and_reported() -> Result<()> 
         kept["until"].is_string() && kept["size_bytes"].as_u64() > Some(0),
         "{kept}"
     );
-    wait_for(&cli, &["status"], &format!("fleet kept restore {id}")).await?;
+    wait_for(&cli, &["status"], &format!("fleet cp --kept {id}")).await?;
 
     cli.ok(&["kept", "restore", &id]).await?;
     wait::until_within("the service uses the old volume", DEADLINE, async || {

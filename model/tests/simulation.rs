@@ -104,6 +104,11 @@ fn a_service_that_a_drain_keeps_down_at_level_3_is_reported() {
 }
 
 #[test]
+fn a_mirror_falls_behind_although_the_clock_was_set_back() {
+    campaign::run_seeds([Topic::Protection.seed(1076)]);
+}
+
+#[test]
 #[ignore = "long"]
 fn new_seeds_keep_the_invariants_and_accept_every_command() {
     let first = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() * NEW_SEEDS;

@@ -47,7 +47,7 @@ pub struct Mirror {
     /// Log index of the last change.
     #[wire(6)]
     pub revision: u64,
-    /// A new leader hears from the source, but has completed no round. It cannot know when the
+    /// A new leader receives heartbeats of the source, but has completed no round. It cannot know when the
     /// copies become older than [`MAX_AGE`].
     #[wire(7)]
     pub is_unconfirmed: bool,

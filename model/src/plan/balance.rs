@@ -107,6 +107,8 @@ fn is_at_desired_count(
     let desired = loaded.desired.get(service).copied().unwrap_or(0);
     state.group(key, service).is_some_and(|group| {
         (group.live(), group.live_wanted(), group.healthy()) == (desired, desired, desired)
+            // A frontend that substitutes for an empty slot gets no replacement.
+            && group.slots_above(desired).next().is_none()
     })
 }
 

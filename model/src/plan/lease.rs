@@ -12,7 +12,7 @@ use crate::{
 impl Observations {
     /// Whether a worker's last message is recent.
     #[must_use]
-    pub fn hears(&self, node: NodeId, now: Time) -> bool {
+    pub fn has_recent_heartbeat(&self, node: NodeId, now: Time) -> bool {
         self.workers
             .get(&node)
             .is_some_and(|at| now.since(*at) < SUSPECT_AFTER)

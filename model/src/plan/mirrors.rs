@@ -38,7 +38,8 @@ const CONFIRM_WITHIN: Millis = Millis::seconds(2);
 /// same error, so the time grows fourfold with each replacement.
 const BROKEN_AFTER: Millis = Millis::seconds(60);
 
-/// What one leader knows about the rounds of a mirror.
+/// What one leader knows about the rounds of a mirror. Its times are those of a monotonic clock,
+/// because cluster time can be set back.
 #[derive(Clone, Debug)]
 pub struct Rounds {
     /// When the last complete round began. At first, when this leader took over.
@@ -82,8 +83,8 @@ impl Rounds {
         self.failure = Some((reason, since..now));
     }
 
-    /// Returns the step that makes the phase of the mirror true. Call it each second while the leader
-    /// [hears](Observations::hears) from the source.
+    /// Returns the step that makes the phase of the mirror true. Call it each second while the source
+    /// has a [recent heartbeat](Observations::has_recent_heartbeat).
     #[must_use]
     pub fn step(&self, state: &State, it: &Mirror, now: Time) -> Option<MirrorStep> {
         let is_old = now.since(self.started) > MAX_AGE;

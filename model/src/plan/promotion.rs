@@ -32,7 +32,7 @@ pub(super) fn next(
     ingresses: &Ingresses<'_>,
     draft: &mut Draft,
 ) -> Option<Advance> {
-    match &rollout.phase {
+    let step = match &rollout.phase {
         Phase::Guarding {
             route_version,
             until,
@@ -42,7 +42,21 @@ pub(super) fn next(
         }
         Phase::Reverting { reason } => plan_rollback(state, rollout, reason, ingresses, draft),
         _ => plan_rolling_update(state, observations, rollout, ingresses, draft),
-    }
+    };
+    step.filter(|it| *it != Advance::RollingStep || !withdraws_successor(state, rollout, draft))
+}
+
+/// Whether this plan withdraws a healthy frontend that a rolling step would still count.
+fn withdraws_successor(state: &State, rollout: &Rollout, draft: &Draft) -> bool {
+    let keys = [rollout.incoming_key(), rollout.outgoing_key()];
+    let growing = keys
+        .iter()
+        .flatten()
+        .filter(|it| Some(&it.release) != rollout.shrinking_release());
+    !draft.steps.is_empty()
+        && growing
+            .flat_map(|it| state.frontends_of(it))
+            .any(|it| it.healthy() && draft.steps.contains_key(&it.id))
 }
 
 /// Whether the replacement is complete: live ingresses have confirmed it and requests have drained.

@@ -127,12 +127,15 @@ pub(super) fn step(
         let heard = node
             .and_then(|node| observations.workers.get(&node.id))
             .copied();
-        let is_heard = node.is_some_and(|it| observations.hears(it.id, draft.now));
+        let is_connected =
+            node.is_some_and(|it| observations.has_recent_heartbeat(it.id, draft.now));
         Server {
             instance,
             node,
             last_heartbeat: heard.unwrap_or_default().max(observations.since),
-            observation: observations.database(resource, member).filter(|_| is_heard),
+            observation: observations
+                .database(resource, member)
+                .filter(|_| is_connected),
         }
     });
     let mut it = Planner {

@@ -41,16 +41,16 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
         voters(state).any(is_announced) && !has_quorum(state, |it| !is_announced(it));
     let mut changes = Vec::new();
     for node in state.nodes_with(Role::Worker) {
-        let is_heard = observations.hears(node.id, draft.now);
+        let is_connected = observations.has_recent_heartbeat(node.id, draft.now);
         let reported = observations
             .shutting_down
             .get(&node.id)
-            .filter(|_| is_heard);
+            .filter(|_| is_connected);
         let current = node.shutdown.map(|it| it.phase);
         let next = match (node.lease, reported, state.expected_back(node.id)) {
             (Lease::Ready, Some(true), _) if are_recorded(state) => Some(Phase::Announced),
             (Lease::Ready, Some(false), _) => None,
-            (Lease::Ready | Lease::Suspect, ..) if was_interrupted && !is_heard => {
+            (Lease::Ready | Lease::Suspect, ..) if was_interrupted && !is_connected => {
                 current.or(Some(Phase::Presumed))
             }
             (.., Some(until)) if node.is_rebooting() && draft.has_come(until) => {

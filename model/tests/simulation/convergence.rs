@@ -88,8 +88,16 @@ impl World {
             .values()
             .filter(|it| never_starts(it));
         for key in Vec::from_iter(broken.map(|it| it.key.environment.clone())) {
-            if let Some((name, _)) = self.build(&key, GOOD_BUILD, POSTGRES) {
-                self.promote(key, name, None);
+            if let Some((name, _)) = self.build(&key, GOOD_BUILD, POSTGRES)
+                && self.promote(key.clone(), name.clone(), None).is_none()
+            {
+                // The new manifest may name another volume.
+                let promotion = Promotion {
+                    reference: Some(name),
+                    starts_empty: true,
+                    ..Promotion::default()
+                };
+                self.submit(Command::PromoteWith(key, promotion));
             }
         }
     }

@@ -151,8 +151,15 @@ impl World {
                 let held = &mut self.machines[machine].ingress.held;
                 held.insert(environment, deadline);
             } else {
+                // A restore restarts the services that mount one of its volumes.
+                let mut specs = self
+                    .state()
+                    .loaded_in(&environment)
+                    .filter_map(|(key, _)| self.state().spec(key, &target.service));
+                let is_restored = self.state().last_restore(&environment).is_some()
+                    && specs.any(|it| it.volumes().next().is_some());
                 assert!(
-                    self.setup.has_faults,
+                    self.setup.has_faults || is_restored,
                     "a request to {environment} found no frontend: {:?}",
                     all.backends
                 );

@@ -9,6 +9,7 @@ use crate::{
     app::environment::Loaded,
     build::Build,
     cluster::event,
+    cluster::format::FormatLevel,
     command::{Code, Rejection},
     data::resource::{Definition, MAX_PER_ENVIRONMENT, Resource, ResourceKey},
     ids::EnvironmentKey,
@@ -148,11 +149,15 @@ fn update(
             resource.fallback.get_or_insert(old);
         }
     }
-    let has_served = resource.has_served;
+    // Clients that know its address can write before its worker reports it as ready.
+    let may_have_data = resource.has_served
+        || state.format_level() >= FormatLevel::V5
+            && resource.primary.address.is_some()
+            && resource.primary.process.is_some();
     resource.replication.standby.failures = 0;
     standby::redefine(state, &mut resource, new);
     put(state, resource);
-    match (unchanged, has_served && compatible) {
+    match (unchanged, may_have_data && compatible) {
         (true, _) => {}
         (false, true) if switches_over => {}
         (false, true) => stop(state, &key, "its definition has changed"),

@@ -40,7 +40,7 @@ fn a_long_first_round_after_a_short_failure_is_no_gap() {
 
 impl World {
     pub(super) fn copy_mirrors(&mut self) {
-        let (mut before, time) = (std::mem::take(&mut self.leader.rounds), self.clocks.cluster);
+        let (mut before, time) = (std::mem::take(&mut self.leader.rounds), self.now);
         for it in self.state().mirrors.clone().values() {
             let known = before.remove(&it.id).filter(|known| known.0 == it.items);
             let (items, mut rounds, mut due) =
@@ -64,12 +64,14 @@ impl World {
                     self.commit_unreliably(super::copies::move_step(id, revision, step));
                 }
             }
-            let is_heard = it
-                .source_node(self.state())
-                .is_some_and(|it| self.leader.observations.hears(it.id, time));
+            let is_connected = it.source_node(self.state()).is_some_and(|it| {
+                self.leader
+                    .observations
+                    .has_recent_heartbeat(it.id, self.clocks.cluster)
+            });
             let step = match it.is_closing() {
                 true => self.close(it),
-                false => rounds.step(self.state(), it, time).filter(|_| is_heard),
+                false => rounds.step(self.state(), it, time).filter(|_| is_connected),
             };
             self.leader.rounds.insert(it.id, (items, rounds, due));
             let Some(step) = step else { continue };

@@ -2,9 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fleet_local::duties::PerKey;
+use fleet_local::{clock::BootTime, duties::PerKey};
 use fleet_model::{
-    State,
+    State, Time,
     command::{MirrorStep, MoveStep, ProtectionChange},
     data::mirror::{self, Item, Mirror},
     ids::VolumeId,
@@ -69,7 +69,7 @@ async fn keep(context: Arc<Context>, it: Mirror) {
     if it.is_closing() {
         return close(&context, &it).boxed().await;
     }
-    let rounds = watch::Sender::new(Rounds::new(context.now()));
+    let rounds = watch::Sender::new(Rounds::new(uptime()));
     tokio::join!(
         copy(&context, &it, &rounds).boxed(),
         report(&context, &it, rounds.subscribe()).boxed(),
@@ -77,13 +77,18 @@ async fn keep(context: Arc<Context>, it: Mirror) {
     );
 }
 
+fn uptime() -> Time {
+    Time(BootTime::now().0)
+}
+
 async fn copy(context: &Context, it: &Mirror, rounds: &watch::Sender<Rounds>) {
     loop {
-        let (state, start, time) = (context.local_state(), Instant::now(), context.now());
+        let (state, start, time) = (context.local_state(), uptime(), context.now());
         let Some(current) = state.mirrors.get(&it.id).filter(|it| it.can_copy(&state)) else {
             sleep(POLL).await;
             continue;
         };
+        let elapsed = || Duration::from(uptime().since(start));
         let handover = current.awaiting_last_round(&state);
         let (step, delay) = match round(context, &state, current, time.0, handover.is_some()).await
         {
@@ -91,10 +96,10 @@ async fn copy(context: &Context, it: &Mirror, rounds: &watch::Sender<Rounds>) {
                 context
                     .observations
                     .record_round(it.id, Some((time, pause)));
-                rounds.send_modify(|it| it.completed(time, context.now(), pause));
+                rounds.send_modify(|it| it.completed(start, uptime(), pause));
                 (
                     MoveStep::Switch,
-                    Duration::from(mirror::interval_after(pause)).saturating_sub(start.elapsed()),
+                    Duration::from(mirror::interval_after(pause)).saturating_sub(elapsed()),
                 )
             }
             Err(status) => {
@@ -103,11 +108,11 @@ async fn copy(context: &Context, it: &Mirror, rounds: &watch::Sender<Rounds>) {
                     volumes::is_from_destination(&status),
                 );
                 tracing::info!(mirror = %it.id, reason, "a round has failed");
-                rounds.send_modify(|it| it.failed(reason.clone(), at_copy, time, context.now()));
+                rounds.send_modify(|it| it.failed(reason.clone(), at_copy, start, uptime()));
                 // Other errors would recur.
                 let delay = match status.code() {
                     Code::Unavailable | Code::Aborted => POLL,
-                    _ => (5 * start.elapsed()).clamp(POLL, MAX_RETRY_DELAY),
+                    _ => (5 * elapsed()).clamp(POLL, MAX_RETRY_DELAY),
                 };
                 (MoveStep::Interrupted { reason }, delay)
             }
@@ -183,13 +188,13 @@ async fn report(context: &Context, it: &Mirror, mut rounds: watch::Receiver<Roun
     loop {
         let state = context.local_state();
         let current = state.mirrors.get(&it.id);
-        let is_heard = it
-            .source_node(&state)
-            .is_some_and(|it| context.observations.hears(it.id, context.now()));
-        if let Some(current) = current.filter(|current| is_heard && current.items == it.items) {
-            let step = rounds
-                .borrow_and_update()
-                .step(&state, current, context.now());
+        let is_connected = it.source_node(&state).is_some_and(|it| {
+            context
+                .observations
+                .has_recent_heartbeat(it.id, context.now())
+        });
+        if let Some(current) = current.filter(|current| is_connected && current.items == it.items) {
+            let step = rounds.borrow_and_update().step(&state, current, uptime());
             if let Some(step) = step {
                 commit(context, current, step).await;
             }
@@ -237,7 +242,7 @@ async fn close(context: &Context, it: &Mirror) {
         };
         let step = match closed.await {
             Ok(closed) => Some(MirrorStep::Closed {
-                until: closed.get_ref().until_unix_ms.map(fleet_model::Time),
+                until: closed.get_ref().until_unix_ms.map(Time),
             }),
             Err(status) if matches!(status.code(), Code::NotFound | Code::DataLoss) => {
                 Some(MirrorStep::Closed { until: None })

@@ -39,8 +39,8 @@ impl ObservationStore {
         }
     }
 
-    pub(crate) fn hears(&self, node: NodeId, now: Time) -> bool {
-        self.lock().data.hears(node, now)
+    pub(crate) fn has_recent_heartbeat(&self, node: NodeId, now: Time) -> bool {
+        self.lock().data.has_recent_heartbeat(node, now)
     }
 
     /// Registers a worker session. It is rejected as a duplicate if another incarnation of the node

@@ -29,6 +29,14 @@ pub(super) struct BlockHash {
     pub(super) high: u64,
 }
 
+impl BlockHash {
+    pub(super) fn of(seed: u64, offset: u64, data: &[u8]) -> Self {
+        let hash = XxHash3_128::oneshot_with_seed(seed ^ offset, data);
+        let (low, high) = (hash as u64, (hash >> 64) as u64);
+        Self { offset, low, high }
+    }
+}
+
 /// Reads the blocks of a file that are not holes.
 pub(super) struct Blocks<'a> {
     file: &'a File,
@@ -77,11 +85,10 @@ impl<'a> Blocks<'a> {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => data.fill(0),
             read => read?,
         }
-        let hash = XxHash3_128::oneshot_with_seed(self.seed ^ offset, data);
-        let (low, high) = (hash as u64, (hash >> 64) as u64);
+        let hash = BlockHash::of(self.seed, offset, data);
         if !is_zero(data) {
-            self.digest = self.digest.wrapping_add(low);
+            self.digest = self.digest.wrapping_add(hash.low);
         }
-        Ok(Some((BlockHash { offset, low, high }, data)))
+        Ok(Some((hash, data)))
     }
 }

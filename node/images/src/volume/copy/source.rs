@@ -1,7 +1,7 @@
 //! The sending side of a copy.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
     fs::File,
     io,
     os::unix::fs::MetadataExt as _,
@@ -12,7 +12,7 @@ use std::{
 
 use super::{
     CopyError, Link, Pass, Progress,
-    blocks::{BLOCK, Blocks},
+    blocks::{BLOCK, BlockHash, Blocks, ZEROS},
     index::{FileHashes, Hashes, Index, Pair, is_unchanged, join},
     listing::{self, Inode, Kind, Listing, Record, as_path, is_below, split},
     protocol::{Begin, Change, Put, Receiver, Reply, Sender, Sink},
@@ -151,6 +151,8 @@ pub(super) struct Changes<'a> {
     progress: &'a Progress,
     hashes: &'a mut Hashes,
     pub(super) max_renames: usize,
+    /// The files of which only attributes were set since the index was made.
+    pub(super) unwritten: BTreeSet<Vec<u8>>,
     set_aside: HashMap<Inode, SetAside>,
     seed: u64,
     settled: i64,
@@ -177,6 +179,7 @@ impl<'a> Changes<'a> {
             progress,
             hashes,
             max_renames: MAX_RENAMES,
+            unwritten: BTreeSet::new(),
             set_aside: HashMap::new(),
             seed,
             settled,
@@ -301,6 +304,27 @@ impl<'a> Changes<'a> {
                 None => (self.has_missed_a_file, new.changed) = (true, None),
             }
         }
+        let version = |it: &Record| {
+            (
+                it.inode,
+                it.entry.kind,
+                it.entry.size,
+                it.entry.seconds,
+                it.entry.nanoseconds,
+            )
+        };
+        if let Some(old) = old
+            .as_ref()
+            .filter(|it| it.changed.is_some() && version(it) == version(&new))
+            && new.entry.kind == Kind::File
+            && self.unwritten.contains(&new.entry.path)
+        {
+            // The change time need not settle, because a write would alter the modification time.
+            new.hashes = old.hashes;
+            let digest = self.stored_digest(&new)?;
+            self.output.send(&Change::Put(put))?;
+            return self.output.send(&Change::Close(digest)).map(|()| new);
+        }
         new.changed = new.changed.filter(|changed| *changed < self.settled);
         if new.entry.kind != Kind::File {
             return self.output.send(&Change::Put(put)).map(|()| new);
@@ -319,6 +343,18 @@ impl<'a> Changes<'a> {
         self.send_content(file.as_ref(), new.entry.size, self.hashes.read(hashes))?;
         new.hashes = Some(self.hashes.end_file());
         Ok(new)
+    }
+
+    /// Returns [`Blocks::digest`] of a file without reading the file.
+    fn stored_digest(&self, record: &Record) -> io::Result<u64> {
+        let (mut hashes, mut digest) = (self.hashes.read(record.hashes), 0_u64);
+        while let Some(block) = hashes.next_before(u64::MAX)? {
+            let zeros = &ZEROS[..(record.entry.size - block.offset).min(BLOCK as u64) as usize];
+            if block != BlockHash::of(self.seed, block.offset, zeros) {
+                digest = digest.wrapping_add(block.low);
+            }
+        }
+        Ok(digest)
     }
 
     /// Sends the blocks that differ from `old`. A file that has disappeared is sent as one hole, so

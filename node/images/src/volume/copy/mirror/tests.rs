@@ -351,6 +351,31 @@ fn a_file_that_was_opened_is_read_only_if_a_short_mapping_has_changed_it() {
 }
 
 #[test]
+fn a_new_mode_is_copied_without_reading_the_file() {
+    use std::os::unix::fs::PermissionsExt as _;
+    if is_on_tmpfs() {
+        return;
+    }
+    let mut it = with_settled_file();
+    fs::set_permissions(
+        it.from[0].join("database"),
+        fs::Permissions::from_mode(0o604),
+    )
+    .unwrap();
+    assert!(it.quiet_round().steps < 100);
+    assert_eq!(
+        it.to[0]
+            .join("database")
+            .metadata()
+            .unwrap()
+            .permissions()
+            .mode()
+            & 0o777,
+        0o604
+    );
+}
+
+#[test]
 fn the_round_after_a_failure_reads_only_what_has_changed() {
     if is_on_tmpfs() {
         return;

@@ -139,12 +139,13 @@ impl Tracked {
         } else {
             Touch::Changed
         };
-        let changed = events
-            .iter()
-            .flatten()
-            .filter(|(_, touch)| **touch >= least);
-        let changed = Vec::from_iter(changed.map(|(path, _)| path.clone()));
+        let with = |is_wanted: &dyn Fn(Touch) -> bool| {
+            let all = events.iter().flatten().filter(|it| is_wanted(*it.1));
+            BTreeSet::from_iter(all.map(|it| it.0.clone()))
+        };
+        let (changed, attributes) = (with(&|it| it >= least), with(&|it| it == Touch::Attributes));
         let has_events = !changed.is_empty()
+            || !attributes.is_empty()
             || self.listed_at.is_none()
             || events.is_none() && self.watcher.is_some();
         let [mut open, mapped] = part.open_files.below(&self.root);
@@ -189,6 +190,7 @@ impl Tracked {
         );
         // A journal can be applied twice, but a file can be set aside only once.
         changes.max_renames = 0;
+        changes.unwritten = &attributes - &open;
         let mut records = changes.send(old, &mut listing, &self.scratch)?;
         if part.is_frozen && changes.has_missed_a_file {
             return Err(CopyError::SourceChanged.into());

@@ -30,6 +30,8 @@ pub(super) enum Touch {
     /// It was open for writing. Databases open their files like that also to read them.
     #[default]
     Opened,
+    /// Only its mode, owner, times or extended attributes were set.
+    Attributes,
     Changed,
     /// Anything below it may have changed too.
     Replaced,
@@ -121,11 +123,15 @@ impl Events {
             }
             let touch = match flags {
                 ReadFlags::CLOSE_WRITE => Touch::Opened,
+                ReadFlags::ATTRIB => Touch::Attributes,
                 _ if flags.intersects(replaced) => Touch::Replaced,
                 _ => Touch::Changed,
             };
-            let known = self.paths.entry(path).or_default();
-            *known = touch.max(*known);
+            let known = self.paths.entry(path).or_insert(touch);
+            // Setting the times of a file that was open hides a write to a mapping.
+            if *known != touch {
+                *known = touch.max(*known).max(Touch::Changed);
+            }
         }
         self.has_missed_some = true;
     }

@@ -43,6 +43,7 @@ second_boot() {
 third_boot() {
     check_reboot "${LOADED[@]}"
     check_exec_out_of_memory
+    check_ranks
     check_node_out_of_memory
 }
 
@@ -166,6 +167,18 @@ check_exec_out_of_memory() {
     expect 'server after the command' "$(pgrep --oldest -fx /app)" "$before"
 }
 
+# priority PID: prints its OOM score and its CPU weight.
+priority() { cat "/proc/$1/oom_score_adj" "/sys/fs/cgroup$(cut -d : -f 3 "/proc/$1/cgroup")/cpu.weight" | xargs; }
+
+check_ranks() {
+    fleet env create staging --app box --no-source-environment >/dev/null
+    fleet promote --app box --from prod --env staging >/dev/null
+    expect 'container of prod' "$(priority "$(pgrep --oldest -fx /app)")" '400 100'
+    expect 'process of prod' "$(priority "$(pgrep --oldest -fx '\./app')")" '400 100'
+    expect 'container of staging' "$(priority "$(pgrep --newest -fx /app)")" '1000 25'
+    fleet node list | grep '[0-9]/[0-9]* MiB'
+}
+
 # An app without a limit is killed before the machine runs out of memory.
 check_node_out_of_memory() {
     local start=$SECONDS since=$EPOCHSECONDS
@@ -175,6 +188,7 @@ check_node_out_of_memory() {
         serves box
         [ $((SECONDS - start)) -lt 300 ]
     done
+    # It has over 60 % of the memory, so its rank does not make the kernel kill staging instead.
     echo "the app was killed after $((SECONDS - start)) s"
     expect 'kills for the whole machine' "$(dmesg | grep -c global_oom || true)" 0
     retry has_log plain 'its node ran out of memory'

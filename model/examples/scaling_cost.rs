@@ -1,21 +1,24 @@
 //! Repeats one run of the planner, so that valgrind can count its instructions: `scaling_cost
 //! SERVICES CHANGED ROUNDS`. Each service has ten frontends, and CHANGED services have new load
 //! samples. ROUNDS = 0 measures only the setup, which is subtracted to get the cost of planning.
-//! `./dev bench planning` runs this program.
+//! `./dev bench planning` runs this program. With `FLEET_UNMEASURED` set, no memory is measured.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use fleet_model::{
     Command, Entry, State, Time,
     app::{autoscaling::Limits, environment::LoadedStatus},
-    cluster::node::Role,
+    cluster::{
+        format::FormatLevel,
+        node::{Lease, Role},
+    },
     command::{NewBuild, Registration},
     ids::{
         AppName, Digest, EnvironmentKey, EnvironmentName, FrontendId, LoadedKey, NodeId,
         ServiceName,
     },
     manifest::{Manifest, Run, Service, Targets},
-    plan::{IngressObservation, Observations, plan},
+    plan::{IngressObservation, Observations, memory, plan},
     process::frontend::{Desired, Frontend, Observed, Phase},
     scaling::{FrontendTraffic, FrontendUsage, Signals},
     time::Millis,
@@ -34,6 +37,9 @@ fn main() -> Result<(), &'static str> {
         return Err("usage: scaling_cost SERVICES CHANGED ROUNDS");
     };
     let mut cluster = Cluster::new(services);
+    if std::env::var_os("FLEET_UNMEASURED").is_none() {
+        cluster.measure();
+    }
     // All services report, often enough for their samples to count as continuous.
     for second in (0..SECONDS).step_by(8) {
         cluster.report(second, services);
@@ -78,15 +84,42 @@ impl Cluster {
                 }),
             );
         }
+        let (level, confirmed) = (FormatLevel::LATEST, state.nodes.keys().copied().collect());
+        commit(&mut state, Command::RaiseFormatLevel { level, confirmed });
         let mut cluster = Self {
             signals: Signals::new(state.now),
             nodes: state.nodes.keys().copied().collect(),
             state,
         };
+        for id in &cluster.nodes {
+            cluster.state.nodes[id].lease = Lease::Ready;
+        }
         for app in 0..services.div_ceil(SERVICES_PER_APP) {
             cluster.add_app(app);
         }
         cluster
+    }
+
+    fn measure(&mut self) {
+        let mut reports = memory::Reports::default();
+        for node in &self.nodes {
+            let processes = self
+                .state
+                .frontends_on(*node)
+                .map(|it| (it.id, 64 << 20))
+                .collect();
+            reports.record(
+                *node,
+                memory::Report {
+                    limit_bytes: 128 << 30,
+                    own_bytes: 1 << 30,
+                    processes,
+                },
+            );
+        }
+        for command in reports.plan(&self.state, self.state.now) {
+            commit(&mut self.state, command);
+        }
     }
 
     fn add_app(&mut self, number: u32) {

@@ -8,6 +8,7 @@ mod frontends;
 pub(crate) mod jobs;
 pub(crate) mod mirrors;
 pub(crate) mod moves;
+mod ranks;
 pub(crate) mod resources;
 mod sizes;
 pub(crate) mod volumes;
@@ -20,6 +21,7 @@ use std::{
 
 use fleet_storage::Disk;
 
+pub(crate) use self::frontends::Effort;
 use self::{
     capacity::{Fit, Requested},
     sizes::Space,
@@ -49,12 +51,16 @@ pub struct Placer<'a> {
     requested: BTreeMap<NodeId, OnceCell<Requested>>,
     nodes: Vec<&'a Node>,
     full_disks: BTreeSet<NodeId>,
+    /// The nodes whose room is promised to a frontend of a higher rank.
+    excluded: BTreeSet<NodeId>,
     space: Space,
     /// The number of frontends, jobs and resources on each node.
     total: BTreeMap<NodeId, u32>,
     /// The placements that this `Placer` has made.
     placed: BTreeMap<(LoadedKey, ServiceName), Vec<NodeId>>,
     may_overcommit: bool,
+    /// Whether the frontends of other environments count as absent.
+    counts_only_production: bool,
 }
 
 /// A possible node for a new frontend.
@@ -318,9 +324,44 @@ pub fn refusals(state: &State, loaded: &LoadedKey, service: &ServiceName) -> Vec
 
 /// Whether one more frontend of a service has no node, but would have one with more capacity.
 pub(crate) fn lacks_capacity(state: &State, loaded: &LoadedKey, service: &ServiceName) -> bool {
-    let full = |refusal: &Refusal| matches!(&*refusal.why, NO_CPU | NO_MEMORY | NO_GPUS);
-    capacity::request(state, loaded, service) != Compute::default()
-        && refusals(state, loaded, service).iter().any(full)
+    !fits_anywhere(state, loaded, service)
+        && is_full(
+            &Placer::of(state, state.now)
+                .place_many(loaded, service, 1, Effort::Usual)
+                .1,
+        )
+}
+
+/// Whether a service has neither a request nor a measured size.
+pub(crate) fn fits_anywhere(state: &State, loaded: &LoadedKey, service: &ServiceName) -> bool {
+    capacity::size(state, loaded, service) == Default::default()
+}
+
+/// Whether more capacity would end one of these refusals.
+pub(crate) fn is_full(refusals: &[Refusal]) -> bool {
+    refusals.iter().any(|it| is_about_capacity(&it.why))
+}
+
+fn is_about_capacity(why: &str) -> bool {
+    matches!(why, NO_CPU | NO_MEMORY | NO_GPUS)
+}
+
+/// Whether nothing would do the work of a new frontend if it waited: its service has no frontend
+/// that stays, or is an agent.
+pub(crate) fn is_indispensable(state: &State, key: &LoadedKey, service: &ServiceName) -> bool {
+    state.spec(key, service).is_some_and(|it| it.agent)
+        || staying(state, key, service).next().is_none()
+}
+
+/// Returns the frontends of a service that should run, on nodes that are not drained.
+pub(crate) fn staying<'a>(
+    state: &'a State,
+    key: &'a LoadedKey,
+    service: &'a ServiceName,
+) -> impl Iterator<Item = &'a Frontend> {
+    state
+        .frontends_of(key)
+        .filter(move |it| it.service == *service && it.holds_slot() && !must_leave(state, it))
 }
 
 fn volume_needs<'a>(state: &'a State, key: &LoadedKey, service: &ServiceName) -> VolumeNeeds<'a> {
@@ -351,10 +392,12 @@ impl<'a> Placer<'a> {
 
             nodes: state.nodes.values().collect(),
             full_disks: BTreeSet::new(),
+            excluded: BTreeSet::new(),
             space: Space::default(),
             total: state.frontends_per_node(),
             placed: BTreeMap::new(),
             may_overcommit: false,
+            counts_only_production: false,
         };
         for node in state.jobs.active().filter_map(|job| job.node) {
             *placer.total.entry(node).or_default() += 1;
@@ -370,6 +413,17 @@ impl<'a> Placer<'a> {
     pub(crate) fn overcommitting(mut self) -> Self {
         self.may_overcommit = true;
         self
+    }
+
+    /// For predictions about production, which can take the room of the other environments.
+    pub(crate) fn for_production(mut self) -> Self {
+        self.counts_only_production = true;
+        self
+    }
+
+    /// Places nothing more on a node.
+    pub(crate) fn exclude(&mut self, node: NodeId) {
+        self.excluded.insert(node);
     }
 
     /// Makes these nodes the last choice.
@@ -388,18 +442,26 @@ impl<'a> Placer<'a> {
         if request == Compute::default() {
             return Fit::ALL;
         }
+        self.requested_on(node.id).has_capacity(node, request)
+    }
+
+    fn requested_on(&self, node: NodeId) -> Requested {
+        let counts = |it: &Frontend| {
+            !self.counts_only_production || self.state.is_production(&it.loaded.environment)
+        };
         let sum = || {
-            let mut sum = Requested::on(self.state, node.id);
+            let mut sum = Requested::counting(self.state, node, counts);
             // Frontends without data are replaced first, but only they can run elsewhere.
-            for group in mirrors::arriving(self.state, node.id) {
-                group.desired_requests().for_each(|it| sum.add(it));
+            for group in mirrors::arriving(self.state, node) {
+                group
+                    .desired_requests()
+                    .for_each(|(request, bytes)| sum.add_sized(request, bytes));
             }
             sum
         };
         self.requested
-            .get(&node.id)
+            .get(&node)
             .map_or_else(sum, |it| *it.get_or_init(sum))
-            .has_capacity(node, request)
     }
 }
 

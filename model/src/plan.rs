@@ -20,6 +20,7 @@ pub mod clock;
 mod cloning;
 mod copies;
 mod disks;
+mod displacement;
 mod git;
 mod guard;
 pub mod ingress;
@@ -29,6 +30,7 @@ pub mod lease;
 pub mod loading;
 mod mass_failure;
 pub mod membership;
+pub mod memory;
 pub mod mirrors;
 mod moves;
 pub(crate) mod pending_data;
@@ -233,6 +235,10 @@ pub(crate) struct Draft {
     pub steps: BTreeMap<FrontendId, Step>,
     pub commands: Vec<Command>,
     pub waiting: Vec<Waiting>,
+    /// The nodes on which frontends stop for a process of a higher rank.
+    claimed: BTreeSet<NodeId>,
+    /// The environments with a frontend that waits for room.
+    cramped: BTreeSet<EnvironmentKey>,
     next_wake: Option<Time>,
 }
 

@@ -4,4 +4,5 @@ pub mod assignment;
 pub mod frontend;
 pub mod health;
 pub mod job;
+pub mod rank;
 pub mod replication;

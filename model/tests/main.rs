@@ -27,6 +27,7 @@ mod dry_runs;
 mod events;
 mod fallbacks;
 mod format;
+mod full_clusters;
 mod git;
 mod guards;
 mod jobs;

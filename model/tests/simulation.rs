@@ -13,6 +13,8 @@
 //! 4. A command changes no environment that it does not name.
 //! 5. Every operation ends, or says why it waits.
 //! 6. A dry run predicts the result. Replay, and encoding and decoding, give the same state.
+//! 7. On small nodes, production comes first, and frontends do not displace each other in a loop
+//!    ([`memory`]).
 
 mod app;
 mod campaign;
@@ -27,6 +29,7 @@ mod flaws;
 mod ingress;
 mod leader;
 mod ledger;
+mod memory;
 mod network;
 mod nodes;
 mod postgres;
@@ -51,6 +54,7 @@ use self::{
 
 const FIXED_SEEDS: u64 = 64;
 const FIXED_PROTECTION_SEEDS: u64 = 16;
+const FIXED_MEMORY_SEEDS: u64 = 16;
 const NEW_SEEDS: u64 = 2_000;
 
 #[test]
@@ -64,6 +68,8 @@ fn fixed_seeds_keep_the_invariants_and_accept_every_command() {
                 campaign::run_seeds((0..FIXED_PROTECTION_SEEDS).map(|n| Topic::Protection.seed(n)));
             assert!(stats.mirror_failovers > 0);
             assert!(stats.handovers > 0 && stats.survivals > 0);
+            stats += campaign::run_seeds((0..FIXED_MEMORY_SEEDS).map(|n| Topic::Memory.seed(n)));
+            assert!(stats.displacements > 0 && stats.oom_kills > 0);
             // Any change of the planner changes the histories, and so which seed has a rare command.
             for seed in FIXED_SEEDS..5 * FIXED_SEEDS {
                 let missing = commands::never_accepted(&stats.accepted);
@@ -115,7 +121,9 @@ fn new_seeds_keep_the_invariants_and_accept_every_command() {
     let seeds = campaign::requested_seeds().unwrap_or(first..first + NEW_SEEDS);
     eprintln!("seeds {seeds:?}");
     let mut stats = campaign::run_seeds(seeds);
-    stats += campaign::run_seeds((first..first + NEW_SEEDS / 8).map(|n| Topic::Protection.seed(n)));
+    for topic in [Topic::Protection, Topic::Memory] {
+        stats += campaign::run_seeds((first..first + NEW_SEEDS / 8).map(|n| topic.seed(n)));
+    }
     campaign::check_coverage(&stats);
 }
 
@@ -228,5 +236,7 @@ flaws_are_found! {
     a_timer_that_fires_twice: TimerForgetsItsRun, Processes, 0, "runs twice";
     a_stop_before_the_ingresses_know: RoutesCountAsConfirmed, Releases, 2, "routes to it";
     a_request_that_wakes_nothing: RequestsWakeNothing, Sleep, 4, "found no frontend";
+    a_placement_without_measurements: MemoryIsNotMeasured, Memory, 0, "has no memory for";
+    a_kernel_that_kills_the_largest: KernelKnowsNoRank, Memory, 0, "kills production";
     a_change_of_another_environment: VariablesReachAllEnvironments, Releases, 1, "does not name";
 }

@@ -280,6 +280,12 @@ fn nodes() {
         labels: [("zone".to_owned(), "a".to_owned())].into(),
         // "promoted" or "demoted" if an operator has set whether the node votes in Raft.
         vote: String::new(),
+        cpu_millicores: 4000,
+        cpu_millicores_used: Some(1000),
+        memory_bytes_used: Some(900 << 20),
+        memory_bytes_offered: Some(1650 << 20),
+        disk_bytes: Some(40 << 30),
+        disk_bytes_used: Some(12 << 30),
         ..Node::default()
     };
     assert_snapshot!(

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::data_move::MoveView;
 use super::problem::{self, ProblemView};
-use super::{List, bullets, enum_name, role_names};
+use super::{List, bullets, enum_name, or_empty, role_names};
 use crate::output::{Block, Table, Time};
 
 /// `node list`.
@@ -30,6 +30,14 @@ pub(crate) struct NodeView {
     /// How far the node's clock is ahead of the median of all nodes.
     clock_offset_ms: Option<i64>,
     problem_details: Vec<ProblemView>,
+    memory_bytes_offered: Option<u64>,
+    memory_bytes_expected: Option<u64>,
+    memory_bytes_used: Option<u64>,
+    cpu_millicores_used: Option<u32>,
+    disk_bytes: Option<u64>,
+    disk_bytes_used: Option<u64>,
+    #[serde(skip)]
+    cpu_millicores: u32,
 }
 
 impl From<&Node> for NodeView {
@@ -48,6 +56,13 @@ impl From<&Node> for NodeView {
             last_seen: Time(node.last_seen),
             joined: Time(node.joined),
             clock_offset_ms: node.clock_offset_ms,
+            memory_bytes_offered: node.memory_bytes_offered,
+            memory_bytes_expected: node.memory_bytes_expected,
+            memory_bytes_used: node.memory_bytes_used,
+            cpu_millicores_used: node.cpu_millicores_used,
+            disk_bytes: node.disk_bytes,
+            disk_bytes_used: node.disk_bytes_used,
+            cpu_millicores: node.cpu_millicores,
             problem_details: node.problem_details.iter().map(Into::into).collect(),
         }
     }
@@ -64,10 +79,33 @@ impl NodeList {
             .right("frontends", |node| node.frontends)
             .column("address", |node| &node.address)
             .column("last seen", |node| node.last_seen)
-            .column("version", |node| &node.version);
+            .column("version", |node| &node.version)
+            .right("memory", |node| {
+                or_empty(
+                    node.memory_bytes_used
+                        .zip(node.memory_bytes_offered)
+                        .map(|(used, all)| format!("{}/{} MiB", used >> 20, all >> 20)),
+                )
+            })
+            .right("cpu", |node| {
+                percent(
+                    node.cpu_millicores_used.map(u64::from),
+                    Some(node.cpu_millicores.into()),
+                )
+            })
+            .right("disk", |node| {
+                percent(node.disk_bytes_used, node.disk_bytes)
+            });
         let problems = self.0.iter().flat_map(|node| &node.problem_details);
         table.render() + &problem::section(problems, &[])
     }
+}
+
+fn percent(part: Option<u64>, all: Option<u64>) -> String {
+    let share = part
+        .zip(all)
+        .and_then(|(part, all)| (100 * part).checked_div(all));
+    or_empty(share.map(|it| format!("{it}%")))
 }
 
 /// `node describe`.
@@ -266,6 +304,17 @@ impl NodeDescriptionView {
             "memory",
             format!("{memory} of {} MiB placed", self.memory_bytes >> 20),
         );
+        if let Some((expected, offered)) = node.memory_bytes_expected.zip(node.memory_bytes_offered)
+        {
+            block.row(
+                "memory for apps",
+                format!(
+                    "{} of {} MiB requested or measured",
+                    expected >> 20,
+                    offered >> 20
+                ),
+            );
+        }
         if let Some(ingress) = &self.ingress {
             let state = if ingress.connected {
                 ""

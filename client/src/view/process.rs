@@ -30,6 +30,7 @@ pub(crate) struct ProcessView {
     /// The requested CPU and, below, memory; 0 if there is no request.
     cpu_millicores: u32,
     memory_bytes: u64,
+    memory_bytes_used: Option<u64>,
     /// Set for a job; `None` for a frontend.
     #[serde(skip_serializing_if = "Option::is_none")]
     job: Option<JobView>,
@@ -67,6 +68,7 @@ impl From<&Process> for ProcessView {
             reason: process.reason.clone(),
             cpu_millicores: process.cpu_millicores,
             memory_bytes: process.memory_bytes,
+            memory_bytes_used: process.memory_bytes_used,
             job: process.job.as_ref().map(|job| JobView {
                 user: job.user.clone(),
                 timer: job.timer.clone(),
@@ -84,6 +86,13 @@ impl ProcessView {
         super::release_cell(&self.release_id, &self.release, wide, &self.release_id)
     }
 
+    fn memory(&self) -> String {
+        super::or_empty(
+            self.memory_bytes_used
+                .map(|it| format!("{} MiB", it.div_ceil(1 << 20))),
+        )
+    }
+
     /// `ps info`.
     pub(crate) fn text(&self, now_ms: u64, wide: bool) -> String {
         let mut block = Block::default();
@@ -98,6 +107,7 @@ impl ProcessView {
         block.optional_row("Started", self.started.ago(now_ms));
         block.optional_row("Status", &self.status);
         block.optional_row("Reason", &self.reason);
+        block.optional_row("Memory", self.memory());
         if let Some(job) = &self.job {
             block.optional_row("Exit status", super::or_empty(job.exit_status));
             block.optional_row("Duration", &job.duration);
@@ -124,6 +134,8 @@ impl ProcessList {
             .only_if(wide)
             .column("ENV", |process| &process.environment)
             .only_if(wide && mixes_environments)
+            .column("MEMORY", ProcessView::memory)
+            .only_if(wide && self.0.iter().any(|it| it.memory_bytes_used.is_some()))
             .render()
     }
 }

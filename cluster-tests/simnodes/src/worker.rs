@@ -197,6 +197,7 @@ impl<'a> Worker<'a> {
                 frontends,
                 sampled_unix_ms: clock::unix_ms(),
                 sampled_boot_ms: now,
+                memory: None,
             })
         })
     }

@@ -16,6 +16,7 @@ mod procedures;
 mod releases;
 mod results;
 mod short_paths;
+mod small_nodes;
 mod step;
 mod table;
 mod world;
@@ -51,6 +52,7 @@ fn some_pairs_pass_and_planted_flaws_are_found() -> Result<()> {
     let pairs = pairs.into_iter().collect::<Result<Vec<_>>>()?;
     isolated(async {
         let mut world = run(&pairs).await?;
+        small_nodes::check_ranks(&world, "qa").await?;
         Box::pin(flaws::plant_and_find(&mut world)).await?;
         world.cluster.end()
     })
@@ -85,6 +87,7 @@ all_pairs!(
     snapshot,
     drained_node,
     dead_node,
+    full_nodes,
     protected
 );
 

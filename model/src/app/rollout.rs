@@ -142,8 +142,9 @@ pub struct Canary {
     pub is_unproven: bool,
 }
 
-/// The frontends that autoscaling added during a promotion. The promotion does not wait for them or
-/// keep old frontends for them, so that a full cluster does not block it.
+/// The frontends that autoscaling added during a promotion, or that had no room before it. The
+/// promotion does not wait for them or keep old frontends for them, so that a full cluster does not
+/// block it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct AutoscaledCounts {
     /// The number of added frontends included in [`RollingUpdate::targets`].

@@ -69,12 +69,37 @@ pub struct Node {
     /// When it last returned from a shutdown in time.
     #[wire(6001)]
     pub rebooted_at: Option<Time>,
+    /// `None` until it is measured. From format level 5.
+    #[wire(6002)]
+    pub memory: Option<NodeMemory>,
     /// The worker's version, capacity and capabilities; `None` until it first connects.
     #[wire(11)]
     pub facts: Option<Facts>,
     /// Log index of the last change.
     #[wire(12)]
     pub revision: u64,
+}
+
+/// The measured memory of a worker, in coarse steps.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
+pub struct NodeMemory {
+    /// The limit of all its processes together.
+    #[wire(1)]
+    pub limit_bytes: u64,
+    /// What control, the ingress and the gateway use.
+    #[wire(2)]
+    pub own_bytes: u64,
+    /// What the resources and the long jobs use that have declared no size.
+    #[wire(3)]
+    pub undeclared_bytes: u64,
+}
+
+impl NodeMemory {
+    /// Returns the memory for frontends, jobs and resources.
+    #[must_use]
+    pub fn offered_bytes(self) -> u64 {
+        self.limit_bytes.saturating_sub(self.own_bytes)
+    }
 }
 
 /// A role of a node. By default, a node has all three.
@@ -322,6 +347,7 @@ impl Node {
             purges_paused_until: None,
             shutdown: None,
             rebooted_at: None,
+            memory: None,
             facts: None,
             revision: 0,
         }

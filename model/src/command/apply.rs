@@ -186,6 +186,7 @@ impl State {
                 environment,
                 change,
             } => scaling::set(self, &environment, change, actor),
+            Command::RecordMemory(all) => Ok(super::memory::record(self, all)),
             Command::Rescale(items) => scaling::rescale(self, items),
             Command::SetDesired {
                 environment,

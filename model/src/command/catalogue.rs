@@ -506,6 +506,8 @@ pub enum Command {
         #[wire(4)]
         count: u32,
     },
+    #[wire(6000)]
+    RecordMemory(#[wire(1)] Vec<super::Measurement>),
     /// Records autoscaling decisions.
     #[wire(301)]
     Rescale(#[wire(1)] Vec<Rescale>),

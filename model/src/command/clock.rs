@@ -149,6 +149,7 @@ fn shift_loaded(loaded: &mut Loaded, shift: Shift) {
     shift.apply([&mut loaded.loaded, &mut loaded.since]);
     update(&mut loaded.restarts, |since| shift.apply([since]));
     update(&mut loaded.fallbacks, |it| shift.apply([&mut it.since]));
+    update(&mut loaded.bad_starts, |it| shift.apply([&mut it.at]));
     update(&mut loaded.slots, |slot| {
         shift.apply(slot.last_failure.as_mut().map(|failure| &mut failure.at));
         shift.apply(&mut slot.planned_exit_at);

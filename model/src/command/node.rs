@@ -109,6 +109,7 @@ pub(super) fn register(
         purges_paused_until: None,
         shutdown: None,
         rebooted_at: None,
+        memory: None,
         facts: None,
         revision: state.index,
     };

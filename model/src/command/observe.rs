@@ -9,13 +9,13 @@ use super::{
     checks::find_node,
     fallback,
     frontend::{Report, record},
-    job, planned_exit, resource,
+    job, planned_exit, resource, starts,
 };
 use crate::manifest::Completion;
 use crate::{
     State,
     app::rollout,
-    cluster::event,
+    cluster::{event, format::FormatLevel},
     ids::{EnvironmentKey, NodeId},
     process::frontend::{Desired, Frontend, Observed, Phase},
     process::health::{Failure, START_ATTEMPTS},
@@ -164,6 +164,12 @@ fn record_phase_change(state: &mut State, before: &Frontend, after: &Frontend) {
         .exit
         .as_ref()
         .is_some_and(|it| it.signal == Some(9) && !it.out_of_memory);
+    let is_out_of_memory = state.format_level() >= FormatLevel::V5
+        && after
+            .observed
+            .exit
+            .as_ref()
+            .is_some_and(|it| it.out_of_memory);
     let event = match (after.observed.phase, after.desired) {
         (Phase::Healthy, _) => event::frontend::healthy(format!("{name} is healthy")),
         (Phase::Unhealthy, _) => event::frontend::unhealthy(
@@ -180,6 +186,13 @@ fn record_phase_change(state: &mut State, before: &Frontend, after: &Frontend) {
         }
         (Phase::Failed, Desired::Stop) => {
             event::frontend::stopped(format!("{name} ended while being stopped"))
+        }
+        (Phase::Failed, _) if is_out_of_memory => {
+            let rank = state.rank(&after.loaded, &after.service, after.slot);
+            event::frontend::failed(
+                reason.stored(),
+                format!("{name} failed: {reason}; it has {rank}"),
+            )
         }
         (Phase::Failed, _) => {
             event::frontend::failed(reason.stored(), format!("{name} failed: {reason}"))
@@ -198,6 +211,10 @@ fn record_phase_change(state: &mut State, before: &Frontend, after: &Frontend) {
     };
     record(state, after, event);
     if after.desired != Desired::Run {
+        return;
+    }
+    // One bad node counts as one failure, however many frontends it has got.
+    if starts::observe(state, before, after.observed.phase) {
         return;
     }
     // During a promotion, a new frontend that becomes unhealthy counts as a failure.

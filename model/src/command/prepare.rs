@@ -100,6 +100,8 @@ pub(super) fn prepare(
         updated: state.now,
         since: state.now,
         converted: state.converted_services(&environment.key, &manifest),
+        measured_bytes: super::memory::inherited(state, &environment.key, &manifest),
+        bad_starts: super::starts::inherited(state, &environment.key, &manifest),
         manifest: Arc::new(manifest),
         variables: release.variables.clone(),
         desired: imbl::OrdMap::new(),

@@ -31,6 +31,7 @@ use crate::{
     app::rollout::{AutoscaledCounts, Phase, RollingUpdate, Strategy},
     cluster::event::{self, ROLLOUT_STATUS},
     ids::{EnvironmentKey, LoadedKey, ReleaseId, ServiceName},
+    rollout::rolling::room,
     rollout::rolling::{bounds, targets},
     rollout::standby,
     rules::reference,
@@ -241,8 +242,10 @@ fn start(
             .map(|outgoing| standby::services(state, key, outgoing, &targets))
             .unwrap_or_default(),
         known_good: is_known_good(state, release),
+        autoscaled: outgoing.map_or_else(AutoscaledCounts::default, |it| {
+            room::unplaced(state, key, it, &targets)
+        }),
         targets,
-        autoscaled: AutoscaledCounts::default(),
         canary: None,
     };
     let zeros = || roll.targets.keys().map(|s| (s.clone(), 0_u32)).collect();

@@ -62,7 +62,8 @@ pub struct Collector {
     visits: Visits,
     /// When an ingress reported last before this tick, and last in it.
     traffic_span: Option<[Time; 2]>,
-    loads: BTreeMap<NodeId, NodeLoad>,
+    /// The last load of each machine, and its CPU use in millionths of a core.
+    loads: BTreeMap<NodeId, (NodeLoad, Option<u64>)>,
     marked_index: u64,
     /// The current batch of each tier.
     open: BTreeMap<Millis, Batch>,
@@ -86,6 +87,12 @@ impl Collector {
                 .or_insert(([*sample; 2], true));
             (*last, *is_new) = (*sample, true);
         }
+    }
+
+    /// Returns the CPU use of a machine in the last tick.
+    #[must_use]
+    pub fn millicores(&self, node: NodeId) -> Option<u32> {
+        (self.loads.get(&node)?.1? / 1_000).try_into().ok()
     }
 
     #[must_use]
@@ -272,17 +279,17 @@ impl Collector {
             }
             let Some(load) = load else { continue };
             record.add(Metric::MemoryKib, load.memory_kib);
-            if let Some(before) = before
-                .get(node)
-                .filter(|before| before.uptime < load.uptime)
-            {
+            let microcores = before.get(node).and_then(|(before, _)| {
                 let busy = load
                     .busy
                     .saturating_sub(before.busy)
                     .saturating_mul(1_000_000);
-                record.add(Metric::Microcores, busy / (load.uptime - before.uptime));
-            }
-            self.loads.insert(*node, *load);
+                busy.checked_div(load.uptime.saturating_sub(before.uptime))
+            });
+            microcores
+                .into_iter()
+                .for_each(|it| record.add(Metric::Microcores, it));
+            self.loads.insert(*node, (*load, microcores));
         }
     }
 

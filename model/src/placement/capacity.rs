@@ -1,7 +1,10 @@
 //! Compares the requests for CPU, memory and GPUs on a node with its capacity.
 //!
-//! A request is a reservation, not a limit. A service without requests fits on any node, and a node
-//! that has not reported its capacity accepts any request for CPU and memory.
+//! A request is a reservation, not a limit. A node that has not reported its capacity accepts any
+//! request for CPU and memory.
+//!
+//! Memory has a second, soft bound: the [expected](expected_bytes) sizes should fit in what the node
+//! offers. Only the planner checks that, and exceeds it where waiting would be worse.
 
 use crate::{
     State,
@@ -17,6 +20,8 @@ pub struct Requested {
     pub cpu_millicores: u64,
     pub memory_bytes: u64,
     pub gpus: u64,
+    /// The measured memory of the frontends that request none.
+    pub measured_bytes: u64,
 }
 
 /// Whether a node has enough CPU, memory and GPUs for a request.
@@ -41,9 +46,22 @@ impl Requested {
     /// restarted.
     #[must_use]
     pub fn on(state: &State, node: NodeId) -> Self {
+        Self::counting(state, node, |_| true)
+    }
+
+    pub(super) fn counting(
+        state: &State,
+        node: NodeId,
+        counts: impl Fn(&Frontend) -> bool,
+    ) -> Self {
         let mut sum = Self::default();
-        let live = state.frontends_on(node).filter(|f| f.is_live());
-        live.for_each(|frontend| sum.add(request_of(state, frontend)));
+        for it in state
+            .frontends_on(node)
+            .filter(|f| f.is_live() && counts(f))
+        {
+            let (request, bytes) = size(state, &it.loaded, &it.service);
+            sum.add_sized(request, bytes);
+        }
         for job in state.jobs.active_on(node) {
             sum.add(job.spec.options.requests);
         }
@@ -64,6 +82,31 @@ impl Requested {
         self.cpu_millicores = add(self.cpu_millicores, u64::from(cpu.unwrap_or(0)));
         self.memory_bytes = add(self.memory_bytes, memory.unwrap_or(0));
         self.gpus = add(self.gpus, request.gpus.unwrap_or(0).into());
+    }
+
+    /// `bytes` count if the request has no memory.
+    pub(super) fn add_sized(&mut self, request: Compute, bytes: Option<u64>) {
+        self.add(request);
+        if request.memory_bytes.is_none() {
+            self.measured_bytes = self.measured_bytes.saturating_add(bytes.unwrap_or(0));
+        }
+    }
+
+    /// Returns the memory that the processes of `node` are expected to use.
+    #[must_use]
+    pub fn expected_bytes(self, node: &Node) -> u64 {
+        let undeclared = node.memory.map_or(0, |it| it.undeclared_bytes);
+        self.memory_bytes
+            .saturating_add(self.measured_bytes)
+            .saturating_add(undeclared)
+    }
+
+    /// Returns by how much `bytes` more would exceed what `node` offers.
+    pub(crate) fn shortage(self, node: &Node, bytes: u64) -> u64 {
+        let offered = node.memory.map_or(u64::MAX, |it| it.offered_bytes());
+        self.expected_bytes(node)
+            .saturating_add(bytes)
+            .saturating_sub(offered)
     }
 
     /// Leaves out what processes can share.
@@ -94,16 +137,39 @@ impl Requested {
     }
 }
 
-fn request_of(state: &State, frontend: &Frontend) -> Compute {
-    request(state, &frontend.loaded, &frontend.service)
+/// The free memory that a process of unknown size prefers.
+pub(crate) const UNKNOWN_BYTES: u64 = 256 << 20;
+
+/// Returns the memory of each frontend of a service: the requested, or else the measured.
+#[must_use]
+pub fn expected_bytes(state: &State, loaded: &LoadedKey, service: &ServiceName) -> Option<u64> {
+    size(state, loaded, service).1
 }
 
 /// What each frontend of a service requests.
 #[must_use]
 pub fn request(state: &State, loaded: &LoadedKey, service: &ServiceName) -> Compute {
-    let environment = state.environments.get(&loaded.environment);
-    match (state.loaded.get(loaded), environment) {
-        (Some(loaded), Some(environment)) => loaded.requests(service, &environment.settings),
-        _ => Compute::default(),
-    }
+    size(state, loaded, service).0
+}
+
+/// Returns [`request`] and [`expected_bytes`].
+pub(crate) fn size(
+    state: &State,
+    key: &LoadedKey,
+    service: &ServiceName,
+) -> (Compute, Option<u64>) {
+    let Some((loaded, environment)) = state
+        .loaded
+        .get(key)
+        .zip(state.environments.get(&key.environment))
+    else {
+        return Default::default();
+    };
+    let request = loaded.requests(service, &environment.settings);
+    (
+        request,
+        request
+            .memory_bytes
+            .or_else(|| loaded.measured_bytes.get(service).copied()),
+    )
 }

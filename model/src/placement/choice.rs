@@ -2,7 +2,10 @@
 
 use std::{borrow::Cow, cmp::Reverse, collections::BTreeMap};
 
-use super::{FILTERS, Placer, capacity::Fit};
+use super::{
+    FILTERS, Placer,
+    capacity::{Fit, UNKNOWN_BYTES},
+};
 use crate::{cluster::node::Node, ids::NodeId, manifest::Compute, rules::report::Refusal};
 
 /// Why a node is rejected, as the end of a sentence that starts with "N nodes".
@@ -53,6 +56,8 @@ pub(super) fn count(reasons: Vec<Why>) -> Vec<Refusal> {
 #[derive(Clone, Copy)]
 pub(super) struct Demand {
     pub(super) compute: Compute,
+    /// The memory that it is expected to use, if that is known.
+    pub(super) memory_bytes: Option<u64>,
     /// The sum of the sizes of its volumes that are not on a node yet.
     pub(super) new_bytes: u64,
 }
@@ -75,6 +80,13 @@ impl Placer<'_> {
         Ok(node)
     }
 
+    /// Returns how much memory a node is expected to lack with another process.
+    pub(super) fn shortage(&self, node: &Node, demand: Demand) -> u64 {
+        let bytes = demand.memory_bytes.unwrap_or(UNKNOWN_BYTES);
+        node.memory
+            .map_or(0, |_| self.requested_on(node.id).shortage(node, bytes))
+    }
+
     pub(super) fn disk_rank(&self, node: &Node, demand: Demand) -> (bool, bool) {
         (
             self.space.lacks(node, demand.new_bytes),
@@ -84,9 +96,9 @@ impl Placer<'_> {
 
     pub(super) fn reserve(&mut self, node: NodeId, demand: Demand) {
         *self.total.entry(node).or_default() += 1;
-        // If there is a request, `fits` has computed the sum.
+        // If the sum matters, the choice of the node has computed it.
         if let Some(requested) = self.requested.get_mut(&node).and_then(|it| it.get_mut()) {
-            requested.add(demand.compute);
+            requested.add_sized(demand.compute, demand.memory_bytes);
         }
         self.space.take(node, demand.new_bytes);
     }

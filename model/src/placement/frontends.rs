@@ -12,14 +12,29 @@ use super::{
     images, volume_needs,
 };
 use crate::{
+    cluster::node::Lease,
     ids::{LoadedKey, NodeId, ServiceName},
     process::frontend::Desired,
-    rules::report::Refusal,
+    rules::report::{Refusal, Shortage},
 };
+
+/// What a placement accepts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Effort {
+    /// The expected memory must fit. A rollout makes room before it uses a node that it avoids.
+    Usual,
+    /// The expected memory must fit.
+    AnyNode,
+    /// Only the requests must fit.
+    Overcommit,
+}
 
 /// Lower is better. The fields are in order of priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Score {
+    /// The memory that the node would lack. It is computed only when the node is the best otherwise.
+    shortage: u64,
+    is_avoided: bool,
     disk: (bool, bool),
     /// The sum of the weights of the matching affinity labels.
     affinity: Reverse<u32>,
@@ -56,52 +71,71 @@ impl<'a> Placer<'a> {
         loaded: &LoadedKey,
         service: &ServiceName,
     ) -> Result<NodeId, Vec<Refusal>> {
-        let (nodes, refusals) = self.place_many(loaded, service, 1);
+        let is_first = self
+            .placed
+            .get(&(loaded.clone(), service.clone()))
+            .is_none_or(Vec::is_empty);
+        let effort = match is_first && super::is_indispensable(self.state, loaded, service) {
+            true => Effort::Overcommit,
+            false => Effort::AnyNode,
+        };
+        let (nodes, refusals) = self.place_many(loaded, service, 1, effort);
         nodes.first().copied().ok_or(refusals)
     }
 
     /// Repeats [`Self::place`] `count` times or until it fails. It scores each node once, and runs the
-    /// filters only on the best ones.
+    /// filters only on the best ones. The refusals are empty if all have a node.
     pub(crate) fn place_many(
         &mut self,
         loaded: &LoadedKey,
         service: &ServiceName,
         count: usize,
+        effort: Effort,
     ) -> (Vec<NodeId>, Vec<Refusal>) {
+        if count == 0 {
+            return Default::default();
+        }
         let (state, key) = (self.state, (loaded.clone(), service.clone()));
         let (spec, images) = (state.spec(loaded, service), images(state, loaded, service));
         let needs = volume_needs(state, loaded, service);
         let demand = Demand {
             compute: capacity::request(state, loaded, service),
+            memory_bytes: capacity::expected_bytes(state, loaded, service),
             new_bytes: needs.new_bytes,
         };
         let mut zones = self.rank(&key, demand);
-        // Stopping frontends count, because two agents on one node would compete for its ports.
-        let mut with_agent = spec.filter(|it| it.agent).map(|_| {
-            let all = state.frontends_of(loaded).filter(|f| {
-                f.service == *service
-                    && (f.desired != Desired::Stop || !f.observed.phase.has_ended())
-            });
-            BTreeSet::from_iter(
-                all.map(|f| f.node)
-                    .chain(self.placed.get(&key).into_iter().flatten().copied()),
-            )
-        });
-        let (mut chosen, mut refusals) = (Vec::new(), Vec::new());
+        let mut with_agent = spec
+            .filter(|it| it.agent)
+            .map(|_| self.nodes_with_agent(&key));
+        let must_fit = effort != Effort::Overcommit && demand.memory_bytes.is_some();
+        let makes_room = effort == Effort::Usual && state.is_rolling(&loaded.environment);
+        let (mut chosen, mut refusals) = (Vec::new(), Vec::<choice::Why>::new());
         while chosen.len() < count
             && let Some((zone, score)) = take_best(&mut zones)
         {
             let node = self.nodes[score.node];
+            let shortage = self.shortage(node, demand);
+            if !must_fit && shortage > score.shortage {
+                zone.nodes.push(Reverse(Score { shortage, ..score }));
+                continue;
+            }
             let mut fits = self.fits(node, demand.compute);
+            fits.memory &= !must_fit || shortage == 0 && !self.excluded.contains(&node.id);
+            fits.cpu &=
+                demand.compute.cpu_millicores.is_none() || !self.excluded.contains(&node.id);
             if self.may_overcommit
                 && chosen.is_empty()
                 && needs.is_tied_to(node)
                 && super::is_down(state, loaded, service)
             {
-                fits = capacity::Requested::on(state, node.id)
+                fits = self
+                    .requested_on(node.id)
                     .overcommitted()
                     .has_capacity(node, demand.compute);
             }
+            let waits = makes_room
+                && score.is_avoided
+                && refusals.iter().any(|it| super::is_about_capacity(it));
             let candidate = Candidate {
                 node,
                 outlasts_drain: needs.outlasts_drain(node, self.now),
@@ -114,10 +148,12 @@ impl<'a> Placer<'a> {
                 has_same_agent: with_agent.as_ref().is_some_and(|it| it.contains(&node.id)),
             };
             // Check the volumes first, so that the other reasons count only nodes that can mount them.
-            if let Some(why) = needs
-                .refusal(node)
-                .or_else(|| candidate.refusal().map(Cow::Borrowed))
-            {
+            if let Some(why) = needs.refusal(node).or_else(|| {
+                candidate
+                    .refusal()
+                    .or(waits.then_some("have failed to start it"))
+                    .map(Cow::Borrowed)
+            }) {
                 refusals.push(why);
                 continue;
             }
@@ -133,16 +169,45 @@ impl<'a> Placer<'a> {
             }));
         }
         self.placed.entry(key).or_default().extend(&chosen);
+        refusals.retain(|_| chosen.len() < count);
         (chosen, choice::count(refusals))
+    }
+
+    /// Returns the figures behind a refusal for lack of memory.
+    pub(crate) fn memory_shortage(
+        &self,
+        key: &LoadedKey,
+        service: &ServiceName,
+        refusals: &[Refusal],
+    ) -> Option<Shortage> {
+        refusals.iter().find(|it| it.why == super::NO_MEMORY)?;
+        let needed_bytes = capacity::expected_bytes(self.state, key, service)?;
+        let ready = self
+            .nodes
+            .iter()
+            .filter(|it| it.lease == Lease::Ready && !it.draining);
+        let lacks = ready.map(|it| self.requested_on(it.id).shortage(it, needed_bytes));
+        Some(Shortage {
+            needed_bytes,
+            missing_bytes: lacks.filter(|it| *it > 0).min()?,
+        })
+    }
+
+    /// Stopping frontends count, because two agents on one node would compete for its ports.
+    fn nodes_with_agent(&self, key: &(LoadedKey, ServiceName)) -> BTreeSet<NodeId> {
+        let all = self.state.frontends_of(&key.0).filter(|f| {
+            f.service == key.1 && (f.desired != Desired::Stop || !f.observed.phase.has_ended())
+        });
+        all.map(|f| f.node)
+            .chain(self.placed.get(key).into_iter().flatten().copied())
+            .collect()
     }
 
     fn rank(&self, key: &(LoadedKey, ServiceName), demand: Demand) -> Zones<'a> {
         let (state, (loaded, service)) = (self.state, key);
         let spec = state.spec(loaded, service);
-        let build = state
-            .loaded
-            .get(loaded)
-            .and_then(|it| state.builds.get(&it.build));
+        let release = state.loaded.get(loaded);
+        let build = release.and_then(|it| state.builds.get(&it.build));
         let mut with_artefact: BTreeSet<_> = build
             .into_iter()
             .flat_map(|it| &it.replicas)
@@ -165,6 +230,8 @@ impl<'a> Placer<'a> {
             );
             zone.frontends += on_node;
             zone.nodes.push(Reverse(Score {
+                shortage: 0,
+                is_avoided: release.is_some_and(|it| it.avoids(node.id, self.now)),
                 disk: self.disk_rank(node, demand),
                 affinity: affinity(spec, node),
                 in_zone: 0,

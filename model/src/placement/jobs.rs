@@ -87,8 +87,8 @@ pub(crate) fn admits(state: &State, job: &Job, node: NodeId) -> bool {
 
 impl Placer<'_> {
     /// Chooses a node for a job, and adds the job to that node's process count and requested
-    /// resources. Prefers nodes with disk space, then those with the service's affinity labels,
-    /// then those with the fewest processes.
+    /// resources. Prefers nodes with disk space and memory, then those with the service's affinity
+    /// labels, then those with the fewest processes.
     ///
     /// # Errors
     /// How many nodes each filter rejected, if none is left.
@@ -97,12 +97,21 @@ impl Placer<'_> {
         let (now, service) = (self.now, requirements.service.as_ref());
         let demand = Demand {
             compute: job.spec.options.requests,
+            memory_bytes: job.spec.options.requests.memory_bytes.or_else(|| {
+                super::capacity::expected_bytes(self.state, &job.release_key(), &job.spec.service)
+            }),
             new_bytes: requirements.needs.new_bytes,
         };
         self.assign(
             demand,
             |node, fits| requirements.refusal(node, fits, now),
-            |placer, node| (affinity(service, node), placer.processes_on(node)),
+            |placer, node| {
+                (
+                    placer.shortage(node, demand),
+                    affinity(service, node),
+                    placer.processes_on(node),
+                )
+            },
         )
     }
 }

@@ -89,8 +89,9 @@ impl<'a> VolumeGroup<'a> {
         of_frontends.chain(of_resource).collect()
     }
 
-    /// Like [`Self::requests`], including the frontends that are lost or have stopped.
-    pub(super) fn desired_requests(&self) -> impl Iterator<Item = Compute> {
+    /// Like [`Self::requests`], including the frontends that are lost or have stopped, each with its
+    /// expected memory.
+    pub(super) fn desired_requests(&self) -> impl Iterator<Item = (Compute, Option<u64>)> {
         let of_frontends = self.services().flat_map(|(key, name, _)| {
             let count = self
                 .state
@@ -98,11 +99,11 @@ impl<'a> VolumeGroup<'a> {
                 .get(key)
                 .and_then(|it| it.desired.get(name));
             std::iter::repeat_n(
-                capacity::request(self.state, key, name),
+                capacity::size(self.state, key, name),
                 count.map_or(0, |it| *it as usize),
             )
         });
-        of_frontends.chain(self.resource.map(|it| it.definition.limits))
+        of_frontends.chain(self.resource.map(|it| (it.definition.limits, None)))
     }
 
     /// Returns the groups of other moves that are on their way to a node.

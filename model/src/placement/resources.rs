@@ -167,6 +167,7 @@ impl Placer<'_> {
         let size = resource.data(state).and_then(Volume::size_to_enforce);
         let demand = Demand {
             compute: resource.definition.limits,
+            memory_bytes: resource.definition.limits.memory_bytes,
             new_bytes: size
                 .filter(|_| instance.data_node(state).is_none())
                 .unwrap_or(0),
@@ -182,6 +183,7 @@ impl Placer<'_> {
                 resource.replication.avoided == Some(node.id),
                 // Prefer the previous node, so that the address of the resource does not change.
                 instance.node != Some(node.id),
+                placer.shortage(node, demand),
                 state.resources_on(node.id).count(),
                 placer.processes_on(node),
             )

@@ -40,6 +40,8 @@ fn state(change: impl FnOnce(&mut Service)) -> State {
         kept_images: Default::default(),
         converted: Default::default(),
         fallbacks: Default::default(),
+        measured_bytes: Default::default(),
+        bad_starts: Default::default(),
         release: key().release,
         build: BuildId::from_index(1),
         name: "037205f".to_owned(),
@@ -80,7 +82,8 @@ fn placements(state: &State, count: usize) -> Vec<String> {
         }
     };
     let singly: Vec<_> = (0..count).map(place).collect();
-    let (together, _) = Placer::of(state, Time::default()).place_many(&key(), &web(), count);
+    let (together, _) =
+        Placer::of(state, Time::default()).place_many(&key(), &web(), count, Effort::Usual);
     assert!(
         together
             .iter()

@@ -62,7 +62,12 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
         draft.wake(draft.now.plus(TURN));
     }
     let turn = (draft.now.0 / TURN.0) as usize % turns;
-    if let Some(frontend) = next_of(state, state.loaded.iter().skip(turn).step_by(turns)) {
+    let releases = || state.loaded.iter().skip(turn).step_by(turns);
+    // A move shows without risk whether a node has recovered.
+    for it in releases().flat_map(|(_, it)| it.bad_starts.values()) {
+        draft.has_come(it.avoided_until());
+    }
+    if let Some(frontend) = next_of(state, releases()) {
         draft.commands.push(Command::Move {
             frontend: frontend.id,
             expected_revision: frontend.revision,
@@ -181,7 +186,10 @@ impl<'a> FrontendCounts<'a> {
         // chose one that is no better, the frontend would move back and forth without end.
         let destination = LazyCell::new(|| {
             let chosen = Placer::of(state, state.now).place(key, name);
-            state.nodes.get(&chosen.ok()?)
+            state
+                .nodes
+                .get(&chosen.ok()?)
+                .filter(|it| !state.loaded[key].avoids(it.id, state.now))
         });
         let source = per_node.keys().find(|source| {
             let from = state.nodes.get(*source);

@@ -16,6 +16,7 @@ use crate::{
     cluster::node::{Lease, Node, Role},
     command::Command,
     ids::{AppName, NodeId},
+    placement::capacity::{Requested, UNKNOWN_BYTES},
     placement::choice,
     rules::report::{NodeName, Reason, Refusal, Waiting},
 };
@@ -93,11 +94,12 @@ fn node_unless_lost(state: &State, node: NodeId) -> Option<&Node> {
 }
 
 /// The score of a worker; lower is better. In order of priority, the best worker has no full disk,
-/// has the app's layer cache from the last build, has the fewest steps and frontends, and has the
-/// lowest id.
+/// has free memory, has the app's layer cache from the last build, has the fewest steps and
+/// frontends, and has the lowest id.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Score {
     disk_full: bool,
+    memory_shortage: u64,
     without_cache: bool,
     steps: usize,
     frontends: usize,
@@ -124,6 +126,7 @@ fn choose_worker(
     let refusal = |node: &Node| refusal_reason(state, node, build, steps(node)).map(Cow::Borrowed);
     let score = |node: &Node| Score {
         disk_full: full_disks.contains(&node.id),
+        memory_shortage: Requested::on(state, node.id).shortage(node, 2 * UNKNOWN_BYTES),
         without_cache: !has_cache(node),
         steps: steps(node).len(),
         frontends: state.frontends_on(node.id).count(),

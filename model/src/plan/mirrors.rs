@@ -207,14 +207,16 @@ fn handovers<'a>(state: &'a State, planned: &[Command]) -> BTreeMap<&'a Environm
     due.retain(|(source, _)| {
         let key = &source.environment;
         let mut resources = state.visible_resources(key);
-        !state
-            .running_moves_in(key)
-            .any(|it| it.mirror.is_some() && (it.is_undecided() || it.resource.is_some())) && !resources.any(|it| {
-            let is_planned =
-                |command: &Command| matches!(command, Command::Resource(key, _) if *key == it.key);
-            matches!(it.replication.mode, Mode::Switching | Mode::Promoting)
-                || planned.iter().any(is_planned)
-        })
+        let is_planned = |key| {
+            planned
+                .iter()
+                .any(|it| matches!(it, Command::Resource(other, _) if other == key))
+        };
+        let is_switching = resources.any(|it| {
+            matches!(it.replication.mode, Mode::Switching | Mode::Promoting) || is_planned(&it.key)
+        });
+        let mut handovers = state.running_moves_in(key).filter(|it| it.mirror.is_some());
+        !is_switching && !handovers.any(|it| it.is_undecided() || it.resource.is_some())
     });
     // The last of each environment wins.
     due.sort_by_key(|(source, _)| !source.kind.is_of_services());

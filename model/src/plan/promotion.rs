@@ -13,14 +13,18 @@ use crate::{
     State, Time,
     app::environment::{Loaded, Slot},
     app::rollout::{Phase, Rollout},
+    cluster::{format::FormatLevel, node::Lease},
     command::Advance,
     command::CanaryStep,
-    ids::ServiceName,
+    ids::{LoadedKey, ServiceName},
+    manifest::Compute,
+    placement::{self, capacity},
     process::frontend::{Desired, Frontend},
-    process::health::START_ATTEMPTS,
+    process::health::{STABLE_AFTER, START_ATTEMPTS},
     rollout::canary,
-    rollout::rolling,
+    rollout::rolling::{self, room},
     rules::report::Reason,
+    time::Millis,
 };
 
 /// Returns the next step, if there is one to take now. Adds to `draft`, the plan under
@@ -49,10 +53,9 @@ pub(super) fn next(
 /// Whether this plan withdraws a healthy frontend that a rolling step would still count.
 fn withdraws_successor(state: &State, rollout: &Rollout, draft: &Draft) -> bool {
     let keys = [rollout.incoming_key(), rollout.outgoing_key()];
-    let growing = keys
-        .iter()
-        .flatten()
-        .filter(|it| Some(&it.release) != rollout.shrinking_release());
+    let growing = keys.iter().flatten().filter(|it| {
+        rollout.running_canary().is_some() || Some(&it.release) != rollout.shrinking_release()
+    });
     !draft.steps.is_empty()
         && growing
             .flat_map(|it| state.frontends_of(it))
@@ -103,7 +106,13 @@ fn plan_rolling_update(
             true => format!("{failures} frontends of {service} failed"),
             false => format!("{failures} frontends failed, the last one of {service}"),
         };
-        return revert(loading::with_cause(what, slot));
+        return revert(loading::with_cause(
+            what + &on_bad_node(state, loaded).unwrap_or_default(),
+            slot,
+        ));
+    }
+    if let Some(reason) = lasting_shortage(state, &incoming, draft) {
+        return revert(reason);
     }
     if let Some(reason) = super::canary::rollback_reason(observations, rollout) {
         return revert(reason);
@@ -160,6 +169,63 @@ fn plan_rolling_update(
     report_progress(state, rollout, draft);
     starting::report(state, &incoming, loaded, draft);
     (!rolling::step(state, rollout).is_empty()).then_some(Advance::RollingStep)
+}
+
+/// Names the node if all failed starts were on one.
+fn on_bad_node(state: &State, loaded: &Loaded) -> Option<String> {
+    let mut failed = loaded
+        .bad_starts
+        .iter()
+        .filter(|(_, it)| it.took.is_none() && it.at >= loaded.since);
+    let (node, _) = failed
+        .next()
+        .filter(|(_, it)| it.count >= START_ATTEMPTS && failed.next().is_none())?;
+    Some(format!(" on node {}", state.nodes.get(node)?.name))
+}
+
+/// Says what a release lacks if no step is possible, and nothing that could free room is under way.
+fn lasting_shortage(state: &State, key: &LoadedKey, draft: &mut Draft) -> Option<String> {
+    (state.format_level() >= FormatLevel::V5
+        && draft.cramped.contains(&key.environment)
+        && draft.placements.is_empty()
+        && draft.steps.is_empty())
+    .then_some(())?;
+    let mut own = draft
+        .waiting
+        .iter()
+        .filter(|it| it.release.as_ref() == Some(&key.release));
+    let (service, reason) = own.find_map(|it| match &it.reason {
+        Reason::NoNode {
+            service, refusals, ..
+        } if placement::is_full(refusals) && !room::can_wait(state, key, service) => {
+            Some((service.clone(), it.reason.to_string()))
+        }
+        _ => None,
+    })?;
+    let may_change = state.leaving().any(Frontend::is_live)
+        || state
+            .nodes
+            .values()
+            .any(|it| it.is_rebooting() || it.lease == Lease::Suspect)
+        || state
+            .jobs
+            .active()
+            .any(|it| it.node.is_some() && it.spec.options.requests != Compute::default())
+        || state
+            .rollouts
+            .iter()
+            .any(|(other, it)| !it.phase.has_ended() && !draft.cramped.contains(other));
+    // An inherited size can fall once the first frontends are stable.
+    let is_measured = capacity::request(state, key, &service)
+        .memory_bytes
+        .is_none();
+    let started = state
+        .frontends_of(key)
+        .filter(|it| is_measured && it.service == service)
+        .map(|it| it.observed.since)
+        .max();
+    (!may_change && started.is_none_or(|it| draft.has_come(it.plus(STABLE_AFTER).plus(Millis::seconds(10)))))
+        .then(|| format!("{reason}. Add a node, lower a count or size with `fleet scale`, or lower deployment.minimum"))
 }
 
 /// Waits for the frontends that the next share needs.

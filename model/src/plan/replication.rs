@@ -363,8 +363,8 @@ impl Planner<'_> {
         let standby = self.standby.instance;
         let has_source = self.resource.is_ready(self.state) && self.primary.up().is_some();
         if standby.process.is_some()
-// An interrupted rewind would need a whole new copy.
-|| self.standby.is_shutting_down()
+            // An interrupted rewind would need a whole new copy.
+            || self.standby.is_shutting_down()
             || standby.volume.is_none() && !has_source
             || standby
                 .backs_off_until()
@@ -375,6 +375,15 @@ impl Planner<'_> {
         let mut placer = self.observations.placer(self.state, self.draft.now);
         placer
             .place_instance(self.resource, Member::Standby)
+            .inspect_err(|it| {
+                super::displacement::for_resource(
+                    self.state,
+                    self.resource,
+                    Member::Standby,
+                    it,
+                    self.draft,
+                )
+            })
             .ok()
             .map(Step::PlaceStandby)
     }

@@ -67,6 +67,13 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
                     expected_revision,
                 }),
                 Err(refusals) => {
+                    super::displacement::for_resource(
+                        state,
+                        resource,
+                        Member::Primary,
+                        &refusals,
+                        draft,
+                    );
                     let resource = resource.key.name.clone();
                     reason = Some(Reason::NoNodeForResource { resource, refusals });
                     None

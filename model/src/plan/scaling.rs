@@ -7,18 +7,19 @@
 
 mod autoscaled_service;
 mod explain;
+mod room;
 
 use std::collections::BTreeSet;
 
-use self::autoscaled_service::AutoscaledService;
 pub use self::explain::{Explanation, Measure, Point, explain};
+use self::{autoscaled_service::AutoscaledService, room::Room};
 use super::{BATCH_SIZE, Draft, Observations, ingress::Ingresses};
 #[cfg(doc)]
 use crate::app::autoscaling::ScalingHistory;
 use crate::{
     State,
     command::{Command, Rescale},
-    ids::{LoadedKey, ServiceName},
+    ids::LoadedKey,
     scaling::SWEEP_INTERVAL,
 };
 
@@ -32,7 +33,7 @@ pub(super) fn plan(
         return;
     }
     let mut evaluated = BTreeSet::new();
-    let mut items = Vec::new();
+    let (mut items, mut room) = (Vec::new(), Room::default());
     for ((loaded, service), _) in observations.signals.services_to_evaluate() {
         let key = release_to_scale(state, loaded);
         // The two releases of a promotion share one count, so it is decided only once.
@@ -43,7 +44,14 @@ pub(super) fn plan(
         if let Ok(autoscaled) =
             AutoscaledService::of(state, observations, ingresses, &key, service, draft.now)
         {
-            items.extend(to_commit(autoscaled, service));
+            let decision = room.limit(state, &key, service, autoscaled.decide());
+            if autoscaled.history.should_record(&decision) {
+                items.push(Rescale {
+                    loaded: autoscaled.key,
+                    service: service.clone(),
+                    decision,
+                });
+            }
         }
     }
     keep_frontends_that_are_needed_again(state, &items, draft);
@@ -65,18 +73,6 @@ fn keep_frontends_that_are_needed_again(state: &State, items: &[Rescale], draft:
             draft.steps.remove(&frontend.id);
         }
     }
-}
-
-fn to_commit(autoscaled: AutoscaledService<'_>, service: &ServiceName) -> Option<Rescale> {
-    let decision = autoscaled.decide();
-    autoscaled
-        .history
-        .should_record(&decision)
-        .then(|| Rescale {
-            loaded: autoscaled.key,
-            service: service.clone(),
-            decision,
-        })
 }
 
 /// Returns the release whose count follows the traffic and usage measured for the release `loaded`.

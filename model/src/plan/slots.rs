@@ -2,18 +2,20 @@
 //! a healthy or starting frontend, and that higher slots are empty.
 
 mod draining;
+mod filling;
 mod restart;
 mod scale_down;
 mod steady;
 
 use std::{cell::LazyCell, collections::BTreeSet};
 
-use super::{Draft, Observations, mass_failure::Throttle, resources};
+use self::filling::Vacancy;
+use super::{Draft, Observations, resources, withdrawal::shut_down};
 use crate::{
     State, Time,
     app::environment::{Environment, Loaded, LoadedStatus},
     app::rollout::Rollout,
-    command::{Action, Command, Placement},
+    command::{Action, Command},
     ids::{LoadedKey, ServiceName},
     placement::{self, Placer},
     process::frontend::{Desired, Frontend, Phase},
@@ -23,15 +25,9 @@ use crate::{
     state::Group,
 };
 
-/// Raft sends no heartbeats while it applies the commands of a plan. The next plan places the rest.
-const MAX_PLACEMENTS: usize = 8_192;
-
 /// Adds the necessary starts and stops to `draft`, the plan that is being built.
 pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft) {
-    // The placer reads all nodes, so it is built only when something must be placed.
-    let mut placer = None;
-    // Limits the new frontends while many workers are lost at once.
-    let mut throttle = Throttle::of(state, draft.now);
+    let mut vacancies = Vec::<Vacancy<'_>>::new();
     draining::enforce_deadlines(state, draft);
     draining::withdraw_for_shutdowns(state, draft);
     let on_draining_nodes = draining::frontends(state);
@@ -90,33 +86,27 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
                     || state.move_blocks_service(key, service)
                     || waits_for_wake_up(environment, loaded, service)
             };
-            missing.truncate(MAX_PLACEMENTS.saturating_sub(draft.placements.len()));
-            if missing.is_empty() || is_delayed() {
+            if missing.is_empty() && loaded.failures == 0 || is_delayed() {
                 continue;
             }
             if let Some(rollout) = rollout {
-                let planned = draft
-                    .placements
+                let planned = vacancies
                     .iter()
                     .rev()
-                    .take_while(|it| it.loaded.environment == key.environment)
-                    .filter(|it| it.service == *service);
+                    .take_while(|it| it.key.environment == key.environment)
+                    .filter(|it| it.service == service);
                 let capacity = rolling::capacity(state, rollout, service) as usize;
-                missing.truncate(capacity.saturating_sub(planned.count()));
+                missing.truncate(capacity.saturating_sub(planned.map(|it| it.slots.len()).sum()));
             }
-            if let Some(throttle) = &mut throttle {
-                throttle.limit(&mut missing);
-            }
-            if !missing.is_empty() {
-                let placer = placer
-                    .get_or_insert_with(|| observations.placer(state, draft.now).overcommitting());
-                place(key, loaded, service, &missing, placer, draft);
-            }
+            vacancies.push(Vacancy {
+                key,
+                loaded,
+                service,
+                slots: missing,
+            });
         }
     }
-    if let Some(throttle) = throttle {
-        throttle.report(draft);
-    }
+    filling::plan(state, observations, vacancies, draft);
 }
 
 /// A worker that its queue has started waits for the servers, which its jobs may call. A deploy
@@ -345,7 +335,14 @@ fn reconcile_slot(
     // frontends, as long as only stuck slots (see `stuck_slots`) cause the shortage.
     let now = draft.now;
     let stuck = |f: &Frontend| {
-        if being_replaced(f) {
+        // A rollout without room counts on each healthy frontend for its minimum.
+        let state = reconciler.state;
+        let is_needed = || {
+            state.is_rolling(&f.loaded.environment)
+                && !placement::must_leave(state, f)
+                && placement::lacks_capacity(state, &f.loaded, &f.service)
+        };
+        if being_replaced(f) && !is_needed() {
             reconciler.stuck_slots(&f.service, now)
         } else {
             0
@@ -417,48 +414,4 @@ fn backoff_ended(
     };
     draft.wait(key, failure.at, reason);
     false
-}
-
-fn place(
-    key: &LoadedKey,
-    loaded: &Loaded,
-    service: &ServiceName,
-    slots: &[u32],
-    placer: &mut Placer,
-    draft: &mut Draft,
-) {
-    let (nodes, refusals) = placer.place_many(key, service, slots.len());
-    draft
-        .placements
-        .extend(slots.iter().zip(&nodes).map(|(slot, node)| Placement {
-            loaded: key.clone(),
-            service: service.clone(),
-            slot: *slot,
-            node: *node,
-            expected_revision: loaded.revision,
-        }));
-    if nodes.len() < slots.len() {
-        let reason = Reason::NoNode {
-            service: service.clone(),
-            wanted: loaded.desired.get(service).copied().unwrap_or(0),
-            missing: (slots.len() - nodes.len()) as u32,
-            refusals,
-        };
-        draft.wait(key, loaded.since, reason);
-    }
-}
-
-/// Withdraws a frontend from the route table if it may have requests in flight. Otherwise stops it
-/// immediately, or removes it from the state if it has already ended.
-fn shut_down(frontend: &Frontend, why: &str, draft: &mut Draft) {
-    let never_served = frontend.observed.phase < Phase::Healthy && !frontend.observed.served;
-    let why = why.to_owned();
-    let action = if frontend.observed.phase.has_ended() {
-        Action::Forget
-    } else if never_served {
-        Action::Stop { why }
-    } else {
-        Action::Withdraw { why }
-    };
-    draft.step(frontend, action);
 }

@@ -12,7 +12,7 @@ use crate::{
     command::Action,
     ids::EnvironmentKey,
     placement,
-    process::frontend::{Desired, Frontend, LONG_GRACE, SLOW_STOP},
+    process::frontend::{Desired, Frontend, LONG_GRACE, Phase, SLOW_STOP},
     rules::report::{NodeName, Reason, Waiting},
     time::Millis,
 };
@@ -60,7 +60,7 @@ fn watch_stop(state: &State, frontend: &Frontend, draft: &mut Draft) {
             .environments
             .get(&key.environment)
             .is_some_and(|it| it.destroying);
-    if frontend.has_long_grace && is_awaited {
+    if frontend.has_long_grace && (is_awaited || draft.claimed.contains(&frontend.node)) {
         let why = "it gets the usual grace period".to_owned();
         draft.step(frontend, Action::Stop { why });
     }
@@ -94,7 +94,13 @@ fn stop_or_wait(
         return None;
     }
     let unconfirmed = ingresses.unconfirmed(route_version);
-    let silent = blocking_silent_ingresses(state, ingresses, frontend, route_version);
+    // A dead node leaves a silent ingress just when room is short.
+    let is_in_the_way = draft.claimed.contains(&frontend.node)
+        || draft.cramped.contains(&frontend.loaded.environment);
+    let silent = match is_in_the_way {
+        true => Vec::new(),
+        false => blocking_silent_ingresses(state, ingresses, frontend, route_version),
+    };
     // Wait for the ingresses even if the frontend's node is unreachable: the node may return and
     // stop the frontend while an ingress still sends to it.
     if !(unconfirmed.is_empty() && silent.is_empty()) {
@@ -234,4 +240,19 @@ impl WaitSummary {
                 reason,
             }));
     }
+}
+
+/// Withdraws a frontend from the route table if it may have requests in flight. Otherwise stops it
+/// immediately, or removes it from the state if it has already ended.
+pub(super) fn shut_down(frontend: &Frontend, why: &str, draft: &mut Draft) {
+    let never_served = frontend.observed.phase < Phase::Healthy && !frontend.observed.served;
+    let why = why.to_owned();
+    let action = if frontend.observed.phase.has_ended() {
+        Action::Forget
+    } else if never_served {
+        Action::Stop { why }
+    } else {
+        Action::Withdraw { why }
+    };
+    draft.step(frontend, action);
 }

@@ -33,6 +33,7 @@ use crate::{
     port::{NodePorts, TransportPort},
     process::frontend::{Exit, ListeningPorts, Phase},
     process::job::Terminal,
+    process::rank::Priority,
 };
 
 /// Everything that a worker needs to run one frontend, job or resource.
@@ -348,11 +349,31 @@ pub struct Limits {
     /// The share of contended CPU time, from 1 to 10,000. `None` is [`Self::CPU_WEIGHT`].
     #[wire(5, with = with::zero_is_none)]
     pub cpu_weight: Option<u32>,
+    /// `oom_score_adj` of each process.
+    #[wire(6, with = with::omit_default)]
+    pub oom_score: u16,
 }
 
 impl Limits {
     /// The kernel's default weight.
-    pub const CPU_WEIGHT: u32 = 100;
+    pub const CPU_WEIGHT: u32 = super::rank::USUAL_CPU_WEIGHT;
+
+    #[must_use]
+    pub fn priority(&self) -> Priority {
+        Priority {
+            oom_score: self.oom_score,
+            cpu_weight: self.cpu_weight.unwrap_or(Self::CPU_WEIGHT),
+        }
+    }
+
+    #[must_use]
+    pub fn with_priority(self, it: Priority) -> Self {
+        Self {
+            oom_score: it.oom_score,
+            cpu_weight: Some(it.cpu_weight),
+            ..self
+        }
+    }
 }
 
 impl From<Compute> for Limits {

@@ -4,7 +4,7 @@ use std::fmt;
 
 use fleet_wire::Wire;
 
-use crate::{Cause, Time, cause, time::Millis};
+use crate::{Cause, Time, cause, ids::ServiceName, time::Millis};
 
 /// The number of consecutive failed starts of one frontend and its replacements after which a
 /// release that is being started (status LOADING) becomes FAILED. It is above 1 because a single
@@ -41,6 +41,32 @@ impl Failure {
     /// Appends to `what` how the process ended, and its last output.
     pub(crate) fn explain(&self, what: &str) -> String {
         cause::with_output(format_args!("{what}: {}", self.reason), &self.output)
+    }
+}
+
+/// The last start of a release's frontend on one node, if that failed or was far slower than on the
+/// other nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct BadStart {
+    #[wire(1)]
+    pub service: ServiceName,
+    #[wire(2)]
+    pub at: Time,
+    /// The number of bad starts in a row.
+    #[wire(3)]
+    pub count: u32,
+    /// How long it took; `None` if it failed.
+    #[wire(4)]
+    pub took: Option<Millis>,
+}
+
+impl BadStart {
+    /// The node is avoided for 1, 4, 16 and then 64 minutes.
+    #[must_use]
+    pub fn avoided_until(&self) -> Time {
+        self.at.plus(Millis::seconds(
+            60 << (2 * self.count.saturating_sub(1).min(3)),
+        ))
     }
 }
 

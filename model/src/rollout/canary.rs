@@ -9,7 +9,9 @@ use crate::{
         environment::Loaded,
         rollout::{Canary, Phase, Rollout},
     },
+    cluster::format::FormatLevel,
     ids::{LoadedKey, ServiceName},
+    placement,
 };
 
 /// Returns the services that run in both releases: those with a port, and what they depend on.
@@ -64,7 +66,7 @@ fn count(counts: &OrdMap<ServiceName, u32>, service: &ServiceName) -> u32 {
 }
 
 /// The part of `target` frontends that carries the share of the current step.
-fn needed(canary: &Canary, target: u32) -> u32 {
+pub(super) fn needed(canary: &Canary, target: u32) -> u32 {
     (target * canary.steps.first().unwrap_or(&100)).div_ceil(100)
 }
 
@@ -90,6 +92,19 @@ pub(crate) fn step(state: &State, rollout: &Rollout) -> Option<Vec<Change>> {
                 .saturating_sub(old_count)
                 .clamp(needed(canary, target), target);
             old_count = old_count.min(maximum - new_count);
+            // In a full cluster, the old release gives up the room for the share of the new one.
+            let running = |key| state.group(key, service).map_or(0, |it| it.live());
+            let missing = needed(canary, target).saturating_sub(running(&incoming));
+            if missing > 0
+                && state.format_level() >= FormatLevel::V5
+                && placement::lacks_capacity(state, &incoming, service)
+            {
+                let floor = bounds(spec.deployment, target)
+                    .minimum
+                    .saturating_sub(state.ready_count(&incoming, service));
+                old_count =
+                    old_count.min(running(&outgoing).saturating_sub(missing).max(floor).max(1));
+            }
         }
         // A stateful service that has not changed belongs to the new release already.
         let sides = [(&incoming, new, new_count), (&outgoing, old, old_count)]

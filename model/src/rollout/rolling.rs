@@ -12,12 +12,13 @@
 //! [`step`] returns the next changes and runs again after each one. New frontends start while the
 //! maximum allows it. Old ones stop as new ones become healthy, except those that fit on
 //! [`standby`]: they keep running without traffic, for a fast rollback. The healthy count falls
-//! below `count` only if the maximum allows no surge.
+//! below `count` only if the maximum allows no surge, or the cluster has no [`room`] for one.
 //!
 //! Frontends that autoscaling adds ([`crate::app::rollout::AutoscaledCounts`]) raise the maximum but not
 //! the minimum, and the update does not wait for them. A rollback swaps "old" and "new".
 
 mod bounds;
+pub(crate) mod room;
 
 use std::collections::BTreeSet;
 
@@ -100,6 +101,9 @@ pub fn step(state: &State, rollout: &Rollout) -> Vec<Change> {
         if count < from.desired {
             changes.extend(direction.from.change(&service, count));
         }
+    }
+    if changes.is_empty() {
+        changes.extend(room::stop_first(state, &direction));
     }
     changes
 }

@@ -157,7 +157,10 @@ impl<'a> Search<'a> {
                 both.map(|it| it.map(|it| (&it.build, &it.manifest, &it.variables)));
             let mut services = both.into_iter().flatten().flat_map(|it| it.desired.keys());
             let is_same = before == after
-                && services.all(|it| old.is_autoscaled(key, it) == new.is_autoscaled(key, it));
+                && services.all(|it| {
+                    old.is_autoscaled(key, it) == new.is_autoscaled(key, it)
+                        && old.essential_count(key, it) == new.essential_count(key, it)
+                });
             self.add_environment(
                 &key.environment,
                 if is_same {

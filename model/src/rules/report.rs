@@ -46,6 +46,7 @@ pub enum Reason {
         wanted: u32,
         missing: u32,
         refusals: Vec<Refusal>,
+        shortage: Option<Shortage>,
     },
     /// No node can take a job.
     NoNodeForJob { job: String, refusals: Vec<Refusal> },
@@ -150,6 +151,24 @@ pub struct Refusal {
     pub why: Cow<'static, str>,
 }
 
+/// The memory of one frontend, and what the node with the most free memory lacks for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Shortage {
+    pub needed_bytes: u64,
+    pub missing_bytes: u64,
+}
+
+impl fmt::Display for Shortage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [needed, missing] =
+            [self.needed_bytes, self.missing_bytes].map(|it| it.div_ceil(1 << 20));
+        write!(
+            f,
+            "each needs {needed} MiB, and the emptiest node lacks {missing} MiB for one"
+        )
+    }
+}
+
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -170,13 +189,15 @@ impl fmt::Display for Reason {
                 wanted,
                 missing,
                 refusals,
+                shortage,
             } => {
                 let placed = wanted.saturating_sub(*missing);
                 write!(
                     f,
                     "no node can take {missing} more of {service}, {placed} of {wanted} are placed"
                 )?;
-                write_refusals(f, refusals)
+                write_refusals(f, refusals)?;
+                shortage.iter().try_for_each(|it| write!(f, "; {it}"))
             }
             Self::NoNodeForJob { job, refusals } => {
                 write!(f, "no node can take job {job}")?;

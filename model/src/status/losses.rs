@@ -7,11 +7,11 @@ use std::{
 
 use crate::{
     State,
+    cluster::format::FormatLevel,
     cluster::node::{Lease, Node, Role, Vote},
     data::{mirror::Phase, resource::Resource, volume::Kind},
     ids::{EnvironmentKey, LoadedKey, NodeId, ServiceName},
-    manifest::Compute,
-    placement::{self, Placer, capacity},
+    placement::{self, Placer},
     process::replication::Member,
 };
 
@@ -167,6 +167,7 @@ fn loss(before: &State, of: String, lost: &BTreeSet<NodeId>) -> Option<Loss> {
         before,
         state: &state,
         placer: None,
+        of_production: None,
         has_quorum,
     };
     effects.extend(
@@ -212,6 +213,8 @@ struct Aftermath<'a> {
     before: &'a State,
     state: &'a State,
     placer: Option<Placer<'a>>,
+    /// It lacks the frontends that production would displace.
+    of_production: Option<Placer<'a>>,
     has_quorum: bool,
 }
 
@@ -260,9 +263,12 @@ impl<'a> Aftermath<'a> {
         state
             .spec(key, service)
             .filter(|it| is_active && !it.agent)?;
+        let left = state
+            .group(key, service)
+            .map_or(0, |it| it.live_wanted() as usize);
         let replaced = match (
             self.has_quorum,
-            capacity::request(state, key, service) == Compute::default(),
+            placement::fits_anywhere(state, key, service),
         ) {
             (false, _) => 0,
             (_, true)
@@ -273,13 +279,20 @@ impl<'a> Aftermath<'a> {
             {
                 lost
             }
-            _ => (0..lost)
-                .take_while(|_| self.placer().place(key, service).is_ok())
+            _ => (left..left + lost)
+                .take_while(|count| {
+                    let is_essential = *count < state.essential_count(key, service) as usize;
+                    let displaces = is_essential
+                        && state.format_level() >= FormatLevel::V5
+                        && self
+                            .of_production
+                            .get_or_insert_with(|| Placer::of(state, state.now).for_production())
+                            .place(key, service)
+                            .is_ok();
+                    self.placer().place(key, service).is_ok() || displaces
+                })
                 .count(),
         };
-        let left = state
-            .group(key, service)
-            .map_or(0, |it| it.live_wanted() as usize);
         let text = match (left, replaced) {
             (0, 0) => format!("{service} stops and cannot be replaced"),
             _ if replaced < lost => format!(

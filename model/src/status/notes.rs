@@ -13,6 +13,7 @@ use crate::{
     data::volume::Kind,
     ids::{EnvironmentKey, LoadedKey, NodeId, ReleaseId, ServiceName},
     manifest::Service,
+    placement::{self, Effort, Placer},
     rules::previews,
 };
 
@@ -398,5 +399,26 @@ pub fn skipped_canary(
     (!steps.is_empty() && rollout.rolling_update()?.canary.is_none()).then(|| {
         "there is no canary, because no release is running that it could be compared with"
             .to_owned()
+    })
+}
+
+/// Says how many frontends of a service have no room, if any.
+#[must_use]
+pub fn lack_of_room(state: &State, environment: &EnvironmentKey, service: &str) -> Option<String> {
+    let active = state.environments.get(environment)?.active.as_ref()?;
+    let (key, loaded) = state
+        .loaded_in(environment)
+        .find(|it| it.0.release == *active)?;
+    let (name, desired) = loaded.desired.iter().find(|it| it.0.as_str() == service)?;
+    let missing =
+        desired.saturating_sub(state.group(key, name).map_or(0, |it| it.live_wanted())) as usize;
+    let (nodes, refusals) =
+        Placer::of(state, state.now).place_many(key, name, missing, Effort::AnyNode);
+    let (left, flags) = (missing - nodes.len(), environment.flags());
+    placement::is_full(&refusals).then(|| {
+        format!(
+            "the nodes have no free room for {left} of the {desired} frontends of {name}; \
+             see: fleet why {flags}"
+        )
     })
 }

@@ -53,6 +53,9 @@ fn problem(
             "requests to {name} queue at its maximum count; to raise that: fleet scale {name} --max N {}",
             key.flags()
         ),
+        Cause::Held(hold @ Hold::NoRoom { .. }) => format!(
+            "{name} cannot grow: {hold}; add a node, or see what is in use: fleet node list"
+        ),
         Cause::Held(Hold::MissingExternalMetric) => format!(
             "the external metric of {name} cannot be read, so its count does not fall; \
              see: fleet env autoscaling describe {} -a {}",

@@ -407,8 +407,16 @@ fn counts_are_kept(before: &State, after: &State, context: &str) {
                 continue;
             }
             let (was, is) = (healthy(before, key, service), healthy(after, key, service));
+            // A full cluster stops low ranks, and restarts within `deployment.minimum`.
+            let deployment = spec.map(|it| it.deployment).unwrap_or_default();
+            let restarts = loaded.restarts.contains_key(service)
+                && is
+                    >= fleet_model::rollout::rolling::bounds(deployment, *wanted).minimum as usize
+                && !placement::refusals(before, key, service).is_empty();
             assert!(
                 is >= was
+                    || restarts
+                    || rolling::gives_way(before, after, key, service)
                     || is >= *wanted as usize
                     || only_replaced_were_withdrawn(before, after, key, service),
                 "{is} of {wanted} frontends of {service} are left of {was} by {context}"

@@ -356,6 +356,44 @@ fn unplaceable_frontends_are_reported_and_placed_once_there_is_capacity() {
     cluster.run_until(30, |cluster| cluster.healthy() == wanted);
 }
 
+#[test]
+fn the_count_stops_at_the_memory_that_the_nodes_have() {
+    use fleet_model::{Command, cluster::node::NodeMemory, command::Measurement};
+    let mut cluster = Cluster::new();
+    cluster.checked.raise_format_level(cluster.now);
+    let state = cluster.checked.state.clone();
+    let nodes = |mib: u64| {
+        let memory = NodeMemory {
+            limit_bytes: mib << 20,
+            ..NodeMemory::default()
+        };
+        Command::RecordMemory(
+            state
+                .nodes
+                .keys()
+                .map(|it| Measurement::Node(*it, memory))
+                .collect(),
+        )
+    };
+    let size = state
+        .loaded
+        .keys()
+        .map(|it| Measurement::Service(it.clone(), crate::common::service("web"), 300 << 20));
+    cluster.commit(Command::RecordMemory(size.collect()));
+    cluster.commit(nodes(700));
+    cluster.target(25);
+    cluster.demand = 1_950;
+    cluster.advance(150);
+    assert_eq!((cluster.count(), cluster.healthy()), (6, 6));
+    let problems = crate::common::problems_of_prod(&cluster.checked.state, &[]);
+    assert!(
+        problems[0].contains("2 more frontends, and the nodes lack the 600 MiB"),
+        "{problems:?}"
+    );
+    cluster.commit(nodes(1_000));
+    cluster.run_until(30, |cluster| cluster.healthy() == 8);
+}
+
 /// Returns the command that records the CPU capacity of a node.
 fn facts(node: u64, cpu_millicores: u64) -> fleet_model::Command {
     fleet_model::Command::RecordFacts {

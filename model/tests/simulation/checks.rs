@@ -94,7 +94,8 @@ impl World {
         // The replacement of these cannot start before they have stopped.
         let service = &state.loaded[&frontend.loaded].manifest.services[&frontend.service];
         let stops_first = service.singleton || service.agent || service.is_stateful();
-        let hold = if stops_first {
+        // So may that of any frontend in a full cluster.
+        let hold = if stops_first || self.memory.is_some() {
             LOST_AFTER
         } else {
             SILENT_INGRESS_HOLD

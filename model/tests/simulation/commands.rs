@@ -76,7 +76,8 @@ catalogue! {
             SetRebalanceRate Import;
         Node: RecordFacts RecordCopy ReportBuild Found Observe;
         Leader: AdvancePendingData RecordBackup MarkNode PackAudit AssignBuild FailBuild
-            AdvanceClone Sleep Wake Place Step RemoveEnvironment Move SetClock Recount Rescale;
+            AdvanceClone Sleep Wake Place Step RemoveEnvironment Move SetClock Recount Rescale
+            RecordMemory;
         [nested
             Offsite.0: OffsiteCommand, ChangeNode.change: NodeChange, Trust.0: TrustChange,
             Certificate.0: CertificateChange, Access.0: AccessChange, Key.0: KeyChange,

@@ -38,6 +38,7 @@ impl World {
         self.note(|| "faults end".to_owned());
         self.end_faults();
         (self.has_users, self.has_visitors, self.load) = (false, true, None);
+        self.check_rank_and_add_memory();
         self.await_convergence();
         self.check_stability();
         self.check_data_is_listed();
@@ -132,8 +133,11 @@ impl World {
                 .iter()
                 .any(|it| name.ends_with(it))
         };
-        // A problem opens and closes only after its delay.
-        let is_late = recent == ["ProblemChange::Record"];
+        // A problem opens and closes only after its delay, and a size falls only after a minute.
+        let is_late = !recent.is_empty()
+            && recent
+                .iter()
+                .all(|it| ["ProblemChange::Record", "Command::RecordMemory"].contains(it));
         assert!(
             is_late || recent.iter().any(is_scheduled) || *self.state() == converged,
             "the state changed after convergence: {recent:?}"

@@ -38,6 +38,9 @@ pub enum Flaw {
     RoutesCountAsConfirmed,
     RequestsWakeNothing,
     VariablesReachAllEnvironments,
+    // Memory.
+    MemoryIsNotMeasured,
+    KernelKnowsNoRank,
 }
 
 impl World {

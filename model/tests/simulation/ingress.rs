@@ -155,9 +155,9 @@ impl World {
                 let mut specs = self
                     .state()
                     .loaded_in(&environment)
-                    .filter_map(|(key, _)| self.state().spec(key, &target.service));
+                    .filter_map(|(_, it)| it.manifest.services.get(&target.service));
                 let is_restored = self.state().last_restore(&environment).is_some()
-                    && specs.any(|it| it.volumes().next().is_some());
+                    && specs.any(|it| !it.runtime.mounts.is_empty());
                 assert!(
                     self.setup.has_faults || is_restored,
                     "a request to {environment} found no frontend: {:?}",

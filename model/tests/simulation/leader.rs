@@ -31,6 +31,7 @@ const MAX_PLAN_ROUNDS: usize = 20;
 pub struct Leader {
     pub observations: Observations,
     pub signals: Signals,
+    pub memory: fleet_model::plan::memory::Reports,
     /// There is no leader before this true time.
     pub leads_from: Time,
     /// True time of the last heartbeat of each worker.
@@ -66,6 +67,7 @@ impl Leader {
                 ..Observations::default()
             },
             signals: Signals::new(since),
+            memory: Default::default(),
             leads_from,
             heartbeats: BTreeMap::new(),
             waiting: Vec::new(),
@@ -109,6 +111,7 @@ impl World {
         if self.leader.next_chores <= now {
             self.leader.next_chores = now.plus(Millis::seconds(4));
             self.record_load();
+            self.measure_memory();
             self.do_chores();
             self.watch_problems();
         }
@@ -143,9 +146,14 @@ impl World {
                 (self.leader.next_wake, self.leader.waiting) = (planned.next_wake, planned.waiting);
                 return;
             }
+            planned
+                .commands
+                .iter()
+                .for_each(|it| self.check_use_of_memory(it));
             let mut is_delayed = false;
             for command in planned.commands {
                 self.check_decision(&command);
+
                 is_delayed |= !self.propose_plan(command);
             }
             if is_delayed {

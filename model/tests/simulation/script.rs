@@ -29,8 +29,11 @@ pub enum Topic {
     Administration,
     /// Its seeds are a range of their own, and its actions are in no other topic.
     Protection,
+    /// Likewise. Its nodes are small and nearly full.
+    Memory,
 }
 
+const MEMORY_SEEDS: u64 = 8_000_000_000_000_000;
 const PROTECTION_SEEDS: u64 = 9_000_000_000_000_000;
 
 impl Topic {
@@ -49,6 +52,7 @@ impl Topic {
     pub fn seed(self, n: u64) -> u64 {
         match self {
             Self::Protection => PROTECTION_SEEDS + n,
+            Self::Memory => MEMORY_SEEDS + n,
             _ => n * Self::MIXED.len() as u64 + self as u64,
         }
     }
@@ -106,12 +110,12 @@ const ACTIONS: &[Action] = {
         Action { name, topics, weight, run }
     }
     &[
-        action("deploy", &[Releases, Processes, Sleep, Volumes], 4, Operation(World::deploy)),
+        action("deploy", &[Releases, Processes, Sleep, Volumes, Memory], 4, Operation(World::deploy)),
         action("deploy another database", &[Database, Backups], 1, Operation(World::deploy_database)),
         action("activate", &[Releases], 8, Environment(releases::activation)),
-        action("promote", &[Releases, Processes, Sleep], 4, Environment(releases::promotion)),
+        action("promote", &[Releases, Processes, Sleep, Memory], 4, Environment(releases::promotion)),
         action("steer a canary", &[Sleep], 3, Environment(releases::canary)),
-        action("scale", &[Releases, Sleep], 3, Environment(releases::scale)),
+        action("scale", &[Releases, Sleep, Memory], 3, Environment(releases::scale)),
         action("run a job", &[Processes, Volumes], 2, Environment(releases::job)),
         action("set variables", &[Releases, Processes], 2, Environment(environments::variables)),
         action("configure", &[Administration, Releases], 2, Many(3, &Environment(environments::setting))),
@@ -125,7 +129,7 @@ const ACTIONS: &[Action] = {
         action("snapshot", &[Backups], 8, App(data::snapshot)),
         action("bring back or purge", &[Backups, Volumes], 2, Cluster(data::kept)),
         action("back up", &[Backups, Administration], 2, Many(2, &Cluster(cluster::backup))),
-        action("change a node", &[Volumes, Processes], 3, Cluster(cluster::node)),
+        action("change a node", &[Volumes, Processes, Memory], 3, Cluster(cluster::node)),
         action("change the cluster", &[Administration], 2, Many(12, &Cluster(cluster::setting))),
         action("push", &[Sources], 4, Operation(World::push)),
         action("configure Git", &[Sources], 5, Many(2, &App(sources::git))),
@@ -137,9 +141,9 @@ const ACTIONS: &[Action] = {
         action("change certificates", &[Administration], 2, Many(12, &Cluster(traffic::certificate))),
         action("change domains", &[Administration], 1, Many(12, &Cluster(traffic::domain))),
         action("visitors come or go", &[Sleep, Sources], 3, Operation(World::change_visitors)),
-        action("change the load", &[Releases], 1, Operation(World::change_load)),
+        action("change the load", &[Releases, Memory], 1, Operation(World::change_load)),
         action("wait", &[Sleep, Backups, Sources, Administration], 3, Operation(World::wait)),
-        action("fail a machine", &[Releases, Processes, Volumes, Database], 6, Fault(World::fail_machine)),
+        action("fail a machine", &[Releases, Processes, Volumes, Database, Memory], 6, Fault(World::fail_machine)),
         action("replace a machine", &[Backups], 1, Fault(World::replace_machine)),
         action("take many snapshots", &[Backups], 2, Fault(World::take_many_snapshots)),
         action("activate without room", &[Releases], 1, Fault(World::activate_without_room)),
@@ -157,6 +161,8 @@ const ACTIONS: &[Action] = {
         action("reboot", &[Protection], 8, Fault(World::reboot_some)),
         action("break a mirror", &[Protection], 2, Fault(World::break_mirror)),
         action("cut all power", &[Protection], 1, Fault(World::cut_all_power)),
+        action("leak memory", &[Memory], 2, Fault(World::leak_memory)),
+        action("spoil a node", &[Memory], 2, Fault(World::spoil_node)),
     ]
 };
 
@@ -164,6 +170,7 @@ impl Setup {
     pub fn new(seed: u64) -> Self {
         let topic = match seed {
             PROTECTION_SEEDS.. => Topic::Protection,
+            MEMORY_SEEDS.. => Topic::Memory,
             _ => Topic::MIXED[seed as usize % Topic::MIXED.len()],
         };
         let mut random = Random::new(!seed);
@@ -171,12 +178,12 @@ impl Setup {
             Topic::Releases => {
                 FormatLevel(1 + random.between(0, FormatLevel::LATEST.0.into()) as u32)
             }
-            Topic::Protection => FormatLevel::LATEST,
+            Topic::Protection | Topic::Memory => FormatLevel::LATEST,
             Topic::Processes | Topic::Backups if random.one_in(5) => FormatLevel::V2,
             _ if random.one_in(5) => FormatLevel::V3,
             _ => FormatLevel::LATEST,
         };
-        let has_faults = topic == Topic::Database || !random.one_in(3);
+        let has_faults = matches!(topic, Topic::Database | Topic::Memory) || !random.one_in(3);
         Self {
             seed,
             topic,
@@ -200,7 +207,7 @@ impl Setup {
             let is_frequent = action.topics.contains(&self.topic)
                 || self.topic == Topic::Protection && action.topics.contains(&Topic::Volumes);
             let factor = match is_frequent {
-                false if action.topics == [Topic::Protection] => 0,
+                false if matches!(action.topics, [Topic::Protection | Topic::Memory]) => 0,
                 _ if matches!(action.run, Run::Fault(_)) && !self.has_faults => 0,
                 true => random.between(2, 12),
                 false => u64::from(random.one_in(3)),
@@ -226,8 +233,12 @@ fn parts(topic: Topic, level: FormatLevel, random: &mut Random) -> Vec<Part> {
     let (v1, v2, v3) = (FormatLevel::V1, FormatLevel::V2, FormatLevel::V3);
     let all: [(Part, FormatLevel, &[Topic]); 15] = [
         (Sleep, v3, &[Topic::Sleep]),
-        (Counts, v1, &[Topic::Processes]),
-        (QueueWorker, v1, &[Topic::Releases, Topic::Sleep]),
+        (Counts, v1, &[Topic::Processes, Topic::Memory]),
+        (
+            QueueWorker,
+            v1,
+            &[Topic::Releases, Topic::Sleep, Topic::Memory],
+        ),
         (Singleton, v1, &[Topic::Processes]),
         (Agent, v1, &[]),
         (Stateful, v3, &[Topic::Processes]),

@@ -44,6 +44,9 @@ impl World {
             "{:?}",
             self.leader.waiting
         );
+        if self.setup.topic == Topic::Memory {
+            self.shrink_machines();
+        }
     }
 
     /// Creates the cluster and the app `shop`, and promotes a build in one of its two environments.

@@ -60,7 +60,7 @@ impl Process {
         self.phase > Phase::Assigned && !self.phase.has_ended()
     }
 
-    fn end(&mut self, phase: Phase, exit_code: Option<i32>) {
+    pub fn end(&mut self, phase: Phase, exit_code: Option<i32>) {
         (self.phase, self.exit_code, self.server) = (phase, exit_code, None);
     }
 
@@ -228,7 +228,13 @@ impl World {
 
     fn advance(&mut self, machine: usize, id: FrontendId, process: &mut Process) {
         let is_due = process.transition_at <= self.now;
-        let exit_code = process.program.exit_code;
+        let is_spoiled = process.phase == Phase::Starting
+            && process.program.role == Role::Frontend
+            && self
+                .memory
+                .as_ref()
+                .is_some_and(|it| it.spoiled == Some(machine));
+        let exit_code = is_spoiled.then_some(1).or(process.program.exit_code);
         match process.phase {
             Phase::Assigned => self.start(machine, id, process),
             Phase::Starting

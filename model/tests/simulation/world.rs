@@ -18,6 +18,7 @@ use super::{
     ingress::Ingress,
     leader::Leader,
     ledger::Ledger,
+    memory::Memory,
     network::Network,
     scramble::Scrambler,
     script::Setup,
@@ -57,6 +58,8 @@ pub struct World {
     pub has_visitors: bool,
     /// The CPU use of each frontend in millicores, if agents report it.
     pub load: Option<u64>,
+    /// `None` if the machines have more than any process needs.
+    pub memory: Option<Memory>,
     pub stats: Stats,
     /// The actions and the commands of users, if the run is repeated for a report.
     pub journal: Option<Journal>,
@@ -113,6 +116,8 @@ pub struct Stats {
     pub handovers: u64,
     /// The losses of a node after fleet has promised to survive any.
     pub survivals: u64,
+    pub displacements: u64,
+    pub oom_kills: u64,
 }
 
 impl std::ops::AddAssign for Stats {
@@ -126,6 +131,8 @@ impl std::ops::AddAssign for Stats {
         self.mirror_failovers += other.mirror_failovers;
         self.handovers += other.handovers;
         self.survivals += other.survivals;
+        self.displacements += other.displacements;
+        self.oom_kills += other.oom_kills;
     }
 }
 
@@ -170,6 +177,7 @@ impl World {
             has_users: false,
             has_visitors: true,
             load: None,
+            memory: None,
             stats: Stats::default(),
             journal: None,
             setup,
@@ -299,6 +307,7 @@ impl World {
         self.lead();
         for machine in 0..self.machines.len() {
             if self.machines[machine].runs() && self.machines[machine].node.is_some() {
+                self.kill_for_memory(machine);
                 self.work(machine);
                 self.serve(machine);
             }

@@ -105,6 +105,7 @@ pub(crate) fn event_loop() -> Result<tokio::runtime::Runtime, Error> {
 
 impl<'a> Container<'a> {
     fn create(spec: &'a Spec) -> Result<Self, Error> {
+        let oom_score = oom_score(process::getpid());
         configure_process().context("configure the keeper")?;
         let runtime = OciRuntime::find()?;
         let bundle = Bundle::mount(spec)?;
@@ -127,6 +128,7 @@ impl<'a> Container<'a> {
         bundle.write_etc("resolv.conf", &network::resolv_conf(spec.network.is_none()))?;
         let init = init::find().filter(|_| spec.init && !program::starts_init(spec, &rootfs));
         let mut config = config::container(spec, &bundle, &user, init.as_deref(), &volumes, &binds);
+        config["process"]["oomScoreAdj"] = oom_score.into();
         match apparmor::profile() {
             Ok(Some(profile)) => config["process"]["apparmorProfile"] = profile.into(),
             Ok(None) => {}
@@ -186,6 +188,12 @@ impl<'a> Container<'a> {
         }
         Ok(proxies)
     }
+}
+
+/// The processes of a container need the score of their rank, and would inherit the keeper's.
+fn oom_score(pid: Pid) -> u16 {
+    let text = fs::read_to_string(format!("/proc/{}/oom_score_adj", pid.as_raw_pid()));
+    text.ok().and_then(|it| it.trim().parse().ok()).unwrap_or(0)
 }
 
 fn configure_process() -> io::Result<()> {

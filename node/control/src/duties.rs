@@ -50,6 +50,7 @@ pub(super) fn spawn(context: &Arc<Context>, stopped: &watch::Receiver<bool>) -> 
         "retention of artefacts" => blobs::retention::run [stopped];
         "snapshots and restores" => leader::data_snapshots::run;
         "moves" => leader::moves::run;
+        "measured memory" => leader::memory::run;
         "mirrors" => leader::mirrors::run;
         "address records" => leader::addresses::run;
         "lost artefacts" => leader::lost_blobs::run;

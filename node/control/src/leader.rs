@@ -8,6 +8,7 @@ pub(crate) mod heartbeat;
 pub(crate) mod inspections;
 pub(crate) mod logs;
 pub(crate) mod lost_blobs;
+pub(crate) mod memory;
 pub(crate) mod mirrors;
 pub(crate) mod moves;
 pub(crate) mod notifications;

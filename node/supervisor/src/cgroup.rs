@@ -18,6 +18,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use fleet_model::process::rank::Priority;
 use rustix::process::Signal;
 
 pub(super) use self::{
@@ -188,15 +189,8 @@ impl Cgroup {
             .map(|millicores| u64::from(millicores) * PERIOD_USEC / 1000);
         // The kernel rejects a quota below one millisecond.
         let quota = quota.map(|quota| quota.max(1000));
-        match (limits.cpu_weight, controller(Kind::Cpu)) {
-            (Some(weight), Some((Kind::Unified, dir))) => {
-                write(&dir.join("cpu.weight"), &weight.to_string())?;
-            }
-            (Some(weight), Some((_, dir))) => {
-                let shares = weight * CPU_SHARES / Limits::CPU_WEIGHT;
-                write(&dir.join("cpu.shares"), &shares.to_string())?;
-            }
-            _ => {}
+        if let Some(weight) = limits.cpu_weight.filter(|_| hierarchy.has(Kind::Cpu)) {
+            self.set_cpu_weight(weight)?;
         }
         match (quota, controller(Kind::Cpu)) {
             (Some(quota), Some((Kind::Unified, dir))) => {
@@ -212,6 +206,30 @@ impl Cgroup {
             write(&dir.join("pids.max"), &pids.to_string())?;
         }
         Ok(())
+    }
+
+    fn set_cpu_weight(&self, weight: u32) -> io::Result<()> {
+        match self.controller_dir(Kind::Cpu) {
+            Some((Kind::Unified, dir)) => write(&dir.join("cpu.weight"), &weight.to_string()),
+            Some((_, dir)) => write(
+                &dir.join("cpu.shares"),
+                &(weight * CPU_SHARES / Limits::CPU_WEIGHT).to_string(),
+            ),
+            None => Ok(()),
+        }
+    }
+
+    /// Changes the priority of running members. Errors are ignored, because a member can exit and a
+    /// controller can be missing.
+    pub(super) fn set_priority(&self, priority: Priority) {
+        let _ = self.set_cpu_weight(priority.cpu_weight);
+        for pid in self.pids() {
+            let file = PathBuf::from(format!("/proc/{pid}/oom_score_adj"));
+            // The keeper of a container has protected itself.
+            if fs::read_to_string(&file).is_ok_and(|it| !it.starts_with('-')) {
+                let _ = write(&file, &priority.oom_score.to_string());
+            }
+        }
     }
 
     fn limit_memory(&self, dir: &Path, bytes: u64) -> io::Result<()> {

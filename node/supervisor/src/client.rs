@@ -16,6 +16,7 @@ use std::{
 };
 
 use fleet_local::clock::BootTime;
+use fleet_model::process::rank::Priority;
 use tokio::sync::{Mutex, mpsc};
 
 pub use self::freeze::Frozen;
@@ -23,7 +24,7 @@ use self::{connection::Connection, launch::Launcher};
 use super::{
     protocol::{Refusal, Refused, Request, Response, Version},
     spec::{ProcessId, ProcessSpec},
-    status::{ProcessEvent, ProcessInfo, Usage},
+    status::{Memory, ProcessEvent, ProcessInfo, Usage},
 };
 
 /// The timeout of calls that the supervisor answers immediately.
@@ -230,6 +231,22 @@ impl Client {
             Response::Usages { usages } => Ok(usages),
             _ => Err(unexpected()),
         }
+    }
+
+    /// Returns `None` without a memory controller.
+    pub async fn memory(&self, ids: Vec<ProcessId>) -> Result<Option<Memory>, Error> {
+        match self.call(Request::Memory { ids }, TIMEOUT).await? {
+            Response::Memory { memory } => Ok(memory),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Sets the priorities of running processes.
+    pub async fn prioritise(&self, processes: Vec<(ProcessId, Priority)>) -> Result<(), Error> {
+        expect_done(
+            self.call(Request::Prioritise { processes }, TIMEOUT)
+                .await?,
+        )
     }
 
     /// Stops every process with `grace`, and then the supervisor. Returns when all processes are

@@ -66,6 +66,6 @@ pub use self::{
         Claim, Landlock, PortRedirect, ProcessId, ProcessSpec, Restart, Sandbox, SpecError, Tmpfs,
         User,
     },
-    status::{EventKind, ExitStatus, Phase, ProcessEvent, ProcessExit, ProcessInfo, Usage},
+    status::{EventKind, ExitStatus, Memory, Phase, ProcessEvent, ProcessExit, ProcessInfo, Usage},
     sys::{container, duplicate_inherited},
 };

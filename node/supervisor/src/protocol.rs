@@ -10,12 +10,13 @@ mod tests;
 
 use std::time::Duration;
 
+use fleet_model::process::rank::Priority;
 use fleet_wire::{Wire, with};
 
 use super::{
     capabilities::Capabilities,
     spec::{ProcessId, ProcessSpec},
-    status::{ProcessEvent, ProcessInfo, Usage},
+    status::{Memory, ProcessEvent, ProcessInfo, Usage},
 };
 
 /// The longest time for which processes stay frozen.
@@ -130,6 +131,16 @@ pub(crate) enum Request {
         #[wire(1)]
         claims: Vec<String>,
     },
+    #[wire(6000)]
+    Memory {
+        #[wire(1)]
+        ids: Vec<ProcessId>,
+    },
+    #[wire(6001)]
+    Prioritise {
+        #[wire(1)]
+        processes: Vec<(ProcessId, Priority)>,
+    },
 }
 
 /// A message from the supervisor.
@@ -190,6 +201,11 @@ pub(crate) enum Response {
     Pids {
         #[wire(1)]
         pids: Vec<u32>,
+    },
+    #[wire(6000)]
+    Memory {
+        #[wire(1)]
+        memory: Option<Memory>,
     },
 }
 

@@ -151,6 +151,11 @@ pub(super) fn spawn(spec: &ProcessSpec, setup: &ChildSetup<'_>) -> io::Result<Sp
         cgroup_procs,
         error_pipe: &error_pipe,
         limits: limits(spec, setup),
+        // Only the command of a session has an input, and its parent has the right score.
+        oom_score: setup
+            .input
+            .is_none()
+            .then(|| spec.limits.oom_score.to_string()),
         user: spec.user,
         no_new_privs: setup.sandbox.no_new_privs,
         ruleset: ruleset.as_ref(),

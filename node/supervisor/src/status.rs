@@ -153,8 +153,8 @@ impl ProcessExit {
         }
         if self.node_out_of_memory {
             return Cause::from(
-                "was killed because its node ran out of memory; limit the memory of the node's \
-                 services (scale.memory) or add memory",
+                "was killed because its node ran out of memory; limit a service that grows \
+                 (scale.memory), or add memory",
             );
         }
         match self.signal.and_then(signal_name) {
@@ -233,4 +233,17 @@ pub struct Usage {
     pub pids: u32,
     #[wire(5)]
     pub oom_kills: u64,
+}
+
+/// The memory of a node, without file cache.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Memory {
+    /// The limit of all processes together.
+    #[wire(1)]
+    pub limit_bytes: u64,
+    /// What fleet's own processes use of that.
+    #[wire(2)]
+    pub own_bytes: u64,
+    #[wire(3)]
+    pub processes: Vec<(ProcessId, u64)>,
 }

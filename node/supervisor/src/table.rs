@@ -37,10 +37,13 @@ use super::{
     process::{Caller, Process, WaitCondition},
     protocol::{Refusal, Refused, Response, refuse},
     record::Records,
+    spec::Restart,
     spec::{ProcessId, Tmpfs},
+    status::Memory,
     status::{EventKind, Phase, ProcessEvent, ProcessInfo, Usage},
     tmpfs, tree,
 };
+use fleet_model::process::rank::Priority;
 
 /// A reply to one caller, or an event for all subscribers.
 pub(super) enum OutgoingMessage {
@@ -140,6 +143,38 @@ impl Table {
         let without_cgroup = without_cgroup.into_iter().zip(tree::sample_usage(&trees));
         let without_cgroup = without_cgroup.map(|(process, sample)| usage(process, sample));
         with_cgroup.chain(without_cgroup).collect()
+    }
+
+    /// Returns the memory of the node and of the running processes among `ids`.
+    pub(super) fn memory(&self, ids: &[ProcessId]) -> Option<Memory> {
+        let bytes = |it: &Process| Some(it.cgroup.as_ref()?.read_usage().anonymous_bytes);
+        let own = self
+            .processes
+            .values()
+            .filter(|it| it.spec.restart == Restart::Always);
+        Some(Memory {
+            limit_bytes: self.hierarchy.as_ref()?.memory_limit()?,
+            own_bytes: own.filter_map(bytes).sum(),
+            processes: ids
+                .iter()
+                .filter_map(|id| Some((id.clone(), bytes(self.processes.get(id)?)?)))
+                .collect(),
+        })
+    }
+
+    pub(super) fn set_priority(&mut self, id: &ProcessId, priority: Priority) {
+        if let Some(process) = self
+            .processes
+            .get_mut(id)
+            .filter(|it| it.spec.limits.priority() != priority)
+        {
+            process.spec.limits = process.spec.limits.with_priority(priority);
+            process
+                .cgroup
+                .iter()
+                .for_each(|it| it.set_priority(priority));
+            self.save(id);
+        }
     }
 
     /// Closes a listening socket, unless a process would need it for a restart.
@@ -330,6 +365,7 @@ fn usage(process: &Process, sample: UsageSample) -> Usage {
         memory_bytes,
         pids,
         oom_kills,
+        ..
     } = sample;
     Usage {
         id: process.spec.id.clone(),

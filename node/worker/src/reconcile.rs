@@ -37,6 +37,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fleet_model::ids::FrontendId;
+use fleet_model::process::rank::Priority;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -84,6 +85,7 @@ pub(crate) struct View {
     pub(crate) applied: Fence,
     pub(crate) statuses: StatusMap,
     pub(crate) autoscaled: Arc<[FrontendId]>,
+    pub(crate) priorities: Arc<[(FrontendId, Priority)]>,
     pub(crate) databases: std::collections::BTreeMap<FrontendId, Database>,
 }
 
@@ -93,6 +95,7 @@ impl View {
             applied: state.applied(),
             statuses: state.statuses(),
             autoscaled: state.autoscaled().collect(),
+            priorities: state.priorities().collect(),
             databases: state.databases(),
         }
     }

@@ -45,7 +45,9 @@ use std::{
 
 use fleet_container::{exec, proxy::LinkFile};
 use fleet_model::ids::FrontendId;
+use fleet_model::process::rank::Priority;
 use fleet_proto::internal::FrontendUsage;
+use fleet_proto::internal::WorkerMemory;
 use fleet_supervisor::{
     Capabilities, Client, EventKind, ExitStatus, ProcessExit, ProcessId, ProcessInfo, ProcessSpec,
     Refusal, User,
@@ -308,6 +310,34 @@ impl Runtime {
             })
         });
         Ok(usages.collect())
+    }
+
+    /// Returns the memory of the node and of the running frontends among `ids`.
+    pub(crate) async fn memory(
+        &self,
+        ids: &[FrontendId],
+    ) -> Result<Option<WorkerMemory>, RuntimeError> {
+        let memory = self
+            .supervisor
+            .memory(ids.iter().copied().map(process_id).collect())
+            .await?;
+        Ok(memory.map(|it| WorkerMemory {
+            limit_bytes: it.limit_bytes,
+            own_bytes: it.own_bytes,
+            processes: it
+                .processes
+                .iter()
+                .filter_map(|(id, bytes)| Some((frontend_id(id)?.0, *bytes)))
+                .collect(),
+        }))
+    }
+
+    pub(crate) async fn prioritise(
+        &self,
+        all: &[(FrontendId, Priority)],
+    ) -> Result<(), RuntimeError> {
+        let all = all.iter().map(|(id, it)| (process_id(*id), *it));
+        Ok(self.supervisor.prioritise(all.collect()).await?)
     }
 
     /// Returns the spec of a plain process in the frontend's sandbox, without arguments.

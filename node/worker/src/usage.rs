@@ -1,4 +1,5 @@
-//! Samples the resource usage of frontends, and reads the capacity of the machine.
+//! Samples the resource usage of frontends, keeps their priorities current, and reads the capacity
+//! of the machine.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,10 +44,16 @@ pub(crate) fn sample(
             ticks.tick().await;
             let mut running = running(&views.borrow().statuses);
             let autoscaled = views.borrow().autoscaled.clone();
+            let mut memory = None;
             if number > 0 {
                 running.retain(|id| autoscaled.binary_search(id).is_ok());
+            } else {
+                // An older supervisor refuses both requests.
+                let priorities = views.borrow().priorities.clone();
+                let _ = runtime.prioritise(&priorities).await;
+                memory = read_memory(&runtime, &running).await;
             }
-            if running.is_empty() {
+            if running.is_empty() && memory.is_none() {
                 continue;
             }
             match read(runtime.as_ref(), &running).await {
@@ -56,7 +63,7 @@ pub(crate) fn sample(
                             .binary_search(&FrontendId(it.frontend_id))
                             .is_err();
                     }
-                    publish.send_replace(usage);
+                    publish.send_replace(wire::WorkerUsage { memory, ..usage });
                 }
                 // Send nothing, so that the control plane sees a gap instead of zeroes.
                 Err(error) => {
@@ -82,11 +89,25 @@ async fn read(
         frontends: Vec::with_capacity(running.len()),
         sampled_unix_ms: clock::unix_ms(),
         sampled_boot_ms: clock::BootTime::now().0,
+        memory: None,
     };
     for batch in running.chunks(BATCH) {
         usage.frontends.extend(runtime.usage(batch).await?);
     }
     Ok(usage)
+}
+
+async fn read_memory(runtime: &Runtime, running: &[FrontendId]) -> Option<wire::WorkerMemory> {
+    let mut batches = running.chunks(BATCH);
+    let mut all = runtime
+        .memory(batches.next().unwrap_or_default())
+        .await
+        .ok()??;
+    for batch in batches {
+        all.processes
+            .extend(runtime.memory(batch).await.ok()??.processes);
+    }
+    Some(all)
 }
 
 /// Returns the CPU capacity of this machine, in thousandths of a core.
@@ -121,6 +142,7 @@ mod tests {
                 frontends: vec![usage; frontends],
                 sampled_unix_ms: 1_700_000_000_000,
                 sampled_boot_ms: 1_000_000_000,
+                memory: None,
             };
             usage.encoded_len()
         };

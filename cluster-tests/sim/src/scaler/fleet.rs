@@ -232,6 +232,8 @@ fn initial_state(key: &LoadedKey, service: &ServiceName) -> State {
         converted: Default::default(),
         kept_images: Default::default(),
         fallbacks: Default::default(),
+        measured_bytes: Default::default(),
+        bad_starts: Default::default(),
         release: key.release.clone(),
         build: BuildId::from_index(1),
         name: "1".to_owned(),

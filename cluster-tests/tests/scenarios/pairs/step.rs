@@ -20,7 +20,7 @@ use crate::upgrade::installed::DAEMONS;
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Step {
     /// Runs `fleet` with these arguments. `{node}` is the victim, and the command is left out if
-    /// there is none. `{n}` is a number that no other pair has.
+    /// there is none. `{n}` is a number that no other pair has, and `{cpu}` the millicores of a node.
     Fleet(&'static str),
     /// Waits for a state.
     Until(State),
@@ -108,8 +108,13 @@ impl Step {
     /// condition meanwhile.
     pub(super) async fn begin(self, world: &mut World) -> Result<Option<Command>> {
         let n = world.serial;
+        let cpu = 1000 * std::thread::available_parallelism()?.get();
         let line = match self {
-            Self::Fleet(line) => match (&world.victim, line.replace("{n}", &n.to_string())) {
+            Self::Fleet(line) => match (
+                &world.victim,
+                line.replace("{n}", &n.to_string())
+                    .replace("{cpu}", &cpu.to_string()),
+            ) {
                 (Some(victim), line) => line.replace("{node}", &victim.name),
                 (None, line) if line.contains("{node}") => return Ok(None),
                 (None, line) => line,

@@ -319,6 +319,17 @@ pub(super) const CONDITIONS: &[Condition] = &[
         refuses: &[("upgrade_fleet", 1)],
         ..CONDITION
     },
+    // Each frontend of `web` requests a whole node, so its replacements have no room.
+    Condition {
+        name: "full_nodes",
+        enter: &[Fleet(
+            "scale web --count 3 --min 3 --max 3 --cpu {cpu} --wait",
+        )],
+        leave: &[Fleet(
+            "scale web --count 2 --min 2 --max 2 --cpu 250 --wait",
+        )],
+        ..CONDITION
+    },
     // The second `Protect` waits until the protection holds again.
     Condition {
         name: "protected",

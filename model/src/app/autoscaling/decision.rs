@@ -126,9 +126,22 @@ pub enum Hold {
     LimitElsewhere { remaining: Millis },
     #[wire(24)]
     QueueAtMaximum,
+    /// No node can take the further frontends that the load needs. From format level 5.
+    #[wire(25)]
+    NoRoom {
+        #[wire(1)]
+        frontends: u32,
+        /// Their memory together; 0 if something else is missing.
+        #[wire(2)]
+        memory_bytes: u64,
+    },
 }
 
 impl Decision {
+    pub(crate) fn lacks_room(&self) -> bool {
+        matches!(self.cause, Cause::Held(Hold::NoRoom { .. }))
+    }
+
     /// Whether it needs format level 4.
     pub(crate) fn concerns_queue(&self) -> bool {
         self.queueing.is_some()

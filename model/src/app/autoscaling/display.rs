@@ -138,6 +138,19 @@ impl fmt::Display for Hold {
                     remaining.rounded()
                 )
             }
+            Self::NoRoom {
+                frontends,
+                memory_bytes,
+            } => {
+                write!(
+                    f,
+                    "the load needs {frontends} more frontends, and the nodes lack "
+                )?;
+                match memory_bytes.div_ceil(1 << 20) {
+                    0 => f.write_str("the CPU or the GPUs for them"),
+                    mib => write!(f, "the {mib} MiB of memory for them"),
+                }
+            }
             Self::QueueAtMaximum => f.write_str("requests queue, and the count is at its maximum"),
             // None of the autoscaling targets applies to this service.
             Self::NoTarget => f.write_str("no target can be measured"),

@@ -9,9 +9,9 @@ use super::{Fallback, MAX_FRONTENDS, Settings};
 use crate::{
     Time,
     app::autoscaling::{Limits, ScalingHistory},
-    ids::{BuildId, FrontendId, ReleaseId, ServiceName},
+    ids::{BuildId, FrontendId, NodeId, ReleaseId, ServiceName},
     manifest::{Compute, Manifest, Variables},
-    process::health::Failure,
+    process::health::{BadStart, Failure},
     time::Millis,
 };
 use crate::{manifest::Completion, process::health::START_ATTEMPTS};
@@ -74,6 +74,12 @@ pub struct Loaded {
     /// The services that have no frontend, because a resource runs in their place.
     #[wire(5650)]
     pub converted: imbl::OrdSet<ServiceName>,
+    /// The memory that one frontend of each service is expected to use. From format level 5.
+    #[wire(6000)]
+    pub measured_bytes: OrdMap<ServiceName, u64>,
+    /// From format level 5.
+    #[wire(6001)]
+    pub bad_starts: OrdMap<NodeId, BadStart>,
 }
 
 /// The state of a release command that has not succeeded.
@@ -305,6 +311,18 @@ impl Loaded {
             .services
             .get(service)
             .is_some_and(|s| s.scale.is_none())
+    }
+
+    /// Whether a node is the last choice for its frontends. A deploy does not try a node twice.
+    #[must_use]
+    pub fn avoids(&self, node: NodeId, now: Time) -> bool {
+        let is_starting = matches!(
+            self.status,
+            LoadedStatus::Loading | LoadedStatus::Activating
+        );
+        self.bad_starts
+            .get(&node)
+            .is_some_and(|it| now < it.avoided_until() || is_starting && self.since <= it.at)
     }
 
     /// Whether a service cannot have more than one frontend.

@@ -11,9 +11,11 @@ use crate::{
     app::{environment::LoadedStatus, release::Outcome},
     cause,
     cluster::event::{self, ROLLOUT_STATUS},
+    cluster::format::FormatLevel,
     command::status::{change_status, set_phase, set_status, touch},
     command::{Advance, Rejection, base, release, rollout::set_active_release},
     ids::{EnvironmentKey, LoadedKey, ServiceName},
+    process::health::LOAD_DEADLINE,
     rollout::canary,
     rollout::{rolling, standby},
     state::Group,
@@ -57,6 +59,10 @@ fn roll(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<()
     if rollout.phase == Phase::Rolling && rollout.revision == rollout.id.0 {
         record_app_status(state, key, "Pending", "Updating");
     }
+    // Without room, the frontends start one after the other.
+    let is_cramped =
+        state.format_level() >= FormatLevel::V5 && standby::displaced(state, rollout) > 0;
+    let deadline = is_cramped.then(|| state.now.plus(LOAD_DEADLINE));
     let index = state.index;
     for change in changes {
         let Some(loaded) = state.loaded.get_mut(&change.loaded) else {
@@ -78,6 +84,7 @@ fn roll(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<()
     }
     if let Some(rollout) = state.rollouts.get_mut(key) {
         rollout.revision = index;
+        rollout.deadline = rollout.deadline.max(deadline.unwrap_or_default());
     }
     Ok(())
 }

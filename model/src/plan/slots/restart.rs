@@ -6,6 +6,7 @@ use crate::{
     ids::ServiceName,
     placement,
     process::frontend::{Desired, Frontend, Phase},
+    rollout::rolling::bounds,
     rules::report::{Reason, Refusal},
     state::Group,
 };
@@ -37,18 +38,53 @@ pub(super) fn current_slot(
         .slots()
         .take_while(|slot| *slot <= reconciler.desired_count(service))
         .filter(outdated);
-    let stop_first = placement::stops_first(reconciler.state, reconciler.key, service);
+    let mut stop_first = placement::stops_first(reconciler.state, reconciler.key, service);
     let slot = if stop_first {
         let slots: Vec<u32> = slots.collect();
         next_to_stop(reconciler, service, group, (&slots, since), draft)?
     } else {
-        slots.next()?
+        let slot = slots.next()?;
+        let occupants = reconciler.occupants(group, slot);
+        if occupants.iter().all(|it| it.placed_at < since)
+            && placement::lacks_capacity(reconciler.state, reconciler.key, service)
+        {
+            // The previous replacement may free room.
+            if is_replacing(reconciler, service, group, since, draft.now) {
+                draft.cramped.insert(reconciler.key.environment.clone());
+                return None;
+            }
+            stop_first = makes_room(reconciler, service, group, &occupants);
+        }
+        slot
     };
     Some(RestartSlot {
         slot,
         stop_first,
         since,
     })
+}
+
+/// Whether `deployment.minimum` lets these frontends stop first, and their replacement then fits.
+fn makes_room(
+    reconciler: &Reconciler<'_>,
+    service: &ServiceName,
+    group: &Group,
+    occupants: &[&Frontend],
+) -> bool {
+    let Reconciler { state, key, .. } = *reconciler;
+    let deployment = state
+        .spec(key, service)
+        .map(|it| it.deployment)
+        .unwrap_or_default();
+    let minimum = bounds(deployment, reconciler.desired_count(service)).minimum;
+    // A second frontend in a slot, and one above the count, may stop in this plan too.
+    let serves = |slot: &u32| state.frontends_in(group, *slot).any(Frontend::healthy);
+    let serving = (1..=reconciler.desired_count(service))
+        .filter(serves)
+        .count() as u32;
+    (!occupants.iter().any(|it| it.healthy())
+        || serving > minimum && !state.is_rolling(&key.environment))
+        && refusals_without(reconciler, service, occupants, state.now).is_empty()
 }
 
 /// Returns the next slot to restart, for a service whose old frontend must stop before the new one

@@ -93,7 +93,14 @@ impl Subject {
                 (
                     f.observed.since,
                     Some(&f.loaded.environment),
-                    describe(state, f),
+                    match *self == Self::Named(f.name()) {
+                        true => format!(
+                            "{}; it has {}",
+                            describe(state, f),
+                            state.rank(&f.loaded, &f.service, f.slot)
+                        ),
+                        false => describe(state, f),
+                    },
                 )
             });
         let mut found: Vec<_> = (waits.chain(frontends).chain(problems))

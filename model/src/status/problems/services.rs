@@ -58,6 +58,7 @@ pub(super) fn problems(scene: Scene<'_>) -> Vec<Problem> {
         found.extend(waits.filter_map(|it| of_waiting(state, environment, it)));
         let failures = failures.get(key).map_or(&[][..], Vec::as_slice);
         if let Some(active) = timers::active_release(state, key) {
+            found.extend(bad_nodes(scene, key, active));
             let wanted = active
                 .desired
                 .iter()
@@ -157,6 +158,38 @@ fn of_releases(state: &State, environment: &Environment) -> Vec<Problem> {
         }
     }
     all
+}
+
+/// A node is suspected only while the service works elsewhere, and one bad start is only a note.
+fn bad_nodes(
+    Scene { state, now, .. }: Scene<'_>,
+    key: &EnvironmentKey,
+    active: &Loaded,
+) -> impl Iterator<Item = Problem> {
+    let recent = active
+        .bad_starts
+        .iter()
+        .filter(move |(_, it)| now < it.avoided_until().plus(MEMORY));
+    recent.filter_map(move |(node, it)| {
+        let (name, service) = (&state.nodes.get(node)?.name, &it.service);
+        let mut all = state
+            .loaded_in(key)
+            .flat_map(|(key, _)| state.frontends_of(key));
+        all.find(|other| {
+            other.service == *service
+                && other.healthy()
+                && !active.bad_starts.contains_key(&other.node)
+        })?;
+        let what = it.took.map_or_else(
+            || format!("failed to start {}", Times(it.count)),
+            |took| format!("took {} to start", took.rounded()),
+        );
+        let detail = format!(
+            "{service} {what} on node {name}, but works on other nodes; \
+             the node is avoided, and tried again later"
+        );
+        Some(Problem::of(key, name, Kind::NodeAvoided, detail).noted_if(it.count < 2))
+    })
 }
 
 /// The normal steps of a rollout are no problems.

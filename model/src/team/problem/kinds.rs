@@ -141,6 +141,7 @@ kinds! {
         Unstable "UNSTABLE" Warning 45 SERVICE "{subject} of {scope} fails repeatedly" LOGS;
         Unhealthy "UNHEALTHY" Warning 120 SERVICE "Frontends of {subject} of {scope} are not healthy" WHY;
         Blocked "BLOCKED" Warning 120 WAITING "A process of {scope} cannot start or be replaced" WHY;
+        NodeAvoided "NODE_AVOIDED" Warning 0 NODE "Frontends of {scope} do not start well on node {subject}" WHY;
         ScalingLimit "SCALING_LIMIT" Warning 300 WAITING "{subject} of {scope} cannot follow its load" WHY;
         ConfigIgnored "CONFIG_IGNORED" Warning 0 SERVICE "{subject} of {scope} runs without its last settings" WHY;
         TimerFailed "TIMER_FAILED" Warning 0 TIMER "Timer {subject} of {scope} failed" "fleet timers {flags}";

@@ -63,7 +63,11 @@ pub(super) fn bounds_hold(before: &State, after: &State, context: &str) {
                 _ => bounds(deployment, low).minimum,
             };
             assert!(
-                is.healthy >= was.healthy || is.healthy >= minimum,
+                is.healthy >= was.healthy
+                    || is.healthy >= minimum
+                    || before
+                        .loaded_in(key)
+                        .any(|it| gives_way(before, after, it.0, service)),
                 "{} healthy frontends of {service}, {minimum} at least, {} before {context}",
                 is.healthy,
                 was.healthy
@@ -125,4 +129,26 @@ fn deployment(state: &State, rollout: &Rollout, service: &ServiceName) -> Deploy
         .and_then(|loaded| loaded.manifest.services.get(service))
         .map(|service| service.deployment)
         .unwrap_or_default()
+}
+
+/// Whether a frontend of a low rank has stopped for a process of production.
+pub(super) fn gives_way(
+    before: &State,
+    after: &State,
+    key: &LoadedKey,
+    service: &ServiceName,
+) -> bool {
+    let mut events = after
+        .events
+        .values()
+        .rev()
+        .take_while(|it| it.index == after.index)
+        .filter(|it| it.message.contains("needs its room"));
+    events.any(|event| {
+        before.frontends_of(key).any(|it| {
+            it.service == *service
+                && it.name() == event.subject
+                && !before.rank(key, service, it.slot).is_essential()
+        })
+    })
 }

@@ -145,9 +145,6 @@ pub(super) fn process(spec: &Spec, user: &User, argv: &[String]) -> Value {
             "effective": capabilities,
         },
         "noNewPrivileges": spec.security.no_new_privileges,
-        // The process would otherwise inherit the OOM protection of `fleetd keep`, the process that
-        // creates the container.
-        "oomScoreAdj": 0,
     })
 }
 

@@ -166,7 +166,8 @@ impl EventLoop<'_> {
             .try_clone()
             .and_then(tokio::net::UnixStream::from_std);
         let mut connection = connection.context("watch the connection")?;
-        let process = config::process(container.spec, &container.user, &argv);
+        let mut process = config::process(container.spec, &container.user, &argv);
+        process["oomScoreAdj"] = super::oom_score(container.pid).into();
         let pid = container
             .runtime
             .exec(&container.bundle, &process, output)?;

@@ -250,7 +250,23 @@ impl Api {
             node.facts.clone().unwrap_or_default(),
             Requested::on(state, node.id),
         );
+        let memory = self.observations().memory();
+        let memory = memory.last(node.id).filter(|_| lease == Lease::Ready);
+        let disk = self
+            .monitor()
+            .report(node.id, Source::Agent)
+            .and_then(|it| it.disk);
+        let cpu_millicores_used = self.observations().collector().millicores(node.id);
         v1::Node {
+            memory_bytes_offered: node
+                .memory
+                .map(|it| it.offered_bytes())
+                .or(memory.map(|it| it.limit_bytes.saturating_sub(it.own_bytes))),
+            memory_bytes_expected: node.memory.map(|_| requested.expected_bytes(node)),
+            memory_bytes_used: memory.map(|it| it.processes.values().sum()),
+            cpu_millicores_used,
+            disk_bytes: disk.map(|it| it.total_bytes),
+            disk_bytes_used: disk.map(|it| it.total_bytes.saturating_sub(it.free_bytes)),
             cpu_millicores: u32::try_from(facts.cpu_millicores).unwrap_or(u32::MAX),
             memory_bytes: facts.memory_bytes,
             cpu_millicores_placed: u32::try_from(requested.cpu_millicores).unwrap_or(u32::MAX),

@@ -7,7 +7,7 @@ use fleet_model::{
     Command, Detail, State,
     build::image::Image,
     command::JobCommand,
-    ids::{LoadedKey, ServiceName},
+    ids::{FrontendId, LoadedKey, NodeId, ServiceName},
     manifest::{Run, Service},
     placement::capacity,
     process::frontend::{Desired, Frontend, Phase},
@@ -57,7 +57,12 @@ impl Processes for Api {
             .frontends
             .values()
             .filter(|frontend| matches_filter(&frontend.loaded, &frontend.service))
-            .map(|frontend| (sort_key(frontend), process(&state, frontend)))
+            .map(|frontend| {
+                (
+                    sort_key(frontend),
+                    self.measured(frontend.id, process(&state, frontend)),
+                )
+            })
             .collect();
         for job in state.jobs.all() {
             if (request.all || job.end.is_none())
@@ -65,7 +70,7 @@ impl Processes for Api {
             {
                 // This key sorts a job after the frontends of its environment.
                 let key = format!("{}\u{2}{}", job.spec.environment.name, page::key(job.id.0));
-                rows.push((key, job::process(&state, job)));
+                rows.push((key, self.measured(job.id, job::process(&state, job))));
             }
         }
         for (resource, process) in state.resource_processes() {
@@ -81,7 +86,10 @@ impl Processes for Api {
                     resource.key.name,
                     page::key(process.id.0)
                 );
-                rows.push((key, resources::process(&state, resource, process)));
+                rows.push((
+                    key,
+                    self.measured(process.id, resources::process(&state, resource, process)),
+                ));
             }
         }
 
@@ -98,10 +106,14 @@ impl Processes for Api {
         let state = self.read(request.stale).await?;
         let process = Some(
             match find(&state, &request.app, &request.environment, &request.id)? {
-                session::Process::Frontend(frontend) => process(&state, frontend),
-                session::Process::Job(job) => job::process_with_reason(&state, job),
+                session::Process::Frontend(frontend) => {
+                    self.measured(frontend.id, process(&state, frontend))
+                }
+                session::Process::Job(job) => {
+                    self.measured(job.id, job::process_with_reason(&state, job))
+                }
                 session::Process::Resource(resource, process) => {
-                    resources::process(&state, resource, process)
+                    self.measured(process.id, resources::process(&state, resource, process))
                 }
             },
         );
@@ -220,6 +232,7 @@ fn process(state: &State, frontend: &Frontend) -> v1::Process {
         reason: frontend.observed.reason.to_string(),
         cpu_millicores: requests.cpu_millicores.unwrap_or(0),
         memory_bytes: requests.memory_bytes.unwrap_or(0),
+        memory_bytes_used: None,
         job: None,
     }
 }
@@ -253,4 +266,15 @@ fn image_command(image: &Image, service: &Service) -> Option<String> {
     let config = crate::sessions::assignments::image_config(image, service, &program, &[].into());
     let config = ImageConfig::parse(config.as_bytes()).ok()?;
     Some([config.entrypoint, config.cmd].concat().join(" "))
+}
+
+impl Api {
+    fn measured(&self, id: FrontendId, process: v1::Process) -> v1::Process {
+        let memory = self.observations().memory();
+        let report = memory.last(NodeId(process.node_id));
+        v1::Process {
+            memory_bytes_used: report.and_then(|it| it.processes.get(&id).copied()),
+            ..process
+        }
+    }
 }

@@ -213,12 +213,15 @@ fn waiting_line(
     // The planner's reasons do not name a build, so the queue of another one is left out.
     let relevant =
         relevant.filter(|w| build.is_none() || !matches!(w.reason, Reason::NoBuilder { .. }));
+    // Clients show the last reason.
+    let mut relevant = Vec::from_iter(relevant);
+    relevant.sort_by_key(|it| matches!(it.reason, Reason::NoNode { .. }));
     let waiting_for: Vec<String> = match (&queued, progress) {
         (Some(reason), _) => vec![reason.to_string()],
         (None, Progress::Blocked(sentences)) => sentences.clone(),
         (None, _) => goal
             .remaining(state, waiting)
-            .unwrap_or_else(|| relevant.map(|w| w.reason.to_string()).collect()),
+            .unwrap_or_else(|| relevant.iter().map(|w| w.reason.to_string()).collect()),
     };
     let (done, total) = match progress {
         Progress::Pending { done, total, .. } => (*done, *total),

@@ -70,7 +70,11 @@ impl Services for Api {
         // A user who also gives a limit knows about autoscaling.
         let only_count = request.count.is_some() && request.min.or(request.max).is_none();
         let note = |state: &State| {
-            notes::autoscaled_count(state, &key, &request.service).filter(|_| only_count)
+            let count =
+                notes::autoscaled_count(state, &key, &request.service).filter(|_| only_count);
+            count
+                .into_iter()
+                .chain(notes::lack_of_room(state, &key, &request.service))
         };
         self.change_services(&request.request_id, &key, command, note)
             .await

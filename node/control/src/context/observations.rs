@@ -17,14 +17,14 @@ use fleet_model::{
     data::{resource::Resource, volume::size},
     history::Collector,
     ids::{BuildId, FrontendId, MoveId, NodeId, VolumeId},
-    plan::{IngressObservation, Observations},
+    plan::{IngressObservation, Observations, memory},
     process::replication,
     rollout::comparison::{ResponseCounts, Sample},
     scaling::Signals,
     scaling::latency_bound,
     time::Millis,
 };
-use fleet_proto::internal::VolumeStatus;
+use fleet_proto::internal::{VolumeStatus, WorkerMemory};
 use tokio::sync::{Notify, watch};
 
 pub(crate) use self::workers::{DuplicateNode, Incarnation};
@@ -59,6 +59,7 @@ struct Reports {
     /// The last report of each worker about its volumes.
     volumes: BTreeMap<NodeId, Vec<VolumeStatus>>,
     route_failures: RouteFailures,
+    memory: memory::Reports,
     /// When the last complete round of each mirror began, and for how long it paused the users.
     rounds: BTreeMap<VolumeId, (Time, Millis)>,
     leaves: BTreeMap<String, Time>,
@@ -142,6 +143,23 @@ impl ObservationStore {
         samples
             .iter()
             .for_each(|it| data.note_usage(state, it, now));
+    }
+
+    pub(crate) fn record_memory(&self, node: NodeId, it: WorkerMemory) {
+        let report = memory::Report {
+            limit_bytes: it.limit_bytes,
+            own_bytes: it.own_bytes,
+            processes: it
+                .processes
+                .into_iter()
+                .map(|(id, bytes)| (FrontendId(id), bytes))
+                .collect(),
+        };
+        self.lock().memory.record(node, report);
+    }
+
+    pub(crate) fn memory(&self) -> memory::Reports {
+        self.lock().memory.clone()
     }
 
     /// Drops the measurements of frontends and services that no longer exist.

@@ -186,6 +186,11 @@ async fn receive_reports(
             }
             Some(worker_report::Report::Usage(mut usage)) => {
                 let (state, now) = (context.local_state(), context.now());
+                usage
+                    .memory
+                    .take()
+                    .into_iter()
+                    .for_each(|it| observations.record_memory(node, it));
                 let all = samples(&usage);
                 observations.collector().record_usage(node, &all);
                 observations.record_activity(&state, &all, now);

@@ -23,8 +23,9 @@ export async function page(view) {
     State: (it) => status(it.state),
     Roles: roles,
     Frontends: (it) => it.frontends,
-    "CPU requested": cpu,
-    "Memory requested": memory,
+    Memory: (it) => used(it.memory_bytes_used, it.memory_bytes_offered),
+    CPU: (it) => cores(it.cpu_millicores_used, it.cpu_millicores),
+    Disk: (it) => used(it.disk_bytes_used, it.disk_bytes),
   });
   return () => [
     notices(
@@ -44,10 +45,16 @@ export async function page(view) {
 export const roles = (node) =>
   noted(node.roles.map(word).join(", "), node.raft_role !== "RAFT_ROLE_NONE" && word(node.raft_role));
 
-/** @param {v1.Node} node */
-export const cpu = ({ cpu_millicores: all, cpu_millicores_placed: placed }) =>
-  all ? meter(placed, all, `${number(placed / 1000)} of ${number(all / 1000)} cores`) : "–";
+/** @type {(part?: number | null, all?: number | null) => ReturnType<typeof meter> | string} */
+const used = (part, all) =>
+  all && typeof part === "number" ? meter(part, all, `${bytes(part)} of ${bytes(all)}`) : "–";
+
+/** @type {typeof used} */
+const cores = (part, all) =>
+  all && typeof part === "number" ? meter(part, all, `${number(part / 1000)} of ${number(all / 1000)} cores`) : "–";
 
 /** @param {v1.Node} node */
-export const memory = ({ memory_bytes: all, memory_bytes_placed: placed }) =>
-  all ? meter(placed, all, `${bytes(placed)} of ${bytes(all)}`) : "–";
+export const cpu = (node) => cores(node.cpu_millicores_placed, node.cpu_millicores);
+
+/** @param {v1.Node} node */
+export const memory = (node) => used(node.memory_bytes_placed, node.memory_bytes);

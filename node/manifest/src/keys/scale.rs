@@ -27,7 +27,7 @@ pub(super) const SCALE: &[Key] = &[
         "cpu",
         MILLICORES,
         "250",
-        "the CPU request of a frontend in millicores; it is not a limit",
+        "the CPU request of a frontend in millicores; it sets a weight, and is not a limit",
     )
     .zero_means_default(),
     key(

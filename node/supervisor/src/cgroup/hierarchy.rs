@@ -74,6 +74,12 @@ impl Hierarchy {
                 .any(|name| name == kind.name())
     }
 
+    /// Returns the limit of all processes together, if their memory is accounted.
+    pub(in super::super) fn memory_limit(&self) -> Option<u64> {
+        let dirs = self.has(Kind::Memory).then(|| self.roots.clone())?;
+        Cgroup { dirs }.memory_limit()
+    }
+
     /// Returns the names of all existing process cgroups.
     pub(in super::super) fn existing(&self) -> Vec<String> {
         let entries = self

@@ -54,6 +54,19 @@ pub(super) fn limit_node(kind: Kind, dir: &Path) {
 }
 
 impl Cgroup {
+    /// Returns the memory that the members can use. An operator may have set a lower limit than
+    /// fleet's, also in a parent cgroup.
+    pub(super) fn memory_limit(&self) -> Option<u64> {
+        let (_, dir) = self.controller_dir(Kind::Memory)?;
+        let limits = dir.ancestors().flat_map(|it| {
+            ["memory.max", "memory.limit_in_bytes"].map(|file| number(&it.join(file)))
+        });
+        limits
+            .filter(|it| *it > 0)
+            .chain([node_limit(machine_bytes())])
+            .min()
+    }
+
     /// Exempts the memory of this tree from reclaim. Only cgroup v2 can do that.
     pub(in super::super) fn protect_memory(&self) {
         if let Some((Kind::Unified, dir)) = self.controller_dir(Kind::Memory) {

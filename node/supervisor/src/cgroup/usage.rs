@@ -11,6 +11,8 @@ pub(in super::super) struct UsageSample {
     pub(in super::super) cpu_usec: u64,
     /// Excludes reclaimable file cache.
     pub(in super::super) memory_bytes: u64,
+    /// Excludes all file cache. Includes shared memory and tmpfs.
+    pub(in super::super) anonymous_bytes: u64,
     /// Processes and threads; only processes if the pids controller is missing.
     pub(in super::super) pids: u32,
     pub(in super::super) oom_kills: u64,
@@ -24,12 +26,18 @@ pub(super) fn read(cgroup: &Cgroup) -> UsageSample {
     }
     match cgroup.controller_dir(Kind::Memory) {
         Some((Kind::Unified, dir)) => {
-            let cache = field(&dir.join("memory.stat"), "inactive_file");
+            let [cache, private, shared] =
+                fields(&dir.join("memory.stat"), ["inactive_file", "anon", "shmem"]);
+            sample.anonymous_bytes = private + shared;
             sample.memory_bytes = number(&dir.join("memory.current")).saturating_sub(cache);
             sample.oom_kills = field(&dir.join("memory.events"), "oom_kill");
         }
         Some((_, dir)) => {
-            let cache = field(&dir.join("memory.stat"), "total_inactive_file");
+            let [cache, private, shared] = fields(
+                &dir.join("memory.stat"),
+                ["total_inactive_file", "total_rss", "total_shmem"],
+            );
+            sample.anonymous_bytes = private + shared;
             sample.memory_bytes = number(&dir.join("memory.usage_in_bytes")).saturating_sub(cache);
             sample.oom_kills = field(&dir.join("memory.oom_control"), "oom_kill");
         }
@@ -56,10 +64,16 @@ pub(super) fn number(path: &Path) -> u64 {
 
 /// Returns the value of `name` in a file with lines of the form `name value`.
 pub(super) fn field(path: &Path, name: &str) -> u64 {
+    fields(path, [name])[0]
+}
+
+fn fields<const N: usize>(path: &Path, names: [&str; N]) -> [u64; N] {
     let text = fs::read_to_string(path).unwrap_or_default();
-    let mut values = text.lines().filter_map(|line| line.split_once(' '));
-    values
-        .find(|(key, _)| *key == name)
-        .and_then(|(_, value)| value.trim().parse().ok())
-        .unwrap_or(0)
+    names.map(|name| {
+        let mut values = text.lines().filter_map(|line| line.split_once(' '));
+        values
+            .find(|(key, _)| *key == name)
+            .and_then(|(_, value)| value.trim().parse().ok())
+            .unwrap_or(0)
+    })
 }

@@ -43,6 +43,7 @@ fn full_spec() -> ProcessSpec {
             pids: Some(20),
             open_files: Some(64),
             cpu_weight: Some(1000),
+            oom_score: 0,
         },
         restart: Restart::Always,
         listeners: vec!["http".into()],

@@ -92,6 +92,15 @@ fn execute(
         Request::Usage { ids } => Some(Response::Usages {
             usages: table.usage(&ids),
         }),
+        Request::Memory { ids } => Some(Response::Memory {
+            memory: table.memory(&ids),
+        }),
+        Request::Prioritise { processes } => {
+            processes
+                .iter()
+                .for_each(|(id, it)| table.set_priority(id, *it));
+            Some(Response::Done)
+        }
         Request::Renew {
             until_boot_ms,
             fenced,

@@ -101,6 +101,8 @@ pub(super) struct Child<'a> {
     pub(super) error_pipe: &'a OwnedFd,
     /// Pairs of an `RLIMIT_*` constant and its value.
     pub(super) limits: Vec<(u32, u64)>,
+    /// `None` keeps that of the parent.
+    pub(super) oom_score: Option<String>,
     pub(super) user: Option<User>,
     pub(super) no_new_privs: bool,
     /// The Landlock ruleset to enforce.
@@ -194,8 +196,8 @@ impl Child<'_> {
                 c"/proc/self/oom_score_adj".as_ptr(),
                 libc::O_WRONLY | libc::O_CLOEXEC,
             );
-            if oom >= 0 {
-                libc::write(oom, c"0".as_ptr().cast(), 1);
+            if let Some(score) = self.oom_score.as_ref().filter(|_| oom >= 0) {
+                libc::write(oom, score.as_ptr().cast(), score.len());
             }
         }
         Ok(())

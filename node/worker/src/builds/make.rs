@@ -36,6 +36,7 @@ const LIMITS: Limits = Limits {
     pids: None,
     open_files: None,
     cpu_weight: None,
+    oom_score: 0,
 };
 
 enum AttemptError {

@@ -14,6 +14,7 @@ use fleet_model::{
     data::resource::{Password, engine::Engine},
     ids::FrontendId,
     port::TransportPort,
+    process::rank::Priority,
     process::{assignment::FrontendStatus, frontend::Phase, replication::Duty},
 };
 use fleet_supervisor::ProcessExit;
@@ -122,6 +123,12 @@ impl WorkerState {
             .iter()
             .filter(|(_, it)| !it.assignment.has_fixed_count)
             .map(|(id, _)| *id)
+    }
+
+    pub(crate) fn priorities(&self) -> impl Iterator<Item = (FrontendId, Priority)> {
+        self.frontends
+            .iter()
+            .map(|(id, it)| (*id, it.assignment.limits.priority()))
     }
 
     pub(crate) fn databases(&self) -> BTreeMap<FrontendId, Database> {

@@ -9,7 +9,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use fleet_model::process::assignment::Limits;
+use fleet_model::{
+    manifest::Compute,
+    process::{assignment::Limits, rank::Rank},
+};
 use fleet_supervisor::{ProcessExit, ProcessSpec};
 
 use super::{
@@ -25,9 +28,6 @@ use crate::{
 
 /// The directory next to the source tree that contains `HOME` and `TMPDIR` of the steps.
 const PRIVATE_DIR: &str = "own";
-
-/// A quarter of a frontend's cgroup CPU weight, so that serving takes priority over building.
-const CPU_WEIGHT: u32 = Limits::CPU_WEIGHT / 4;
 
 /// Environment variables of this process, in upper or lower case, that are passed to a step that
 /// builds or pulls an image.
@@ -73,7 +73,8 @@ impl Runtime {
             landlock.write.push(tree.clone());
         }
         process.user = user;
-        process.limits = with_defaults(limits, Some(CPU_WEIGHT));
+        process.limits =
+            with_defaults(limits).with_priority(Rank::Other.priority(Compute::default()));
         process.env = env;
         process.cwd = tree.join(path);
         Ok(process)
@@ -125,7 +126,8 @@ impl BuildRuntime for Runtime {
         process.env = names
             .filter_map(|name| std::env::var(&name).ok().map(|value| (name, value)))
             .collect();
-        process.limits = with_defaults(limits, Some(CPU_WEIGHT));
+        process.limits =
+            with_defaults(limits).with_priority(Rank::Other.priority(Compute::default()));
         self.run_to_end(process).await
     }
 

@@ -46,7 +46,7 @@ impl Runtime {
         let name = check_id(frontend.assignment.id);
         let process = ProcessSpec {
             argv: check.argv.clone(),
-            limits: with_defaults(frontend.assignment.limits, None),
+            limits: with_defaults(frontend.assignment.limits),
             ..self
                 .plain_process(name.clone(), frontend)
                 .map_err(not_run)?

@@ -10,11 +10,9 @@ const OPEN_FILES: u32 = 65_536;
 /// keeps a fork bomb from exhausting the machine.
 const PIDS: u32 = 4096;
 
-/// Sets the default for `pids`, and overwrites `open_files` and `cpu_weight`, the share of
-/// contended CPU time.
-pub(super) fn with_defaults(limits: Limits, cpu_weight: Option<u32>) -> Limits {
+/// Sets the defaults for `pids` and `open_files`.
+pub(super) fn with_defaults(limits: Limits) -> Limits {
     Limits {
-        cpu_weight,
         pids: limits.pids.or(Some(PIDS)),
         open_files: limits.open_files.or(Some(OPEN_FILES)),
         ..limits
@@ -32,7 +30,7 @@ mod tests {
                 pids: requested,
                 ..Limits::default()
             };
-            assert_eq!(with_defaults(limits, None).pids, Some(expected));
+            assert_eq!(with_defaults(limits).pids, Some(expected));
         }
     }
 }

@@ -62,7 +62,7 @@ impl Runtime {
             Some(_) => ProcessSpec::new(process_id(id), Vec::new()),
             None => self.plain_process(process_id(id), frontend)?,
         };
-        process.limits = with_defaults(frontend.assignment.limits, None);
+        process.limits = with_defaults(frontend.assignment.limits);
         Ok(Target { process, container })
     }
 }

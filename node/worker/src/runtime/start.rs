@@ -67,7 +67,7 @@ impl Runtime {
         };
         self.mounts.add_claims_and_tmpfs(launch, &mut process);
         process.claims.extend(gpus.iter().map(gpus::claim));
-        process.limits = with_defaults(assignment.limits, None);
+        process.limits = with_defaults(assignment.limits);
         process.stop_grace = assignment.termination_grace;
         process.singleton = assignment.singleton;
         if let Some(job) = assignment.job.filter(|_| is_main) {

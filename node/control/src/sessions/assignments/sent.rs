@@ -9,7 +9,7 @@ use std::{
 use fleet_model::{
     State,
     ids::{FrontendId, NodeId},
-    process::{assignment::Assignment, frontend::LONG_GRACE, replication::Duty},
+    process::{assignment::Assignment, frontend::LONG_GRACE, rank::Priority, replication::Duty},
     route::link::{self, Connections, LinkGroup},
     rules::allow::Export,
     state::dependencies::Dependencies,
@@ -32,6 +32,7 @@ struct Changeable {
     has_fixed_count: bool,
     has_long_grace: bool,
     is_fenced: bool,
+    priority: Priority,
     duty: Option<Duty>,
     connections: Arc<Connections>,
 }
@@ -76,6 +77,7 @@ impl Changeable {
         id: FrontendId,
         groups: &mut BTreeMap<LinkGroup, Arc<Connections>>,
     ) -> Option<Self> {
+        let priority = state.priority(id)?;
         if let Some((resource, process)) = state.resource_process(id) {
             let duty = resource.duty(process);
             let destinations = Vec::from_iter(duty.map(|it| link::upstream(resource, it.member)));
@@ -86,6 +88,7 @@ impl Changeable {
                 has_fixed_count: true,
                 has_long_grace: false,
                 is_fenced: state.is_fenced(id),
+                priority,
                 duty,
                 connections: Arc::new(Connections {
                     destinations,
@@ -103,6 +106,7 @@ impl Changeable {
             has_fixed_count: group.are_jobs || !state.is_autoscaled(&group.release, &group.service),
             has_long_grace: state.frontends.get(&id).is_some_and(|it| it.has_long_grace),
             is_fenced: state.is_fenced(id),
+            priority,
             duty: None,
             connections: groups
                 .entry(group)
@@ -127,6 +131,7 @@ impl Changeable {
             aliases,
             private: self.private,
             duty: self.duty,
+            limits: rest.limits.with_priority(self.priority),
             is_fenced: self.is_fenced,
             has_fixed_count: self.has_fixed_count,
             long_grace: match self.has_long_grace {

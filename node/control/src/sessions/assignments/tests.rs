@@ -67,6 +67,8 @@ pub(crate) fn state(service: &str) -> State {
         kept_images: Default::default(),
         converted: Default::default(),
         fallbacks: Default::default(),
+        measured_bytes: Default::default(),
+        bad_starts: Default::default(),
         release: key.release.clone(),
         build: id.clone(),
         name: "037205f".to_owned(),

@@ -67,6 +67,11 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
                 count,
             }
         ),
+        (loaded(), service_name(), any::<u64>()).prop_map(|(key, service, bytes)| {
+            Command::RecordMemory(vec![fleet_model::command::Measurement::Service(
+                key, service, bytes,
+            )])
+        }),
         nodes::cluster_command(),
         scaling::rescale(),
         (key(), 0..40_u64).prop_map(|(environment, expected_revision)| {

@@ -1,0 +1,153 @@
+//! Stops frontends of a low [rank](crate::process::rank::Rank) to make room for an essential process.
+//!
+//! It cannot loop: what is displaced displaces nothing, and is placed again only after the essential
+//! processes. The last frontend of a service would start again in spite of the expected memory, so it
+//! stops only for its requests. Otherwise it keeps running, and is the first that the kernel kills.
+
+use std::{cmp::Reverse, fmt::Display};
+
+use super::{Draft, withdrawal::shut_down};
+use crate::{
+    State,
+    cluster::{
+        format::FormatLevel,
+        node::{Lease, Node},
+    },
+    data::resource::Resource,
+    ids::NodeId,
+    manifest::Compute,
+    placement::{
+        self,
+        capacity::{self, Requested},
+    },
+    process::frontend::{Desired, Frontend},
+    process::replication::Member,
+    rules::report::Refusal,
+};
+
+/// An essential process that has no node.
+pub(super) struct Claim<'a> {
+    pub(super) name: &'a dyn Display,
+    pub(super) memory_bytes: u64,
+    /// Whether a node passes the filters of placement.
+    pub(super) admits: &'a dyn Fn(&State, NodeId) -> bool,
+    /// Lower is better.
+    pub(super) preference: &'a dyn Fn(NodeId) -> usize,
+}
+
+pub(super) enum Room {
+    /// The process can start on this node now.
+    On(NodeId),
+    /// Frontends are stopping for it.
+    Soon,
+}
+
+/// What it takes to make room on one node.
+#[derive(Default)]
+struct Eviction<'a> {
+    victims: Vec<&'a Frontend>,
+    /// Whether it counts on frontends that are stopping already.
+    has_begun: bool,
+    /// The number of services whose last frontend it stops or puts at risk.
+    outages: usize,
+}
+
+pub(super) fn make_room(state: &State, claim: &Claim<'_>, draft: &mut Draft) -> Option<Room> {
+    (state.format_level() >= FormatLevel::V5).then_some(())?;
+    let nodes = state.nodes.values().filter(|it| it.lease == Lease::Ready);
+    let options = nodes.filter_map(|it| Some((it.id, eviction(state, claim, it)?)));
+    let (node, best) = options.min_by_key(|(node, it)| {
+        let is_under_way = it.has_begun && it.victims.is_empty();
+        (
+            draft.claimed.contains(node),
+            !is_under_way,
+            it.outages,
+            (claim.preference)(*node),
+            it.victims.len(),
+        )
+    })?;
+    // The claims on one node take turns.
+    if !draft.claimed.insert(node) {
+        return Some(Room::Soon);
+    }
+    for it in &best.victims {
+        let rank = state.rank(&it.loaded, &it.service, it.slot);
+        shut_down(
+            it,
+            &format!("it has {rank}, and {} needs its room", claim.name),
+            draft,
+        );
+    }
+    Some(match best.has_begun || !best.victims.is_empty() {
+        true => Room::Soon,
+        false => Room::On(node),
+    })
+}
+
+/// Displaces frontends if their requests keep a server of production from starting.
+pub(super) fn for_resource(
+    state: &State,
+    resource: &Resource,
+    member: Member,
+    refusals: &[Refusal],
+    draft: &mut Draft,
+) {
+    let key = &resource.key;
+    if placement::is_full(refusals) && state.is_production(&key.environment) {
+        let claim = Claim {
+            name: &format!("resource {} of {}", key.name, key.environment),
+            memory_bytes: resource.definition.limits.memory_bytes.unwrap_or(0),
+            admits: &|state, node| placement::resources::admits(state, resource, member, node),
+            preference: &|node| state.resources_on(node).count(),
+        };
+        make_room(state, &claim, draft);
+    }
+}
+
+fn eviction<'a>(state: &'a State, claim: &Claim<'_>, node: &Node) -> Option<Eviction<'a>> {
+    let rank = |it: &Frontend| state.rank(&it.loaded, &it.service, it.slot);
+    let stays = |it: &Frontend| it.desired == Desired::Run;
+    let mut candidates = Vec::from_iter(
+        state
+            .frontends_on(node.id)
+            .filter(|it| it.is_live() && !(stays(it) && rank(it).is_essential())),
+    );
+    let (mut after, mut found) = (state.clone(), Eviction::default());
+    loop {
+        let is_admitted = (claim.admits)(&after, node.id);
+        let lacks_memory = Requested::on(&after, node.id).shortage(node, claim.memory_bytes) > 0;
+        if is_admitted && !lacks_memory {
+            return (after.frontends.len() < state.frontends.len()).then_some(found);
+        }
+        let count =
+            |it: &Frontend| placement::staying(&after, &it.loaded, &it.service).count() as u32;
+        let is_last = |it: &Frontend| {
+            count(it) <= 1
+                || state
+                    .spec(&it.loaded, &it.service)
+                    .is_some_and(|it| it.agent)
+        };
+        let frees_requests = |it: &Frontend| {
+            !is_admitted && capacity::request(state, &it.loaded, &it.service) != Compute::default()
+        };
+        candidates.retain(|it| {
+            let frees_memory =
+                lacks_memory && capacity::expected_bytes(state, &it.loaded, &it.service).is_some();
+            (frees_requests(it) || frees_memory)
+                && (!stays(it) || count(it) > state.essential_count(&it.loaded, &it.service))
+        });
+        candidates.sort_by_cached_key(|it| {
+            Reverse((stays(it), is_last(it), Reverse((rank(it), it.slot))))
+        });
+        let next = candidates.pop()?;
+        if stays(next) {
+            found.outages += usize::from(is_last(next));
+            found
+                .victims
+                .extend((frees_requests(next) || !is_last(next)).then_some(next));
+        } else {
+            found.has_begun = true;
+        }
+        after.remove_frontend(next.id);
+    }
+}

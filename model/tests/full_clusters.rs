@@ -1,0 +1,349 @@
+//! Measured memory, ranks, replacements without room, and nodes on which starts fail.
+
+use fleet_model::{
+    Command,
+    app::rollout,
+    cluster::node::Facts,
+    command::{EnvironmentOptions, Measurement},
+    ids::NodeId,
+    manifest::Service,
+    plan::memory::{Report, Reports},
+    process::frontend::{Frontend, Phase},
+    time::Millis,
+};
+
+use crate::common::{Fleet, count, environment, prod, report};
+
+const MIB: u64 = 1 << 20;
+
+fn web(frontends: u32) -> [(&'static str, Service); 1] {
+    [("web", count(frontends, |_| {}))]
+}
+
+/// Returns the commands for nodes of `limit` MiB on which each frontend uses `each`.
+fn measure(fleet: &mut Fleet, reports: &mut Reports, limit: u64, each: u64) -> Vec<Command> {
+    for node in fleet.nodes() {
+        let processes = fleet
+            .checked
+            .state
+            .frontends_on(node)
+            .map(|it| (it.id, each * MIB))
+            .collect();
+        reports.record(
+            node,
+            Report {
+                limit_bytes: limit * MIB,
+                own_bytes: 0,
+                processes,
+            },
+        );
+    }
+    let commands = reports.plan(&fleet.checked.state, fleet.now);
+    commands.iter().for_each(|it| fleet.commit(it.clone()));
+    commands
+}
+
+/// Each frontend uses 100 MiB, and counts as 108.
+fn measured(nodes: u64, limit: u64, frontends: u32) -> Fleet {
+    let mut fleet = Fleet::latest(nodes, &web(frontends));
+    measure(&mut fleet, &mut Reports::default(), limit, 100);
+    fleet
+}
+
+/// Returns the fewest healthy and the most live frontends in the next two minutes.
+fn extremes(fleet: &mut Fleet) -> (usize, usize) {
+    (0..120).fold((usize::MAX, 0), |(healthy, live), _| {
+        fleet.advance(1);
+        (
+            healthy.min(fleet.healthy("web").len()),
+            live.max(fleet.frontends_per_node("web").iter().sum()),
+        )
+    })
+}
+
+#[track_caller]
+fn failure(fleet: &Fleet) -> &str {
+    let rollout::Phase::Failed { reason } = fleet.phase() else {
+        panic!("{:?}", fleet.phase())
+    };
+    reason
+}
+
+#[test]
+fn use_that_rises_and_falls_is_committed_once() {
+    let (mut fleet, mut reports) = (Fleet::latest(2, &web(2)), Reports::default());
+    let sawtooth = [200, 110, 140, 170].into_iter().cycle().take(1_000);
+    assert_eq!(
+        sawtooth
+            .flat_map(|it| measure(&mut fleet, &mut reports, 2_000, it))
+            .count(),
+        1
+    );
+    (0..500).for_each(|_| drop(measure(&mut fleet, &mut reports, 2_000, 100)));
+    let size = fleet
+        .checked
+        .state
+        .loaded
+        .values()
+        .flat_map(|it| it.measured_bytes.values())
+        .max()
+        .unwrap();
+    assert!((100..=125).contains(&(size / MIB)), "{size}");
+}
+
+#[test]
+fn nothing_is_measured_before_the_upgrade_and_nothing_stops_after_it() {
+    let (mut fleet, mut reports) = (Fleet::at_format_level_1(1, &web(4)), Reports::default());
+    assert_eq!(measure(&mut fleet, &mut reports, 200, 100), []);
+    fleet.checked.raise_format_level(fleet.now);
+    assert_ne!(measure(&mut fleet, &mut reports, 200, 100), []);
+    assert_eq!(extremes(&mut fleet), (4, 4));
+}
+
+#[test]
+fn a_deploy_uses_the_room_that_there_is() {
+    // The limit, the count, the fewest healthy frontends, and the most that run.
+    for (limit, frontends, expected) in [
+        (1_000, 4, (4, 8)),
+        (550, 4, (4, 5)),
+        (450, 4, (3, 4)),
+        (410, 4, (2, 4)),
+        (150, 1, (1, 2)),
+    ] {
+        let mut fleet = measured(1, limit, frontends);
+        fleet.promote("bbbb222", &web(frontends));
+        assert_eq!(extremes(&mut fleet), expected, "{limit} MiB");
+        assert_eq!(
+            (fleet.active(), fleet.healthy("web").len()),
+            ("bbbb222", frontends as usize)
+        );
+    }
+}
+
+#[test]
+fn a_canary_gets_the_room_for_its_share() {
+    let mut fleet = measured(1, 450, 4);
+    fleet.build("bbbb222", &web(4));
+    let promotion = fleet_model::command::Promotion {
+        reference: Some("bbbb222".to_owned()),
+        canary: Some(vec![25]),
+        ..Default::default()
+    };
+    fleet.commit(Command::PromoteWith(prod(), promotion));
+    fleet.advance(10);
+    assert_eq!(
+        fleet.checked.state.rollouts[&prod()]
+            .running_canary()
+            .unwrap()
+            .percent,
+        25
+    );
+    assert_eq!(fleet.frontends_per_node("web"), [4]);
+}
+
+#[test]
+fn a_full_cluster_restarts_and_rolls_back() {
+    let mut fleet = measured(2, 250, 4);
+    let before = fleet.healthy("web");
+    fleet.restart("web");
+    assert_eq!(extremes(&mut fleet), (3, 4));
+    assert!(fleet.healthy("web").iter().all(|it| it.id > before[3].id));
+    fleet.promote("bbbb222", &web(4));
+    fleet.settle();
+    fleet.commit(Command::CancelRollout {
+        environment: prod(),
+    });
+    assert_eq!(extremes(&mut fleet), (3, 4));
+    assert_eq!((fleet.active(), fleet.healthy("web").len()), ("aaaa111", 4));
+}
+
+#[test]
+fn a_deploy_does_not_wait_for_a_dead_node_or_the_frontends_that_it_had() {
+    let mut fleet = measured(3, 250, 6);
+    fleet.silence(2);
+    fleet.advance(30);
+    let note = fleet_model::status::notes::lack_of_room(&fleet.checked.state, &prod(), "web");
+    assert!(note.unwrap().contains("no free room for 2 of the 6"));
+    fleet.promote("bbbb222", &web(6));
+    assert_eq!(extremes(&mut fleet), (3, 4));
+    assert_eq!(fleet.active(), "bbbb222");
+}
+
+#[test]
+fn a_deploy_without_a_possible_step_fails_at_once_and_stops_nothing() {
+    let mut fleet = measured(1, 900, 2);
+    let facts = Facts {
+        memory_bytes: 1_000 * MIB,
+        ..Facts::default()
+    };
+    fleet.commit(Command::RecordFacts {
+        node: fleet.node(1),
+        facts,
+    });
+    let before = fleet.healthy("web");
+    fleet.promote(
+        "bbbb222",
+        &[(
+            "web",
+            count(2, |it| it.requests.memory_bytes = Some(2_000 * MIB)),
+        )],
+    );
+    fleet.plan();
+    assert!(
+        failure(&fleet).contains("each needs 2000 MiB, and the emptiest node lacks 1316 MiB"),
+        "{}",
+        failure(&fleet)
+    );
+    assert_eq!(fleet.healthy("web"), before);
+}
+
+#[test]
+fn a_release_that_has_grown_too_much_is_rolled_back() {
+    let mut fleet = measured(1, 450, 4);
+    fleet.promote("bbbb222", &web(4));
+    let key = fleet.checked.state.rollouts[&prod()]
+        .incoming_key()
+        .unwrap();
+    fleet.commit(Command::RecordMemory(vec![Measurement::Service(
+        key,
+        crate::common::service("web"),
+        200 * MIB,
+    )]));
+    assert_eq!(extremes(&mut fleet).0, 2);
+    assert!(failure(&fleet).contains("each needs 200 MiB"));
+    assert_eq!(fleet.healthy("web").len(), 4);
+}
+
+#[test]
+fn staging_gives_way_when_a_node_is_lost_and_returns_with_it() {
+    let mut fleet = measured(3, 250, 3);
+    let staging = environment("shop/staging");
+    fleet.commit(Command::CreateEnvironment {
+        app: prod().app,
+        name: "staging".to_owned(),
+        options: EnvironmentOptions::default(),
+    });
+    fleet.commit(Command::Promote {
+        environment: staging,
+        reference: Some("aaaa111".to_owned()),
+        force: false,
+    });
+    let counts = |fleet: &mut Fleet| {
+        fleet.advance(120);
+        let (own, others): (Vec<Frontend>, _) = fleet
+            .healthy("web")
+            .into_iter()
+            .partition(|it| it.loaded.environment == prod());
+        (own.len(), others.len())
+    };
+    assert_eq!(counts(&mut fleet), (3, 3));
+    fleet.silence(3);
+    assert_eq!(counts(&mut fleet), (3, 1));
+    fleet.reconnect(3);
+    assert_eq!(counts(&mut fleet), (3, 3));
+    assert_eq!(
+        fleet.events_with("it has rank 4 (not production), and web of shop/prod needs its room"),
+        1
+    );
+}
+
+/// Runs for a while in which every start on `node` fails, and returns the number of those.
+fn spoil(fleet: &mut Fleet, node: NodeId, seconds: u64) -> usize {
+    let mut failures = 0;
+    for _ in 0..seconds {
+        fleet.plan();
+        fleet.now = fleet.now.plus(Millis::seconds(1));
+        for it in fleet
+            .checked
+            .state
+            .frontends
+            .clone()
+            .values()
+            .filter(|it| it.is_live())
+        {
+            let phase = match it.observed.phase {
+                _ if !it.holds_slot() => Phase::Stopped,
+                Phase::Assigned if it.node == node => Phase::Failed,
+                _ => Phase::Healthy,
+            };
+            failures += usize::from(phase == Phase::Failed);
+            fleet.commit(report(it, phase));
+        }
+    }
+    failures
+}
+
+#[test]
+fn a_bad_node_fails_no_release_and_is_used_again_when_it_has_recovered() {
+    let mut fleet = Fleet::latest(3, &web(12));
+    let bad = fleet.node(3);
+    fleet.promote("bbbb222", &web(12));
+    // Three at once, and one more attempt after a minute.
+    assert_eq!(spoil(&mut fleet, bad, 200), 4);
+    assert_eq!(
+        (fleet.active(), fleet.frontends_per_node("web")[2]),
+        ("bbbb222", 0)
+    );
+    let problems = crate::common::problems_of_prod(&fleet.checked.state, &[]);
+    assert!(
+        problems[0].starts_with("web failed to start twice in a row on node n3"),
+        "{problems:?}"
+    );
+    fleet.advance(300);
+    assert_eq!(fleet.frontends_per_node("web"), [3, 6, 3]);
+    assert!(
+        fleet
+            .checked
+            .state
+            .loaded
+            .values()
+            .all(|it| it.bad_starts.is_empty())
+    );
+}
+
+#[test]
+fn a_full_cluster_makes_room_instead_of_using_a_bad_node() {
+    let mut fleet = measured(2, 250, 4);
+    fleet.commit(Command::RegisterNode(crate::common::registration(3, None)));
+    fleet.advance(1);
+    let bad = fleet.node(3);
+    fleet.promote("bbbb222", &web(4));
+    spoil(&mut fleet, bad, 55);
+    assert_eq!(
+        (fleet.active(), fleet.frontends_per_node("web")),
+        ("bbbb222", vec![2, 2, 0])
+    );
+}
+
+#[test]
+fn a_node_on_which_starts_are_far_slower_is_avoided() {
+    let mut fleet = Fleet::latest(3, &web(3));
+    fleet.promote("bbbb222", &web(3));
+    fleet.plan();
+    for it in fleet
+        .checked
+        .state
+        .frontends
+        .clone()
+        .values()
+        .filter(|it| !it.healthy())
+    {
+        let is_slow = it.node == fleet.node(3);
+        fleet.commit(report(
+            it,
+            if is_slow {
+                Phase::Starting
+            } else {
+                Phase::Healthy
+            },
+        ));
+    }
+    fleet.now = fleet.now.plus(Millis::seconds(25));
+    fleet.advance(40);
+    fleet.promote("cccc333", &web(3));
+    fleet.advance(40);
+    assert_eq!(
+        (fleet.active(), fleet.frontends_per_node("web")[2]),
+        ("cccc333", 0)
+    );
+}

@@ -39,7 +39,7 @@ impl<'a> VolumeGroup<'a> {
             .then_some(all)
     }
 
-    /// Prefers a node with a [base](bases), then another zone, and then the fewest volumes.
+    /// Prefers a node with a [base](bases), then another zone, then free memory, and then the fewest volumes.
     ///
     /// # Errors
     /// How many nodes each rule rejected, if none is left.
@@ -56,7 +56,12 @@ impl<'a> VolumeGroup<'a> {
         let has_base = |node: &Node| self.bases_on(state, node.id).is_some();
         let rank = |it: &Node| {
             let is_same_zone = zone.is_some() && it.zone() == zone;
-            (!has_base(it), is_same_zone, state.volumes_on(it.id).count())
+            (
+                !has_base(it),
+                is_same_zone,
+                self.would_crowd(it),
+                state.volumes_on(it.id).count(),
+            )
         };
         // A base already takes the space that its copy needs.
         let unknown = Space::default();

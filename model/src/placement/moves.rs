@@ -130,6 +130,14 @@ impl<'a> VolumeGroup<'a> {
         all
     }
 
+    /// Whether a node is expected to lack memory for the users of the data.
+    pub(super) fn would_crowd(&self, node: &Node) -> bool {
+        let mut sum = Requested::on(self.state, node.id);
+        self.desired_requests()
+            .for_each(|(request, bytes)| sum.add_sized(request, bytes));
+        sum.shortage(node, 0) > 0
+    }
+
     fn has_room(&self, node: NodeId, space: &Space) -> bool {
         let arriving = self.arriving(node).flat_map(|other| other.volumes);
         let volumes = arriving.chain(self.volumes.iter().copied());
@@ -191,7 +199,7 @@ impl<'a> VolumeGroup<'a> {
     }
 
     /// Chooses among the other nodes, or checks `only`. It prefers a node without its mirror, then one that can enforce the
-    /// size, then the most volumes of the environment's services, which a later release may mount
+    /// size, then one with free memory, then the most volumes of the environment's services, which a later release may mount
     /// together, then the affinity of the services, then the fewest volumes.
     ///
     /// # Errors
@@ -220,6 +228,7 @@ impl<'a> VolumeGroup<'a> {
                 // The data would have no second copy for a time.
                 mirror.is_some_and(|it| it.node(state).is_some_and(|it| it.id == node.id)),
                 has_size && !node.supports(SIZES_CAPABILITY),
+                self.would_crowd(node),
                 Reverse(related.count()),
                 Reverse(weights.fold(0, u32::saturating_add)),
                 state.volumes_on(node.id).count(),

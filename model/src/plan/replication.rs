@@ -246,6 +246,12 @@ impl Planner<'_> {
             "the node of the primary does not respond"
         } else if is_cut_off && phase == Some(Phase::Unhealthy) && self.primary.up().is_none() {
             "the primary does not respond"
+        } else if self
+            .primary
+            .observation
+            .is_some_and(|it| it.report.condition.lacks_space)
+        {
+            "the primary waits for disk space"
         } else if self.is_stalled_for(self.primary, STALLED_FAIL_OVER_AFTER) {
             "the primary completes no write"
         } else if self.keeps_failing(primary) && !self.is_volume_full() {

@@ -163,6 +163,9 @@ pub struct Condition {
     /// It runs, but has not completed a write or a query for [`STALL_AFTER`]. `responds` is false.
     #[wire(9)]
     pub is_stalled: bool,
+    /// It is stalled because its disk is full, so a short wait does not help.
+    #[wire(10)]
+    pub lacks_space: bool,
 }
 
 impl Condition {

@@ -91,20 +91,18 @@ pub(crate) fn step(state: &State, rollout: &Rollout) -> Option<Vec<Change>> {
             new_count = maximum
                 .saturating_sub(old_count)
                 .clamp(needed(canary, target), target);
-            old_count = old_count.min(maximum - new_count);
-            // In a full cluster, the old release gives up the room for the share of the new one.
-            let running = |key| state.group(key, service).map_or(0, |it| it.live());
-            let missing = needed(canary, target).saturating_sub(running(&incoming));
-            if missing > 0
-                && state.format_level() >= FormatLevel::V5
-                && placement::lacks_capacity(state, &incoming, service)
-            {
-                let floor = bounds(spec.deployment, target)
-                    .minimum
-                    .saturating_sub(state.ready_count(&incoming, service));
-                old_count =
-                    old_count.min(running(&outgoing).saturating_sub(missing).max(floor).max(1));
+            let mut kept = maximum - new_count;
+            if state.format_level() >= FormatLevel::V5 {
+                // In a full cluster, the old release gives up the room for the share of the new one.
+                let running = |key| state.group(key, service).map_or(0, |it| it.live());
+                let missing = needed(canary, target).saturating_sub(running(&incoming));
+                if missing > 0 && placement::lacks_capacity(state, &incoming, service) {
+                    kept = kept.min(running(&outgoing).saturating_sub(missing).max(1));
+                }
+                let minimum = bounds(spec.deployment, target).minimum;
+                kept = kept.max(minimum.saturating_sub(state.ready_count(&incoming, service)));
             }
+            old_count = old_count.min(kept);
         }
         // A stateful service that has not changed belongs to the new release already.
         let sides = [(&incoming, new, new_count), (&outgoing, old, old_count)]

@@ -30,7 +30,7 @@ pub struct Effect {
     /// `None` for the whole cluster.
     pub environment: Option<EnvironmentKey>,
     pub text: String,
-    /// fleet repairs it without the lost nodes.
+    /// fleet repairs it without the lost nodes, at least up to the minimum of a service.
     pub is_temporary: bool,
     /// The user has declined a second copy.
     pub is_accepted: bool,
@@ -303,10 +303,14 @@ impl<'a> Aftermath<'a> {
             (0, _) => format!("{service} is down until it is replaced"),
             _ => return None,
         };
+        // Autoscaling may fill the cluster, and its additions are the first to give way.
+        let settings = &state.environments.get(&key.environment)?.settings;
+        let minimum = state.loaded.get(key)?.bounds(service, settings).min.max(1);
         Some(Effect {
             environment: Some(key.environment.clone()),
             text,
-            is_temporary: replaced == lost,
+            is_temporary: replaced == lost
+                || self.has_quorum && left + replaced >= minimum as usize,
             is_accepted: false,
         })
     }

@@ -180,7 +180,10 @@ fn shrink(setup: &Setup, flaw: Option<Flaw>, failure: &Failure) -> Vec<Step> {
 
 pub fn report(seed: u64, flaw: Option<Flaw>, failure: Failure) -> String {
     // Shortening takes many runs, and a time-out must not hide the seed.
-    eprintln!("seed {seed} fails at {}", failure.place);
+    eprintln!(
+        "seed {seed} fails at {}: {:.300}",
+        failure.place, failure.message
+    );
     let setup = Setup::new(seed);
     let steps = shrink(&setup, flaw, &failure);
     let mut world = World::new(setup.clone(), flaw);

@@ -117,6 +117,10 @@ impl Server {
                 .is_some_and(|it| it.condition.is_stalled);
             let condition = match error {
                 Error::Timeout(_) => Condition::stalled(epoch),
+                Error::NoSpace => Condition {
+                    lacks_space: true,
+                    ..Condition::stalled(epoch)
+                },
                 // The sessions that hang use up the connections.
                 Error::Server(_) if was_stalled => Condition::stalled(epoch),
                 _ => Condition {

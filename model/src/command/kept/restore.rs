@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     Rejection, State,
-    cluster::event,
+    cluster::{event, format::FormatLevel},
     command::checks::{
         invalid, refuse_if_cloning, refuse_if_deleting, refuse_if_protected, refuse_if_rolling,
         writable_environment,
@@ -97,6 +97,7 @@ fn restore_volume(
         let message = format!("kept {} {outage}", kept.source());
         return Err(Rejection::new(Code::NoData, message).hint("bring the node back first"));
     }
+    refuse_if_node_runs_nothing(state, kept)?;
     prepare_environment(state, key, actor)?;
     refuse_if_it_replaces_protected_data(state, kept, key)?;
     keep_counterpart(state, kept, key)?;
@@ -114,6 +115,32 @@ fn restore_volume(
         return Err(Rejection::new(Code::LimitReached, message).hint(elsewhere(kept)));
     }
     Ok(())
+}
+
+/// The users of the data would stop, and could not start again.
+fn refuse_if_node_runs_nothing(state: &State, kept: &KeptVolume) -> Result<(), Rejection> {
+    let node = kept.volume.node.and_then(|id| state.nodes.get(&id));
+    let Some(node) = node.filter(|it| {
+        state.format_level() >= FormatLevel::V5 && (it.leaving || it.drain_is_forced(state.now))
+    }) else {
+        return Ok(());
+    };
+    let (why, hint) = match node.leaving {
+        true => (
+            "leaving",
+            "join it again when it has left: fleet node join".to_owned(),
+        ),
+        false => (
+            "drained",
+            format!("first: fleet node undrain {}", node.name),
+        ),
+    };
+    let message = format!(
+        "kept {} is on node {}, which is {why}",
+        kept.source(),
+        node.name
+    );
+    Err(Rejection::new(Code::InUse, message).hint(hint))
 }
 
 /// The volume of a service undoes its conversion, and the data of the resource repeats that.

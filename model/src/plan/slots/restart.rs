@@ -64,7 +64,7 @@ pub(super) fn current_slot(
     })
 }
 
-/// Whether `deployment.minimum` lets these frontends stop first, and their replacement then fits.
+/// Whether `deployment.minimum` lets these frontends stop first, and their replacement fits only then.
 fn makes_room(
     reconciler: &Reconciler<'_>,
     service: &ServiceName,
@@ -84,6 +84,7 @@ fn makes_room(
         .count() as u32;
     (!occupants.iter().any(|it| it.healthy())
         || serving > minimum && !state.is_rolling(&key.environment))
+        && !placement::refusals(state, key, service).is_empty()
         && refusals_without(reconciler, service, occupants, state.now).is_empty()
 }
 

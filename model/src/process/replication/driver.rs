@@ -158,6 +158,7 @@ impl Driver {
             is_near: is_near && server.stream == Stream::Live,
             is_confirmed: self.is_confirmed(server),
             is_stalled: false,
+            lacks_space: false,
         }
     }
 

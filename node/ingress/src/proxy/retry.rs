@@ -421,7 +421,9 @@ impl RetryState {
     /// Returns whether an attempt may start. A retry is charged to the budget.
     fn allows_attempt(&mut self, budget: &RetryBudget) -> bool {
         if self.retry_pending {
-            let reserved = std::mem::take(self.retry_reserved.get_mut());
+            // Waiting requests all try again at once, and one without budget would wait for another table.
+            let reserved = std::mem::take(self.retry_reserved.get_mut())
+                || self.table_wait.is_some() && self.delivered_attempts == 0;
             if !policy::below_limit(self.retries) || !(reserved || budget.withdraw()) {
                 return false;
             }

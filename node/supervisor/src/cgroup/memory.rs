@@ -87,8 +87,10 @@ impl Cgroup {
     pub(in super::super) fn oom_cause(&self, limits: &Limits) -> Option<OomCause> {
         let reached_limit = match self.controller_dir(Kind::Memory)? {
             (Kind::Unified, dir) => field(&dir.join("memory.events"), "oom") > 0,
-            // cgroup v1 has no such counter.
-            _ => limits.memory_bytes.is_some(),
+            // cgroup v1 has no such counter. It rounds the limit, and charges pages in batches.
+            (_, dir) => limits
+                .memory_bytes
+                .is_some_and(|it| number(&dir.join("memory.max_usage_in_bytes")) + 2 * MIB >= it),
         };
         (self.read_usage().oom_kills > 0).then_some(match reached_limit {
             true => OomCause::Limit,
@@ -119,6 +121,20 @@ mod tests {
         ] {
             std::fs::write(dir.path().join("memory.events"), events)?;
             assert_eq!(cgroup.oom_cause(&Limits::default()), cause);
+        }
+        let dirs = vec![(Kind::Memory, dir.path().to_owned())];
+        let (cgroup, memory_bytes) = (Cgroup { dirs }, Some(320 * MIB));
+        let limits = Limits {
+            memory_bytes,
+            ..Limits::default()
+        };
+        std::fs::write(dir.path().join("memory.oom_control"), "oom_kill 1\n")?;
+        for (peak, cause) in [(320, OomCause::Limit), (170, OomCause::Node)] {
+            std::fs::write(
+                dir.path().join("memory.max_usage_in_bytes"),
+                (peak * MIB).to_string(),
+            )?;
+            assert_eq!(cgroup.oom_cause(&limits), Some(cause));
         }
         Ok(())
     }

@@ -10,6 +10,8 @@ pub(super) enum Error {
     Io(#[from] io::Error),
     #[error("it does not respond")]
     Timeout(#[from] Elapsed),
+    #[error("it waits for disk space")]
+    NoSpace,
     #[error("{0}")]
     Server(String),
     #[error("a standby needs PostgreSQL 13 or newer")]

@@ -51,6 +51,10 @@ impl Session {
         const ACKNOWLEDGED: &str = "Rpl_semi_sync_master_yes_tx";
         let sql = expand(include_str!("mariadb/observe.sql"), database);
         let now = self.connection.query(&sql).await?;
+        // A write to the binary log then sleeps for a minute, and all commits wait for it.
+        if now.is_set("lacks_space") {
+            return Err(Error::NoSpace);
+        }
         if !now.is_set("Rpl_semi_sync_master_wait_sessions")
             || now.number(ACKNOWLEDGED) != self.observed.number(ACKNOWLEDGED)
         {

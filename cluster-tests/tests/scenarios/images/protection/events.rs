@@ -1,6 +1,7 @@
 //! Protection is never worse than none: two clusters meet the same events, and only one is protected.
 
 use std::fmt::Write as _;
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -89,6 +90,37 @@ fn a_node_that_returns_with_a_gigabyte_receives_under_a_twentieth_of_it() -> Res
         eprintln!("the node has received {received} bytes");
         ensure!(received < 50_000_000);
         Ok(())
+    })
+}
+
+/// With a binary log, which only a protected server has, MariaDB tries again once a minute.
+#[test]
+#[ignore = "long"]
+fn the_standby_of_mariadb_takes_over_from_a_full_disk() -> Result<()> {
+    prepare_images(&STORES)?;
+    isolated("python:3.11", async {
+        let mut site = Box::pin(Site::start(true)).await?;
+        let trial = &mut site.trial;
+        let [primary, standby] = trial.until_protected().await?["mariadb"].clone();
+        let start = Instant::now();
+        let file = trial.cluster.nodes[trial.cluster.index_of(&primary)?]
+            .dir
+            .join("volumes/.filler");
+        wait::until_within("the fail-over", DEADLINE, async || {
+            fill(&file)?;
+            ensure!(trial.places(0).await?["mariadb"][0] == standby);
+            Ok(())
+        })
+        .await?;
+        std::fs::remove_file(file)?;
+        trial.writers.progress(5).await?;
+        eprintln!(
+            "MariaDB has paused for {:.1?}",
+            trial.writers.outage("mariadb", start).0
+        );
+        trial.until_protected().await?;
+        ensure!(trial.newly_lost().await?.0 == 0);
+        site.trial.cluster.end()
     })
 }
 
@@ -236,8 +268,7 @@ impl Site {
             }
             Event::FullDisk => {
                 let file = trial.cluster.nodes[node].dir.join("volumes/.filler");
-                // It keeps the space that it got.
-                ensure!(run(Command::new("fallocate").arg("-l4G").arg(&file)).is_err());
+                fill(&file)?;
                 last_for(DOWNTIME / 2).await?;
                 std::fs::remove_file(file)?;
             }
@@ -253,6 +284,12 @@ impl Site {
         }
         Ok(())
     }
+}
+
+/// The file keeps the space that it got.
+fn fill(file: &Path) -> Result<()> {
+    ensure!(run(Command::new("fallocate").arg("-l4G").arg(file)).is_err());
+    Ok(())
 }
 
 /// The duration of a fault is part of the event.

@@ -12,6 +12,9 @@ SELECT
         WHEN @@global.binlog_format <> 'ROW' THEN 'binlog_format'
         ELSE ''
     END AS unsafe_setting,
+    EXISTS (
+        SELECT 1 FROM information_schema.processlist WHERE state = 'Waiting for someone to free space'
+    ) AS lacks_space,
     EXISTS (SELECT 1 FROM :clients) AS has_clients,
     NOT EXISTS (SELECT 1 FROM mysql.user WHERE :is_old)
         AND NOT EXISTS (SELECT 1 FROM information_schema.processlist WHERE :is_old)

@@ -151,6 +151,18 @@ ensure_name_servers() {
     { knotd -V && knotc -V && unbound -V; } >/dev/null 2>&1 || install_libraries_of knot unbound
 }
 
+ensure_app_servers() {
+    command -v gunicorn >/dev/null || install_packages gunicorn
+    command -v node >/dev/null || install_packages nodejs
+    php-fpm -v >/dev/null 2>&1 && return
+    is_packaged php-fpm || die "apt does not know the package php-fpm"
+    local version
+    version=$(LC_ALL=C apt-cache depends php-fpm | grep -oP 'Depends: php\K[0-9.]+')
+    ensure_program "php-fpm$version" "php$version-fpm"
+    install_libraries_of "php$version-fpm"
+    ln -sf "$(command -v "php-fpm$version")" "$CACHE/tools/bin/php-fpm"
+}
+
 install_libraries_of() {
     local libraries
     mapfile -t libraries < <(LC_ALL=C apt-cache depends "$@" | awk '$1 == "Depends:" && $2 ~ /^lib/ { print $2 }')

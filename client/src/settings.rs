@@ -154,7 +154,7 @@ pub(crate) static SETTINGS: &[Setting] = &[
     Setting {
         verb: "recycling",
         arguments: "ENV ON|OFF",
-        about: "ON: replace unhealthy frontends. OFF: only take them out of routing",
+        about: "ON: replace each unhealthy frontend at once. OFF: none. Until it is set, one that fails beside working ones is replaced",
         examples: ["recycling prod OFF", "prod recycling ON"],
         parser: Parser::Switch(|target, on| {
             switch(EnvironmentsClient::set_recycling, "Recycling", target, on)

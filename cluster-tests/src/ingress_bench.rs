@@ -9,6 +9,7 @@ pub mod cache;
 pub(crate) mod connector;
 mod contenders;
 mod load;
+pub mod overload;
 mod standalone;
 pub mod switching;
 

@@ -220,6 +220,7 @@ impl Cluster {
                 cpu_usec: second * 1_000_000,
                 memory_bytes: 64 << 20,
                 processes: 4,
+                listen_queue: 0,
             });
         }
         for (node, usage) in usage_by_node {
@@ -233,6 +234,8 @@ impl Cluster {
                 server_errors: 0,
                 connection_errors: 0,
                 in_flight: 2,
+                waiting: 0,
+                refused: 0,
                 latency: vec![(40, 90), (60, 10)],
             })
             .collect();

@@ -137,6 +137,8 @@ pub struct IngressObservation {
     pub oldest_in_flight_versions: BTreeMap<EnvironmentKey, u64>,
     /// The environments with requests that wait for a frontend.
     pub holding: BTreeSet<EnvironmentKey>,
+    /// The frontends that keep failing requests while the others of their release work.
+    pub failing: BTreeSet<FrontendId>,
 }
 
 /// The commands to commit, the reasons why work is waiting, and the time by which the planner must

@@ -216,10 +216,10 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
         }
         let held = state.held_services(loaded_key, loaded);
         for frontend in state
-            .frontends_of(loaded_key)
+            .routed_frontends(loaded_key)
             .filter(|f| !held.contains(&f.service))
         {
-            if let (true, Some(address)) = (frontend.routable(), &frontend.observed.address) {
+            if let Some(address) = &frontend.observed.address {
                 let service = loaded.manifest.services.get(&frontend.service);
                 let backend = Backend {
                     node: frontend.node,

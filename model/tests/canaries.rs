@@ -366,6 +366,8 @@ fn autoscaling_raises_both_releases_up_to_the_maximum() {
                 server_errors: 0,
                 connection_errors: 0,
                 in_flight: 1,
+                waiting: 0,
+                refused: 0,
                 latency: Vec::new(),
             }));
             signals.record_traffic(state, *node, 1, fleet.now, &traffic);

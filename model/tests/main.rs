@@ -15,6 +15,7 @@ mod acme;
 mod activations;
 mod balancers;
 mod base;
+mod broken_frontends;
 mod builds;
 mod cache;
 mod canaries;

@@ -223,6 +223,7 @@ fn errors_open_at_half_of_the_requests_and_end_below_a_tenth() {
         it.traffic = Traffic {
             requests: 20,
             errors,
+            refused: 0,
         };
         assert_eq!(
             it.pass(seconds),
@@ -238,6 +239,7 @@ fn errors_without_further_requests_end_after_ten_minutes() {
     it.traffic = Traffic {
         requests: 2,
         errors: 2,
+        refused: 0,
     };
     assert_eq!(it.pass(60).len(), 1);
     it.traffic = Traffic::default();
@@ -323,6 +325,7 @@ fn the_errors_of_the_ingress_count_in_the_status_and_in_the_history() {
     assert_eq!(
         counted,
         [Traffic {
+            refused: 0,
             requests: 40,
             errors: 40
         }]
@@ -364,4 +367,20 @@ fn a_muted_problem_stays_listed_and_is_sent_when_the_mute_ends() {
     ] {
         assert!(Key::parse(text).is_err(), "{text:?}");
     }
+}
+
+#[test]
+fn refusals_are_reported_as_an_overload_and_not_as_errors() {
+    let mut it = Watched::new();
+    it.traffic = Traffic {
+        requests: 100,
+        errors: 90,
+        refused: 90,
+    };
+    assert_eq!(it.pass(60), ["web of shop/prod is overloaded"]);
+    it.traffic = Traffic {
+        requests: 5,
+        ..Traffic::default()
+    };
+    assert_eq!(it.pass(120), ["Resolved: web of shop/prod is overloaded"]);
 }

@@ -165,6 +165,7 @@ fn a_worker_that_uses_the_cpu_keeps_its_environment_awake() {
                 cpu_usec: fleet.now.0 / 1000 * usec_per_second,
                 memory_bytes: 0,
                 processes: 1,
+                listen_queue: 0,
             };
             fleet
                 .observations

@@ -22,17 +22,16 @@ pub const WORKERS: u32 = 4;
 
 /// A completed request. Every accepted request completes.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Completion {
+pub struct Completion<T> {
     /// Seconds from the start of the simulation, like `ended`.
     pub arrived: f64,
     pub ended: f64,
-    /// The ingress that routed it.
-    pub ingress: u8,
+    pub tag: T,
 }
 
 /// The queue of one frontend.
 #[derive(Clone, Debug)]
-pub struct Queue {
+pub struct Queue<T> {
     cores: f64,
     backlog: usize,
     /// The fraction of full speed. It is below 1 while caches are cold.
@@ -41,18 +40,18 @@ pub struct Queue {
     now: f64,
     /// The virtual clock: the work done per request, in core-seconds.
     virtual_time: f64,
-    requests: BinaryHeap<Request>,
+    requests: BinaryHeap<Request<T>>,
     workers: usize,
     /// The requests without a worker. Their `virtual_end` is their work.
-    waiting: VecDeque<Request>,
+    waiting: VecDeque<Request<T>>,
     /// The core-seconds used so far.
     cpu_seconds: f64,
     /// The integral of the requests in flight over time.
     request_seconds: f64,
 }
 
-impl Queue {
-    pub fn new(cores: f64, backlog: usize, now: f64) -> Queue {
+impl<T> Queue<T> {
+    pub fn new(cores: f64, backlog: usize, now: f64) -> Self {
         Queue {
             cores,
             backlog,
@@ -67,10 +66,10 @@ impl Queue {
         }
     }
 
-    pub fn with_workers(workers: u32, backlog: usize, now: f64) -> Queue {
+    pub fn with_workers(workers: u32, cores: f64, backlog: usize, now: f64) -> Self {
         Queue {
             workers: workers as usize,
-            ..Queue::new(workers.into(), backlog, now)
+            ..Queue::new(cores, backlog, now)
         }
     }
 
@@ -88,7 +87,7 @@ impl Queue {
     }
 
     /// Advances the time to `until`, and calls `ended` for every request that completes meanwhile.
-    pub fn advance(&mut self, until: f64, mut ended: impl FnMut(Completion)) {
+    pub fn advance(&mut self, until: f64, mut ended: impl FnMut(Completion<T>)) {
         while let Some(next) = self.requests.peek() {
             let count = self.requests.len() as f64;
             let rate = self.speed * (self.cores / count).min(1.0);
@@ -107,7 +106,7 @@ impl Queue {
                 ended(Completion {
                     arrived: request.arrived,
                     ended: end,
-                    ingress: request.ingress,
+                    tag: request.tag,
                 });
             }
             self.admit();
@@ -122,14 +121,14 @@ impl Queue {
     /// Adds a request of `work` core-seconds at the current time. Returns `false` if the backlog is
     /// full.
     #[must_use]
-    pub fn accept(&mut self, work: f64, ingress: u8) -> bool {
+    pub fn accept(&mut self, work: f64, tag: T) -> bool {
         if self.in_flight() >= self.backlog {
             return false;
         }
         self.waiting.push_back(Request {
             virtual_end: work,
             arrived: self.now,
-            ingress,
+            tag,
         });
         self.admit();
         true
@@ -151,34 +150,34 @@ impl Queue {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Request {
+struct Request<T> {
     /// The virtual time at which it completes.
     virtual_end: f64,
     arrived: f64,
-    ingress: u8,
+    tag: T,
 }
 
 /// The request that completes next is the greatest, because `BinaryHeap` is a max-heap.
-impl Ord for Request {
-    fn cmp(&self, other: &Request) -> Ordering {
+impl<T> Ord for Request<T> {
+    fn cmp(&self, other: &Self) -> Ordering {
         let by_end = other.virtual_end.total_cmp(&self.virtual_end);
         by_end.then(other.arrived.total_cmp(&self.arrived))
     }
 }
 
-impl PartialOrd for Request {
-    fn partial_cmp(&self, other: &Request) -> Option<Ordering> {
+impl<T> PartialOrd for Request<T> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Request {
-    fn eq(&self, other: &Request) -> bool {
+impl<T> PartialEq for Request<T> {
+    fn eq(&self, other: &Self) -> bool {
         self.cmp(other) == Ordering::Equal
     }
 }
 
-impl Eq for Request {}
+impl<T> Eq for Request<T> {}
 
 #[cfg(test)]
 mod tests {
@@ -244,7 +243,7 @@ mod tests {
 
     #[test]
     fn requests_wait_for_a_worker_in_order() {
-        let mut queue = Queue::with_workers(2, 10, 0.0);
+        let mut queue = Queue::with_workers(2, 2.0, 10, 0.0);
         assert!(
             [3.0, 1.0, 1.0, 2.0]
                 .iter()

@@ -31,10 +31,12 @@ pub struct Traffic {
     pub frontend: u32,
     /// The number of sent requests, whether or not they have completed.
     pub requests: u64,
-    /// The number of those requests that the frontend has refused.
+    /// The number of those requests that were refused.
     pub refused: u64,
     /// The number of open requests at the time of the report.
     pub in_flight: u64,
+    /// The part of those that waits in the ingress.
+    pub waiting: u64,
     /// The responses, as pairs of a bucket of fleet's latency histogram and a count.
     pub latency: Vec<(u32, u32)>,
 }

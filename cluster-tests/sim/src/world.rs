@@ -3,8 +3,9 @@
 //! Requests arrive as a Poisson process with the rate that the trace gives for each second, each at
 //! one of three ingresses chosen at random. Like fleet's ingress, a simulated one picks two ready
 //! frontends at random and uses the one to which it has fewer requests in flight (M. Mitzenmacher,
-//! "The power of two choices in randomized load balancing", 2001). A full frontend refuses a
-//! request, and the request is not retried. The arrival times and the work of the requests are the
+//! "The power of two choices in randomized load balancing", 2001). The ingresses limit an overloaded frontend
+//! with fleet's code, for every autoscaler, and health checks wait in its queue.
+//! The arrival times and the work of the requests are the
 //! same for every autoscaler.
 //!
 //! Every frontend is sampled once per second. The autoscaler receives the sample one second later,
@@ -14,19 +15,22 @@
 mod member;
 mod sampling;
 
-use crate::frontend::Completion;
 pub use crate::frontend::{CORES, WORKERS};
 use crate::load::{App, Trace};
 use crate::metrics::{Report, Sample};
 use crate::random::{Random, Stream};
 use crate::scaler::{Autoscaler, View};
-use crate::score::{Minute, Run};
-use member::{Member, Phase};
+use crate::score::Run;
+use member::{Member, Phase, Visit};
 use sampling::Sampler;
 
 pub const INGRESSES: usize = 3;
-/// The maximum number of requests in a frontend that computes. A full backlog is 1.5 s of work at full speed.
-pub const BACKLOG: usize = 64;
+/// The listen queue of a frontend, as in gunicorn.
+pub const BACKLOG: usize = 2_048;
+/// The threads of a frontend that computes.
+const THREADS: u32 = 16;
+/// The seconds after which a visitor leaves. The frontend still does the work.
+const PATIENCE: f64 = 10.0;
 /// The mean work of a request in core-seconds. Nine in ten requests are light, and one is heavy.
 pub const MEAN_WORK: f64 = 0.9 * LIGHT_WORK + 0.1 * HEAVY_WORK;
 const LIGHT_WORK: f64 = 0.035;
@@ -108,6 +112,7 @@ impl<'a> World<'a> {
     fn begin_second(&mut self, second: u32) {
         for member in &mut self.members {
             member.begin_second(second, self.trace.start);
+            member.check(second, self.trace.app);
         }
         self.members.retain(|member| !member.has_stopped());
         if let App::Waits {
@@ -130,6 +135,9 @@ impl<'a> World<'a> {
                 .filter(|(_, m)| m.is_ready())
                 .map(|(index, _)| index),
         );
+        if self.ready.iter().any(|it| self.members[*it].is_healthy()) {
+            self.ready.retain(|it| self.members[*it].is_healthy());
+        }
         self.run
             .record_instances(second, self.members.len(), self.ready.len());
     }
@@ -167,13 +175,7 @@ impl<'a> World<'a> {
         };
         let member = &mut self.members[index];
         member.advance(at, &mut self.run);
-        member.sent[ingress].requests += 1;
-        if member.queue.accept(work, ingress as u8) {
-            member.sent[ingress].in_flight += 1;
-        } else {
-            member.sent[ingress].refused += 1;
-            self.run.minute(at).refused += 1;
-        }
+        member.send(Visit { at, work, ingress }, &mut self.run);
         self.run.minute(at).requests += 1;
     }
 
@@ -253,13 +255,5 @@ impl<'a> World<'a> {
             member.advance(end, &mut self.run);
         }
         self.run
-    }
-}
-
-/// Counts a request that missed `LATENCY_GOAL` as slow, in the minute of its arrival.
-fn record_completion(run: &mut Run, end: Completion) {
-    if end.ended - end.arrived > LATENCY_GOAL {
-        let minute: &mut Minute = run.minute(end.arrived);
-        minute.slow += 1;
     }
 }

@@ -36,3 +36,23 @@ fn a_recorded_trace_is_scaled_and_bad_lines_are_named() {
     let error = defaults::recorded("minute,requests\n0,10\n1,many\n", 1).unwrap_err();
     assert!(error.starts_with("line 3 "), "{error}");
 }
+
+#[test]
+fn a_tenfold_load_with_slow_starts_raises_the_count_without_a_step_back() {
+    for seed in SEED..SEED + 10 {
+        let rate = [vec![40.0; 180], vec![400.0; 240]].concat();
+        let mut trace = Trace::new("spike", seed, rate).for_waiting_app();
+        (
+            trace.start.min_seconds,
+            trace.start.max_seconds,
+            trace.start.cold_seconds,
+        ) = (25.0, 25.0, 10.0);
+        let run = campaign::run_one(&trace, Contender::Default).run;
+        assert!(
+            run.changes.iter().all(|it| it.to > it.from),
+            "{:?}",
+            run.changes
+        );
+        assert!(!run.minutes[6].is_violated(), "{:?}", run.changes);
+    }
+}

@@ -191,6 +191,7 @@ impl<'a> Worker<'a> {
             cpu_usec: now,
             memory_bytes: 32 << 20,
             processes: 1,
+            listen_queue: 0,
         }));
         (!frontends.is_empty()).then(|| {
             Report::Usage(wire::WorkerUsage {

@@ -26,10 +26,26 @@ const CERTIFICATE: &str = "bench";
 /// Starts the ingress with `routes` hosts that lead to `backend`.
 pub(super) async fn start(
     cluster: &mut Cluster,
-    mut fleetd: Command,
+    fleetd: Command,
     backend: SocketAddr,
     certificate: &Certificate,
     routes: usize,
+) -> Result<(Child, SocketAddr)> {
+    start_with(
+        cluster,
+        fleetd,
+        certificate,
+        vec![environment(routes, backend)],
+    )
+    .await
+}
+
+/// The environments must have the first [`load::host`].
+pub(super) async fn start_with(
+    cluster: &mut Cluster,
+    mut fleetd: Command,
+    certificate: &Certificate,
+    environments: Vec<wire::EnvironmentRoutes>,
 ) -> Result<(Child, SocketAddr)> {
     let node = &mut cluster.nodes[0];
     let address = node.http();
@@ -44,7 +60,7 @@ pub(super) async fn start(
         node.stop().await?;
     }
 
-    rewrite(&table, environment(routes, backend), certificate)?;
+    rewrite(&table, environments, certificate)?;
     let settings = node.dir.join("run/settings.toml");
     let log = cluster.path().join("ingress.log");
     let log = std::fs::File::options()
@@ -60,14 +76,14 @@ pub(super) async fn start(
         .stderr(log)
         .spawn()
         .context("starting an ingress")?;
-    workload::wait_until_served(address, &load::host(routes - 1), "/").await?;
+    workload::wait_until_served(address, &load::host(0), "/").await?;
     Ok((child, address))
 }
 
 /// Replaces the routes in the stored table, and keeps the fields that identify the cluster.
 fn rewrite(
     path: &PathBuf,
-    environment: wire::EnvironmentRoutes,
+    environments: Vec<wire::EnvironmentRoutes>,
     certificate: &Certificate,
 ) -> Result<()> {
     let mut table = read(path)?;
@@ -84,7 +100,7 @@ fn rewrite(
     };
     table.table = Some(wire::RouteTable {
         generation: 1,
-        environments: vec![environment],
+        environments,
         tls: Some(tls),
     });
     let body = table.encode_to_vec();
@@ -136,6 +152,16 @@ fn environment(routes: usize, backend: SocketAddr) -> wire::EnvironmentRoutes {
         certificate: CERTIFICATE.to_owned(),
         ..wire::EnvironmentRoutes::default()
     }
+}
+
+/// Returns an app with one host and one frontend.
+pub(super) fn app(number: usize, backend: SocketAddr) -> wire::EnvironmentRoutes {
+    let mut it = environment(1, backend);
+    (it.app, it.domains, it.hosts[0].host) =
+        (format!("app{number}"), Vec::new(), load::host(number));
+    it.pools[0].backends.truncate(1);
+    it.pools[0].backends[0].frontend_id = number as u64 + 1;
+    it
 }
 
 fn read(path: &PathBuf) -> Result<wire::DurableTable> {

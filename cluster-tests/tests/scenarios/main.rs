@@ -65,6 +65,7 @@ mod name_servers;
 mod node_stop;
 mod nodes_replaced;
 mod offsite;
+mod overload;
 mod overview;
 mod pairs;
 mod partitions;

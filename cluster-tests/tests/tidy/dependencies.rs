@@ -20,7 +20,10 @@ const ALLOWED: [(&str, &[&str]); 4] = [
         ],
     ),
     ("model/storage", &["fleet-wire"]),
-    ("cluster-tests/sim", &["fleet-model", "rand_xoshiro"]),
+    (
+        "cluster-tests/sim",
+        &["fleet-admission", "fleet-model", "rand_xoshiro"],
+    ),
     ("proto", &["prost", "prost-types", "tonic", "tonic-prost"]),
 ];
 

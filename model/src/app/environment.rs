@@ -161,7 +161,7 @@ pub struct Settings {
     /// Redirects HTTP to HTTPS, unless the certificate is self-signed.
     #[wire(400, with = with::negated)]
     pub redirect: bool,
-    /// Replaces unhealthy frontends. Otherwise they are only removed from routing.
+    /// Replaces each unhealthy frontend at once.
     #[wire(3)]
     pub recycling: bool,
     /// Limits roles, and refuses commands that destroy (docs/reference/access.md).
@@ -212,6 +212,9 @@ pub struct Settings {
     /// See [`Self::caches`].
     #[wire(5800)]
     pub cache: Option<bool>,
+    /// A user has turned `recycling` off, at format level 5. No frontend is then replaced while it runs.
+    #[wire(5801)]
+    pub keeps_broken: bool,
 }
 
 /// The values set with `scale` for a service. `None` keeps the manifest's or the environment's.
@@ -283,6 +286,7 @@ impl Settings {
             sign_in: None,
             copied_from: Vec::new(),
             cache: None,
+            keeps_broken: false,
         }
     }
 }

@@ -118,6 +118,13 @@ pub(super) fn raise_format_level(
     for key in state.loaded.clone().keys() {
         super::release::keep_check_hosts(state, key);
     }
+    let unhealthy = state
+        .frontends
+        .values()
+        .filter(|it| it.routing(level) != it.routing(before));
+    for key in BTreeSet::from_iter(unhealthy.map(|it| it.loaded.environment.clone())) {
+        state.reroute(&key);
+    }
     // Record no upgrade event for a new cluster, whose level is set before its first node
     // registers.
     if !state.nodes.is_empty() {

@@ -36,7 +36,7 @@ impl Command {
             Self::RaiseFormatLevel { level, .. } => *level,
             Self::Observe { reports, .. } if reports.iter().any(|r| r.listens.is_some()) => FormatLevel::V4,
             Self::RecordMemory(_) => FormatLevel::V5,
-            Self::Rescale(items) if items.iter().any(|it| it.decision.lacks_room()) => FormatLevel::V5,
+            Self::Rescale(items) if items.iter().any(|it| it.decision.needs_level_5()) => FormatLevel::V5,
             Self::Rescale(items) if items.iter().any(|it| it.decision.concerns_queue()) => FormatLevel::V4,
             Self::CreateBuild(build) if build.manifest.format_level() > FormatLevel::V3 => FormatLevel::V4,
             Self::Import(_) => FormatLevel::V4,

@@ -226,7 +226,7 @@ pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Reject
         };
         let was_applied = match action {
             Action::Withdraw { why } if current.desired == Desired::Run => {
-                if current.routable() {
+                if current.routing(state.format_level()).is_some() {
                     rerouted.push(current.loaded.environment.clone());
                 }
                 withdrawn.push(frontend);
@@ -238,7 +238,7 @@ pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Reject
                 true
             }
             Action::Stop { why } if current.desired < Desired::Stop => {
-                if current.routable() {
+                if current.routing(state.format_level()).is_some() {
                     rerouted.push(current.loaded.environment.clone());
                 }
                 let message = format!("{} is stopping ({why})", current.name());
@@ -334,7 +334,7 @@ pub(super) fn mark_lost(state: &mut State, id: FrontendId, node: &str) {
     else {
         return;
     };
-    let was_routable = frontend.routable();
+    let routing = frontend.routing(state.format_level());
     let singleton = state.is_singleton(&frontend.loaded, &frontend.service);
     let (desired, desired_since) = match singleton {
         true if frontend.desired < Desired::Stop => (Desired::Stop, now),
@@ -359,7 +359,7 @@ pub(super) fn mark_lost(state: &mut State, id: FrontendId, node: &str) {
         revision: index,
         ..frontend
     };
-    if lost.routable() != was_routable {
+    if lost.routing(state.format_level()) != routing {
         state.reroute(&lost.loaded.environment);
     }
     state.put_frontend(lost);

@@ -84,8 +84,9 @@ pub(super) fn observe(
             continue;
         };
         applied += 1;
-        if next.routable() != current.routable()
-            || next.routable()
+        let level = state.format_level();
+        if next.routing(level) != current.routing(level)
+            || next.routing(level).is_some()
                 && (next.observed.address != current.observed.address
                     || next.observed.ports != current.observed.ports)
         {
@@ -172,10 +173,9 @@ fn record_phase_change(state: &mut State, before: &Frontend, after: &Frontend) {
             .is_some_and(|it| it.out_of_memory);
     let event = match (after.observed.phase, after.desired) {
         (Phase::Healthy, _) => event::frontend::healthy(format!("{name} is healthy")),
-        (Phase::Unhealthy, _) => event::frontend::unhealthy(
-            reason,
-            format!("{name} is unhealthy and leaves routing: {reason}"),
-        ),
+        (Phase::Unhealthy, _) => {
+            event::frontend::unhealthy(reason, format!("{name} is unhealthy: {reason}"))
+        }
         (Phase::Starting, _)
             if matches!(before.observed.phase, Phase::Healthy | Phase::Unhealthy) =>
         {

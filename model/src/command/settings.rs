@@ -80,7 +80,10 @@ pub(super) fn set(
             record_toggle(state, &key, "protection", on, actor)
         }
         Setting::Recycling(key, on) => {
-            change(state, &key, |settings| settings.recycling = on)?;
+            let keeps_broken = !on && state.format_level() >= FormatLevel::V5;
+            change(state, &key, |it| {
+                (it.recycling, it.keeps_broken) = (on, keeps_broken)
+            })?;
             record_toggle(state, &key, "recycling", on, actor)
         }
         Setting::Maintenance(key, on) => {

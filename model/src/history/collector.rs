@@ -120,6 +120,7 @@ impl Collector {
             let traffic = Traffic {
                 requests: report.responses,
                 errors: report.server_errors,
+                refused: report.refused,
             };
             Some((
                 &frontend.loaded.environment,
@@ -138,12 +139,14 @@ impl Collector {
                 Traffic {
                     requests: *count,
                     errors: *count,
+                    refused: 0,
                 },
                 &[][..],
             )
         });
-        for (key, service, traffic, latency) in
-            answered.chain(failed).filter(|it| it.2.requests > 0)
+        for (key, service, traffic, latency) in answered
+            .chain(failed)
+            .filter(|it| it.2 != Traffic::default())
         {
             self.visits.record(key, service, at, traffic);
             let (sum, record) = self
@@ -227,8 +230,12 @@ impl Collector {
             }
         }
         for (series, record) in records {
-            let (Traffic { requests, errors }, latency) =
-                traffic.remove(series).unwrap_or_default();
+            let (
+                Traffic {
+                    requests, errors, ..
+                },
+                latency,
+            ) = traffic.remove(series).unwrap_or_default();
             record.merge(&latency);
             record.add(Metric::MillirequestsPerSecond, rate(requests));
             record.add(Metric::MillierrorsPerSecond, rate(errors));

@@ -20,6 +20,8 @@ pub struct Traffic {
     pub requests: u64,
     /// The answers with a status from 500 to 599, of frontends and of the ingress.
     pub errors: u64,
+    /// The requests that have waited in vain for an overloaded frontend.
+    pub refused: u64,
 }
 
 impl Traffic {
@@ -28,6 +30,7 @@ impl Traffic {
         Self {
             requests: self.requests.saturating_add(other.requests),
             errors: self.errors.saturating_add(other.errors),
+            refused: self.refused.saturating_add(other.refused),
         }
     }
 }

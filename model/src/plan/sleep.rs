@@ -116,10 +116,15 @@ impl Observations {
             .flat_map(|it| it.ready())
             .peekable();
         let frontend = ready.peek().and_then(|id| state.frontends.get(id));
-        let external = self.signals.of(key, name).map(|it| &it.external);
         frontend.is_some_and(|it| has_minimum_0(state, it))
-            && (external.is_some_and(|it| it.is_fresh(now) && it.value > 0)
+            && (self.has_jobs(key, name, now)
                 || ready.any(|id| self.activity.get(&id).is_some_and(|it| it.is_busy)))
+    }
+
+    fn has_jobs(&self, key: &LoadedKey, name: &ServiceName, now: Time) -> bool {
+        self.signals
+            .of(key, name)
+            .is_some_and(|it| it.external.is_fresh(now) && it.external.value > 0)
     }
 
     /// Records that a frontend had a request, or still has one in flight.
@@ -164,6 +169,7 @@ pub(super) fn plan(
                 || is_outdated(state, environment)
                 || state.jobs.active_in(key).any(|it| delays_job(state, it))
                 || is_needed(state, environment, draft)
+                || has_busy_service(state, observations, environment, draft.now)
             {
                 draft.commands.push(Command::Wake(key.clone()));
             }
@@ -233,7 +239,13 @@ fn has_busy_service(
 ) -> bool {
     state.loaded_in(&environment.key).any(|(key, loaded)| {
         let mut names = loaded.desired.keys();
-        names.any(|name| observations.is_busy(state, key, name, now))
+        names.any(|name| match environment.sleep.is_asleep {
+            true => {
+                environment.sleep.has_stopped(&key.release, name)
+                    && observations.has_jobs(key, name, now)
+            }
+            false => observations.is_busy(state, key, name, now),
+        })
     })
 }
 

@@ -3,6 +3,7 @@
 
 mod draining;
 mod filling;
+mod healing;
 mod restart;
 mod scale_down;
 mod steady;
@@ -31,7 +32,16 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
     draining::enforce_deadlines(state, draft);
     draining::withdraw_for_shutdowns(state, draft);
     let on_draining_nodes = draining::frontends(state);
-    for (key, loaded) in steady::other_releases(state, |key| on_draining_nodes.contains_key(key)) {
+    let now = draft.now;
+    let failing = healing::failing(observations, now);
+    let with_failing = BTreeSet::from_iter(
+        failing
+            .iter()
+            .filter_map(|id| Some(&state.frontends.get(id)?.loaded)),
+    );
+    let needs_change =
+        |key: &LoadedKey| on_draining_nodes.contains_key(key) || with_failing.contains(key);
+    for (key, loaded) in steady::other_releases(state, needs_change) {
         let Some(environment) = state.environments.get(&key.environment) else {
             continue;
         };
@@ -79,13 +89,15 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
             // resources of their service, and for the end of a move's pause.
             let is_delayed = || {
                 loaded.release_step.is_some()
-                    || (loaded.status == LoadedStatus::Loading
-                        || environment.sleep.is_waking(draft.now))
+                    || (loaded.status == LoadedStatus::Loading || environment.sleep.is_waking(now))
                         && state.awaited_service(key, service).is_some()
                     || resources::delays_frontends(state, key, loaded, service)
                     || state.move_blocks_service(key, service)
                     || waits_for_wake_up(environment, loaded, service)
             };
+            if missing.is_empty() && rollout.is_none() && !is_delayed() {
+                healing::plan(&reconciler, service, &failing, draft);
+            }
             if missing.is_empty() && loaded.failures == 0 || is_delayed() {
                 continue;
             }

@@ -276,6 +276,16 @@ impl Frontend {
         self.desired == Desired::Run && may_respond && self.has_address()
     }
 
+    /// Returns whether it can be in the route table at all, and if so, whether it is [`Self::routable`].
+    /// An unhealthy one gets requests only if no other can.
+    pub(crate) fn routing(&self, level: FormatLevel) -> Option<bool> {
+        let is_last_resort = level >= FormatLevel::V5
+            && self.holds_slot()
+            && self.observed.phase == Phase::Unhealthy
+            && self.has_address();
+        (self.routable() || is_last_resort).then_some(!is_last_resort)
+    }
+
     /// Whether its worker has reported the address of a port.
     #[must_use]
     pub fn has_address(&self) -> bool {

@@ -92,9 +92,9 @@ fn backends<'a>(
 ) -> impl Iterator<Item = (FrontendId, (NodeId, String))> + use<'a> {
     let name = &port.balancer.service;
     let service = loaded.manifest.services.get(name);
-    let frontends = state.frontends_of(key);
+    let frontends = state.routed_frontends(key);
     frontends
-        .filter(move |frontend| frontend.service == *name && frontend.routable())
+        .filter(move |frontend| frontend.service == *name)
         .filter_map(move |frontend| {
             let address = frontend.address_of(service?, port.target)?;
             Some((frontend.id, (frontend.node, address.to_owned())))

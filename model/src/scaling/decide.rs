@@ -1,5 +1,6 @@
 //! The autoscaling decision for the count of a service, a pure function of its input.
 
+mod internal;
 mod queue;
 mod step;
 mod target;
@@ -8,7 +9,9 @@ pub(crate) use self::queue::RECENT;
 use super::{ServiceSignals, window::CONNECT_TIME};
 use crate::{
     Time,
-    app::autoscaling::{Cause, Decision, Hold, Limits, Policy, Reading, ScalingHistory, Size},
+    app::autoscaling::{
+        Cause, Decision, Hold, Limits, Policy, Reading, ScalingHistory, Size, Target,
+    },
     time::Millis,
 };
 
@@ -44,6 +47,8 @@ pub enum Mode {
     Plain,
     /// It tries more frontends when requests queue.
     Trials,
+    /// The same for a service that is not public.
+    InternalTrials,
     /// It stops the last frontend when the external metric stays at 0, and starts it again.
     ToZero,
 }
@@ -97,6 +102,9 @@ pub fn decide(input: &DecisionInput<'_>) -> Decision {
     match &input.policy {
         Policy::Step(step) => step::decide(input, step),
         Policy::Target(target) if input.mode == Mode::Trials => queue::decide(input, target),
+        Policy::Target(target) if input.mode == Mode::InternalTrials => {
+            internal::decide(input, target)
+        }
         Policy::Target(target) => target::decide(input, target, None),
     }
 }
@@ -149,6 +157,9 @@ impl DecisionInput<'_> {
         }
         if let Some(blocker) = self.blockers.shrink {
             return self.hold(blocker.hold(self.now), readings);
+        }
+        if self.signals.over(Target::SLOW_WINDOW, self.now).waiting_ms > 0 {
+            return self.hold(Hold::Overloaded, readings);
         }
         self.decision(to, Cause::Shrank, readings)
     }

@@ -18,6 +18,7 @@ use self::sample::{Sample, usage_between};
 use super::{ServiceSignals, Totals, window::CONNECT_TIME};
 use crate::{
     State, Time,
+    cluster::format::FormatLevel,
     ids::{FrontendId, LoadedKey, NodeId, ServiceName},
     time::Millis,
 };
@@ -36,6 +37,8 @@ pub struct FrontendUsage {
     /// Resident memory.
     pub memory_bytes: u64,
     pub processes: u32,
+    /// The connections that it has not accepted yet.
+    pub listen_queue: u32,
 }
 
 /// The traffic from one ingress process to one frontend since the last report. Frontends without
@@ -53,6 +56,10 @@ pub struct FrontendTraffic {
     pub connection_errors: u64,
     /// The requests in flight at the time of the report.
     pub in_flight: u64,
+    /// The part of those that waits in the ingress.
+    pub waiting: u64,
+    /// The part of `requests` that has waited there in vain.
+    pub refused: u64,
     /// The latency histogram: pairs of a bucket number (see `fleet.internal.FrontendLoad`) and a
     /// count.
     pub latency: Vec<(u32, u32)>,
@@ -174,7 +181,12 @@ impl Signals {
             Some(before) => match usage_between(&before, &sample) {
                 // CPU use during startup is not load. Counting it would start even more frontends.
                 Some((from, _)) if !before.ready => signals.mark_usage_reported(from),
-                Some((from, totals)) => {
+                Some((from, mut totals)) => {
+                    if usage.listen_queue > 0
+                        && state.follows_listen_queue(&entry.key.0, &entry.key.1)
+                    {
+                        totals.waiting_ms = totals.reported_ms * u64::from(usage.listen_queue);
+                    }
                     signals.mark_usage_reported(from);
                     signals.add(from, at, &totals);
                 }
@@ -216,7 +228,12 @@ impl Signals {
                 requests: report.requests,
                 errors: report
                     .server_errors
-                    .saturating_add(report.connection_errors),
+                    .saturating_add(report.connection_errors)
+                    .saturating_add(report.refused),
+                waiting_ms: match state.format_level() >= FormatLevel::V5 {
+                    true => report.waiting.max(report.refused).saturating_mul(elapsed),
+                    false => 0,
+                },
                 in_flight_ms: report.in_flight.saturating_mul(elapsed),
                 ..Totals::default()
             }

@@ -32,6 +32,8 @@ pub struct Totals {
     pub errors: u64,
     /// Requests in flight times time, in ms.
     pub in_flight_ms: u64,
+    /// The same for those that wait in an ingress, or in the listen queue of an internal service.
+    pub waiting_ms: u64,
     /// The external metric times time, in thousandths x ms.
     pub external_ms: u64,
     /// Responses without server errors, in thousandths, so that they can be spread over buckets.
@@ -83,6 +85,7 @@ impl Totals {
         self.requests = op(self.requests, other.requests);
         self.errors = op(self.errors, other.errors);
         self.in_flight_ms = op(self.in_flight_ms, other.in_flight_ms);
+        self.waiting_ms = op(self.waiting_ms, other.waiting_ms);
         self.external_ms = op(self.external_ms, other.external_ms);
         self.responses = op(self.responses, other.responses);
         self.latency_buckets = op(self.latency_buckets, other.latency_buckets);
@@ -101,6 +104,7 @@ impl Totals {
             requests: share(self.requests),
             errors: share(self.errors),
             in_flight_ms: share(self.in_flight_ms),
+            waiting_ms: share(self.waiting_ms),
             external_ms: share(self.external_ms),
             responses: share(self.responses),
             latency_buckets: share(self.latency_buckets),

@@ -2,6 +2,8 @@
 //! declares no ports for internal services, so the manifest alone does not show that.
 
 use super::State;
+use std::collections::BTreeMap;
+
 use crate::{
     app::environment::{DEFAULT_DRAIN, LoadedStatus},
     cluster::format::FormatLevel,
@@ -12,6 +14,41 @@ use crate::{
 };
 
 impl State {
+    /// Returns the frontends of a release that get requests. A check that fails everywhere usually shows an
+    /// overload or a fault elsewhere, so those of the active release then stay.
+    pub(crate) fn routed_frontends<'a>(
+        &'a self,
+        key: &LoadedKey,
+    ) -> impl Iterator<Item = &'a Frontend> + use<'a> {
+        let mut known = BTreeMap::new();
+        self.frontends_of(key).filter(move |it| {
+            it.routing(self.format_level()).is_some_and(|is_routable| {
+                is_routable
+                    || *known
+                        .entry(&it.service)
+                        .or_insert_with(|| self.fails_everywhere(&it.loaded, &it.service))
+            })
+        })
+    }
+
+    fn fails_everywhere(&self, key: &LoadedKey, service: &ServiceName) -> bool {
+        let rollout = self
+            .rollouts
+            .get(&key.environment)
+            .filter(|it| it.phase.shares_traffic());
+        let others = rollout
+            .into_iter()
+            .flat_map(|it| [it.incoming_key(), it.outgoing_key()])
+            .flatten();
+        self.environments
+            .get(&key.environment)
+            .is_some_and(|it| it.active.as_ref() == Some(&key.release))
+            && !others
+                .chain([key.clone()])
+                .flat_map(|it| self.frontends_of(&it))
+                .any(|it| it.service == *service && it.routable())
+    }
+
     /// Whether other processes can connect to a service. `None` if that is not known.
     #[must_use]
     pub fn accepts_connections(&self, key: &LoadedKey, service: &ServiceName) -> Option<bool> {
@@ -31,6 +68,12 @@ impl State {
     pub fn is_undeclared_server(&self, key: &EnvironmentKey, service: &ServiceName) -> bool {
         self.loaded_in(key)
             .any(|(key, _)| self.listens(key, service) == Some(true))
+    }
+
+    /// Whether only the listen queues of a service show an overload, because no ingress measures its requests.
+    pub(crate) fn follows_listen_queue(&self, key: &LoadedKey, service: &ServiceName) -> bool {
+        self.format_level() >= FormatLevel::V5
+            && self.spec(key, service).is_some_and(|it| !it.public())
     }
 
     /// Returns how long a stopping frontend may wait for the calls of other services.

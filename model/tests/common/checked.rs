@@ -416,6 +416,7 @@ fn counts_are_kept(before: &State, after: &State, context: &str) {
             assert!(
                 is >= was
                     || restarts
+                    || is > 0 && is + 1 == was && rolling::is_healed(before, after, key, service)
                     || rolling::gives_way(before, after, key, service)
                     || is >= *wanted as usize
                     || only_replaced_were_withdrawn(before, after, key, service),

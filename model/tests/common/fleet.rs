@@ -31,6 +31,8 @@ pub struct Fleet {
     pub slow_stops: bool,
     /// The environments for which the ingresses hold requests.
     pub holding: BTreeSet<EnvironmentKey>,
+    /// The frontends that the ingresses keep ejecting.
+    pub failing: BTreeSet<FrontendId>,
     builds: u64,
 }
 
@@ -45,6 +47,7 @@ impl Fleet {
             unhealthy: BTreeSet::new(),
             slow_stops: false,
             holding: BTreeSet::new(),
+            failing: BTreeSet::new(),
             builds: 0,
         };
         for number in 1..=nodes {
@@ -220,6 +223,7 @@ impl Fleet {
                 last_seen: self.now,
                 applied_route_version: state.route_version,
                 holding: self.holding.clone(),
+                failing: self.failing.clone(),
                 ..IngressObservation::default()
             };
             self.observations

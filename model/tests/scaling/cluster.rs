@@ -48,17 +48,23 @@ pub struct Waiting {
 }
 
 impl Waiting {
+    fn served(self, frontends: u64) -> u64 {
+        self.rate.min(self.database).min(20 * frontends)
+    }
+
     /// Returns the traffic of the whole service, as that of one frontend.
     fn traffic(self, frontend: FrontendId, frontends: u64) -> FrontendTraffic {
-        let served = self.rate.min(self.database).min(20 * frontends);
+        let served = self.served(frontends);
         let bucket = if served < self.rate { 80 } else { 62 };
         FrontendTraffic {
             responses: 0,
             frontend,
             requests: self.rate,
             server_errors: 0,
-            connection_errors: self.rate - served,
+            connection_errors: 0,
             in_flight: 0,
+            waiting: 0,
+            refused: self.rate - served,
             latency: vec![(bucket, served as u32)],
         }
     }
@@ -257,7 +263,14 @@ impl Cluster {
             .collect();
         let serving = || healthy.iter().filter(|(.., serves)| *serves);
         let offered = self.demand / serving().count().max(1) as u64;
-        let share = offered.min(1000);
+        // A request that waits uses 1 ms of CPU.
+        let count = serving().count().max(1) as u64;
+        let share = self
+            .waiting
+            .map_or(offered.min(1000), |it| it.served(count) / count);
+        let listen_queue = self
+            .waiting
+            .map_or(0, |it| (it.rate - it.served(count)) as u32);
         let in_flight = offered / 100;
         let mut previous_in_flight = BTreeMap::new();
         for (id, ..) in serving() {
@@ -273,6 +286,7 @@ impl Cluster {
                     cpu_usec: self.cpu_usec.get(frontend).copied().unwrap_or(0),
                     memory_bytes: 64 << 20,
                     processes: 1,
+                    listen_queue,
                 })
                 .collect();
             if !self.muted_agents.contains(&node) {
@@ -294,13 +308,19 @@ impl Cluster {
                         server_errors: 0,
                         connection_errors: 0,
                         in_flight: if first { in_flight } else { 0 },
+                        waiting: 0,
+                        refused: 0,
                         latency: vec![(40, 1)],
                     }
                 })
                 .collect();
             let traffic = self.waiting.map_or(traffic, |it| {
                 let count = serving().count().min(self.count() as usize) as u64;
-                let last = serving().next_back().filter(|_| node == NodeId(1));
+                let last = serving().next_back().filter(|(id, ..)| {
+                    let (state, it) = (&self.checked.state, &self.checked.state.frontends[id]);
+                    node == NodeId(1)
+                        && state.loaded[&it.loaded].manifest.services[&it.service].public()
+                });
                 Vec::from_iter(last.map(|(id, ..)| it.traffic(*id, count)))
             });
             if !self.muted_ingresses.contains(&node) {

@@ -72,6 +72,7 @@ fn inject(cluster: &mut Cluster, fault: Fault) {
         cpu_usec,
         memory_bytes,
         processes: 1,
+        listen_queue: 0,
     };
     let node_of = |frontend: u64| {
         let frontend = state.frontends.get(&FrontendId(frontend));
@@ -102,6 +103,8 @@ fn inject(cluster: &mut Cluster, fault: Fault) {
                 server_errors: requests,
                 connection_errors: in_flight,
                 in_flight,
+                waiting: 0,
+                refused: 0,
                 latency: vec![(u32::MAX, 1), (127, u32::MAX), (127, u32::MAX)],
             };
             signals.record_traffic(state, NodeId(1), 1, *now, &[report]);
@@ -168,6 +171,7 @@ fn samples_for_frontends_of_other_nodes_are_ignored() {
         cpu_usec: 1,
         memory_bytes: 1,
         processes: 1,
+        listen_queue: 0,
     };
     cluster
         .signals

@@ -59,6 +59,7 @@ fn the_samples_of_a_hundred_thousand_frontends_fit_in_200_mib() {
                 cpu_usec: second * 1000,
                 memory_bytes: 1 << 30,
                 processes: 3,
+                listen_queue: 0,
             })
             .collect();
         signals.record_usage(&state, NodeId(1), now, &usage);
@@ -71,6 +72,8 @@ fn the_samples_of_a_hundred_thousand_frontends_fit_in_200_mib() {
                     server_errors: 1,
                     connection_errors: 1,
                     in_flight: 3,
+                    waiting: 0,
+                    refused: 0,
                     latency: vec![(127, 1)],
                 })
                 .collect();

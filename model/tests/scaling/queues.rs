@@ -168,3 +168,60 @@ fn a_schedule_raises_the_minimum_in_its_time_zone() {
     cluster.run_until(310, |it| it.count() == 20);
     cluster.run_until(900, |it| it.count() == 2);
 }
+
+#[test]
+fn no_policy_lowers_the_count_while_requests_are_refused() {
+    let mut cluster = waiting_app(1_000);
+    cluster.advance(120);
+    let count = cluster.count();
+    cluster.target(60);
+    cluster.waiting = Some(Waiting {
+        rate: 500,
+        database: 1_000,
+    });
+    cluster.advance(600);
+    assert_eq!(cluster.count(), count);
+    cluster.waiting = None;
+    cluster.run_until(60, |it| it.count() == 2);
+}
+
+#[test]
+fn an_internal_service_follows_its_listen_queue_as_far_as_that_helps() {
+    for (database, expected) in [(1_000, 5..=8), (30, 2..=2)] {
+        let mut cluster = latest(Service {
+            internal: true,
+            ..web()
+        });
+        cluster.waiting = Some(Waiting { rate: 90, database });
+        cluster.advance(100);
+        assert!(
+            expected.contains(&cluster.count()),
+            "{:#?}",
+            cluster.decision_lines()
+        );
+        assert_eq!(problems(&cluster).contains("did not help"), database < 90);
+        for _ in 0..600 {
+            cluster.tick();
+            assert!(cluster.count() >= *expected.start());
+        }
+        cluster.waiting = Some(Waiting { rate: 10, database });
+        cluster.run_until(400, |it| it.count() == 2);
+    }
+}
+
+#[test]
+fn any_metric_keeps_a_single_frontend_awake_and_wakes_it() {
+    let scale = Some(manifest::Scale {
+        count: 0,
+        min: 0,
+        max: 1,
+    });
+    let mut cluster = latest(Service {
+        scale,
+        ..service(false)
+    });
+    for (jobs, seconds, count) in [(250, 1_900, 1), (0, 60, 0), (1, 5, 1)] {
+        report(&mut cluster, Some(jobs), seconds);
+        assert_eq!(cluster.count(), count, "{jobs} jobs");
+    }
+}

@@ -74,6 +74,7 @@ impl Fixture {
             cpu_usec,
             memory_bytes: 1 << 20,
             processes: 1,
+            listen_queue: 0,
         };
         self.signals
             .record_usage(&self.state, NODE, second(at), &[usage]);

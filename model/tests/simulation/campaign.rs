@@ -185,7 +185,10 @@ pub fn report(seed: u64, flaw: Option<Flaw>, failure: Failure) -> String {
         failure.place, failure.message
     );
     let setup = Setup::new(seed);
-    let steps = shrink(&setup, flaw, &failure);
+    let steps = match std::env::var_os("WORLD_UNSHORTENED") {
+        Some(_) => setup.steps(),
+        None => shrink(&setup, flaw, &failure),
+    };
     let mut world = World::new(setup.clone(), flaw);
     world.journal = Some(Journal {
         lines: Vec::new(),
@@ -195,7 +198,7 @@ pub fn report(seed: u64, flaw: Option<Flaw>, failure: Failure) -> String {
     format!(
         "seed {seed} fails at {place}\n{message:.3000}\n\n{setup:?}\n\
          {} of its {} actions cause that, at these seconds:\n{}\n\n\
-         To run it again, with WORLD_TRACE=1 for every command:\n    \
+         To run it again, with WORLD_TRACE=1 for every command, and WORLD_UNSHORTENED=1 for every action:\n    \
          WORLD_SEEDS={seed} ./dev check simulation::fixed_seeds",
         steps.len(),
         setup.steps().len(),

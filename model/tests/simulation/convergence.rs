@@ -59,6 +59,7 @@ impl World {
     fn await_convergence(&mut self) {
         let start = self.now;
         for round in 0.. {
+            let moving = self.state().balance.moving;
             self.run_for(Millis::seconds(2));
             if self.run_until(Millis::seconds(30), |it| {
                 it.is_idle() && it.not_converged().is_none()
@@ -77,7 +78,10 @@ impl World {
             if round >= 7 {
                 self.redeploy_broken_databases();
             }
-            self.skip(Millis(waited.0 / 2));
+            // Rebalancing makes no progress in skipped time.
+            if self.state().balance.moving == moving {
+                self.skip(Millis(waited.0 / 2));
+            }
         }
     }
 

@@ -48,6 +48,8 @@ pub struct Request {
     /// The version of the environment's routes when the request began.
     version: u64,
     ends: Time,
+    /// Its frontend passes its checks, but is broken.
+    fails: bool,
 }
 
 impl Table {
@@ -92,6 +94,12 @@ impl Ingress {
             busy_frontends: BTreeSet::from_iter(self.requests.iter().map(|it| it.frontend)),
             oldest_in_flight_versions,
             holding: self.held.keys().cloned().collect(),
+            failing: self
+                .requests
+                .iter()
+                .filter(|it| it.fails)
+                .map(|it| it.frontend)
+                .collect(),
         }
     }
 }
@@ -101,6 +109,7 @@ pub fn is_news(before: &IngressObservation, now: &IngressObservation) -> bool {
     before.applied_route_version != now.applied_route_version
         || before.oldest_in_flight_versions != now.oldest_in_flight_versions
         || before.holding != now.holding
+        || before.failing != now.failing
 }
 
 impl World {
@@ -176,6 +185,7 @@ impl World {
             environment,
             version: *version,
             ends: self.after(10, longest),
+            fails: self.has_faults && frontend.0.is_multiple_of(13),
         };
         self.machines[machine].ingress.requests.push(request);
         self.stats.requests += 1;

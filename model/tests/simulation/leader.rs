@@ -346,6 +346,7 @@ impl World {
                 cpu_usec: leader.cpu_usec,
                 memory_bytes: 64 << 20,
                 processes: 1,
+                listen_queue: 0,
             }));
             let node = machine.node.unwrap();
             leader.signals.record_usage(state, node, now, &usage);

@@ -265,7 +265,12 @@ impl World {
             Phase::Healthy if exit_code.is_none() && self.fails(1_000) => {
                 process.phase = Phase::Unhealthy;
             }
-            Phase::Unhealthy if !self.has_faults || self.random.one_in(20) => {
+            Phase::Unhealthy
+                if !self.has_faults
+                    || self
+                        .random
+                        .one_in(if id.0.is_multiple_of(4) { 400 } else { 20 }) =>
+            {
                 process.phase = Phase::Healthy;
             }
             _ => {}

@@ -32,6 +32,16 @@ pub async fn has_connections(directory: Option<&Path>, ports: &BTreeSet<u16>) ->
     Ok(all.iter().any(|it| ports.contains(&it.port())))
 }
 
+/// Returns the length of the listen queue of each port, in a container or else on the node.
+pub async fn listen_queues(directory: Option<PathBuf>) -> io::Result<Vec<(u16, u32)>> {
+    let all = query(directory, Listeners::queues).await?;
+    Ok(all
+        .iter()
+        .filter(|it| !links::is_listener(&it.0))
+        .map(|(it, length)| (it.port(), *length))
+        .collect())
+}
+
 /// Runs `list` in the network namespace of a container, or else in that of the node.
 async fn query<T: Send + 'static>(
     directory: Option<PathBuf>,
@@ -63,7 +73,10 @@ mod tests {
         let ports = BTreeSet::from([listener.local_addr()?.port()]);
         assert!(!has_connections(None, &ports).await?);
         let client = TcpStream::connect(listener.local_addr()?)?;
+        let port = listener.local_addr()?.port();
+        assert!(listen_queues(None).await?.contains(&(port, 1)));
         let (mut server, _) = listener.accept()?;
+        assert!(listen_queues(None).await?.contains(&(port, 0)));
         assert!(has_connections(None, &ports).await?);
         client.shutdown(std::net::Shutdown::Both)?;
         assert_eq!(server.read(&mut [0])?, 0);

@@ -19,6 +19,7 @@ mod load_reports;
 mod malformed_requests;
 mod mock_upstream;
 mod observability;
+mod overload;
 mod raw_connection;
 mod request_smuggling;
 mod retries;

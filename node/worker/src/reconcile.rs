@@ -85,6 +85,7 @@ pub(crate) struct View {
     pub(crate) applied: Fence,
     pub(crate) statuses: StatusMap,
     pub(crate) autoscaled: Arc<[FrontendId]>,
+    pub(crate) servers: Arc<std::collections::BTreeMap<FrontendId, Option<u16>>>,
     pub(crate) priorities: Arc<[(FrontendId, Priority)]>,
     pub(crate) databases: std::collections::BTreeMap<FrontendId, Database>,
 }
@@ -95,6 +96,7 @@ impl View {
             applied: state.applied(),
             statuses: state.statuses(),
             autoscaled: state.autoscaled().collect(),
+            servers: state.servers().into(),
             priorities: state.priorities().collect(),
             databases: state.databases(),
         }

@@ -307,6 +307,7 @@ impl Runtime {
                 cpu_usec: usage.cpu_usec,
                 memory_bytes: usage.memory_bytes,
                 processes: usage.pids,
+                listen_queue: 0,
             })
         });
         Ok(usages.collect())

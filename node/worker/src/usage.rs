@@ -1,9 +1,11 @@
 //! Samples the resource usage of frontends, keeps their priorities current, and reads the capacity
 //! of the machine.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fleet_container::sockets::listen_queues;
 use fleet_proto::internal as wire;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
@@ -63,6 +65,8 @@ pub(crate) fn sample(
                             .binary_search(&FrontendId(it.frontend_id))
                             .is_err();
                     }
+                    let servers = views.borrow().servers.clone();
+                    read_listen_queues(&runtime, &servers, &mut usage).await;
                     publish.send_replace(wire::WorkerUsage { memory, ..usage });
                 }
                 // Send nothing, so that the control plane sees a gap instead of zeroes.
@@ -95,6 +99,35 @@ async fn read(
         usage.frontends.extend(runtime.usage(batch).await?);
     }
     Ok(usage)
+}
+
+/// A queue that cannot be read counts as empty.
+async fn read_listen_queues(
+    runtime: &Runtime,
+    servers: &BTreeMap<FrontendId, Option<u16>>,
+    usage: &mut wire::WorkerUsage,
+) {
+    let on_node = match servers.values().any(Option::is_some) {
+        true => listen_queues(None).await.unwrap_or_default(),
+        false => Vec::new(),
+    };
+    for frontend in &mut usage.frontends {
+        let id = FrontendId(frontend.frontend_id);
+        frontend.listen_queue = match servers.get(&id) {
+            Some(Some(port)) => on_node
+                .iter()
+                .filter(|it| it.0 == *port)
+                .map(|it| it.1)
+                .sum(),
+            Some(None) => listen_queues(Some(runtime.keeper_directory(id)))
+                .await
+                .iter()
+                .flatten()
+                .map(|it| it.1)
+                .sum(),
+            None => 0,
+        };
+    }
 }
 
 async fn read_memory(runtime: &Runtime, running: &[FrontendId]) -> Option<wire::WorkerMemory> {
@@ -136,6 +169,7 @@ mod tests {
             cpu_usec: 86_400_000_000,
             memory_bytes: 100 << 30,
             processes: 10_000,
+            listen_queue: 0,
         };
         let encoded_len = |frontends: usize| {
             let usage = wire::WorkerUsage {

@@ -15,6 +15,7 @@ use fleet_model::{
     State, Time,
     app::autoscaling::{Limits, Policy, ScalingHistory, Size},
     app::environment::{Environment, Loaded, LoadedStatus, Previous, Settings},
+    cluster::format::FormatLevel,
     ids::{
         AppName, BuildId, EnvironmentKey, EnvironmentName, FrontendId, InvalidName, LoadedKey,
         NodeId, ReleaseId, ServiceName,
@@ -197,6 +198,7 @@ impl Autoscaler for Fleet {
 /// Returns a state with one active release and one service that scales between `MIN` and `MAX`.
 fn initial_state(key: &LoadedKey, service: &ServiceName) -> State {
     let mut state = State::default();
+    state.format = FormatLevel::V5;
     let limits = Limits { min: MIN, max: MAX };
     let environment = Environment {
         domains: Default::default(),
@@ -267,6 +269,7 @@ fn usage(sample: &Sample) -> FrontendUsage {
         cpu_usec: (sample.cpu_seconds * 1e6) as u64,
         memory_bytes: MEMORY_BYTES,
         processes: 1,
+        listen_queue: 0,
     }
 }
 
@@ -276,8 +279,10 @@ fn traffic(traffic: &Traffic) -> FrontendTraffic {
         frontend: frontend_id(traffic.frontend),
         requests: traffic.requests,
         server_errors: 0,
-        connection_errors: traffic.refused,
+        connection_errors: 0,
         in_flight: traffic.in_flight,
+        waiting: traffic.waiting,
+        refused: traffic.refused,
         latency: traffic.latency.clone(),
     }
 }

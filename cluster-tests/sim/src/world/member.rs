@@ -1,7 +1,9 @@
 //! A member of the simulated service: one frontend from its creation until its last request has
 //! completed.
 
-use super::{BACKLOG, CORES, INGRESSES, WORKERS, record_completion};
+use fleet_admission::Ticket;
+
+use super::{BACKLOG, CORES, INGRESSES, LATENCY_GOAL, MEAN_WORK, PATIENCE, THREADS, WORKERS};
 use crate::frontend::Queue;
 use crate::load::{App, Startup};
 use crate::scaler::FrontendState;
@@ -12,14 +14,23 @@ pub(super) struct Member {
     /// Like all points in time here, in seconds from the start of the simulation.
     pub(super) created: u32,
     pub(super) phase: Phase,
-    pub(super) queue: Queue,
+    pub(super) queue: Queue<(Visit, Ticket)>,
+    failed_checks: u32,
     /// The counters of each ingress.
     pub(super) sent: [RequestCounts; INGRESSES],
 }
 
-/// The requests that one ingress has sent to a frontend.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Visit {
+    pub(super) at: f64,
+    pub(super) work: f64,
+    pub(super) ingress: usize,
+}
+
+/// The requests that one ingress has for a frontend.
+#[derive(Debug, Default)]
 pub(super) struct RequestCounts {
+    pub(super) gate: fleet_admission::Queue<Visit>,
     pub(super) in_flight: u64,
     /// Requests since the ingress last reported to the autoscaler, including the `refused` ones.
     pub(super) requests: u64,
@@ -50,10 +61,13 @@ impl Member {
                 until: f64::from(created) + startup_seconds,
             },
             queue: match app {
-                App::Computes => Queue::new(CORES, BACKLOG, created.into()),
-                App::Waits { .. } => Queue::with_workers(WORKERS, 2 * BACKLOG, created.into()),
+                App::Computes => Queue::with_workers(THREADS, CORES, BACKLOG, created.into()),
+                App::Waits { .. } => {
+                    Queue::with_workers(WORKERS, WORKERS.into(), BACKLOG, created.into())
+                }
             },
             sent: Default::default(),
+            failed_checks: 0,
         }
     }
 
@@ -74,7 +88,7 @@ impl Member {
     }
 
     pub(super) fn has_stopped(&self) -> bool {
-        self.is_stopping() && self.queue.in_flight() == 0
+        self.is_stopping() && self.sent.iter().all(|it| it.in_flight == 0)
     }
 
     pub(super) fn stop(&mut self) {
@@ -108,18 +122,67 @@ impl Member {
     pub(super) fn advance(&mut self, until: f64, run: &mut Run) {
         let sent = &mut self.sent;
         self.queue.advance(until, |end| {
-            let sent = &mut sent[usize::from(end.ingress)];
+            let ((visit, ticket), now) = (end.tag, millis(end.ended));
+            let (sent, latency) = (&mut sent[visit.ingress], end.ended - visit.at);
             sent.in_flight -= 1;
-            sent.latency.push((bucket(end.ended - end.arrived), 1));
-            record_completion(run, end);
+            if latency > PATIENCE {
+                sent.gate.note_departure(now);
+                sent.gate.window.ignored(ticket, now);
+                run.minute(visit.at).refused += 1;
+            } else {
+                sent.gate.window.answered(ticket, now);
+                sent.latency.push((bucket(latency), 1));
+                run.minute(visit.at).slow += u64::from(latency > LATENCY_GOAL);
+            }
         });
+        for ingress in 0..INGRESSES {
+            while let Some((visit, ticket)) = self.sent[ingress].gate.pop(millis(until)) {
+                self.deliver(visit, ticket.filter(|_| until < visit.at + PATIENCE), run);
+            }
+        }
+    }
+
+    pub(super) fn send(&mut self, visit: Visit, run: &mut Run) {
+        let sent = &mut self.sent[visit.ingress];
+        sent.requests += 1;
+        sent.in_flight += 1;
+        match sent.gate.admit(millis(visit.at)) {
+            None => _ = sent.gate.push(millis(visit.at), visit),
+            ticket => self.deliver(visit, ticket, run),
+        }
+    }
+
+    fn deliver(&mut self, visit: Visit, ticket: Option<Ticket>, run: &mut Run) {
+        if !ticket.is_some_and(|it| self.queue.accept(visit.work, (visit, it))) {
+            let sent = &mut self.sent[visit.ingress];
+            sent.in_flight -= 1;
+            sent.refused += 1;
+            run.minute(visit.at).refused += 1;
+        }
+    }
+
+    /// A check runs every 5 s, and fails if the queue takes over 4 s.
+    pub(super) fn check(&mut self, second: u32, app: App) {
+        if (second + self.id).is_multiple_of(5) {
+            let wait =
+                self.queue.in_flight() as f64 * MEAN_WORK / app.parallelism() / self.queue.speed;
+            self.failed_checks = if wait > 4.0 {
+                self.failed_checks + 1
+            } else {
+                0
+            };
+        }
+    }
+
+    pub(super) fn is_healthy(&self) -> bool {
+        self.failed_checks < 3
     }
 
     /// Returns the state that an autoscaler sees, or `None` for a stopping frontend.
     pub(super) fn state(&self) -> Option<FrontendState> {
         let ready = match self.phase {
             Phase::Starting { .. } => None,
-            Phase::Ready { since, .. } => Some(since),
+            Phase::Ready { since, .. } => self.is_healthy().then_some(since),
             Phase::Stopping => return None,
         };
         Some(FrontendState {
@@ -135,4 +198,8 @@ fn bucket(latency: f64) -> u32 {
     let micros = ((latency * 1e6) as u64).max(4);
     let exponent = micros.ilog2();
     4 * (exponent - 1) + (micros >> (exponent - 2) & 3) as u32
+}
+
+fn millis(seconds: f64) -> u64 {
+    (seconds * 1e3) as u64
 }

@@ -23,6 +23,7 @@ pub(super) fn reports(trace: &Trace, now: u32, members: &mut [Member]) -> Vec<Re
                 requests: std::mem::take(&mut sent.requests),
                 refused: std::mem::take(&mut sent.refused),
                 in_flight: sent.in_flight,
+                waiting: sent.gate.waiting() as u64,
                 latency: std::mem::take(&mut sent.latency),
             };
             (traffic.requests > 0 || traffic.in_flight > 0 || !traffic.latency.is_empty())

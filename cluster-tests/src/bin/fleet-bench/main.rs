@@ -42,6 +42,13 @@ async fn main() -> Result<()> {
         Some("team") => team_bench::measure(|line| println!("{line}")).await,
         Some("autoscale") => autoscale(),
         Some("ingress") => Box::pin(ingress()).await,
+        Some("overload") => {
+            let plot = std::env::args().nth(2).map(PathBuf::from);
+            Box::pin(ingress_bench::overload::measure(plot.as_deref(), |it| {
+                println!("{it}")
+            }))
+            .await
+        }
         Some("releases") => releases::measure(|line| println!("{line}")).await,
         Some("restores") => {
             let size = std::env::args().nth(2).map_or(Ok(1.0), |it| it.parse());

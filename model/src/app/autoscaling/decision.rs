@@ -54,7 +54,7 @@ pub enum Cause {
     /// The count was outside of its bounds.
     #[wire(3)]
     Bounded,
-    /// Requests queue, so a trial begins.
+    /// Requests queue, so a trial begins. The latency of an internal service is not known, and 0.
     #[wire(4)]
     Queued { latency: Millis },
     /// The frontends of a trial are removed.
@@ -135,11 +135,17 @@ pub enum Hold {
         #[wire(2)]
         memory_bytes: u64,
     },
+    /// Requests wait or are refused, so the count does not fall. From format level 5.
+    #[wire(26)]
+    Overloaded,
 }
 
 impl Decision {
-    pub(crate) fn lacks_room(&self) -> bool {
-        matches!(self.cause, Cause::Held(Hold::NoRoom { .. }))
+    pub(crate) fn needs_level_5(&self) -> bool {
+        matches!(
+            self.cause,
+            Cause::Held(Hold::NoRoom { .. } | Hold::Overloaded)
+        )
     }
 
     /// Whether it needs format level 4.

@@ -7,6 +7,7 @@
 use std::fmt;
 
 use super::{Cause, Decision, Hold, PolicyKind, Reading, Signal, Step};
+use crate::time::Millis;
 
 const LIMIT_ELSEWHERE: &str = "more frontends did not help, so the limit is elsewhere";
 
@@ -29,6 +30,11 @@ impl fmt::Display for Decision {
                 self.from, self.to
             )?,
             Cause::Grew | Cause::Shrank => write!(f, "{} -> {}", self.from, self.to)?,
+            Cause::Queued { latency: Millis(0) } => write!(
+                f,
+                "{} -> {}: connections queue, so more frontends are tried",
+                self.from, self.to
+            )?,
             Cause::Queued { latency } => write!(
                 f,
                 "{} -> {}: requests queue and take {} ms, so more frontends are tried",
@@ -125,6 +131,7 @@ impl fmt::Display for Hold {
             ),
             Self::NothingReady => f.write_str("no frontend is ready to be measured"),
             Self::MissingExternalMetric => f.write_str("the external metric has no recent value"),
+            Self::Overloaded => f.write_str("requests wait for a frontend"),
             Self::Growing => f.write_str("measuring whether the new frontends help"),
             Self::Helped { capacity } => write!(
                 f,

@@ -52,7 +52,8 @@ pub enum TrialStage {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Throughput {
-    /// Responses per second without server errors, in thousandths.
+    /// Responses per second without server errors, in thousandths. An internal service has its CPU use
+    /// here, in thousandths of a percent, and the latency 0.
     #[wire(1)]
     pub rate: u64,
     /// The geometric mean of their latency. A queue delays all requests and raises it, whereas a few

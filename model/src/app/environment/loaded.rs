@@ -300,7 +300,8 @@ impl Loaded {
     pub fn can_autoscale(&self, service: &ServiceName, settings: &Settings) -> bool {
         let Limits { min, max } = self.bounds(service, settings);
         let spec = self.manifest.services.get(service);
-        let lowest = min.max((!self.manifest.follows_queue_to_zero(service)).into());
+        // A metric also decides between no frontend and one.
+        let lowest = min.max(spec.is_none_or(|it| it.external_metric.is_none()).into());
         lowest < max && spec.is_some_and(|service| !service.agent)
     }
 

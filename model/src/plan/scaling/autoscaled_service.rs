@@ -169,7 +169,7 @@ impl<'a> AutoscaledService<'a> {
             key: key.clone(),
             history,
             policy,
-            mode: mode(state, loaded, service, &policy),
+            mode: mode(state, key, loaded, service, &policy),
             bounds: Limits {
                 min: bounds.clamp(scheduled),
                 ..bounds
@@ -213,13 +213,24 @@ impl<'a> AutoscaledService<'a> {
 static EMPTY_HISTORY: std::sync::LazyLock<ScalingHistory> =
     std::sync::LazyLock::new(ScalingHistory::default);
 
-fn mode(state: &State, loaded: &Loaded, service: &ServiceName, policy: &Policy) -> Mode {
+fn mode(
+    state: &State,
+    key: &LoadedKey,
+    loaded: &Loaded,
+    service: &ServiceName,
+    policy: &Policy,
+) -> Mode {
     let spec = loaded.manifest.services.get(service);
     let has_no_targets = spec.is_some_and(|it| !it.targets.any());
     match policy {
         _ if state.format_level() < FormatLevel::V4 => Mode::Plain,
         _ if loaded.manifest.follows_queue_to_zero(service) => Mode::ToZero,
-        Policy::Target(target) if has_no_targets && target.is_default() => Mode::Trials,
+        Policy::Target(target) if has_no_targets && target.is_default() => {
+            match state.follows_listen_queue(key, service) {
+                true => Mode::InternalTrials,
+                false => Mode::Trials,
+            }
+        }
         _ => Mode::Plain,
     }
 }

@@ -155,7 +155,7 @@ fn is_replacing(
 
 /// Returns why no node would accept another frontend even after `stopped` have stopped. The result
 /// is empty if a node would.
-fn refusals_without(
+pub(super) fn refusals_without(
     reconciler: &Reconciler<'_>,
     service: &ServiceName,
     stopped: &[&Frontend],

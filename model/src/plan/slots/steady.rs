@@ -6,7 +6,7 @@ use crate::{State, app::environment::Loaded, ids::LoadedKey};
 /// because a lookup for each would take most of the time of a plan.
 pub(super) fn other_releases(
     state: &State,
-    is_drained: impl Fn(&LoadedKey) -> bool,
+    needs_change: impl Fn(&LoadedKey) -> bool,
 ) -> impl Iterator<Item = (&LoadedKey, &Loaded)> {
     let moving = state.balance.moving.and_then(|id| state.frontends.get(&id));
     let mut groups = state.groups.iter().peekable();
@@ -25,6 +25,6 @@ pub(super) fn other_releases(
             || !loaded.restarts.is_empty()
             || loaded.manifest.services.values().any(|it| it.agent)
             || moving.is_some_and(|it| it.loaded == **key)
-            || is_drained(key)
+            || needs_change(key)
     })
 }

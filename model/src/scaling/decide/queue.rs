@@ -27,9 +27,11 @@ const MIN_CONCURRENCY: u64 = 1_500;
 /// If more frontends do not lower a latency below this, the requests have become slower pages.
 const HARMLESS_USEC: u64 = 500_000;
 /// The share of their capacity at which frontends are kept.
-const LOAD_PERCENT: u64 = 60;
+pub(super) const LOAD_PERCENT: u64 = 60;
 /// The ingress sends new frontends their full share only after this time.
 const SLOW_START: Millis = Millis::seconds(10);
+/// While visitors wait, new frontends get this long to show that they help.
+pub(super) const WARM_UP: Millis = Millis::seconds(20);
 /// How long a trial waits for its frontends, and how far back a failed one undoes increases.
 pub(crate) const RECENT: Millis = Millis::seconds(300);
 /// The wait after a failed trial. It doubles up to three times.
@@ -45,6 +47,7 @@ pub(super) fn decide(input: &DecisionInput<'_>, target: &Target) -> Decision {
         _ => input.desired,
     };
     let rate = service.capacity().map(|capacity| RateTarget {
+        signal: Signal::Requests,
         limit: (capacity * LOAD_PERCENT / 100).max(1),
         ceiling,
     });
@@ -69,7 +72,7 @@ struct Flow {
     served: Throughput,
 }
 
-struct Service<'a> {
+pub(super) struct Service<'a> {
     input: &'a DecisionInput<'a>,
     known: Queueing,
     /// The frontends that get requests. Those on standby for a rollback are ready too.
@@ -80,7 +83,7 @@ struct Service<'a> {
 }
 
 impl<'a> Service<'a> {
-    fn of(input: &'a DecisionInput<'a>) -> Self {
+    pub(super) fn of(input: &'a DecisionInput<'a>) -> Self {
         let stored = input.history.queueing;
         let normal_usec = match (input.signals.normal, stored) {
             (Some(normal), _) if normal.is_certain => Some(normal.latency_usec),
@@ -113,8 +116,10 @@ impl<'a> Service<'a> {
         let flow = self.flow?;
         let half = Millis(flow.window.0 / 2);
         let queued = |end| {
-            let served = self.input.signals.over(half, end).throughput(half, 1);
-            served.filter(|it| self.is_queue(*it))
+            let totals = self.input.signals.over(half, end);
+            totals
+                .throughput(half, 1)
+                .filter(|it| totals.waiting_ms > 0 || self.is_queue(*it))
         };
         let (_, late) = (queued(self.end.minus(half))?, queued(self.end)?);
         // The first half may have begun before the frontends were saturated.
@@ -138,7 +143,7 @@ impl<'a> Service<'a> {
 
     /// A service that has become twice as fast has more capacity than its trial showed.
     fn capacity(&self) -> Option<u64> {
-        let capacity = self.known.capacity?;
+        let capacity = self.known.capacity.filter(|it| it.latency_usec > 0)?;
         let latency = self.served_in(WINDOWS[2]).map(|it| it.latency_usec);
         let faster = latency.filter(|it| it * 2 < capacity.latency_usec);
         Some(faster.map_or(capacity.rate, |latency| {
@@ -152,7 +157,7 @@ impl<'a> Service<'a> {
     }
 
     /// Whether recently added frontends have served for less than `time`.
-    fn is_growing(&self, time: Millis) -> bool {
+    pub(super) fn is_growing(&self, time: Millis) -> bool {
         let input = self.input;
         let is_within = |at: Option<Time>, span| at.is_some_and(|it| self.end.since(it) < span);
         is_within(input.history.grew, RECENT)
@@ -205,7 +210,8 @@ impl<'a> Service<'a> {
         let is_served = served.rate * 10 >= flow.sent * 9;
         let is_faster = served.latency_usec * 2 <= before.latency_usec;
         let has_gained = gain * 5 > before.rate * u64::from(from);
-        let is_slow = self.is_queue(served);
+        let is_overloaded = input.signals.over(flow.window, self.end).waiting_ms > 0;
+        let is_slow = is_overloaded || self.is_queue(served);
         // A queue that remains needs the next trial soon. Otherwise the old queue may drain first.
         let settling = match is_slow && is_saturated {
             true => Millis(0),
@@ -227,6 +233,13 @@ impl<'a> Service<'a> {
                 capacity: capacity.rate,
             };
             return self.enter(TrialStage::None, known, input.hold(hold, usual.readings));
+        }
+        // Cold frontends, and those that a rollout adds and stops, distort the throughput of each.
+        if is_overloaded && has_gained && input.blockers.shrink == Some(ScaleDownBlocker::Rollout) {
+            return self.enter(TrialStage::None, self.known, usual);
+        }
+        if is_overloaded && self.is_growing(Millis(flow.window.0 + WARM_UP.0)) {
+            return input.hold(Hold::Growing, usual.readings);
         }
         if is_served && !has_gained && served.latency_usec < HARMLESS_USEC {
             let known = Queueing {
@@ -312,7 +325,7 @@ impl<'a> Service<'a> {
         }
     }
 
-    fn limit_to(&self, usual: Decision, count: u32, remaining: Millis) -> Decision {
+    pub(super) fn limit_to(&self, usual: Decision, count: u32, remaining: Millis) -> Decision {
         let hold = Hold::LimitElsewhere { remaining };
         let lowered = self.lower_to(&usual, count);
         lowered.unwrap_or_else(|| self.input.hold(hold, usual.readings))
@@ -329,7 +342,7 @@ impl<'a> Service<'a> {
             .then(|| input.decision(to, Cause::DidNotHelp, usual.readings.clone()))
     }
 
-    fn enter(&self, stage: TrialStage, known: Queueing, decision: Decision) -> Decision {
+    pub(super) fn enter(&self, stage: TrialStage, known: Queueing, decision: Decision) -> Decision {
         let since = self.input.now;
         Decision {
             queueing: Some(Queueing {
@@ -348,6 +361,6 @@ fn frontends_for(served: Throughput, rate: u64) -> u32 {
     u32::try_from((served.rate + rate * 2 / 3) / rate.max(1)).unwrap_or(u32::MAX)
 }
 
-fn wait_after(failures: u32) -> Millis {
+pub(super) fn wait_after(failures: u32) -> Millis {
     Millis(FIRST_WAIT.0 << failures.saturating_sub(1).min(3))
 }

@@ -23,9 +23,10 @@ use crate::{
     time::Millis,
 };
 
-/// A target for the request rate that a trial has found.
+/// A target that a trial has found.
 #[derive(Clone, Copy)]
 pub(super) struct RateTarget {
+    pub signal: Signal,
     /// In thousandths, per frontend.
     pub limit: u64,
     /// It asks for no more frontends than this.
@@ -54,14 +55,20 @@ pub(super) fn decide(
     target: &Target,
     rate: Option<RateTarget>,
 ) -> Decision {
-    let rate = rate.and_then(|RateTarget { limit, ceiling }| {
-        Some(SignalTarget {
-            signal: Signal::Requests,
-            limit,
-            ceiling,
-            unit_ratio: Signal::Requests.unit_ratio(input.size)?,
-        })
-    });
+    let rate = rate.and_then(
+        |RateTarget {
+             signal,
+             limit,
+             ceiling,
+         }| {
+            Some(SignalTarget {
+                signal,
+                limit,
+                ceiling,
+                unit_ratio: signal.unit_ratio(input.size)?,
+            })
+        },
+    );
     let signals: Vec<SignalTarget> = Signal::ALL
         .into_iter()
         .filter_map(|signal| SignalTarget::of(input, target, signal))
@@ -194,7 +201,7 @@ impl SignalTarget {
         let load = load_percent(reading.value, reading.limit, input.desired);
         // The default target is high, and more than that slows down requests.
         let tolerance = match (input.mode, self.signal) {
-            (Mode::Trials, Signal::Cpu) => 0,
+            (Mode::Trials | Mode::InternalTrials, Signal::Cpu) => 0,
             _ => TOLERANCE_PERCENT,
         };
         Some((reading, load > u128::from(100 + tolerance)))

@@ -290,7 +290,7 @@ impl Service<'_> {
                 .is_some_and(|it| it.healthy() > 0)
         });
         let outage = match is_up {
-            true => self.errors(),
+            true => self.overload().or_else(|| self.errors()),
             false => self.is_failing(others).then(|| {
                 Problem::of(
                     key,
@@ -357,6 +357,24 @@ impl Service<'_> {
         })
     }
 
+    fn overload(&self) -> Option<Problem> {
+        let (Scene { observed, now, .. }, key, name) =
+            (self.scene, &self.environment.key, self.name.as_str());
+        let (_, seconds) = observed.visits.of(key).find(|it| it.0 == self.name)?;
+        let span = if self.scene.is_open(Kind::Overloaded, key, name) {
+            SHORT_WINDOW
+        } else {
+            FRESH
+        };
+        let refused = seconds.over(span, now).refused;
+        let detail = || {
+            format!(
+                "{name} gets more requests than it can serve, and {refused} were refused within {span}"
+            )
+        };
+        (refused > 0).then(|| Problem::of(key, name, Kind::Overloaded, detail()))
+    }
+
     fn errors(&self) -> Option<Problem> {
         let (Scene { observed, now, .. }, key, name) =
             (self.scene, &self.environment.key, self.name.as_str());
@@ -367,7 +385,9 @@ impl Service<'_> {
                     .unchanged(&Key::new(Kind::Errors, Some(key), name))
             })?;
         };
-        let Traffic { requests, errors } = match self.scene.is_open(Kind::Errors, key, name) {
+        let Traffic {
+            requests, errors, ..
+        } = match self.scene.is_open(Kind::Errors, key, name) {
             true => still_failing(seconds, now)?,
             false => failing(seconds, now)?,
         };

@@ -58,7 +58,10 @@ impl Tracker {
             // Until then, these say nothing that the others do not.
             !matches!(
                 kind,
-                ProblemKind::Down | ProblemKind::Errors | ProblemKind::Unstable
+                ProblemKind::Down
+                    | ProblemKind::Overloaded
+                    | ProblemKind::Errors
+                    | ProblemKind::Unstable
             )
         });
         all

@@ -137,6 +137,7 @@ kinds! {
         ResourceDown "RESOURCE_DOWN" Critical 25 DATABASE "{subject} of {scope} is down" RESOURCES;
         LoginRefused "LOGIN_REFUSED" Critical 0 DATABASE "{subject} of {scope} refuses its services" WHY;
         Down "DOWN" Critical 30 SERVICE "{subject} of {scope} is down" WHY;
+        Overloaded "OVERLOADED" Critical 20 REQUESTS "{subject} of {scope} is overloaded" WHY;
         Errors "ERRORS" Critical 20 REQUESTS "Most requests to {subject} of {scope} fail" LOGS;
         Unstable "UNSTABLE" Warning 45 SERVICE "{subject} of {scope} fails repeatedly" LOGS;
         Unhealthy "UNHEALTHY" Warning 120 SERVICE "Frontends of {subject} of {scope} are not healthy" WHY;
@@ -195,9 +196,12 @@ impl ProblemKind {
     pub fn topics(self) -> &'static [Topic] {
         match self {
             Self::TimerFailed => &[Topic::Development],
-            Self::Down | Self::Errors | Self::Unstable | Self::Unhealthy | Self::ConfigIgnored => {
-                &[Topic::Development, Topic::Operations]
-            }
+            Self::Down
+            | Self::Overloaded
+            | Self::Errors
+            | Self::Unstable
+            | Self::Unhealthy
+            | Self::ConfigIgnored => &[Topic::Development, Topic::Operations],
             _ => &[Topic::Operations],
         }
     }
@@ -253,6 +257,7 @@ impl ProblemKind {
                 | Self::RouteFailed
                 | Self::ResourceLost
                 | Self::ResourceDown
+                | Self::Overloaded
                 | Self::Errors
                 | Self::Blocked
                 | Self::VolumeFull

@@ -152,3 +152,24 @@ pub(super) fn gives_way(
         })
     })
 }
+
+/// Whether a frontend has stopped because its requests fail.
+pub(super) fn is_healed(
+    before: &State,
+    after: &State,
+    key: &LoadedKey,
+    service: &ServiceName,
+) -> bool {
+    let events = after
+        .events
+        .values()
+        .rev()
+        .take_while(|it| it.index == after.index);
+    events
+        .filter(|it| it.message.contains("while others work"))
+        .any(|event| {
+            before
+                .frontends_of(key)
+                .any(|it| it.service == *service && it.name() == event.subject)
+        })
+}

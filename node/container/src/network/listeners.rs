@@ -26,6 +26,7 @@ const ID: usize = 4;
 const LOCAL_PORT: usize = 4;
 const LOCAL_ADDRESS: usize = 8;
 const PEER_ADDRESS: usize = 24;
+const RECEIVE_QUEUE: usize = 56;
 const INODE: usize = 68;
 /// Size of `struct inet_diag_sockid`.
 const ID_SIZE: usize = 48;
@@ -45,6 +46,19 @@ impl Listeners {
             Protocol::Tcp => self.in_state(libc::IPPROTO_TCP, TCPF_LISTEN),
             Protocol::Udp => self.in_state(libc::IPPROTO_UDP, TCPF_CLOSE),
         }
+    }
+
+    /// Returns each listening TCP socket, and the number of connections that it has not accepted yet.
+    pub(crate) fn queues(&self) -> io::Result<Vec<(SocketAddr, u32)>> {
+        let all = self.dump(libc::IPPROTO_TCP, TCPF_LISTEN)?;
+        all.iter()
+            .map(|it| {
+                Ok((
+                    local_address(it)?,
+                    u32::from_ne_bytes(field(it, RECEIVE_QUEUE)?),
+                ))
+            })
+            .collect()
     }
 
     /// Returns the local addresses of the open TCP connections, including those not accepted yet.

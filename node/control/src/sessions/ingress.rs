@@ -149,6 +149,12 @@ async fn receive_reports(
         }
         let state = context.local_state();
         let observation = IngressObservation {
+            failing: status
+                .load
+                .iter()
+                .filter(|it| it.keeps_failing)
+                .map(|it| FrontendId(it.frontend_id))
+                .collect(),
             holding: status
                 .holding
                 .iter()
@@ -240,6 +246,7 @@ fn observe(
     IngressObservation {
         last_seen: context.now(),
         holding: Default::default(),
+        failing: Default::default(),
         applied_route_version,
         busy_frontends: busy.iter().copied().map(FrontendId).collect(),
         oldest_in_flight_versions: oldest_in_flight_versions(outdated),
@@ -257,6 +264,8 @@ fn traffic(status: &IngressStatus) -> Vec<FrontendTraffic> {
             server_errors: load.server_errors,
             connection_errors: load.connection_errors,
             in_flight: load.in_flight,
+            waiting: load.waiting,
+            refused: load.refused,
             latency: latency.map(|(bucket, count)| (*bucket, *count)).collect(),
         }
     };

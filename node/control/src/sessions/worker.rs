@@ -238,6 +238,7 @@ fn samples(usage: &WorkerUsage) -> Vec<FrontendUsage> {
         cpu_usec: frontend.cpu_usec,
         memory_bytes: frontend.memory_bytes,
         processes: frontend.processes,
+        listen_queue: frontend.listen_queue,
     };
     usage.frontends.iter().map(sample).collect()
 }

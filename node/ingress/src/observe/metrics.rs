@@ -25,6 +25,7 @@ pub(crate) struct RouteMetrics {
     pub(crate) in_flight: u64,
     /// Requests that have no available upstream, and wait for a new route table.
     pub(crate) waiting_for_table: u64,
+    pub(crate) queued: u64,
     /// The releases that have had requests, sorted by their labels.
     pub(crate) releases: Vec<ReleaseMetrics>,
     /// The totals of releases that are no longer in use.
@@ -81,7 +82,7 @@ pub(crate) fn render(
     page.into_text()
 }
 
-const INGRESS_FAMILIES: [Metric; 24] = [
+const INGRESS_FAMILIES: [Metric; 25] = [
     counter(
         "fleet_ingress_requests_total",
         &["code"],
@@ -99,6 +100,12 @@ const INGRESS_FAMILIES: [Metric; 24] = [
         NO_LABELS,
         "requests waiting for a route table with an available frontend",
         |samples, view| scalar(samples, view.routes.waiting_for_table),
+    ),
+    gauge(
+        "fleet_ingress_requests_queued",
+        NO_LABELS,
+        "requests waiting for an overloaded frontend",
+        |samples, view| scalar(samples, view.routes.queued),
     ),
     histogram(
         "fleet_ingress_request_duration_seconds",

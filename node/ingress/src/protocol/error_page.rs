@@ -32,6 +32,7 @@ pub(crate) enum Reason<'a> {
     Maintenance(&'a str),
     /// No upstream became available while the request waited for one.
     NoHealthyUpstream(&'a str),
+    Overloaded(&'a str),
     /// The upstream was reached but sent no valid response.
     BadGateway(&'a str),
     Timeout(&'a str),
@@ -44,7 +45,7 @@ pub(crate) enum Reason<'a> {
 }
 
 /// The values of `reason` in metrics and in the access log.
-pub(crate) const REASON_LABELS: [&str; 15] = [
+pub(crate) const REASON_LABELS: [&str; 16] = [
     "bad_request",
     "method",
     "unknown_host",
@@ -60,6 +61,7 @@ pub(crate) const REASON_LABELS: [&str; 15] = [
     "misdirected",
     "redirected",
     "sign_in",
+    "overloaded",
 ];
 
 /// A response extension that marks an error page for metrics and the access log.
@@ -83,9 +85,10 @@ impl Reason<'_> {
             Self::Forbidden(_) | Self::SignIn(_) => StatusCode::FORBIDDEN,
             Self::TooManyRequests(..) => StatusCode::TOO_MANY_REQUESTS,
             Self::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
-            Self::NoTable | Self::Maintenance(_) | Self::NoHealthyUpstream(_) => {
-                StatusCode::SERVICE_UNAVAILABLE
-            }
+            Self::NoTable
+            | Self::Maintenance(_)
+            | Self::NoHealthyUpstream(_)
+            | Self::Overloaded(_) => StatusCode::SERVICE_UNAVAILABLE,
             Self::BadGateway(_) => StatusCode::BAD_GATEWAY,
             Self::Timeout(_) => StatusCode::GATEWAY_TIMEOUT,
             Self::RequestTimeout => StatusCode::REQUEST_TIMEOUT,
@@ -114,6 +117,7 @@ impl Reason<'_> {
             Self::NoTable
             | Self::Maintenance(_)
             | Self::NoHealthyUpstream(_)
+            | Self::Overloaded(_)
             | Self::BadGateway(_) => UNAVAILABLE,
             Self::Misdirected(_) | Self::Redirected(_) => return None,
         };
@@ -132,6 +136,7 @@ impl Reason<'_> {
             Self::NoTable => ("no_table", None),
             Self::Maintenance(host) => ("maintenance", Some(host)),
             Self::NoHealthyUpstream(host) => ("nobody_healthy", Some(host)),
+            Self::Overloaded(host) => ("overloaded", Some(host)),
             Self::BadGateway(host) => ("bad_gateway", Some(host)),
             Self::Timeout(host) => ("timeout", Some(host)),
             Self::RequestTimeout => ("slow_body", None),
@@ -146,6 +151,7 @@ impl Reason<'_> {
     fn retry_after(self) -> Option<u32> {
         match self {
             Self::NoTable | Self::NoHealthyUpstream(_) => Some(1),
+            Self::Overloaded(_) => Some(5),
             Self::Maintenance(_) => Some(60),
             Self::TooManyRequests(_, seconds) => Some(seconds),
             _ => None,
@@ -167,6 +173,7 @@ impl Reason<'_> {
             Self::NoTable => "This ingress has not received its routes yet.".to_owned(),
             Self::Maintenance(host) => format!("{host} is down for maintenance."),
             Self::NoHealthyUpstream(host) => format!("{host} is temporarily unavailable."),
+            Self::Overloaded(host) => format!("{host} is overloaded. Try again in a moment."),
             Self::BadGateway(host) => format!("The app at {host} did not send a valid response."),
             Self::Timeout(host) => format!("The app at {host} did not respond in time."),
             Self::RequestTimeout => "The request body did not arrive in time.".to_owned(),

@@ -4,25 +4,29 @@
 //! environment's hold timeout. A `RequestGuard` counts the request as in flight at the selected
 //! upstream.
 
+mod admission;
+mod failure;
 pub(crate) mod policy;
 mod response_timeout;
 
-use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use fleet_admission::Ticket;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
+use self::admission::{Pending, Verdict};
+use self::failure::FailedAttempt;
 use self::policy::{Failure, RetryFacts};
 use self::response_timeout::ResponseTimeout;
 use super::Proxy;
-use super::upstream::error::{SendError, UpstreamError};
+use super::upstream::error::SendError;
 use super::upstream::request::UpstreamRequest;
 use super::upstream::{Connection, ConnectionPool, ConnectionRequirements, Exchange, RequestGuard};
 use super::upstream_response::UpstreamResponse;
-use crate::body::{Progress, RequestBody};
+use crate::body::RequestBody;
 use crate::clock::{self, millis, now_ms};
 use crate::limit::retry_budget::RetryBudget;
 use crate::observe::RequestRecord;
@@ -43,6 +47,7 @@ pub(crate) enum ForwardError {
     Forbidden,
     Maintenance,
     NoHealthyUpstream,
+    Overloaded,
     Failed(Failure),
 }
 
@@ -83,6 +88,10 @@ struct RetryState {
     /// Set when the request first waits for a new table.
     hold_deadline: Option<tokio::time::Instant>,
     table_wait: Option<TableWait>,
+    /// When the request began to wait for an overloaded upstream.
+    queued_at: Option<Instant>,
+    /// Of the current attempt.
+    ticket: Option<Ticket>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -109,15 +118,6 @@ enum Attempt {
     Failed(FailedAttempt),
 }
 
-struct FailedAttempt {
-    failure: Failure,
-    /// The request body, unless part of it has been consumed.
-    body: Option<RequestBody>,
-    /// Only this connection is unusable: it had been idle, or it refused an HTTP/2 stream. The
-    /// failure does not count against the upstream, which may be tried again.
-    is_stale_connection: bool,
-}
-
 impl Attempts<'_> {
     /// Tries upstreams until one responds or no further attempt is allowed.
     pub(crate) async fn run(
@@ -137,8 +137,18 @@ impl Attempts<'_> {
         // Whether the request may be sent again after an upstream may have received it: it is
         // idempotent and has no body.
         let retryable = is_safe(Failure::Unreachable);
+        let is_exempt = admission::is_exempt(outgoing, &body);
         loop {
-            let (guard, started_at) = self.choose(&mut state, outgoing).await?;
+            let (guard, mut started_at, now) = self.choose(&mut state, outgoing).await?;
+            if !is_exempt {
+                state.ticket = guard.upstream.gate.update(now, |it| it.admit(now));
+                if state.ticket.is_none() {
+                    if !Box::pin(state.wait_in_queue(&guard, self.proxy.started)).await? {
+                        continue;
+                    }
+                    started_at = clock::now();
+                }
+            }
             record.upstream_chosen(guard.upstream.id, &guard.upstream.stats, || guard.service());
             let id = guard.upstream.id;
             if !std::mem::replace(&mut state.has_added_to_budget, true) {
@@ -182,7 +192,7 @@ impl Attempts<'_> {
         &self,
         state: &mut RetryState,
         outgoing: &UpstreamRequest<'_>,
-    ) -> Result<(RequestGuard, Instant), ForwardError> {
+    ) -> Result<(RequestGuard, Instant, u64), ForwardError> {
         loop {
             let now = clock::now();
             let now_ms = millis(now.duration_since(self.proxy.started));
@@ -206,7 +216,7 @@ impl Attempts<'_> {
                     if let Some(table_wait) = &mut state.table_wait {
                         table_wait.changes = None;
                     }
-                    return Ok((guard, now));
+                    return Ok((guard, now, now_ms));
                 }
                 // The retries are used up, but the last attempt reached no upstream, so the request
                 // can wait for a new table.
@@ -238,6 +248,13 @@ impl Attempts<'_> {
         state: &RetryState,
     ) -> Attempt {
         let (dialer, started_at) = (&self.proxy.dialer, requirements.now);
+        let mut pending = Pending {
+            guard: &guard,
+            request: outgoing,
+            ticket: state.ticket,
+            started: self.proxy.started,
+            is_connected: false,
+        };
         let can_fail_over = || state.reserve_retry(&guard, now_ms(self.proxy.started));
         let connection = Connection::get(&guard.upstream, requirements, dialer, &can_fail_over);
         let mut connection = match connection.await {
@@ -249,10 +266,14 @@ impl Attempts<'_> {
                         .upstream
                         .attempt_ended(Outcome::Failed, now_ms(self.proxy.started));
                 }
+                pending.failed(now_ms(self.proxy.started));
                 return Attempt::Failed(FailedAttempt::not_sent(body));
             }
         };
-        guard.upstream.attempt_started();
+        pending.is_connected = true;
+        if state.queued_at.is_none() {
+            guard.upstream.attempt_started();
+        }
         connection.start_request(outgoing, body);
         let (head, body_timeout) = (guard.response_timeout(), self.proxy.timeouts.body);
         let timeout = ResponseTimeout {
@@ -273,7 +294,9 @@ impl Attempts<'_> {
         let now = millis(ended_at.duration_since(self.proxy.started));
         let error = match result {
             Ok(head) => {
-                let (status, latency) = (head.status.as_u16(), ended_at.duration_since(started_at));
+                pending.responded(head.status, now);
+                let latency = ended_at.duration_since(state.queued_at.unwrap_or(started_at));
+                let status = head.status.as_u16();
                 guard
                     .upstream
                     .attempt_ended(Outcome::Responded { status, latency }, now);
@@ -285,6 +308,9 @@ impl Attempts<'_> {
             }
             Err(error) => error,
         };
+        if !matches!(error, SendError::TimedOut) {
+            pending.failed(now);
+        }
         let (failed, upstream_at_fault) = match error {
             SendError::NotSent(body) if connection.reused => return Attempt::NotSent(body),
             SendError::NotSent(body) => (FailedAttempt::not_sent(body), true),
@@ -312,73 +338,29 @@ impl Attempts<'_> {
     }
 }
 
-/// Returns the kind of failure, and whether the client caused it.
-fn classify(error: &UpstreamError) -> (Failure, bool) {
-    let timed_out = |error: &io::Error| error.kind() == io::ErrorKind::TimedOut;
-    match error {
-        UpstreamError::Client(_) => (Failure::Malformed, true),
-        UpstreamError::Malformed(_) => (Failure::Malformed, false),
-        // The kernel closed the connection because the peer acknowledged nothing.
-        UpstreamError::Io(error) if timed_out(error) => (Failure::Unreachable, false),
-        UpstreamError::Io(_) | UpstreamError::Ended => (Failure::ClosedEarly, false),
-        UpstreamError::Http2(error) if error.is_user() => (Failure::Malformed, true),
-        UpstreamError::Http2(error) if error.is_parse() => (Failure::Malformed, false),
-        UpstreamError::Http2(error) => {
-            let cause = std::error::Error::source(error);
-            let cause = cause.and_then(|cause| cause.downcast_ref::<io::Error>());
-            match cause.is_some_and(timed_out) {
-                true => (Failure::Unreachable, false),
-                false => (Failure::ClosedEarly, false),
+impl RetryState {
+    /// Waits for a ticket. Returns false if the caller should select again.
+    async fn wait_in_queue(
+        &mut self,
+        guard: &RequestGuard,
+        started: Instant,
+    ) -> Result<bool, ForwardError> {
+        let since = *self.queued_at.get_or_insert_with(|| {
+            // Autoscaling follows the demand, including what is refused.
+            guard.upstream.attempt_started();
+            clock::now()
+        });
+        match admission::wait(guard, started, millis(since.duration_since(started))).await {
+            Verdict::Admitted(ticket) => self.ticket = Some(ticket),
+            Verdict::SelectAgain => {}
+            Verdict::Refused => {
+                guard.upstream.load.count_refused();
+                return Err(ForwardError::Overloaded);
             }
         }
-    }
-}
-
-impl FailedAttempt {
-    fn not_sent(body: RequestBody) -> Self {
-        Self {
-            failure: Failure::NotConnected,
-            body: Some(body),
-            is_stale_connection: false,
-        }
+        Ok(self.ticket.is_some())
     }
 
-    /// Classifies `error`. Also returns whether the failure counts against the upstream.
-    fn from_error(
-        error: &UpstreamError,
-        reused: bool,
-        progress: Option<&Progress>,
-    ) -> (Self, bool) {
-        let (failure, mut by_client) = classify(error);
-        // Also check the request body, because hyper's HTTP/2 errors do not show whether the client
-        // or the upstream failed.
-        by_client |= progress.is_some_and(|body| body.has_failed() || body.is_too_large());
-        let maybe_stale = [Failure::ClosedEarly, Failure::Malformed].contains(&failure);
-        let is_stale_connection = reused && maybe_stale && !by_client;
-        let failed = Self {
-            // Unparsable bytes on a reused connection may be left over from the previous response.
-            failure: if is_stale_connection {
-                Failure::ClosedEarly
-            } else {
-                failure
-            },
-            body: None,
-            is_stale_connection,
-        };
-        (failed, !is_stale_connection && !by_client)
-    }
-
-    /// A failure after which the request must not be retried.
-    fn not_retryable(failure: Failure) -> Self {
-        Self {
-            failure,
-            body: None,
-            is_stale_connection: false,
-        }
-    }
-}
-
-impl RetryState {
     fn record_failure(&mut self, id: UpstreamId, failed: &FailedAttempt) {
         self.retry_pending = true;
         self.delivered_attempts += u32::from(failed.failure != Failure::NotConnected);
@@ -488,6 +470,7 @@ impl ForwardError {
             Self::NoTable => Reason::NoTable,
             Self::Forbidden => Reason::Forbidden(host),
             Self::Maintenance => Reason::Maintenance(host),
+            Self::Overloaded => Reason::Overloaded(host),
             Self::NoHealthyUpstream | Self::Failed(Failure::NotConnected) => {
                 Reason::NoHealthyUpstream(host)
             }

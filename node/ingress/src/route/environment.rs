@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::affinity::AffinityCookies;
 use super::caches::Caches;
+use super::quick_urls::QuickUrls;
 use super::rule::Rule;
 use super::upstream::{Connections, Upstream, UpstreamId, UpstreamKey, upstream_key};
 use super::{EnvironmentKey, InvalidRoutes, canary::Split};
@@ -52,6 +53,8 @@ pub(crate) struct Environment<C> {
     pub(crate) retry_budget: Arc<RetryBudget>,
     /// Shared by all revisions of the environment.
     pub(crate) usage: Arc<EnvironmentUsage>,
+    /// Shared by all revisions of the environment.
+    pub(crate) quick_urls: Arc<QuickUrls>,
     /// A newer table has replaced or removed this revision.
     superseded: AtomicBool,
     /// Cancelled after `superseded` is set.
@@ -96,6 +99,7 @@ impl<C: Connections> Environment<C> {
         let mut pools = Vec::with_capacity(routes.pools.len());
         for (pool, allowlist) in all_pools(&routes).zip(allowlists) {
             let mut upstreams = Vec::with_capacity(pool.backends.len());
+            let overloaded = previous.and_then(|it| it.overloaded_upstream(&pool.service));
             for backend in &pool.backends {
                 let (id, (address, protocol)) =
                     (backend.frontend_id, parse_backend(&key, backend)?);
@@ -107,6 +111,9 @@ impl<C: Connections> Environment<C> {
                 upstreams.push(existing.cloned().unwrap_or_else(|| {
                     let stats = stats(release_of(&routes, id));
                     let upstream = Arc::new(Upstream::new(id, address, protocol, stats));
+                    overloaded
+                        .iter()
+                        .for_each(|it| upstream.gate.inherit(&it.gate));
                     created.insert(upstream_key, Arc::clone(&upstream));
                     upstream
                 }));
@@ -148,6 +155,8 @@ impl<C: Connections> Environment<C> {
             since_route_version,
             retry_budget,
             usage,
+            quick_urls: previous
+                .map_or_else(|| QuickUrls::new().into(), |it| Arc::clone(&it.quick_urls)),
             superseded: AtomicBool::new(false),
             superseded_signal: CancellationToken::new(),
             requests_in_flight: Sharded::new(),
@@ -156,6 +165,18 @@ impl<C: Connections> Environment<C> {
 }
 
 impl<C> Environment<C> {
+    fn overloaded_upstream(&self, service: &str) -> Option<&Arc<Upstream<C>>> {
+        let pools = self
+            .routes
+            .pools
+            .iter()
+            .zip(&self.pools)
+            .filter(|(it, _)| it.service == service);
+        pools
+            .flat_map(|(_, it)| &it.upstreams)
+            .find(|it| it.gate.waiting() > 0)
+    }
+
     /// Counts a request or connection that has failed because no upstream of a pool answered.
     pub(crate) fn count_unanswered(&self, pool: usize) {
         self.pools[pool].unanswered.fetch_add(1, Ordering::Relaxed);

@@ -37,6 +37,7 @@ struct Counters {
     client_errors: AtomicU64,
     server_errors: AtomicU64,
     connection_errors: AtomicU64,
+    refused: AtomicU64,
     histogram: [AtomicU32; BUCKETS],
 }
 
@@ -47,6 +48,10 @@ impl Load {
 
     pub(crate) fn count_sent(&self) {
         self.0.local().sent.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count_refused(&self) {
+        self.0.local().refused.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn count(&self, outcome: Outcome) {
@@ -78,6 +83,7 @@ impl Load {
         let mut histogram = [0u32; BUCKETS];
         for counters in self.0.iter() {
             report.sent += take(&counters.sent);
+            report.refused += take(&counters.refused);
             report.connection_errors += take(&counters.connection_errors);
             let requests = take(&counters.requests);
             if requests == 0 {
@@ -111,6 +117,7 @@ impl Default for Counters {
             client_errors: AtomicU64::new(0),
             server_errors: AtomicU64::new(0),
             connection_errors: AtomicU64::new(0),
+            refused: AtomicU64::new(0),
             histogram: [const { AtomicU32::new(0) }; BUCKETS],
         }
     }

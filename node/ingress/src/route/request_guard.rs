@@ -70,7 +70,7 @@ pub(crate) struct RequestGuard<C: Connections> {
     pool: usize,
     /// The upstream's index in the pool.
     index: usize,
-    chosen_by_cookie: bool,
+    pub(crate) chosen_by_cookie: bool,
     /// The number that the client has just drawn in a canary.
     drawn: Option<u8>,
     /// A WebSocket or an event stream.
@@ -222,6 +222,24 @@ impl<C: Connections> RequestGuard<C> {
             .is_some_and(|it| it.count_failure(self.index))
         {
             self.report_due.notify_one();
+        }
+    }
+
+    /// Compares a failed request with those of the other upstreams of the release.
+    pub(crate) fn blame(&self, now_ms: u64) {
+        let own = &self.upstream;
+        let others = self.environment.pools[self.pool]
+            .upstreams
+            .iter()
+            .filter(|it| it.id != own.id && Arc::ptr_eq(&it.stats, &own.stats));
+        let others = others
+            .map(|it| (it.gate.waiting() == 0 && !it.is_ejected(now_ms)).then_some(&it.outlier));
+        if own.outlier.record_failure(others, now_ms) {
+            own.stats.count_ejection();
+            tracing::warn!(
+                frontend = own.id,
+                "ejected a frontend that fails while others work"
+            );
         }
     }
 

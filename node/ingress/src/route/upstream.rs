@@ -12,8 +12,10 @@ use fleet_proto::internal::FrontendLoad;
 use fleet_proto::internal::backend::Protocol;
 
 use super::ejection::Ejection;
+use super::gate::Gate;
 use super::load::{Load, Outcome};
 use super::load_balancing::{self, Availability, Candidate};
+use super::outlier::Outlier;
 use crate::observe::RequestStats;
 use crate::shards::Padded;
 
@@ -48,6 +50,8 @@ pub(crate) struct Upstream<C> {
     pub(crate) protocol: Protocol,
     pub(crate) connections: C,
     pub(crate) load: Load,
+    pub(crate) gate: Gate,
+    pub(crate) outlier: Outlier,
     /// The counters of the upstream's release.
     pub(crate) stats: Arc<RequestStats>,
     in_flight: Padded<AtomicU64>,
@@ -78,6 +82,8 @@ impl<C: Connections> Upstream<C> {
             protocol,
             connections: C::default(),
             load: Load::new(),
+            gate: Gate::default(),
+            outlier: Outlier::default(),
             stats,
             in_flight: Padded::default(),
             long_lived: AtomicU64::new(0),
@@ -95,9 +101,12 @@ impl<C: Connections> Upstream<C> {
             frontend_id: self.id,
             in_flight: self.in_flight(),
             ejected: self.is_ejected(now_ms),
+            keeps_failing: self.outlier.keeps_failing(now_ms),
+            waiting: self.gate.waiting() as u64,
             ..self.load.take()
         };
-        let counted = load.sent > 0 || load.requests > 0 || load.connection_errors > 0;
+        let counted =
+            load.sent > 0 || load.requests > 0 || load.connection_errors > 0 || load.refused > 0;
         (counted || load.in_flight > 0 || load.ejected).then_some(load)
     }
 
@@ -106,7 +115,7 @@ impl<C: Connections> Upstream<C> {
     }
 
     pub(crate) fn is_ejected(&self, now_ms: u64) -> bool {
-        now_ms < self.ejected_until_ms.load(Ordering::Relaxed)
+        now_ms < self.ejected_until_ms.load(Ordering::Relaxed) || self.outlier.is_ejected(now_ms)
     }
 
     pub(crate) fn is_withdrawn(&self) -> bool {
@@ -129,11 +138,16 @@ impl<C: Connections> Upstream<C> {
             in_flight: all.saturating_sub(long_lived),
             long_lived,
             availability,
-            weight: self.slow_start_weight(now_ms),
+            // A cold upstream is better than a queue.
+            weight: if self.gate.waiting() > 0 {
+                0
+            } else {
+                self.slow_start_weight(now_ms)
+            },
         }
     }
 
-    /// Counts an attempt for which a connection was established.
+    /// Counts an attempt that has a connection, or waits at the gate.
     pub(crate) fn attempt_started(&self) {
         self.load.count_sent();
     }

@@ -26,6 +26,7 @@ use super::tls::certificates::TestCertificate;
 /// - `/blocked` waits for `unblock`.
 /// - `/echo` streams the request body back.
 /// - `/count` returns the number of body bytes and the number of trailers.
+/// - `/work` takes 100 ms of its only worker, and `/slow` a second without one.
 /// - `/large` returns 32 KiB.
 /// - `/events` sends one event, and another after `unblock`.
 /// - `/break` aborts the connection.
@@ -54,6 +55,7 @@ struct Inner {
     /// Ends the current connections, but not later ones.
     disconnected: Notify,
     tasks: TaskTracker,
+    worker: tokio::sync::Mutex<()>,
 }
 
 #[derive(Clone, Debug)]
@@ -84,6 +86,7 @@ impl MockUpstream {
             killed: CancellationToken::new(),
             disconnected: Notify::new(),
             tasks: TaskTracker::new(),
+            worker: tokio::sync::Mutex::default(),
         });
         let accept_task = tokio::spawn(accept(listener, protocol, Arc::clone(&inner)));
         let accept_task = Some(AbortOnDropHandle::new(accept_task));
@@ -249,6 +252,11 @@ async fn respond(
             let mut unblocked = inner.unblocked.subscribe();
             let _ = unblocked.wait_for(|unblocked| *unblocked).await;
         }
+        "/work" => {
+            let _worker = inner.worker.lock().await;
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        }
+        "/slow" => tokio::time::sleep(std::time::Duration::from_secs(1)).await,
         "/events" => {
             let mut unblocked = inner.unblocked.subscribe();
             let first = futures::stream::once(async { "data: one\n\n" });

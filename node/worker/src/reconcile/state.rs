@@ -125,6 +125,20 @@ impl WorkerState {
             .map(|(id, _)| *id)
     }
 
+    /// Returns the autoscaled frontends that other services may call, each with its port on the node
+    /// unless it has a network of its own.
+    pub(crate) fn servers(&self) -> BTreeMap<FrontendId, Option<u16>> {
+        let all = self
+            .frontends
+            .iter()
+            .filter(|(_, it)| !it.assignment.has_fixed_count && !it.assignment.drain.is_zero());
+        all.filter_map(|(id, it)| match it.assignment.has_own_network() {
+            true => Some((*id, None)),
+            false => Some((*id, Some(it.ports.main?))),
+        })
+        .collect()
+    }
+
     pub(crate) fn priorities(&self) -> impl Iterator<Item = (FrontendId, Priority)> {
         self.frontends
             .iter()

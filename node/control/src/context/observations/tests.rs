@@ -179,6 +179,7 @@ fn only_measurements_of_autoscaled_services_wake_the_planner() {
         cpu_usec: at,
         memory_bytes: 1,
         processes: 1,
+        listen_queue: 0,
     };
     let wakes = || observations.wait_for_measurement().now_or_never().is_some();
     let mut state = state("plain");

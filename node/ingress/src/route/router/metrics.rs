@@ -33,6 +33,10 @@ impl<C: Connections> Router<C> {
             table_age: state.applied_at.map(|applied| applied.elapsed()),
             upstreams: frontends.len() as u64,
             ejected,
+            queued: state
+                .all_upstreams()
+                .map(|it| it.gate.waiting() as u64)
+                .sum(),
             cache_bytes: self
                 .current
                 .load()

@@ -1,0 +1,87 @@
+//! Replaces a frontend that keeps failing beside working ones. From format level 5.
+//!
+//! If all fail, the cause is elsewhere, and a replacement might not even start.
+
+use std::collections::BTreeSet;
+
+use super::{Draft, Observations, Reconciler, restart::refusals_without, shut_down};
+use crate::{
+    Time,
+    cluster::format::FormatLevel,
+    ids::{FrontendId, ServiceName},
+    process::{
+        frontend::{Frontend, Phase},
+        health::STABLE_AFTER,
+    },
+    scaling::MAX_SAMPLE_AGE,
+    time::Millis,
+};
+
+/// How long a frontend may fail its check while another passes it.
+const UNHEALTHY_FOR: Millis = Millis::seconds(30);
+
+/// Returns the frontends that an ingress has ejected repeatedly.
+pub(super) fn failing(observations: &Observations, now: Time) -> BTreeSet<FrontendId> {
+    let reports = observations.ingresses.values().flat_map(|it| it.values());
+    let fresh = reports.filter(|it| now.since(it.last_seen) <= MAX_SAMPLE_AGE);
+    fresh.flat_map(|it| &it.failing).copied().collect()
+}
+
+pub(super) fn plan(
+    reconciler: &Reconciler<'_>,
+    service: &ServiceName,
+    failing: &BTreeSet<FrontendId>,
+    draft: &mut Draft,
+) -> Option<()> {
+    let Reconciler {
+        state,
+        key,
+        loaded,
+        environment,
+        ..
+    } = *reconciler;
+    let group = state.group(key, service)?;
+    let is_unhealthy = |it: &Frontend| it.observed.phase == Phase::Unhealthy;
+    let suspects = group
+        .not_healthy()
+        .chain(failing.iter().copied())
+        .filter_map(|id| state.frontends.get(&id));
+    let broken = suspects
+        .filter(|it| {
+            (&it.loaded, &it.service) == (key, service) && (is_unhealthy(it) || it.healthy())
+        })
+        .min_by_key(|it| it.observed.since)?;
+    let all = || {
+        state
+            .frontends_of(key)
+            .filter(|it| it.service == *service && it.is_live())
+    };
+    // A rollout judges its own frontends, and a queue worker may fail its check because of a long job.
+    (state.format_level() >= FormatLevel::V5
+        && !environment.settings.keeps_broken
+        && !state.is_rolling(&key.environment)
+        && state.accepts_connections(key, service) == Some(true)
+        && all().all(|it| {
+            it.holds_slot()
+                && it.observed.phase >= Phase::Healthy
+                && !draft.steps.contains_key(&it.id)
+        })
+        && group.live() >= reconciler.desired_count(service))
+    .then_some(())?;
+    let working = all().filter(|it| it.healthy() && !failing.contains(&it.id));
+    let works_since = working.map(|it| it.observed.since).min()?;
+    let (due, why) = match is_unhealthy(broken) {
+        true => (
+            works_since.max(broken.observed.since).plus(UNHEALTHY_FOR),
+            "it fails its health check while others pass it",
+        ),
+        false => (Time(0), "its requests fail while others work"),
+    };
+    let last_replacement = all()
+        .map(|it| it.placed_at)
+        .filter(|it| *it > loaded.since)
+        .max();
+    let due = last_replacement.map_or(due, |it| due.max(it.plus(STABLE_AFTER)));
+    (draft.has_come(due) && refusals_without(reconciler, service, &[broken], draft.now).is_empty())
+        .then(|| shut_down(broken, why, draft))
+}

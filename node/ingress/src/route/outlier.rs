@@ -1,0 +1,129 @@
+//! Ejects an upstream that fails requests while the others of its release serve theirs.
+//!
+//! What fails everywhere ejects nothing, so a guard still sees the errors of a bad release. Concurrent
+//! updates can lose an outcome, which only delays a decision.
+
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+
+/// So many failures in a row, or [`MANY`] among the last 32 outcomes, are suspect.
+const IN_A_ROW: u32 = 5;
+const MANY: u32 = 12;
+/// The first ejection. Each further one adds as much, up to [`MAX_STEPS`] times.
+const STEP_MS: u64 = 10_000;
+const MAX_STEPS: u32 = 3;
+
+#[derive(Debug, Default)]
+pub(crate) struct Outlier {
+    /// The last outcomes, the newest in the lowest bit. A set bit is a failure.
+    outcomes: AtomicU32,
+    succeeded_ms: AtomicU64,
+    /// The first of those failures, or the last ejection.
+    failing_since_ms: AtomicU64,
+    /// The ejections since it last had no failures.
+    ejections: AtomicU32,
+    until_ms: AtomicU64,
+}
+
+impl Outlier {
+    pub(super) fn is_ejected(&self, now_ms: u64) -> bool {
+        now_ms < self.until_ms.load(Relaxed)
+    }
+
+    /// Whether it has failed again after an ejection.
+    pub(super) fn keeps_failing(&self, now_ms: u64) -> bool {
+        self.is_ejected(now_ms) && self.ejections.load(Relaxed) > 1
+    }
+
+    pub(crate) fn record_success(&self, now_ms: u64) {
+        self.succeeded_ms.store(now_ms, Relaxed);
+        self.outcomes
+            .store(self.outcomes.load(Relaxed) << 1, Relaxed);
+    }
+
+    /// Returns whether this ejects it. `others` has `None` for each that could take no more requests.
+    pub(super) fn record_failure<'a>(
+        &self,
+        others: impl Iterator<Item = Option<&'a Self>>,
+        now_ms: u64,
+    ) -> bool {
+        if self.is_ejected(now_ms) {
+            return false;
+        }
+        let outcomes = self.outcomes.load(Relaxed) << 1 | 1;
+        self.outcomes.store(outcomes, Relaxed);
+        if outcomes == 1 {
+            self.failing_since_ms.store(now_ms, Relaxed);
+            self.ejections.store(0, Relaxed);
+        }
+        if outcomes.trailing_ones() < IN_A_ROW && outcomes.count_ones() < MANY {
+            return false;
+        }
+        let works = |it: &Self| {
+            it.outcomes.load(Relaxed).count_ones() * 4 <= outcomes.count_ones()
+                && it.succeeded_ms.load(Relaxed) > self.failing_since_ms.load(Relaxed)
+        };
+        let (all, working) = others.fold((1, 0), |(all, working), it| {
+            (all + 1, working + usize::from(it.is_some_and(works)))
+        });
+        let until_ms =
+            now_ms + STEP_MS * u64::from((self.ejections.load(Relaxed) + 1).min(MAX_STEPS));
+        // Half of the upstreams stay, and only one of several threads counts the ejection.
+        let ejects = working * 2 >= all && self.until_ms.swap(until_ms, Relaxed) <= now_ms;
+        if ejects {
+            self.ejections.fetch_add(1, Relaxed);
+            self.failing_since_ms.store(now_ms, Relaxed);
+        }
+        ejects
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Sends a request each 10 ms for 25 s, in turn. Returns the failures, and which upstreams keep failing.
+    fn run(fails: impl Fn(usize, u64) -> bool) -> (u32, [bool; 3]) {
+        let (all, mut failures): ([Outlier; 3], _) = Default::default();
+        for (index, now) in (0..3).cycle().zip((0..25_000).step_by(10)) {
+            match &all[index] {
+                it if it.is_ejected(now) => {}
+                it if fails(index, now) => {
+                    failures += 1;
+                    it.record_failure([1, 2].into_iter().map(|it| all.get((index + it) % 3)), now);
+                }
+                it => it.record_success(now),
+            }
+        }
+        (failures, all.map(|it| it.keeps_failing(25_000)))
+    }
+
+    #[test]
+    fn only_a_lasting_failure_beside_working_upstreams_is_reported() {
+        assert_eq!(run(|index, _| index == 0), (6, [true, false, false]));
+        assert_eq!(
+            run(|index, now| index == 0 && now % 60 == 0),
+            (13, [true, false, false]),
+            "half of its requests"
+        );
+        assert_eq!(
+            run(|index, now| index == 0 && now < 5_000),
+            (5, [false; 3]),
+            "it has recovered"
+        );
+        assert_eq!(
+            run(|_, now| now >= 5_000),
+            (2_000, [false; 3]),
+            "the database is down"
+        );
+        assert_eq!(
+            run(|_, now| now % 20 == 0),
+            (1_250, [false; 3]),
+            "a broken page"
+        );
+        assert_eq!(
+            run(|index, _| index > 0).1,
+            [false; 3],
+            "one cannot take all requests"
+        );
+    }
+}

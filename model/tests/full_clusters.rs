@@ -214,9 +214,7 @@ fn a_release_that_has_grown_too_much_is_rolled_back() {
     assert_eq!(fleet.healthy("web").len(), 4);
 }
 
-#[test]
-fn staging_gives_way_when_a_node_is_lost_and_returns_with_it() {
-    let mut fleet = measured(3, 250, 3);
+fn deploy_staging(fleet: &mut Fleet) {
     let staging = environment("shop/staging");
     fleet.commit(Command::CreateEnvironment {
         app: prod().app,
@@ -228,6 +226,20 @@ fn staging_gives_way_when_a_node_is_lost_and_returns_with_it() {
         reference: Some("aaaa111".to_owned()),
         force: false,
     });
+}
+
+#[test]
+fn an_estimate_does_not_fail_the_first_deploy_of_staging() {
+    let mut fleet = measured(1, 250, 2);
+    deploy_staging(&mut fleet);
+    fleet.advance(120);
+    assert_eq!(fleet.healthy("web").len(), 4);
+}
+
+#[test]
+fn staging_gives_way_when_a_node_is_lost_and_returns_with_it() {
+    let mut fleet = measured(3, 250, 3);
+    deploy_staging(&mut fleet);
     let counts = |fleet: &mut Fleet| {
         fleet.advance(120);
         let (own, others): (Vec<Frontend>, _) = fleet

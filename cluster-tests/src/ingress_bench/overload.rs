@@ -133,6 +133,8 @@ async fn visit(proxy: SocketAddr, number: usize) -> Outcome {
                 0.5
             };
     }
+    // Collecting the results would delay the last visitors of the other runs.
+    sleep_until(start + Duration::from_secs_f64(SECONDS[2] + 1.0)).await;
     let visits = visits.join_all().await;
     let served = visits
         .iter()

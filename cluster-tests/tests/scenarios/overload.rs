@@ -114,7 +114,7 @@ async fn deploy(services: &str) -> Result<(Cluster, Project)> {
 async fn until_shown(app: &Project, command: &str, text: &str) -> Result<()> {
     wait::until_within(text, DEADLINE, async || {
         let output = app.cli.run(&Vec::from_iter(command.split(' '))).await?;
-        ensure!(output.contains(text), "{output}");
+        ensure!(output.stdout.contains(text), "{output}");
         Ok(())
     })
     .await

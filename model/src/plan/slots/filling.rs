@@ -262,12 +262,24 @@ impl Vacancy<'_> {
         }
     }
 
-    /// An estimate keeps no service down, and no outdated frontend running.
+    /// An estimate keeps no service or environment down, and no outdated frontend running.
     fn may_overcommit(&self, state: &State, slot: u32) -> bool {
         let (key, service) = (self.key, self.service);
         placement::is_indispensable(state, key, service)
             || room::replaces_its_like(state, key, service)
             || self.is_restarted(state, slot)
+            || self.starts_environment(state, slot)
+    }
+
+    /// Others may use far less than they have requested. If not, the kernel kills these frontends first.
+    fn starts_environment(&self, state: &State, slot: u32) -> bool {
+        let key = &self.key.environment;
+        !state.is_production(key)
+            && state.is_rolling(key)
+            && state
+                .environments
+                .get(key)
+                .is_some_and(|it| it.active.is_none() && slot <= it.settings.limits.min)
     }
 
     fn is_restarted(&self, state: &State, slot: u32) -> bool {

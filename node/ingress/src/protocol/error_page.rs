@@ -338,6 +338,7 @@ mod tests {
             Reason::Misdirected(host),
             Reason::Redirected(host),
             Reason::SignIn(host),
+            Reason::Overloaded(host),
         ];
         let info = reasons.map(|reason| {
             let page = page(reason, &HeaderMap::new());

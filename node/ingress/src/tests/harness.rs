@@ -286,3 +286,8 @@ pub(super) fn pool(release: &str, upstreams: &[&MockUpstream]) -> wire::ReleaseP
         ..wire::ReleasePool::default()
     }
 }
+
+/// Stands for the work of an app, and synchronises nothing.
+pub(super) async fn work_for(milliseconds: u64) {
+    tokio::time::sleep(Duration::from_millis(milliseconds)).await;
+}

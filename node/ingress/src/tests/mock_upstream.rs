@@ -254,9 +254,9 @@ async fn respond(
         }
         "/work" => {
             let _worker = inner.worker.lock().await;
-            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+            super::harness::work_for(100).await;
         }
-        "/slow" => tokio::time::sleep(std::time::Duration::from_secs(1)).await,
+        "/slow" => super::harness::work_for(1_000).await,
         "/events" => {
             let mut unblocked = inner.unblocked.subscribe();
             let first = futures::stream::once(async { "data: one\n\n" });

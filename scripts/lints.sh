@@ -15,7 +15,7 @@ quick_lints() {
     step_with "pages: types, lints, format" npm --prefix node/dashboard run --silent --no-update-notifier check
     local typed=(scripts/*.py cluster-tests/compat/*.py cluster-tests/compat/v3/*.py cluster-tests/src/data_bench/app.py
         cluster-tests/tests/scenarios/moves/ledger.py
-        cluster-tests/fixtures/{api/openapi,cloudflare_api,diary/diary,diary/load,mail_server,pages/pages,peer,routes/server,versions/versions}.py)
+        cluster-tests/fixtures/{api/openapi,busy/busy,cloudflare_api,diary/diary,diary/load,mail_server,pages/pages,peer,routes/server,versions/versions}.py)
     local orders=(examples/orders/*.py cluster-tests/tests/scenarios/pairs/*.py) # apart, because both have an api.py
     local format_4=(cluster-tests/compat/{fixture,v4/stored}.py) # and format 3 has a stored.py
     if has_python_module pyflakes mypy; then

@@ -9,7 +9,7 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 
 const DEADLINE: Duration = Duration::from_secs(300);
 /// A frontend serves 20 requests per second.
-const SERVER: &str = "command: [/usr/bin/python3, -IB, app.py], port: 8000";
+const SERVER: &str = "command: [/usr/bin/python3, -IB, busy.py], port: 8000";
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]

@@ -76,16 +76,19 @@ async fn an_internal_service_that_waits_grows() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_erring_frontend_of_three_fails_few_requests_and_is_replaced() -> Result<()> {
-    heal("/err").await
+    eprintln!("{} requests have failed", heal("/err").await?);
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn a_deadlocked_frontend_that_passes_its_check_is_replaced() -> Result<()> {
-    heal("/hang").await
+    eprintln!("{} requests have failed", heal("/hang").await?);
+    Ok(())
 }
 
-async fn heal(fault: &str) -> Result<()> {
+/// Returns the number of failed requests.
+async fn heal(fault: &str) -> Result<u32> {
     let (cluster, app) = deploy(&format!("www: {{{SERVER}, scale: 3}}")).await?;
     let visitors = Visitors::at(20);
     let story = async {
@@ -97,10 +100,9 @@ async fn heal(fault: &str) -> Result<()> {
     };
     visitors.during(&cluster, "/page", story).await?;
     let failed = visitors.failed.load(Relaxed);
-    eprintln!("{fault}: {failed} requests have failed");
     // A busy machine sends requests in bursts, of which several can reach it before its first error.
     ensure!(failed <= 60);
-    cluster.end()
+    cluster.end().map(|()| failed)
 }
 
 async fn deploy(services: &str) -> Result<(Cluster, Project)> {

@@ -217,6 +217,7 @@ impl World {
                     || it.quarantined_until() > Some(self.clocks.cluster)
             }) || it.ingress.table.route_version != state.route_version
                 || !it.ingress.held.is_empty()
+                || it.ingress.requests.iter().any(|it| it.fails)
         });
         // A frontend may move when the pause after the last move ends.
         let mut later = state.clone();

@@ -49,7 +49,7 @@ pub struct Request {
     version: u64,
     ends: Time,
     /// Its frontend passes its checks, but is broken.
-    fails: bool,
+    pub fails: bool,
 }
 
 impl Table {

@@ -42,6 +42,14 @@ pub(super) fn plan(
             }
             Phase::Complete { .. } | Phase::Failed { .. } => None,
         };
+        // The end of a rollback restores the counts, so the planned withdrawals are outdated.
+        if step == Some(Advance::Reverted) {
+            for (key, _) in state.loaded_in(&rollout.environment) {
+                for frontend in state.frontends_of(key) {
+                    draft.steps.remove(&frontend.id);
+                }
+            }
+        }
         if let Some(step) = step {
             draft.commands.push(Command::AdvanceRollout {
                 environment: rollout.environment.clone(),

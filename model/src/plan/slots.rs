@@ -347,12 +347,12 @@ fn reconcile_slot(
     // frontends, as long as only stuck slots (see `stuck_slots`) cause the shortage.
     let now = draft.now;
     let stuck = |f: &Frontend| {
-        // A rollout without room counts on each healthy frontend for its minimum.
+        // A rollout counts on each healthy frontend for its minimum.
         let state = reconciler.state;
         let is_needed = || {
             state.is_rolling(&f.loaded.environment)
                 && !placement::must_leave(state, f)
-                && placement::lacks_capacity(state, &f.loaded, &f.service)
+                
         };
         if being_replaced(f) && !is_needed() {
             reconciler.stuck_slots(&f.service, now)

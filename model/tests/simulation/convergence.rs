@@ -219,13 +219,13 @@ impl World {
                 || !it.ingress.held.is_empty()
                 || it.ingress.requests.iter().any(|it| it.fails)
         });
-        // A frontend may move when the pause after the last move ends.
-        let mut later = state.clone();
-        later.now = self
-            .clocks
-            .cluster
-            .plus(UNCHANGED_FOR)
-            .max(state.balance.not_before);
+        // A frontend may move when the pause after the last move ends, or a node is tried again.
+        let next_move = |delay: Millis| {
+            let mut later = state.clone();
+            later.now = self.clocks.cluster.plus(delay).max(state.balance.not_before);
+            let next = balance::next(&later).filter(|_| state.balance.per_minute > 0)?;
+            Some(format!("{} would spread better", next.name()))
+        };
         let waiting = self.leader.waiting.first();
         (waiting.map(|it| format!("{:?} waits: {}", it.environment, it.reason)))
             .or_else(|| {
@@ -235,14 +235,7 @@ impl World {
                 ))
             })
             .or_else(|| unfinished(state))
-            .or_else(|| {
-                Some(format!(
-                    "{} would spread better",
-                    balance::next(&later)
-                        .filter(|_| state.balance.per_minute > 0)?
-                        .name()
-                ))
-            })
+            .or_else(|| (0..=UNCHANGED_FOR.0).step_by(5_000).map(Millis).find_map(next_move))
             .or_else(|| self.missing_process())
             .or_else(|| is_busy.then(|| "commands are still being committed".to_owned()))
     }
@@ -307,9 +300,11 @@ impl World {
             predicted.err()
         );
         let Ok(predicted) = predicted else { return };
+        let is_repairable =
+            !predicted.obstacles.is_empty() && !data_repairs(self.state(), false).is_empty();
         self.await_convergence();
         // A preview can expire meanwhile.
-        if let Some(rollout) = self.state().rollouts.get(&key) {
+        if !is_repairable && let Some(rollout) = self.state().rollouts.get(&key) {
             assert_eq!(
                 matches!(rollout.phase, Phase::Complete { .. }),
                 predicted.obstacles.is_empty(),

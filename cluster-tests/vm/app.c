@@ -2,6 +2,7 @@
  * requests, and then takes LINGER seconds to exit. Each line starts with the milliseconds since the boot.
  *
  *   app            serves on $PORT: /slow responds after 5 s, /eat takes all memory, any other path responds at once
+ *                  /share takes all memory with four processes
  *                  /put appends a byte to a log in the volume, as the exit does; /size responds with their number in a header
  *   app eat        takes all memory
  *   app WORD       prints the word
@@ -50,6 +51,7 @@ static void respond(int client, int stopping) {
     char request[4096] = "";
     if (read(client, request, sizeof request - 1) <= 0) return;
     if (strstr(request, "GET /eat") == request) kill(getppid(), SIGUSR1);
+    if (strstr(request, "GET /share") == request && fork() >= 0 && fork() >= 0) eat();
     if (strstr(request, "GET /slow") == request) {
         note("request");
         if (poll(&(struct pollfd){stopping, POLLIN, 0}, 1, 5000) != 0) return;

@@ -45,6 +45,7 @@ third_boot() {
     check_exec_out_of_memory
     check_ranks
     check_node_out_of_memory
+    check_staging_is_killed_first
 }
 
 # retry COMMAND...: repeats a command for up to five minutes, until it succeeds.
@@ -195,6 +196,17 @@ check_node_out_of_memory() {
     # Only printed, because a busy host also makes the emulated agent miss its deadlines.
     echo "lost connections to control: $(journalctl --unit fleetd --since "@$since" | grep -c 'not connected' || true)"
 }
+
+check_staging_is_killed_first() {
+    retry serves plain
+    retry curl -fs http://web.staging.box.localhost/
+    dmesg --clear
+    curl -s -m 20 -o /dev/null http://web.prod.plain.localhost/share || true
+    retry killed_scores
+    expect 'score of the first victim' "$(killed_scores | sed -n 1p)" 1000
+}
+
+killed_scores() { dmesg | grep -oP 'Killed process .* oom_score_adj:\K[0-9]+'; }
 
 has_log() { [[ "$(fleet logs --app "$1")" == *"$2"* ]]; }
 

@@ -155,7 +155,7 @@ impl Server {
                 driver.done(&action, position);
                 AFTER_ACTION
             } else if next_probe <= Instant::now() {
-                self.wait_for_disk(duty, connection.probe()).await?;
+                self.wait_for_disk(duty, connection.probe(database)).await?;
                 next_probe = Instant::now() + PROBE_INTERVAL;
                 Duration::ZERO
             } else {

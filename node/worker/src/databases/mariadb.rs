@@ -112,7 +112,15 @@ impl Session {
 
     /// Returns when the server has flushed a local change, or has failed to, as during a dump with
     /// locks. It also deletes old logs; the server keeps those that the standby still reads.
-    pub(super) async fn probe(&mut self) -> Result<(), Error> {
+    pub(super) async fn probe(&mut self, duty: &Duty) -> Result<(), Error> {
+        // The receiver ends for good if the network fails while it requests semi-synchronous mode.
+        let is_cut_off = self
+            .describe(duty)
+            .is_some_and(|it| it.stream == Stream::Absent);
+        let follows = !duty.leads() && duty.mode != Mode::Comparing;
+        if follows && is_cut_off && self.observed.text("Slave_IO_Running") == "No" {
+            self.connection.query("START SLAVE IO_THREAD").await?;
+        }
         let current = self
             .observed
             .text("Binlog_snapshot_file")

@@ -29,10 +29,10 @@ impl Session {
     }
 
     /// Does not return while the server's disk hangs.
-    pub(super) async fn probe(&mut self) -> Result<(), Error> {
+    pub(super) async fn probe(&mut self, database: &Database) -> Result<(), Error> {
         match self {
             Self::Postgres(it) => postgres::probe(it).await,
-            Self::Mariadb(it) => it.probe().await,
+            Self::Mariadb(it) => it.probe(&database.duty).await,
         }
     }
 

@@ -14,7 +14,7 @@ quick_lints() {
         client/src/hosts/remote.sh node/builder/src/build/buildah/runtime.sh node/dashboard/tools/*.sh
     step_with "pages: types, lints, format" npm --prefix node/dashboard run --silent --no-update-notifier check
     local typed=(scripts/*.py cluster-tests/compat/*.py cluster-tests/compat/v3/*.py cluster-tests/src/data_bench/app.py
-        cluster-tests/tests/scenarios/moves/ledger.py
+        cluster-tests/tests/scenarios/moves/ledger.py cluster-tests/apps/visit.py
         cluster-tests/fixtures/{api/openapi,busy/busy,cloudflare_api,diary/diary,diary/load,mail_server,pages/pages,peer,routes/server,versions/versions}.py)
     local orders=(examples/orders/*.py cluster-tests/tests/scenarios/pairs/*.py) # apart, because both have an api.py
     local format_4=(cluster-tests/compat/{fixture,v4/stored}.py) # and format 3 has a stored.py

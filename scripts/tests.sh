@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # `./dev test`. Compiling overlaps with the downloads of a new machine.
 
-readonly LONG_PARTS=(unit macos processes containers pairs upgrades packages costs)
+readonly LONG_PARTS=(unit macos processes containers apps pairs upgrades packages costs)
 readonly ALL_TESTS=(--workspace --lib --bins --test '*') # `--tests` would omit the scenarios
 readonly SCENARIOS='binary(scenarios)' UPGRADES='test(/^(images::)?upgrade::/)'
 readonly DEFAULT_IMAGES=(busybox nginx postgres python redis)
@@ -144,7 +144,12 @@ long_processes() { scenarios "scenarios with processes" "not test(/^(images|pair
 
 long_containers() {
     if is_root; then step "all base images" base_images || true; fi
-    scenarios "scenarios with containers" "test(/^images::/) - $UPGRADES"
+    scenarios "scenarios with containers" "test(/^images::/) - test(/^images::apps::/) - $UPGRADES"
+}
+
+long_apps() {
+    if is_root; then step "public apps" base_images gitea mariadb nodeapps phpapps pythonapps redmine || true; fi
+    scenarios "apps" "test(/^images::apps::/)"
 }
 
 long_pairs() { scenarios "pairs" "test(/^pairs::/)"; }

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use crate::local_file::read_limited;
+use crate::failure::{Failure, Result};
+use crate::local_file::read_text;
 
 const MAX_LENGTH: usize = 63;
 
@@ -14,11 +15,24 @@ pub(crate) fn in_manifest(path: &str, text: &str) -> Option<String> {
     Some(fleet_manifest::report(path, text).app?.to_string())
 }
 
-/// Returns the key `app` of the `fleet.yml` in `directory`.
-pub(crate) fn in_directory(directory: &Path) -> Option<String> {
-    let path = Some(directory.join("fleet.yml")).filter(|path| path.is_file())?;
-    let bytes = read_limited(&path, fleet_manifest::MAX_BYTES as u64).ok()?;
-    in_manifest("fleet.yml", &String::from_utf8(bytes).ok()?)
+/// Returns the key `app` of the `fleet.yml` in `directory`. Fails if the file may have one that
+/// cannot be read, because a command would otherwise change another app.
+pub(crate) fn in_directory(directory: &Path) -> Result<Option<String>> {
+    let path = directory.join("fleet.yml");
+    if !path.is_file() && !path.is_symlink() {
+        return Ok(None);
+    }
+    let hint = "correct the file, or name the app with -a APP";
+    let text = read_text(&path, fleet_manifest::MAX_BYTES as u64).map_err(|it| it.hint(hint))?;
+    let report = fleet_manifest::report("fleet.yml", &text);
+    match report
+        .errors
+        .first()
+        .filter(|_| report.app.is_none() && !report.lacks_app)
+    {
+        Some(error) => Err(Failure::invalid(format!("fleet.yml: {error}")).hint(hint)),
+        None => Ok(report.app.map(|it| it.to_string())),
+    }
 }
 
 /// Returns a valid app name that resembles the name of `directory`.
@@ -40,6 +54,28 @@ pub(crate) fn proposed(directory: &Path) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_manifest_that_may_hide_the_name_is_an_error() {
+        let directory = tempfile::tempdir().unwrap();
+        let read = |text: &[u8]| {
+            std::fs::write(directory.path().join("fleet.yml"), text).unwrap();
+            in_directory(directory.path()).ok()
+        };
+        for text in [
+            &b"app: a\n# f\xfcr"[..],
+            b"app: a\n<<<<<<< HEAD\nb: 1\n",
+            b"app: a\nb:\n\tc: 1",
+            b"app: [a]",
+        ] {
+            assert_eq!(read(text), None);
+        }
+        assert_eq!(
+            read(b"\xef\xbb\xbfapp: a\nwrong: 1"),
+            Some(Some("a".into()))
+        );
+        assert_eq!(read(b"services: {web: {wrong: 1}}"), Some(None));
+    }
 
     #[test]
     fn proposed_names_are_valid() {

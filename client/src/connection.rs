@@ -82,10 +82,11 @@ pub(crate) struct Connection {
     timeout: Option<Duration>,
     /// Added to [`CALL_TIMEOUT`] and [`ATTEMPT_TIMEOUT`].
     extra_time: Duration,
+    retry_window: Duration,
     state: Mutex<State>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct State {
     /// The index of the current address.
     current: usize,
@@ -119,6 +120,7 @@ impl Connection {
             tls: tls_config(target)?,
             timeout,
             extra_time: Duration::ZERO,
+            retry_window: RETRY_WINDOW,
             state: Mutex::default(),
         })
     }
@@ -133,7 +135,17 @@ impl Connection {
             tls: self.tls.clone(),
             timeout: self.timeout,
             extra_time,
+            retry_window: RETRY_WINDOW + extra_time,
             state: Mutex::default(),
+        }
+    }
+
+    /// Like [`Self::with_extra_time`], but it stays with its node, and retries no longer than usual.
+    pub(crate) async fn with_slow_responses(&self, extra_time: Duration) -> Self {
+        Self {
+            retry_window: RETRY_WINDOW,
+            state: Mutex::new(self.state.lock().await.clone()),
+            ..self.with_extra_time(extra_time)
         }
     }
 
@@ -173,7 +185,7 @@ impl Connection {
         let mut call = Call {
             kind,
             deadline: start + self.timeout.unwrap_or(CALL_TIMEOUT + self.extra_time),
-            retry_until: start + self.timeout.unwrap_or(RETRY_WINDOW + self.extra_time),
+            retry_until: start + self.timeout.unwrap_or(self.retry_window),
             attempts: 0,
             backoff: MIN_BACKOFF,
             failed: FailedAttempts::default(),

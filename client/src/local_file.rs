@@ -1,19 +1,19 @@
 //! Reads files of this machine without holding more than a limit in memory.
 
-use std::fs::File;
-use std::io::{self, Read};
+use std::io::Read;
 use std::path::Path;
 
+pub(crate) use fleet_package::text::read_limited;
 use futures::stream::{self, BoxStream, StreamExt as _};
+
+use crate::failure::{Failure, Result};
 
 /// The maximum size of one upload message that the API accepts.
 const CHUNK_BYTES: usize = 256 * 1024;
 
-/// Reads at most one byte more than `limit`, so that the caller can detect a larger file.
-pub(crate) fn read_limited(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    File::open(path)?.take(limit + 1).read_to_end(&mut bytes)?;
-    Ok(bytes)
+/// Reads a text file of at most `limit` bytes.
+pub(crate) fn read_text(path: &Path, limit: u64) -> Result<String> {
+    fleet_package::text::read(path, limit).map_err(|error| Failure::unreadable(path, &error))
 }
 
 /// Streams the rest of `file`. A read error ends the stream early.

@@ -6,7 +6,8 @@ use std::sync::{Arc, OnceLock};
 use fleet_proto::v1::apps_client::AppsClient;
 use fleet_proto::v1::builds_client::BuildsClient;
 use fleet_proto::v1::{
-    Build, GetAppRequest, GetBuildRequest, ListBuildsRequest, ListBuildsResponse,
+    Build, CreateBuildRequest, CreateBuildResponse, GetAppRequest, GetBuildRequest,
+    ListBuildsRequest, ListBuildsResponse,
 };
 
 use crate::app_name;
@@ -27,7 +28,7 @@ pub(crate) struct Session {
     /// The connection, and the addresses and credentials from which it was created.
     connected: Option<(Arc<Connection>, Target)>,
     /// The key `app` of the manifest, which is read on first use.
-    manifest_app: OnceLock<Option<String>>,
+    manifest_app: OnceLock<Result<Option<String>>>,
 }
 
 impl Session {
@@ -92,6 +93,20 @@ impl Session {
             .await
     }
 
+    /// The node reads the whole archive for this call, and each retry would start again. A dead
+    /// connection is noticed by its keepalive.
+    pub(crate) async fn create_build(
+        &mut self,
+        request: CreateBuildRequest,
+    ) -> Result<CreateBuildResponse> {
+        let connection = self.connection().await?;
+        connection
+            .with_slow_responses(std::time::Duration::from_mins(10))
+            .await
+            .write(BuildsClient::create, request)
+            .await
+    }
+
     /// Reads with the secrets if the user's role allows that, and otherwise warns and reads without.
     pub(crate) async fn read_revealing<C, Q: Clone, A>(
         &mut self,
@@ -116,10 +131,7 @@ impl Session {
             false => self.console.read_all()?,
         };
         // Spaces can be part of a password.
-        match text
-            .trim_start_matches('\u{feff}')
-            .trim_end_matches(['\r', '\n'])
-        {
+        match text.trim_end_matches(['\r', '\n']) {
             "" => Err(
                 Failure::usage(format!("no {} on standard input", what.to_lowercase())).hint(usage),
             ),
@@ -210,8 +222,8 @@ impl Session {
         if let Some(app) = self.explicit_app() {
             return Ok(app);
         }
+        let named = self.manifest_app()?;
         let connection = self.connection().await?;
-        let named = self.manifest_app();
         if let Some(name) = named.clone().or_else(|| self.directory_name()) {
             let request = GetAppRequest {
                 app: name.clone(),
@@ -274,13 +286,14 @@ impl Session {
     }
 
     /// Returns the app from `-a`, FLEET_APP or the manifest.
-    pub(crate) fn named_app(&self) -> Option<String> {
-        self.explicit_app().or_else(|| self.manifest_app())
+    pub(crate) fn named_app(&self) -> Result<Option<String>> {
+        self.explicit_app()
+            .map_or_else(|| self.manifest_app(), |it| Ok(Some(it)))
     }
 
     /// Returns the key `app` of the source that this command uploads, or else of the `fleet.yml` in
     /// the working directory.
-    pub(crate) fn manifest_app(&self) -> Option<String> {
+    pub(crate) fn manifest_app(&self) -> Result<Option<String>> {
         let read = || app_name::in_directory(&self.invocation.directory);
         self.manifest_app.get_or_init(read).clone()
     }
@@ -291,7 +304,7 @@ impl Session {
         let app = app_name::in_manifest(path, text);
         let working = self.invocation.directory.canonicalize().ok();
         if app.is_some() || directory.is_some_and(|path| path.canonicalize().ok() != working) {
-            self.manifest_app = app.into();
+            self.manifest_app = Ok(app).into();
         }
     }
 

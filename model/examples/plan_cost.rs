@@ -138,6 +138,7 @@ impl Cluster {
                     address: Some(format!("10.0.0.{}:{}", frontend.node, frontend.id)),
                     ports: [].into(),
                     listens: None,
+                    home_status: None,
                     pid: None,
                     reason: Default::default(),
                     exit: None,

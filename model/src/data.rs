@@ -11,3 +11,4 @@ pub mod restore;
 pub mod snapshot;
 pub mod sql_script;
 pub mod volume;
+pub mod written;

@@ -33,6 +33,7 @@ mod team;
 mod trust;
 mod volume_sizes;
 mod volumes;
+mod written;
 
 use std::sync::Arc;
 

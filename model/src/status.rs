@@ -26,6 +26,7 @@ mod supported;
 mod tests;
 mod upgrade;
 pub mod variables;
+pub mod written;
 
 pub use fleet_storage::Disk;
 

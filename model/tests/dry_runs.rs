@@ -88,6 +88,7 @@ fn finish(fleet: &mut Fleet) {
                 address: None,
                 ports: Default::default(),
                 listens: None,
+                home_status: None,
                 pid: None,
                 reason: Default::default(),
                 exit: Some(exit),

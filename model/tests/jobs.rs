@@ -81,6 +81,7 @@ fn observe(node: NodeId, frontend: FrontendId, phase: Phase, code: Option<i32>) 
         address: None,
         ports: [].into(),
         listens: None,
+        home_status: None,
         pid: (phase == Phase::Healthy).then_some(7),
         reason: Default::default(),
         exit: code.map(|_| Exit {

@@ -57,3 +57,4 @@ mod timers;
 mod trust;
 mod variables;
 mod volumes;
+mod written_files;

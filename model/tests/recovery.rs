@@ -219,6 +219,7 @@ fn a_recovery_keeps_the_frontends_of_the_survivor_and_of_worker_only_nodes() {
             address: None,
             ports: [].into(),
             listens: None,
+            home_status: None,
             pid: None,
             reason: Default::default(),
             exit: None,

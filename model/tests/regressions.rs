@@ -49,6 +49,7 @@ fn report(frontend: u64, phase: Phase, address: Option<&str>) -> Command {
             address: address.map(str::to_owned),
             ports: [].into(),
             listens: None,
+            home_status: None,
             pid: None,
             reason: Default::default(),
             exit: None,

@@ -241,6 +241,7 @@ impl Shop {
             address: Some(format!("10.0.0.{node}:29000")),
             ports: [].into(),
             listens: None,
+            home_status: None,
             pid: Some(7),
             reason: if failed {
                 exit.cause()
@@ -456,6 +457,7 @@ fn a_job_starts_its_resources_before_the_first_deploy() {
         address: Some("10.0.0.1:29001".to_owned()),
         ports: [].into(),
         listens: None,
+        home_status: None,
         pid: Some(7),
         reason: Default::default(),
         exit: None,

@@ -106,6 +106,7 @@ fn observed(frontend: &Frontend, phase: Phase) -> Command {
             address: Some("10.0.0.1:20001".to_owned()),
             ports: [].into(),
             listens: None,
+            home_status: None,
             pid: None,
             reason: Default::default(),
             exit: None,

@@ -378,6 +378,37 @@ fn equal_releases_of_ten_services_seldom_fail_the_guard_period() {
 }
 
 #[test]
+fn a_scanner_on_a_quiet_site_rolls_nothing_back() {
+    for (home, last_visits, expected) in [(200, 0, 0), (400, 0, 1), (200, 10, 1)] {
+        let (mut fleet, _) = guarding();
+        let (old, new) = (outgoing(&fleet), incoming(&fleet));
+        let mut frontends = fleet.healthy("web").into_iter();
+        let frontend = frontends.find(|it| it.loaded.release == new).unwrap();
+        let mut command = crate::common::report(&frontend, frontend.observed.phase);
+        if let Command::Observe { reports, .. } = &mut command {
+            reports[0].home_status = Some(home);
+        }
+        fleet.commit(command);
+        for (release, all, refused) in
+            [(&old, 1_000, 0), (&old, last_visits + 1, 0), (&new, 20, 20)]
+        {
+            report(
+                &mut fleet,
+                release,
+                "web",
+                ResponseCounts {
+                    all,
+                    failed: 0,
+                    refused,
+                },
+            );
+            fleet.advance(2);
+        }
+        assert_eq!(fleet.events_with("had a status from 400 to 499"), expected);
+    }
+}
+
+#[test]
 fn a_release_that_refuses_nearly_all_requests_is_rolled_back() {
     let refusing = |refused, all| ResponseCounts {
         all,

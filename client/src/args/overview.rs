@@ -22,7 +22,7 @@ pub enum ProblemVerb {
         /// A key from the list, such as down:shop/prod:web
         key: String,
         /// At most 30d
-        #[arg(long = "for", value_name = "TIME", default_value = "1h", value_parser = units::timeout)]
+        #[arg(long = "for", value_name = "TIME", default_value = "1h", value_parser = units::mute)]
         span: Duration,
     },
     /// End the mute of a problem

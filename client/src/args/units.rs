@@ -27,6 +27,13 @@ pub(super) fn timeout(text: &str) -> Result<Duration, &'static str> {
         .ok_or("must be between 1ms and 168h")
 }
 
+pub(super) fn mute(text: &str) -> Result<Duration, &'static str> {
+    let range = Duration::from_millis(1)..=Duration::from_hours(30 * 24);
+    Some(duration_or_seconds(text)?)
+        .filter(|it| range.contains(it))
+        .ok_or("must be between 1ms and 30d")
+}
+
 /// Parses a limit in bytes. The API represents OFF as 0.
 pub(super) fn size_or_off(text: &str) -> Result<u64, &'static str> {
     if text.eq_ignore_ascii_case("OFF") {

@@ -55,14 +55,17 @@ async fn list(session: &mut Session) -> Result {
 }
 
 async fn create(session: &mut Session, name: Option<String>) -> Result {
-    let name = name.or_else(|| session.named_app());
+    let name = name.map_or_else(|| session.named_app(), |it| Ok(Some(it)))?;
     let name = name.or_else(|| session.directory_name()).ok_or_else(|| {
         let proposed = app_name::proposed(&session.invocation.directory);
         let proposed = proposed.as_deref().unwrap_or("NAME");
         Failure::usage("this directory's name is not a valid app name")
             .hint(format!("fleet apps create {proposed}; {}", app_name::RULE))
     })?;
-    let other = session.manifest_app().filter(|other| *other != name);
+    let other = session
+        .manifest_app()
+        .unwrap_or_default()
+        .filter(|other| *other != name);
     let notice = other.map(|other| {
         format!("fleet.yml names the app {other}; to use this one, write \"app: {name}\" there")
     });

@@ -5,7 +5,6 @@ use std::path::Path;
 
 use fleet_package::{Revision, Source};
 use fleet_proto::v1::CreateBuildRequest;
-use fleet_proto::v1::builds_client::BuildsClient;
 
 use super::first_deploy;
 use super::promotion;
@@ -149,7 +148,7 @@ pub(super) async fn create(
 ) -> Result<CreatedBuildView> {
     let (no_release, verbose) = (uploaded.request.no_release, steps == StepOutput::Stdout);
     steps.begin(session, "Starting build... ")?;
-    let response = session.write(BuildsClient::create, uploaded.request).await;
+    let response = session.create_build(uploaded.request).await;
     steps.end(session, &response, "")?;
     let mut response = response?;
     let receipt = response.receipt.get_or_insert_default();

@@ -148,13 +148,10 @@ pub(super) fn read_provider(
     let Some((name, path)) = name.zip(options.dns_secret_file.as_ref()) else {
         return Ok(None);
     };
-    let bytes =
-        crate::local_file::read_limited(&session.invocation.directory.join(path), MAX_BYTES)
-            .map_err(|it| Failure::unreadable(path, &it))?;
     Ok(Some(DnsProvider {
         name,
         server: options.dns_server.clone().unwrap_or_default(),
-        secret: crate::output::decode(bytes).unwrap_or_default(),
+        secret: crate::local_file::read_text(&session.invocation.directory.join(path), MAX_BYTES)?,
         resolver: options.dns_resolver.clone().unwrap_or_default(),
     }))
 }

@@ -19,13 +19,17 @@ pub(super) async fn run(session: &mut Session, options: CheckArgs) -> Result {
         let message = format!("{} is not a directory", options.dir);
         return Err(Failure::not_found("UNKNOWN_SOURCE", message));
     }
-    let read = |name| {
-        Some((
+    let mut crontabs = Vec::new();
+    for name in CRONTABS
+        .into_iter()
+        .filter(|it| directory.join(it).is_file())
+    {
+        let bytes = read_limited(&directory.join(name), MAX_CRONTAB_BYTES);
+        crontabs.push((
             name,
-            read_limited(&directory.join(name), MAX_CRONTAB_BYTES).ok()?,
-        ))
-    };
-    let crontabs: Vec<_> = CRONTABS.into_iter().filter_map(read).collect();
+            bytes.map_err(|error| Failure::unreadable(name.as_ref(), &error))?,
+        ));
+    }
     let packing = package::Options {
         manifests: options.manifest,
         ..Default::default()

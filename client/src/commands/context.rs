@@ -8,7 +8,7 @@ use crate::args::ContextVerb;
 use crate::connection::Target;
 use crate::context::{Context, ContextsFile, from_daemon};
 use crate::exit::Exit;
-use crate::failure::{Failure, Result};
+use crate::failure::Result;
 use crate::output::Table;
 use crate::session::Session;
 
@@ -100,13 +100,13 @@ pub(super) fn token(
         Some("-") => session.console.read_all()?,
         Some(path) => {
             let path = session.invocation.directory.join(path);
-            std::fs::read_to_string(&path).map_err(|error| Failure::unreadable(&path, &error))?
+            crate::local_file::read_text(&path, 64 << 10)?
         }
         None => {
             return Ok(session.invocation.variable(variable).map(str::to_owned));
         }
     };
-    Ok(Some(text.trim_start_matches('\u{feff}').trim().to_owned()))
+    Ok(Some(text.trim().to_owned()))
 }
 
 /// One context without its token.

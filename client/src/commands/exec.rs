@@ -83,7 +83,7 @@ async fn transport(session: &mut Session, name: &str) -> Result<ExecTransport> {
     let connection = session.connection().await?;
     // Without an explicit app, the cluster uses the app that is named like the current directory if
     // it exists, and otherwise the app of the context (the saved connection settings).
-    let (app, preferred_app) = match session.named_app() {
+    let (app, preferred_app) = match session.named_app()? {
         Some(app) => (app, None),
         None => (session.context_app(), session.directory_name()),
     };

@@ -8,7 +8,8 @@ use fleet_proto::v1::exports_client::ExportsClient;
 use fleet_proto::v1::snapshots_client::SnapshotsClient;
 use fleet_proto::v1::{
     CreateSnapshotRequest, DestroySnapshotRequest, ExportAppRequest, ExportBuildRequest,
-    ExportResponse,
+    ExportResponse, KeptType, ListKeptRequest, ListKeptResponse, PurgeKeptRequest,
+    kept_client::KeptClient,
 };
 use futures::StreamExt as _;
 use indicatif::HumanBytes;
@@ -127,7 +128,39 @@ async fn destroy_snapshot(session: &mut Session, export: &ExportAppRequest) {
         session.console.warn(format!(
             "snapshot {name} remains ({failure}); to remove it: fleet snapshot destroy {name} -a {app}"
         ));
+    } else {
+        // After a failure, it expires like other kept data.
+        let _ = purge_snapshot(session, export).await;
     }
+}
+
+async fn purge_snapshot(session: &mut Session, export: &ExportAppRequest) -> Result {
+    let request = |page_size, page_token| ListKeptRequest {
+        app: export.app.clone(),
+        environment: export.environment.clone(),
+        page_size,
+        page_token,
+        stale: false,
+    };
+    let split = |page: ListKeptResponse| (page.kept, page.next_page_token);
+    let kept = session
+        .pages(KeptClient::list, request, split, None)
+        .await?;
+    let own = kept
+        .iter()
+        .rfind(|it| it.r#type() == KeptType::Snapshot && it.name == export.snapshot);
+    if let Some(own) = own {
+        session
+            .write(
+                KeptClient::purge,
+                PurgeKeptRequest {
+                    request_id: request_id(),
+                    ids: vec![own.id],
+                },
+            )
+            .await?;
+    }
+    Ok(())
 }
 
 /// A file, or standard output.

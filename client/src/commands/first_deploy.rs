@@ -82,7 +82,11 @@ async fn target(session: &mut Session, directory: &Path, needs_files: bool) -> O
     {
         return Some(Target { app, is_new: false });
     }
-    let app = session.named_app().or_else(|| default_name(directory));
+    // The deploy reports a manifest that cannot be read.
+    let app = session
+        .named_app()
+        .ok()?
+        .or_else(|| default_name(directory));
     let app = app.filter(|name| is_app_name(name))?;
     let is_new = get(session, app.clone()).await.err()?.exit == Exit::NotFound;
     let has_environment = ["", FIRST_ENVIRONMENT].contains(&&*session.environment());
@@ -131,7 +135,7 @@ async fn create(
         write_all(directory, &setup.files)?;
         let line = format!("Wrote {}; review and commit them.", file_names(setup));
         session.console.line(&line)?;
-    } else if session.named_app().or(session.directory_name()).as_ref() != Some(&app) {
+    } else if session.named_app()?.or(session.directory_name()).as_ref() != Some(&app) {
         let note = format!("nothing here names the app; add -a {app} to later commands");
         session.console.notes(&[note]);
     }

@@ -191,5 +191,5 @@ fn first_deploy(session: &Session, app: &str) -> String {
 /// Returns the name in the directory's manifest, or else one that resembles the directory's name.
 pub(super) fn default_name(directory: &Path) -> Option<String> {
     let proposed = || app_name::proposed(&directory.canonicalize().ok()?);
-    app_name::in_directory(directory).or_else(proposed)
+    app_name::in_directory(directory).ok()?.or_else(proposed)
 }

@@ -11,6 +11,7 @@ use fleet_proto::v1::{
 use futures::{StreamExt as _, stream};
 use indicatif::HumanBytes;
 use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
 
 use super::exec::pipe;
 use super::{promotion, receipt};
@@ -112,7 +113,13 @@ async fn send(
     let mut reader = pipe::spawn(move || read(input, &chunks, &count));
     let unreadable = |error| Failure::failed(format!("cannot read the export: {error}"));
     // In a pipe, the exporting command has the terminal until its first bytes arrive.
-    if counted.changed().await.is_err() {
+    let limit = session.globals.timeout.unwrap_or(std::time::Duration::MAX);
+    let stalled = || Failure::timed_out("the export made no progress within --timeout");
+    if timeout(limit, counted.changed())
+        .await
+        .map_err(|_| stalled())?
+        .is_err()
+    {
         return Err(match reader.await {
             Ok(Err(error)) => unreadable(error),
             _ => Failure::failed("the export is empty"),
@@ -132,7 +139,11 @@ async fn send(
     let parts = stream::iter([header]).chain(chunks);
     let parts = parts.map(|part| ImportRequest { part: Some(part) });
     let show_progress = async {
-        while counted.changed().await.is_ok() {
+        while timeout(limit, counted.changed())
+            .await
+            .map_err(|_| stalled())?
+            .is_ok()
+        {
             let bytes = HumanBytes(*counted.borrow());
             session.console.task_details(&[bytes.to_string()]);
         }
@@ -140,7 +151,7 @@ async fn send(
     };
     let response = tokio::select! {
         response = connection.import(parts.boxed()) => response,
-        never = show_progress => never,
+        stalled = show_progress => stalled,
     };
     // The cluster takes an error of the input for a truncated export.
     if let Ok(Err(error)) = reader.try_recv() {

@@ -17,7 +17,7 @@ use crate::output::to_json_line;
 use crate::session::Session;
 use crate::view::{LogLineView, LogList, OutputLine};
 
-pub(super) use read::logs;
+pub(super) use read::{logs, print_last_lines};
 pub(super) use settings::{delete_release, settings};
 
 /// The time range that is shown without `--start-time`.

@@ -154,7 +154,16 @@ pub(super) async fn follow(
     let wait = should_wait(session, options);
     if let Some(target) = receipt.wait.clone().filter(|_| wait) {
         let last = progress::rollout(session, target, verbose).await;
-        view.finish(with_live_release_hint(session, last).await?);
+        let last = with_live_release_hint(session, last).await?;
+        let mut services = last.rollout.iter().flat_map(|it| &it.services);
+        if let Some(broken) = services
+            .find(|it| it.home_status >= 500)
+            .filter(|_| !session.console.is_json())
+        {
+            // The warning already names `fleet logs`, which reports why they cannot be read.
+            let _ = super::log::print_last_lines(session, &receipt, &broken.name).await;
+        }
+        view.finish(last);
     }
     session.console.line("OK")?;
     Ok(view)

@@ -68,7 +68,7 @@ fn is_guess(session: &Session, app: &str, directory: &Path) -> bool {
         !source.ends_with(app) && working.is_ok_and(|working| !source.starts_with(working))
     };
     app.is_empty()
-        || session.named_app().is_none()
+        || !matches!(session.named_app(), Ok(Some(_)))
             && session.context_app() != app
             && directory.canonicalize().is_ok_and(is_elsewhere)
 }

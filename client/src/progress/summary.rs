@@ -150,7 +150,11 @@ fn services(all: &[ServiceProgress]) -> Vec<String> {
     let line = |name: &str, services: &[ServiceProgress]| {
         let healthy: u32 = services.iter().map(|s| s.healthy.min(s.desired)).sum();
         let desired: u32 = services.iter().map(|s| s.desired).sum();
-        format!("  {name}: {healthy} of {desired} healthy")
+        let home = match services {
+            [it] if it.home_status > 0 => format!(", GET / answers {}", it.home_status),
+            _ => String::new(),
+        };
+        format!("  {name}: {healthy} of {desired} healthy{home}")
     };
     let (named, rest) = match all.len() > MAX_SERVICE_LINES {
         true => all.split_at(MAX_SERVICE_LINES - 1),
@@ -182,7 +186,7 @@ mod tests {
             name: name.to_owned(),
             healthy: 1,
             desired: 2,
-            url: String::new(),
+            ..ServiceProgress::default()
         };
         let all = ["a", "b", "c", "d", "e"].map(service);
         assert_eq!(services(&all[..3])[2], "  c: 1 of 2 healthy");

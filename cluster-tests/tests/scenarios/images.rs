@@ -1,5 +1,6 @@
 //! Apps that run from container images.
 
+mod apps;
 mod bucket_restore;
 mod builds;
 mod calls;
@@ -33,6 +34,7 @@ mod ssh;
 mod stalling_proxy;
 mod upgrade;
 mod variables;
+mod written;
 
 use anyhow::{Context as _, Result};
 use fleet_cluster_tests::cluster::Cluster;

@@ -7,6 +7,7 @@ use fleet_wire::Wire;
 use crate::{
     Time,
     cluster::shutdown::{Phase, Shutdown},
+    data::written::Layer,
     ids::NodeId,
     time::Millis,
 };
@@ -72,6 +73,9 @@ pub struct Node {
     /// `None` until it is measured. From format level 5.
     #[wire(6002)]
     pub memory: Option<NodeMemory>,
+    /// The writable layers with data: the largest of each service and release. From format level 5.
+    #[wire(6003)]
+    pub layers: Vec<Layer>,
     /// The worker's version, capacity and capabilities; `None` until it first connects.
     #[wire(11)]
     pub facts: Option<Facts>,
@@ -348,6 +352,7 @@ impl Node {
             shutdown: None,
             rebooted_at: None,
             memory: None,
+            layers: Vec::new(),
             facts: None,
             revision: 0,
         }

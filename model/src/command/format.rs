@@ -34,11 +34,12 @@ impl Command {
         const V2: FormatLevel = FormatLevel::V2;
         match self {
             Self::RaiseFormatLevel { level, .. } => *level,
+            Self::Observe { reports, .. } if reports.iter().any(|r| r.home_status.is_some()) => FormatLevel::V5,
             Self::Observe { reports, .. } if reports.iter().any(|r| r.listens.is_some()) => FormatLevel::V4,
             Self::RecordMemory(_) => FormatLevel::V5,
             Self::Rescale(items) if items.iter().any(|it| it.decision.needs_level_5()) => FormatLevel::V5,
             Self::Rescale(items) if items.iter().any(|it| it.decision.concerns_queue()) => FormatLevel::V4,
-            Self::CreateBuild(build) if build.manifest.format_level() > FormatLevel::V3 => FormatLevel::V4,
+            Self::CreateBuild(build) if build.manifest.format_level() > FormatLevel::V3 => build.manifest.format_level(),
             Self::Import(_) => FormatLevel::V4,
             Self::RestoreCluster(restore) if restore.with_archives => FormatLevel::V4,
             Self::Resource(_, R::Rotate | R::Inspected { .. }) | Self::Problem(_) => FormatLevel::V4,
@@ -119,6 +120,7 @@ impl Command {
             Self::Kept(command) => match command {
                 Kept::Restore { .. } | Kept::Purge { .. } | Kept::Expire(_) | Kept::FreeSpace { .. }
                 | Kept::Release { .. } => FormatLevel::V3,
+                Kept::RecordLayers { .. } => FormatLevel::V5,
             },
             Self::Snapshot(command) => match **command {
                 S::Transfer { step: super::TransferStep::Replayed(_), .. } => FormatLevel::V4,
@@ -239,6 +241,13 @@ impl Manifest {
     }
 
     pub(crate) fn format_level(&self) -> FormatLevel {
+        if self
+            .services
+            .values()
+            .any(|it| it.keeps_files() || it.runtime.container.fills_no_volumes)
+        {
+            return FormatLevel::V5;
+        }
         let mut services = self.services.values();
         if !self.files.is_empty()
             || services.any(|it| {

@@ -84,6 +84,9 @@ pub struct Report {
     pub ports: NodePorts,
     #[wire(7)]
     pub listens: Option<crate::process::frontend::ListeningPorts>,
+    /// The HTTP status of `/`. From format level 5.
+    #[wire(8)]
+    pub home_status: Option<u16>,
 }
 
 pub(super) fn place(state: &mut State, placements: Vec<Placement>) -> Result<Detail, Rejection> {

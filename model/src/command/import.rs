@@ -17,6 +17,7 @@ use crate::{
     build::image::Image,
     builtin::DEFAULT_ENVIRONMENT,
     cluster::node::Role,
+    cluster::{format::FormatLevel, node::Node},
     data::{
         cloning::{ClonePhase, Cloning},
         snapshot::{Content, Filter, Part, Snapshot, SourceName, Status, Transfer, Trigger},
@@ -108,7 +109,12 @@ fn check_image(state: &State, image: Option<&Image>, source: &str) -> Result<(),
         let message = format!("the export lacks the image of {source}");
         return Err(Rejection::new(Code::InvalidValue, message));
     };
-    if state.nodes_with(Role::Worker).any(|it| image.runs_on(it)) {
+    // A worker that has just joined has not reported its architecture yet.
+    let is_unknown = |it: &Node| it.facts.is_none() && state.format_level() >= FormatLevel::V5;
+    if state
+        .nodes_with(Role::Worker)
+        .any(|it| image.runs_on(it) || is_unknown(it))
+    {
         return Ok(());
     }
     let architecture = &image.architecture;

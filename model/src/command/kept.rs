@@ -1,5 +1,6 @@
 //! Brings back and deletes kept volumes and snapshots.
 
+mod layers;
 mod restore;
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -11,6 +12,7 @@ use crate::{
     State,
     cluster::event,
     data::kept::{KEPT_FOR, Kept, MAX_IDS, Reason, Released},
+    data::written::Layer,
     ids::{EnvironmentName, NodeId, VolumeId},
     maps::update,
     time::Millis,
@@ -61,6 +63,16 @@ pub enum KeptCommand {
         #[wire(3)]
         released: Released,
     },
+    /// From a worker: the writable layers that have data.
+    #[wire(6)]
+    RecordLayers {
+        #[wire(1)]
+        node: NodeId,
+        #[wire(2)]
+        running: Vec<Layer>,
+        #[wire(3)]
+        ended: Vec<Layer>,
+    },
 }
 
 pub(super) fn apply(
@@ -86,6 +98,11 @@ pub(super) fn apply(
             }
             expire(state, id.0, actor)?;
         }
+        KeptCommand::RecordLayers {
+            node,
+            running,
+            ended,
+        } => layers::record(state, node, (running, ended), actor)?,
         KeptCommand::FreeSpace { node, ids } => free_space(state, node, &ids, actor)?,
         KeptCommand::Release {
             volume,

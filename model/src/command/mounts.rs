@@ -6,9 +6,11 @@ use std::collections::BTreeSet;
 use super::{Code, Rejection};
 use crate::{
     State,
+    cluster::format::FormatLevel,
     cluster::{event, node::Node},
     data::snapshot::SourceKind,
     data::volume::{Kind, MAX_VOLUMES, NFS_SERVER_CAPABILITY, SHARED_DIRECTORY, Volume},
+    data::written::FirstFiles,
     ids::{EnvironmentKey, NodeId, ServiceName, VolumeId},
     manifest::{Manifest, Service},
     placement::volumes::{nfs_server, ties_to_node},
@@ -95,8 +97,14 @@ pub(super) fn attach(
     service: &ServiceName,
     node: NodeId,
 ) {
-    let service = manifest.services.get(service);
-    for (name, kind) in service.into_iter().flat_map(Service::volumes) {
+    let spec = manifest.services.get(service);
+    for (name, kind) in spec.into_iter().flat_map(Service::volumes) {
+        let mut mounts = spec.into_iter().flat_map(Service::written_volumes);
+        let first_files =
+            match mounts.any(|it| it.0 == name && state.lacks_mount(key, service, it.1)) {
+                true => FirstFiles::Written,
+                false => FirstFiles::Image,
+            };
         let name = &state.current_name(key, SourceKind::Volume, name).to_owned();
         let existing = match kind {
             Kind::PerNode => state.agent_volume(key, name, node),
@@ -104,7 +112,15 @@ pub(super) fn attach(
         };
         let id = match existing {
             Some(volume) => volume.id,
-            None => create(state, key, (name, kind), manifest.volume_size(name), node),
+            None => {
+                let id = create(state, key, (name, kind), manifest.volume_size(name), node);
+                if state.format_level() >= FormatLevel::V5
+                    && let Some(volume) = state.volumes.get_mut(&id)
+                {
+                    volume.first_files = Some(first_files);
+                }
+                id
+            }
         };
         let volume = state.volumes.get(&id);
         let directory = volume.and_then(|volume| state.export_directory(volume));

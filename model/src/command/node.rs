@@ -110,6 +110,7 @@ pub(super) fn register(
         shutdown: None,
         rebooted_at: None,
         memory: None,
+        layers: Vec::new(),
         facts: None,
         revision: state.index,
     };

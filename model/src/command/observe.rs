@@ -43,13 +43,28 @@ impl Report {
         kept
     }
 
+    fn new_home_status<'a>(&self, state: &'a State, node: NodeId) -> Option<(&'a Frontend, u16)> {
+        let status = self.home_status?;
+        let frontend = state
+            .frontends
+            .get(&self.frontend)
+            .filter(|it| it.node == node)?;
+        let known = state
+            .loaded
+            .get(&frontend.loaded)?
+            .home_statuses
+            .get(&frontend.service);
+        (known != Some(&status)).then_some((frontend, status))
+    }
+
     /// Whether the report would change `state`. If not, it need not be committed.
     #[must_use]
     pub fn changes_state(&self, state: &State, node: NodeId) -> bool {
         let frontend = state.frontends.get(&self.frontend);
         frontend.is_some_and(|frontend| {
             frontend.node == node && observed(state, frontend, self.clone()).is_some()
-        }) || job::changed_by(state, node, self).is_some()
+        }) || self.new_home_status(state, node).is_some()
+            || job::changed_by(state, node, self).is_some()
             || resource::changed_by(state, node, self).is_some()
     }
 }
@@ -65,6 +80,14 @@ pub(super) fn observe(
     let (mut applied, mut stale) = (0, 0);
     let mut rerouted: BTreeSet<EnvironmentKey> = BTreeSet::new();
     for report in reports {
+        let home = report
+            .new_home_status(state, node)
+            .map(|(it, status)| (it.clone(), status));
+        if let Some((frontend, status)) = home
+            && let Some(loaded) = state.loaded.get_mut(&frontend.loaded)
+        {
+            loaded.home_statuses.insert(frontend.service, status);
+        }
         if let Some(job) = job::changed_by(state, node, &report).cloned() {
             job::observe(state, job, report);
             applied += 1;

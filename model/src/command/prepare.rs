@@ -101,6 +101,7 @@ pub(super) fn prepare(
         since: state.now,
         converted: state.converted_services(&environment.key, &manifest),
         measured_bytes: super::memory::inherited(state, &environment.key, &manifest),
+        home_statuses: Default::default(),
         bad_starts: super::starts::inherited(state, &environment.key, &manifest),
         manifest: Arc::new(manifest),
         variables: release.variables.clone(),

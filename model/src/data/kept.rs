@@ -12,6 +12,7 @@ use crate::{
     data::resource::{Definition, Password},
     data::snapshot::{Snapshot, SourceName},
     data::volume::{Volume, size::Limit},
+    data::written::Layer,
     ids::EnvironmentKey,
     time::Millis,
 };
@@ -56,6 +57,9 @@ pub struct KeptVolume {
     /// The copy of a standby has every commit before this time, which can be long before `since`.
     #[wire(40)]
     pub complete_until: Option<Time>,
+    /// Set for [`Reason::Written`].
+    #[wire(50)]
+    pub layer: Option<Layer>,
 }
 
 /// Why a volume is no longer in use.
@@ -84,6 +88,9 @@ pub enum Reason {
     /// Its node was lost, and its mirror or its standby of MariaDB has taken over.
     #[wire(8)]
     FailedOver,
+    /// It is the writable layer of a container that has ended.
+    #[wire(9)]
+    Written,
 }
 
 /// Why a [found](super::found) volume was not attached.
@@ -221,6 +228,9 @@ impl<'a> Kept<'a> {
 impl std::fmt::Display for Kept<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
+            Self::Volume(KeptVolume {
+                layer: Some(it), ..
+            }) => write!(f, "writable layer of {}", it.service),
             Self::Volume(kept) => kept.source().fmt(f),
             Self::Snapshot(snapshot) => write!(f, "snapshot {}", snapshot.name),
         }

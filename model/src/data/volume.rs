@@ -13,6 +13,7 @@ use self::size::{Growth, Limit, Size};
 pub use crate::ids::VolumeId;
 use crate::{
     Time,
+    data::written::FirstFiles,
     ids::{EnvironmentKey, NodeId},
 };
 
@@ -64,6 +65,9 @@ pub struct Volume {
     /// `None` unless the user has given it a size.
     #[wire(20)]
     pub size: Option<Size>,
+    /// `None` if it was created below format level 5, or from other data.
+    #[wire(50)]
+    pub first_files: Option<FirstFiles>,
 }
 
 /// Where and when the data of a volume was found. Its worker renames the directory.
@@ -105,6 +109,7 @@ impl Volume {
             nfs_directory: None,
             size: None,
             attachment: None,
+            first_files: None,
         }
     }
 

@@ -49,6 +49,9 @@ pub struct ContainerOptions {
     pub max_processes: Option<u32>,
     #[wire(16)]
     pub max_open_files: Option<u32>,
+    /// `fillVolumes` is an empty list. From format level 5.
+    #[wire(17)]
+    pub fills_no_volumes: bool,
 }
 
 /// An entry of `files`: a file or directory of the source. It is mounted read-only, or else fills

@@ -37,7 +37,8 @@ pub struct ServiceVariable {
 impl Manifest {
     /// Returns the variables of a service, without those of its image and the system variables.
     /// The manifest must not be interpolated.
-    pub(crate) fn origins(
+    #[must_use]
+    pub fn origins(
         &self,
         name: &ServiceName,
         variables: &Variables,

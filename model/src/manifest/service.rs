@@ -9,7 +9,7 @@ use super::{
     Manifest, NumberTemplates, Port, Run, Scale, Scheme, SecurityContext, ServiceMount, Startup,
     Targets,
 };
-use crate::{ids::ServiceName, port::TransportPort, time::Millis};
+use crate::{data::written::kept_file, ids::ServiceName, port::TransportPort, time::Millis};
 
 /// An entry of `services`.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -402,6 +402,21 @@ impl Service {
     /// Whether a frontend stops before its replacement starts.
     pub(crate) fn stops_first(&self) -> bool {
         self.runs_alone() || self.agent
+    }
+
+    /// Whether it has `keepFiles`.
+    pub(crate) fn keeps_files(&self) -> bool {
+        self.runtime
+            .mounts
+            .iter()
+            .any(|it| kept_file(&it.path).is_some())
+    }
+
+    /// Whether a new volume at `path` starts with the files that are there.
+    pub(crate) fn fills(&self, path: &str) -> bool {
+        let it = &self.runtime.container;
+        let is_listed = it.docker_defaults || it.fills_no_volumes || !it.filled_volumes.is_empty();
+        !is_listed || it.filled_volumes.contains(path) || kept_file(path).is_some()
     }
 
     /// Whether it uses an option that only workers of format level 3 implement.

@@ -42,6 +42,7 @@ fn state(change: impl FnOnce(&mut Service)) -> State {
         fallbacks: Default::default(),
         measured_bytes: Default::default(),
         bad_starts: Default::default(),
+        home_statuses: Default::default(),
         release: key().release,
         build: BuildId::from_index(1),
         name: "037205f".to_owned(),

@@ -10,6 +10,7 @@ use crate::{
         node::{Lease, Node, Role},
     },
     data::volume::{Kind, NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY, SHARED_DIRECTORY, Volume},
+    data::written::WRITTEN_FILES_CAPABILITY,
     ids::{EnvironmentKey, ServiceName},
     manifest::{Manifest, Service},
     process::assignment::{PRIVILEGED_CAPABILITY, VOLUMES_CAPABILITY},
@@ -21,6 +22,9 @@ pub(super) struct VolumeNeeds<'a> {
     has_mounts: bool,
     has_host_path: bool,
     is_agent: bool,
+    keeps_files: bool,
+    /// The node with the files that the new volumes start with.
+    first_files: Option<&'a Node>,
     /// The volumes that the node must have, or mount from another node.
     required: Vec<&'a Volume>,
     /// The placement creates a shared volume, which belongs on an NFS server.
@@ -34,14 +38,16 @@ impl<'a> VolumeNeeds<'a> {
         state: &'a State,
         key: &EnvironmentKey,
         manifest: Option<&Manifest>,
-        service: &ServiceName,
+        name: &ServiceName,
     ) -> Self {
-        let service = manifest.and_then(|manifest| manifest.services.get(service));
+        let service = manifest.and_then(|manifest| manifest.services.get(name));
         let mut needs = Self {
             state,
             has_mounts: service.is_some_and(|service| !service.runtime.mounts.is_empty()),
             has_host_path: service.and_then(Service::host_path).is_some(),
             is_agent: service.is_some_and(|service| service.agent),
+            keeps_files: service.is_some_and(Service::keeps_files),
+            first_files: None,
             required: Vec::new(),
             needs_nfs: false,
             new_bytes: 0,
@@ -63,6 +69,9 @@ impl<'a> VolumeNeeds<'a> {
         if creates_local {
             let colocated = colocated_volume(state, key, manifest, service);
             needs.required.extend(colocated);
+            if needs.required.is_empty() {
+                needs.first_files = state.node_with_first_files(key, name, service);
+            }
         }
         needs
     }
@@ -104,9 +113,17 @@ impl<'a> VolumeNeeds<'a> {
         if let Some(why) = required.find_map(|volume| self.mount_refusal(volume, node)) {
             return Some(why.into());
         }
+        if let Some(Node { name, .. }) = self.first_files.filter(|it| it.id != node.id) {
+            return Some(
+                format!("do not have the files for its new volume (they are on node {name})")
+                    .into(),
+            );
+        }
         let has_nfs = || node.supports(NFS_CLIENT_CAPABILITY) && nfs_server(self.state).is_some();
         let why = if !node.supports(VOLUMES_CAPABILITY) {
             "need a newer fleetd to mount volumes"
+        } else if self.keeps_files && !node.supports(WRITTEN_FILES_CAPABILITY) {
+            "need a newer fleetd for keepFiles"
         } else if self.has_host_path && !node.supports(PRIVILEGED_CAPABILITY) {
             "do not allow its host paths"
         } else if self.needs_nfs && !has_nfs() {

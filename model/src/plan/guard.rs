@@ -12,7 +12,7 @@ use crate::{
     State, Time,
     app::environment::{Loaded, Slot},
     app::rollout::Rollout,
-    ids::{EnvironmentKey, LoadedKey, ServiceName},
+    ids::{LoadedKey, ServiceName},
     process::frontend::Frontend,
     rollout::comparison::{MIN_RESPONSES, ResponseCounts, TOLERANCE, describe_refusals},
     time::Millis,
@@ -24,6 +24,8 @@ use crate::{
 const WINDOW: Millis = Millis(1_500);
 /// The minimum number of failures in the window. Fewer may occur by chance.
 const WINDOW_FAILURES: u64 = 10;
+/// A site that has served this many requests in the window has visitors.
+const WINDOW_VISITS: u64 = 5;
 /// The tolerance within [`WINDOW`], in percentage points. It is higher than [`TOLERANCE`] because
 /// the share varies much more in a short time.
 const WINDOW_TOLERANCE: u64 = 25;
@@ -144,7 +146,7 @@ pub(super) fn rollback_reason(
     find_problem(observations, rollout, |it| {
         it.sudden_errors()
             .or_else(|| it.lasting_errors())
-            .or_else(|| it.refusals(&rollout.environment))
+            .or_else(|| it.refusals(state, rollout))
     })
 }
 
@@ -168,6 +170,7 @@ fn find_problem(
         let own = old.baseline(start);
         let is_unknown = own.all < MIN_RESPONSES && own.failed == 0;
         let problem = test(&Pair {
+            service,
             new,
             old,
             baseline: if is_unknown { whole_release } else { own },
@@ -180,6 +183,7 @@ fn find_problem(
 
 /// The responses of one service in both releases.
 struct Pair<'a> {
+    service: &'a ServiceName,
     new: &'a ServiceResponses,
     old: &'a ServiceResponses,
     /// The usual failures: those of `old`, or of its whole release if the service is new or quiet.
@@ -209,10 +213,17 @@ impl Pair<'_> {
         is_worse.then(|| describe_errors(new, old))
     }
 
-    fn refusals(&self, key: &EnvironmentKey) -> Option<String> {
+    fn refusals(&self, state: &State, rollout: &Rollout) -> Option<String> {
         let (new, old, last) = (self.new.total, self.old.total, self.old.since(self.start));
         let affects_both = last.refused >= WINDOW_FAILURES && last.refuses_half();
-        (new.refuses_unlike(old) && !affects_both).then(|| describe_refusals(key, new, old))
+        let home = |key: Option<LoadedKey>| state.home_status(&key?, self.service);
+        let home_is_intact = home(rollout.incoming_key())
+            .is_some_and(|it| it < 400 || Some(it) == home(rollout.outgoing_key()));
+        // On a site without visitors, a scanner makes nearly all requests.
+        let may_be_scanner =
+            home_is_intact && last.all.saturating_sub(last.refused) < WINDOW_VISITS;
+        (new.refuses_unlike(old) && !affects_both && !may_be_scanner)
+            .then(|| describe_refusals(&rollout.environment, new, old))
     }
 }
 

@@ -63,6 +63,12 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
 fn least_valuable(state: &State, node: &Node, mut shortage: Shortage) -> BTreeSet<u64> {
     let is_here = |kept: &Kept<'_>| match kept {
         Kept::Volume(kept) if kept.may_be_newest(state) => false,
+        // A new volume may be about to start with these files.
+        Kept::Volume(kept)
+            if kept.layer.is_some() && state.is_rolling(&kept.volume.environment) =>
+        {
+            false
+        }
         // The last report of a worker that does not respond is outdated.
         Kept::Volume(kept) => kept.volume.node == Some(node.id) && node.lease == Lease::Ready,
         Kept::Snapshot(snapshot) => snapshot.blobs().any(|b| b.replicas.contains(&node.id)),
@@ -70,10 +76,12 @@ fn least_valuable(state: &State, node: &Node, mut shortage: Shortage) -> BTreeSe
     let mut candidates: Vec<_> = state.kept().filter(is_here).collect();
     candidates.sort_by_key(|kept| match kept {
         Kept::Volume(kept) if kept.reason.is_redundant() => (0, Some(kept.until)),
-        Kept::Snapshot(snapshot) => (1, snapshot.kept_until),
+        // Each deploy adds layers, which must not displace a destroyed volume.
+        Kept::Volume(kept) if kept.layer.is_some() => (1, Some(kept.until)),
+        Kept::Snapshot(snapshot) => (2, snapshot.kept_until),
         // No user has decided to give these up.
-        Kept::Volume(kept) if kept.was_away => (2, Some(kept.until)),
-        Kept::Volume(kept) => (1, Some(kept.until)),
+        Kept::Volume(kept) if kept.was_away => (3, Some(kept.until)),
+        Kept::Volume(kept) => (2, Some(kept.until)),
     });
     let mut ids = BTreeSet::new();
     for kept in candidates {

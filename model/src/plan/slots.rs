@@ -349,11 +349,8 @@ fn reconcile_slot(
     let stuck = |f: &Frontend| {
         // A rollout counts on each healthy frontend for its minimum.
         let state = reconciler.state;
-        let is_needed = || {
-            state.is_rolling(&f.loaded.environment)
-                && !placement::must_leave(state, f)
-                
-        };
+        let is_needed =
+            || state.is_rolling(&f.loaded.environment) && !placement::must_leave(state, f);
         if being_replaced(f) && !is_needed() {
             reconciler.stuck_slots(&f.service, now)
         } else {

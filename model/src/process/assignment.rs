@@ -18,7 +18,7 @@ use std::{
 use fleet_wire::{Wire, with};
 
 pub use self::build::{BuildCommand, BuildOrder, ImageInput, ImageOrder, RegistryAccess};
-pub use self::check::{CheckKind, HealthCheck, RepeatedCheck, TLS_CHECKS_CAPABILITY};
+pub use self::check::{CheckKind, HealthCheck, HomePage, RepeatedCheck, TLS_CHECKS_CAPABILITY};
 pub use self::mount::{
     CONTAINER_OPTIONS_CAPABILITY, Mount, MountSource, PRIVILEGED_CAPABILITY, VOLUMES_CAPABILITY,
 };
@@ -418,6 +418,9 @@ pub struct FrontendStatus {
     pub based_on_index: u64,
     #[wire(10)]
     pub listens: Option<ListeningPorts>,
+    /// The HTTP status of `/`.
+    #[wire(11)]
+    pub home_status: Option<u16>,
 }
 
 impl FrontendStatus {
@@ -436,6 +439,7 @@ impl FrontendStatus {
             reason: Cause::default(),
             based_on_index: 0,
             listens: None,
+            home_status: None,
         }
     }
 }

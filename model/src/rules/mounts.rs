@@ -67,6 +67,9 @@ pub fn resolve(
                 .container
                 .filled_volumes
                 .contains(&mount.path),
+            first_files: volume
+                .and_then(|it| it.first_files)
+                .filter(|_| !mount.read_only && service.fills(&mount.path)),
             size_bytes: volume.and_then(Volume::size_to_enforce),
             ..Mount::new(source, &mount.path)
         })

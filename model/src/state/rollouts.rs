@@ -1,6 +1,13 @@
 //! Queries about rollouts.
 
-use crate::{State, app::rollout::Rollout, ids::EnvironmentKey, time::Millis};
+use crate::{
+    State,
+    app::rollout::Rollout,
+    ids::EnvironmentKey,
+    ids::{LoadedKey, ServiceName},
+    process::assignment::HomePage,
+    time::Millis,
+};
 
 impl State {
     /// Returns the promotion whose two releases share the traffic of an environment. The first
@@ -15,6 +22,31 @@ impl State {
     pub fn is_rolling(&self, environment: &EnvironmentKey) -> bool {
         let rollout = self.rollouts.get(environment);
         rollout.is_some_and(|rollout| !rollout.phase.has_ended())
+    }
+
+    /// Returns the last known HTTP status of a service's home page.
+    #[must_use]
+    pub fn home_status(&self, key: &LoadedKey, service: &ServiceName) -> Option<u16> {
+        self.loaded.get(key)?.home_statuses.get(service).copied()
+    }
+
+    /// Returns how a new frontend checks its home page. The page must work only if it did in the
+    /// release that is being replaced, so that a broken site can still be deployed to.
+    #[must_use]
+    pub fn home_page_check(&self, key: &LoadedKey, service: &ServiceName) -> Option<HomePage> {
+        let works = |key: &LoadedKey| self.home_status(key, service).is_some_and(|it| it < 500);
+        let is_guarded = self.rollouts.get(&key.environment).is_some_and(|it| {
+            it.is_advancing()
+                && it.incoming.as_ref() == Some(&key.release)
+                && self.guard_period(it) > Millis(0)
+                && it.outgoing_key().is_some_and(|it| works(&it))
+        });
+        let check = if is_guarded {
+            HomePage::Required
+        } else {
+            HomePage::Reported
+        };
+        (!works(key)).then_some(check)
     }
 
     /// Returns the guard period of a promotion, in which a failure still causes a rollback. It is

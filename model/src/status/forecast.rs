@@ -259,6 +259,7 @@ fn work(state: &mut State, key: &EnvironmentKey) -> bool {
             address: resource.or_else(|| Some(format!("dry-run:{frontend}"))),
             ports: Default::default(),
             listens: None,
+            home_status: None,
             pid: None,
             reason: exit
                 .as_ref()

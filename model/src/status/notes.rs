@@ -422,3 +422,19 @@ pub fn lack_of_room(state: &State, environment: &EnvironmentKey, service: &str) 
         )
     })
 }
+
+/// For a promotion that has ended: the services whose home page is a server error.
+#[must_use]
+pub fn broken_home_pages(state: &State, key: &LoadedKey) -> Option<String> {
+    let statuses = state
+        .loaded
+        .get(key)?
+        .home_statuses
+        .iter()
+        .filter(|it| *it.1 >= 500);
+    Some(format!(
+        "the release is live, but {}; see: fleet logs {}",
+        list(statuses.map(|(name, it)| format!("{name} answers GET / with status {it}")))?,
+        key.environment.flags()
+    ))
+}

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Problem, ProblemKind, durability, losses};
+use super::{Problem, ProblemKind, durability, losses, written};
 use crate::{
     State,
     cluster::format::FormatLevel,
@@ -190,6 +190,7 @@ pub fn gaps(state: &State, space: &Space) -> Vec<Gap> {
                 .then(|| Gap::pending(format!("the build of {key} is on only one node")))
         }));
     }
+    all.extend(written::unreplicated(state).map(Gap::lasting));
     all.sort_by_key(|it| it.is_pending);
     all
 }

@@ -313,6 +313,7 @@ pub fn report(frontend: &Frontend, phase: Phase) -> Command {
             phase,
             ports: [].into(),
             listens: None,
+            home_status: None,
             address: Some(format!(
                 "10.0.0.{}:{}",
                 frontend.node,

@@ -281,6 +281,7 @@ impl Run {
             address: (port > 0).then(|| format!("10.0.0.{}:2000{port}", frontend.node)),
             ports: [].into(),
             listens: None,
+            home_status: None,
             pid: None,
             reason: Default::default(),
             exit,

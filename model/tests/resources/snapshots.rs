@@ -158,6 +158,7 @@ impl Shop {
                         address: Some(format!("10.0.0.{node}:29000")),
                         ports: [].into(),
                         listens: None,
+                        home_status: None,
                         pid: None,
                         reason: Default::default(),
                         exit: None,

@@ -241,6 +241,7 @@ impl Runner {
                 phase,
                 ports: [].into(),
                 listens: None,
+                home_status: None,
                 address: Some(format!(
                     "10.0.0.{}:{}",
                     frontend.node,

@@ -113,7 +113,7 @@ catalogue! {
         Leader: PinHostKey Fetched UpdateBranch Start;
     }
     JobCommand { User: Run Stop; Leader: Place Expire; }
-    KeptCommand { User: Restore Purge; Node: Release; Leader: Expire FreeSpace; }
+    KeptCommand { User: Restore Purge; Node: Release RecordLayers; Leader: Expire FreeSpace; }
     KeyChange { User: Add Remove; }
     LoadResult { Leader: Running Failed Gone; }
     MirrorStep { Leader: Copied Lagging Close Closed Discard Unconfirmed Broken Retire HandOver; }

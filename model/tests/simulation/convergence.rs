@@ -222,7 +222,11 @@ impl World {
         // A frontend may move when the pause after the last move ends, or a node is tried again.
         let next_move = |delay: Millis| {
             let mut later = state.clone();
-            later.now = self.clocks.cluster.plus(delay).max(state.balance.not_before);
+            later.now = self
+                .clocks
+                .cluster
+                .plus(delay)
+                .max(state.balance.not_before);
             let next = balance::next(&later).filter(|_| state.balance.per_minute > 0)?;
             Some(format!("{} would spread better", next.name()))
         };
@@ -235,7 +239,12 @@ impl World {
                 ))
             })
             .or_else(|| unfinished(state))
-            .or_else(|| (0..=UNCHANGED_FOR.0).step_by(5_000).map(Millis).find_map(next_move))
+            .or_else(|| {
+                (0..=UNCHANGED_FOR.0)
+                    .step_by(5_000)
+                    .map(Millis)
+                    .find_map(next_move)
+            })
             .or_else(|| self.missing_process())
             .or_else(|| is_busy.then(|| "commands are still being committed".to_owned()))
     }

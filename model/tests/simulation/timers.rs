@@ -231,6 +231,7 @@ impl Simulation {
                 address: None,
                 ports: [].into(),
                 listens: None,
+                home_status: None,
                 pid: None,
                 reason: Default::default(),
                 exit: phase.has_ended().then(|| Exit {

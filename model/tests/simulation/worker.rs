@@ -94,6 +94,7 @@ impl Process {
             address: Some(format!("10.0.0.{}:{port}", node.0 % 250)),
             ports: [].into(),
             listens: None,
+            home_status: None,
             pid: None,
             reason: exit.as_ref().map(Exit::cause).unwrap_or_default(),
             exit,
@@ -159,7 +160,8 @@ impl World {
             it.program.is_fenced = volumes.any(|it| state.mirror_of(it.0).is_some())
                 && self.flaw != Some(Flaw::MirrorLacksFence);
         }
-        worker.orders = state;
+        let before = std::mem::replace(&mut worker.orders, state);
+        self.report_layers(machine, &before);
         self.store_labels(machine);
     }
 

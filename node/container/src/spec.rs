@@ -90,6 +90,11 @@ pub enum Fill {
     Image,
     /// A directory of the node. The container's user owns the copy.
     Directory(PathBuf),
+    /// Like `Image`, but the container's user gets what root owns, and the volume keeps its mode.
+    /// An app that could write to an empty volume can then write to this one.
+    Writable,
+    /// This file of the container, which becomes a link into the volume.
+    File(PathBuf),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]

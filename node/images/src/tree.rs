@@ -20,7 +20,7 @@ use crate::error::invalid;
 
 /// The limit for nested directories. Walking or removing a tree takes descriptors and a stack frame
 /// for each level.
-pub(crate) const MAX_DEPTH: usize = 128;
+pub const MAX_DEPTH: usize = 128;
 
 /// The kernel limits the value of an extended attribute, and the list of their names, to 64 KiB.
 pub(crate) const XATTR_BUFFER: usize = 2 * (64 << 10);
@@ -43,18 +43,19 @@ impl Node<'_> {
 }
 
 /// Returns a path that leads to an open file even if it was renamed or replaced.
-pub(crate) fn stable_path(file: &File) -> PathBuf {
+#[must_use]
+pub fn stable_path(file: &File) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
 /// Opens an entry of `directory` with `O_PATH`, which has no effect on a FIFO or a device.
-pub(crate) fn open_entry(directory: &File, name: &OsStr) -> rustix::io::Result<File> {
+pub fn open_entry(directory: &File, name: &OsStr) -> rustix::io::Result<File> {
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     rustix::fs::openat(directory, name, flags, Mode::empty()).map(File::from)
 }
 
 /// Opens a directory below `root`. Fails if `path` has a symbolic link or leads upwards.
-pub(crate) fn open_directory(root: &File, path: &Path) -> io::Result<File> {
+pub fn open_directory(root: &File, path: &Path) -> io::Result<File> {
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let mut directory = root.try_clone()?;
     for (depth, component) in path.components().enumerate() {

@@ -5,6 +5,7 @@
 
 pub mod copy;
 mod fill;
+mod layer;
 mod pack;
 
 use std::{
@@ -18,6 +19,7 @@ use tar::EntryType;
 
 pub use self::{
     fill::{copy_tree, fill},
+    layer::{copy_layer, stage_written},
     pack::{Archive, Packer},
 };
 use crate::{

@@ -79,6 +79,8 @@ pub struct Report {
     pub manifest: Manifest,
     /// The key `app`. Only the client uses it, so it is not stored with a build.
     pub app: Option<AppName>,
+    /// The file is YAML, and has no such key.
+    pub lacks_app: bool,
     /// The key `generate`. These variables are required, and a build sets those that are missing.
     pub generated: BTreeMap<String, RandomValue>,
     /// The key `test` of the services. Only `fleet test` uses it, so an invalid one does not stop a
@@ -174,6 +176,7 @@ fn report_on_this_thread(text: &str, dialect: Dialect) -> Report {
     normalise::normalise(&mut root, dialect, &mut report);
     // Numeric keys whose value contains `${NAME}` cannot be checked yet, so they are set aside.
     let mut numbers = templates::extract(&mut root, dialect);
+    report.lacks_app = fields::Fields::of(&root).get("app").is_none();
     report.errors = check::check(&root);
     if !report.errors.is_empty() {
         report.removed = prune::prune(&mut root);

@@ -143,11 +143,16 @@ impl Report {
             warnings: warnings.map(|one| format!("{path}: {one}")).collect(),
             ..Findings::default()
         };
-        let programs = manifest
-            .services
-            .values()
-            .map(|it| manifest.program(it, &Variables::new()));
-        let mut unset: BTreeSet<_> = programs.flat_map(|it| it.unset).collect();
+        let mut unset = BTreeSet::new();
+        for (name, service) in &manifest.services {
+            // Resources and links have no value before a deploy.
+            let all = manifest.origins(name, &Variables::new(), true);
+            let names = manifest
+                .program(service, &Variables::new())
+                .unset
+                .into_iter();
+            unset.extend(names.filter(|it| all.get(it).is_none_or(|it| it.value.is_some())));
+        }
         unset.retain(|it| !findings.variables.contains(it));
         for (file, bytes) in crontabs {
             let warnings = add_crontab(&mut manifest, file, bytes);

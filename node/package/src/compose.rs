@@ -6,6 +6,7 @@ use fleet_manifest::compose::{self, Input, NAMES, OVERLAY, PathKind, Translation
 
 use crate::{
     error::Error,
+    manifest,
     options::Options,
     text::decode,
     tree::{Tree, normalize},
@@ -80,7 +81,13 @@ impl Files {
 
     /// Whether it builds the app. Laravel Sail only builds tools, and mounts the code.
     pub(super) fn builds(&self) -> bool {
-        self.contains("build:") && !self.contains("LARAVEL_SAIL")
+        let builds =
+            |(_, text): &(String, String)| match manifest::parse(text)["services"].as_object() {
+                Some(services) => services.values().any(|it| it.get("build").is_some()),
+                // The choice of a file must not depend on its being valid.
+                None => self.contains("build:"),
+            };
+        self.0.iter().any(builds) && !self.contains("LARAVEL_SAIL")
     }
 
     /// Whether it only starts databases and tools for the development of the app beside it.

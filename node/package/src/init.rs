@@ -15,7 +15,6 @@ mod install;
 mod java;
 pub(crate) mod languages;
 mod manifest;
-mod needs;
 mod nested;
 mod node;
 mod overlay;

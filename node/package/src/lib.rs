@@ -26,7 +26,7 @@ mod selection;
 mod single_file;
 mod source;
 mod subprocess;
-mod text;
+pub mod text;
 mod tree;
 mod writer;
 

@@ -172,15 +172,7 @@ impl Manifest {
 
     /// Returns the content without validation, or null if the YAML is malformed.
     pub(super) fn value(&self) -> Value {
-        let options = serde_saphyr::options! {
-            strict_booleans: true,
-            leading_zero_numbers_as_strings: true,
-            underscored_numbers_as_strings: true,
-        };
-        let mut root: Value =
-            serde_saphyr::from_str_with_options(&self.text, options).unwrap_or_default();
-        expand_merge_keys(&mut root);
-        root
+        parse(&self.text)
     }
 
     /// `is_file` and `is_directory` look up paths in the artefact.
@@ -202,6 +194,18 @@ impl Manifest {
             contexts: contexts.filter(|p| is_directory(p)).map(text).collect(),
         }
     }
+}
+
+/// Returns null for invalid YAML, which the reader of the manifest reports.
+pub(super) fn parse(text: &str) -> Value {
+    let options = serde_saphyr::options! {
+        strict_booleans: true,
+        leading_zero_numbers_as_strings: true,
+        underscored_numbers_as_strings: true,
+    };
+    let mut root: Value = serde_saphyr::from_str_with_options(text, options).unwrap_or_default();
+    expand_merge_keys(&mut root);
+    root
 }
 
 /// Expands quoted `"<<"` keys as the cluster does. The YAML parser expands only unquoted ones.

@@ -4,6 +4,10 @@
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
+use crate::{
+    text::decode_lossily,
+    tree::{MAX_TEXT_BYTES, check_text_size},
+};
 use serde_json::Value;
 
 use super::manifest::Manifest;
@@ -21,10 +25,17 @@ pub(super) fn check(manifest: &Manifest, entries: &Entries, report: &mut Report)
     manifest_commands(&manifest.value(), &mut commands);
     let mut recipes = commands.join("\n");
     for dockerfile in manifest.builds().iter().flat_map(|b| &b.dockerfile) {
-        let mut text = String::new();
+        let mut bytes = Vec::new();
         if let Some(Entry::File(content)) = entries.get(dockerfile) {
-            let _ = content.open().map(|mut f| f.read_to_string(&mut text));
+            report
+                .problems
+                .extend(check_text_size(dockerfile, content.size()).err());
+            // The check of all entries reports a file that cannot be opened.
+            let _ = content
+                .open()
+                .map(|it| it.take(MAX_TEXT_BYTES).read_to_end(&mut bytes));
         }
+        let text = decode_lossily(&bytes);
         commands.extend(dockerfile_commands(&text));
         recipes += &text;
     }

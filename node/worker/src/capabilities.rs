@@ -15,6 +15,7 @@ use fleet_model::{
     data::volume::{
         COPY_CAPABILITY, NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY, size::SIZES_CAPABILITY,
     },
+    data::written::WRITTEN_FILES_CAPABILITY,
     process::assignment::{
         CONTAINER_OPTIONS_CAPABILITY, PORTS_CAPABILITY, PRIVILEGED_CAPABILITY,
         TLS_CHECKS_CAPABILITY, VOLUMES_CAPABILITY,
@@ -142,6 +143,10 @@ impl Prober {
             (BUILDER_CAPABILITY, self.builder.run(fleet_builder::detect)),
             (JOBS_CAPABILITY, Ok("one-off commands and timers".into())),
             (PORTS_CAPABILITY, Ok(ports.into())),
+            (
+                WRITTEN_FILES_CAPABILITY,
+                Ok("kept layers and keepFiles".into()),
+            ),
             (
                 CONTAINER_OPTIONS_CAPABILITY,
                 Ok("files, filled volumes and exact variables".into()),

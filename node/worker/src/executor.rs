@@ -44,6 +44,17 @@ pub(crate) trait Executor: Send + Sync + 'static {
         address: &str,
     ) -> impl Future<Output = Result<(), String>> + Send;
 
+    /// Returns the HTTP status of `/`, if the frontend responds in time.
+    fn home_status(
+        &self,
+        frontend: &Launch,
+        check: &HealthCheck,
+        address: &str,
+    ) -> impl Future<Output = Option<u16>> + Send;
+
+    /// Notes that a frontend has passed its health check.
+    fn passed(&self, _frontend: &Launch) {}
+
     /// Returns the TCP ports on which a container listens, and that other services can reach.
     fn listening_ports(&self, frontend: &Launch) -> impl Future<Output = BTreeSet<u16>> + Send;
 

@@ -41,6 +41,7 @@ mod tunnels;
 mod usage;
 mod volume_store;
 mod volumes;
+mod written;
 
 use std::{path::PathBuf, sync::Arc};
 

@@ -4,6 +4,7 @@
 //! [`Health`] and [`Streak`] evaluate the results.
 
 mod health;
+mod home;
 mod streak;
 
 use std::time::Duration;
@@ -11,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use fleet_model::process::assignment::{CheckKind, HealthCheck};
 use fleet_trust::AppStream;
+use http::{Request, request, response};
 use http_body_util::{BodyExt as _, Empty};
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -25,6 +27,7 @@ use tonic_health::pb::health_client::HealthClient;
 
 pub(crate) use self::{
     health::{Health, MIN_UPTIME_WITHOUT_CHECK, Verdict},
+    home::{Home, home_status},
     streak::{Streak, Threshold},
 };
 
@@ -45,32 +48,22 @@ pub(crate) async fn probe(check: &HealthCheck, address: &str, host: &str) -> Res
             // command is executed separately.
             CheckKind::Command if address.is_empty() => Ok(()),
             CheckKind::Tcp | CheckKind::Command => connect(address).await.map(drop),
-            CheckKind::Http => match get(open(check, address).await?, host, &check.path).await? {
-                200..400 => Ok(()),
-                status => Err(format!("answered with status {status} (Host: {host})")),
-            },
+            CheckKind::Http => {
+                match get(open(check, address).await?, host, Request::get(&check.path))
+                    .await?
+                    .status
+                    .as_u16()
+                {
+                    200..400 => Ok(()),
+                    status => Err(format!("answered with status {status} (Host: {host})")),
+                }
+            }
             CheckKind::Grpc => check_grpc(open(check, address).await?, check.tls, host).await,
         }
     };
     let seconds = check.timeout.as_secs_f64();
     let result = timeout(check.timeout, attempt).await;
-    result.map_err(|_| format!("no answer within {seconds} s"))??;
-    if check.awaits_app {
-        app_is_up(check, address, host).await?;
-    }
-    Ok(())
-}
-
-/// Fails if a proxy in the frontend, such as Thruster or nginx, cannot reach the app yet. Every other
-/// result passes, also no response: the manifest does not promise that `/` exists or is fast.
-async fn app_is_up(check: &HealthCheck, address: &str, host: &str) -> Result<(), String> {
-    let request = async { get(open(check, address).await?, host, "/").await };
-    match timeout(check.timeout, request).await {
-        Ok(Ok(status @ (502 | 503))) => Err(format!(
-            "it answers GET / with status {status}; if that is intended, set `health` to another path"
-        )),
-        _ => Ok(()),
-    }
+    result.map_err(|_| format!("no answer within {seconds} s"))?
 }
 
 async fn connect(address: &str) -> Result<TcpStream, String> {
@@ -100,23 +93,26 @@ async fn open(check: &HealthCheck, address: &str) -> Result<Stream, String> {
     Ok(Either::Right(Box::new(stream)))
 }
 
-/// Returns the status of the response.
-async fn get(stream: Stream, host: &str, path: &str) -> Result<u16, String> {
+async fn get(
+    stream: Stream,
+    host: &str,
+    request: request::Builder,
+) -> Result<response::Parts, String> {
     let invalid = |error: hyper::Error| format!("sent a response that is not HTTP: {error}");
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
         .await
         .map_err(invalid)?;
-    let request = http::Request::get(path)
+    let request = request
         .header(http::header::HOST, host)
         .header(http::header::USER_AGENT, "fleet-probe")
         .header(http::header::CONNECTION, "close")
         .body(Empty::<Bytes>::new())
-        .map_err(|error| format!("could not request {path}: {error}"))?;
+        .map_err(|error| format!("could not make the request: {error}"))?;
     let exchange = async {
         let response = sender.send_request(request).await.map_err(invalid)?;
-        let status = response.status().as_u16();
-        drain(response.into_body()).await;
-        Ok(status)
+        let (head, body) = response.into_parts();
+        drain(body).await;
+        Ok(head)
     };
     tokio::select! {
         result = exchange => result,

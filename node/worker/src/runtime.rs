@@ -67,9 +67,10 @@ use self::{
 use crate::{
     artefacts,
     copies::Copies,
-    error::RuntimeError,
+    error::{RuntimeError, blocking},
     exec::Sessions,
     launch::{Launch, Step},
+    written::WritableLayers,
 };
 
 /// The default uids of frontends. They avoid regular users, systemd's dynamic users (61184-65519)
@@ -109,6 +110,7 @@ pub struct Runtime {
     uids: Mutex<Uids>,
     containers: Arc<Containers>,
     mounts: Mounts,
+    pub(crate) layers: Arc<WritableLayers>,
     pub(crate) copies: Copies,
     pub(crate) fences: tokio::sync::watch::Sender<mirrors::Fences>,
     /// Held while the processes that use a volume are paused for its export.
@@ -155,6 +157,7 @@ impl Runtime {
             code: data_dir.join("worker").join(artefacts::CODE_CACHE_DIR),
             fleetd: containers.fleetd.clone(),
             containers: Arc::new(Containers::open(&data_dir, containers)?),
+            layers: Arc::new(WritableLayers::new(&data_dir, mounts.volumes.clone())),
             directories,
             mounts,
             copies: Copies::default(),
@@ -279,7 +282,7 @@ impl Runtime {
         // The container's writable layer and the frontend's scratch directories are not synced to
         // disk, so they may be damaged.
         self.mounts.remove(id).await?;
-        self.containers.remove(id).await
+        self.remove_container(id).await
     }
 
     /// Removes an exited frontend with its directories and logs. Succeeds for an unknown id.
@@ -291,9 +294,16 @@ impl Runtime {
         self.sessions.remove(&process_id(id)).await;
         self.directories.remove(id).await?;
         self.mounts.remove(id).await?;
-        self.containers.remove(id).await?;
+        self.remove_container(id).await?;
         self.release_uid(Owner::Frontend(id)).await;
         Ok(())
+    }
+
+    async fn remove_container(&self, id: FrontendId) -> Result<(), RuntimeError> {
+        let (layers, directory) = (self.layers.clone(), self.containers.directory(id));
+        let kept = blocking(move || layers.keep(id)).await;
+        kept.map_err(directories::failed("keep the files in", &directory))?;
+        self.containers.remove(id).await
     }
 
     /// Returns the resource usage of the running frontends among `ids`.

@@ -79,6 +79,10 @@ impl Volumes {
         tokio::spawn(sizes::run(runtime.clone(), growths, report.clone()));
         let releases = volumes.releases.subscribe();
         tokio::spawn(kept::release(runtime.clone(), releases, report.clone()));
+        tokio::spawn(crate::written::report(
+            runtime.layers.clone(),
+            report.clone(),
+        ));
         tokio::spawn(delete(runtime, deletions.subscribe(), report.clone()));
         volumes
     }
@@ -152,7 +156,7 @@ async fn measure(
 }
 
 /// Returns whether the value has changed.
-fn update<T: PartialEq>(value: &mut T, new: T) -> bool {
+pub(crate) fn update<T: PartialEq>(value: &mut T, new: T) -> bool {
     std::mem::replace(value, new) != *value
 }
 

@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use der::{Any, Decode as _, Tag, Tagged as _};
+use fleet_package::text::decode_lossily;
 use pkcs12::pfx::Pfx;
 
 use super::bundle::Bundle;
@@ -11,7 +12,6 @@ use super::pfx;
 use crate::failure::{Failure, Result};
 use crate::grammar::quoted;
 use crate::local_file::read_limited;
-use crate::output::decode;
 use crate::session::Session;
 
 /// The size limit of an input file: four times the largest chain that the cluster accepts.
@@ -97,7 +97,8 @@ pub(super) fn parse(
         }
         [Tag::ObjectIdentifier, ..] => return Err(pkcs7_error("der")),
         _ => {
-            let text = text(bytes);
+            // Text between PEM sections can have any encoding.
+            let text = decode_lossily(&bytes);
             if !text.contains("-----") && !text.trim().is_empty() {
                 return Err(error("it is not PEM, DER or PKCS #12").hint(format!(
                     "check that it is the right file, and complete; for a .pfx file, {convert_hint}"
@@ -114,22 +115,15 @@ pub(super) fn parse(
     Ok(bundle)
 }
 
-/// Decodes a file as UTF-8 or UTF-16. Invalid bytes are replaced, because text between PEM sections
-/// can have any encoding.
-fn text(bytes: Vec<u8>) -> String {
-    let lossy = String::from_utf8_lossy(&bytes).into_owned();
-    decode(bytes).unwrap_or(lossy)
-}
-
 /// Reads the password from `file` or the terminal. Returns `None` if there is neither.
 fn password(session: &mut Session, file: Option<&Path>) -> Result<Option<String>> {
     let text = match file {
         Some(path) if path == Path::new("-") => session.console.read_all()?,
-        Some(path) => text(read(session, path)?),
+        Some(path) => decode_lossily(&read(session, path)?),
         None if session.console.stdin_is_terminal => session.console.read_password()?,
         None => return Ok(None),
     };
-    let first_line = text.trim_start_matches('\u{feff}').lines().next();
+    let first_line = text.lines().next();
     Ok(Some(first_line.unwrap_or_default().to_owned()))
 }
 

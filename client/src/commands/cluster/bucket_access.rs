@@ -6,8 +6,7 @@ use fleet_proto::v1::{BackupSource, BucketKeys, BucketLocation};
 
 use crate::args::{BackupSourceArgs, BucketAccessArgs};
 use crate::failure::{Failure, Result};
-use crate::local_file::read_limited;
-use crate::output::decode;
+use crate::local_file::read_text;
 use crate::session::Session;
 
 const MAX_FILE_BYTES: u64 = 64 << 10;
@@ -113,15 +112,12 @@ fn prompt(session: &Session, input: &Input) -> Result<String> {
 
 fn read(session: &Session, file: &Path) -> Result<String> {
     let path = session.invocation.directory.join(file);
-    let bytes = read_limited(&path, MAX_FILE_BYTES).map_err(|e| Failure::unreadable(&path, &e))?;
-    let text = Some(bytes)
-        .filter(|bytes| bytes.len() as u64 <= MAX_FILE_BYTES)
-        .and_then(decode);
-    let text = text.map(|text| text.trim_start_matches('\u{feff}').to_owned());
-    text.filter(|text| !text.trim().is_empty()).ok_or_else(|| {
-        Failure::invalid(format!(
-            "{} must contain text of up to 64 KiB",
-            path.display()
-        ))
-    })
+    Some(read_text(&path, MAX_FILE_BYTES)?)
+        .filter(|text| !text.trim().is_empty())
+        .ok_or_else(|| {
+            Failure::invalid(format!(
+                "{} must contain text of up to 64 KiB",
+                path.display()
+            ))
+        })
 }

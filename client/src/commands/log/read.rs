@@ -2,7 +2,7 @@
 
 use fleet_proto::v1::apps_client::AppsClient;
 use fleet_proto::v1::logs_client::LogsClient;
-use fleet_proto::v1::{GetAppRequest, LogLine, ReadLogsRequest, ReadLogsResponse};
+use fleet_proto::v1::{GetAppRequest, LogLine, ReadLogsRequest, ReadLogsResponse, Receipt};
 
 use crate::args::LogsArgs;
 use crate::connection::Next;
@@ -27,6 +27,34 @@ pub(crate) async fn logs(session: &mut Session, options: LogsArgs) -> Result {
         ..ReadLogsRequest::default()
     };
     print_lines(session, request).await
+}
+
+/// Prints the last lines of a service in the release of `receipt`, on standard error.
+pub(crate) async fn print_last_lines(
+    session: &mut Session,
+    receipt: &Receipt,
+    service: &str,
+) -> Result {
+    let request = ReadLogsRequest {
+        app: receipt.app.clone(),
+        environment: receipt.environment.clone(),
+        release: receipt.release_id.clone(),
+        target: service.to_owned(),
+        tail: Some(20),
+        ..ReadLogsRequest::default()
+    };
+    let connection = session.connection().await?;
+    let receive = |_: &mut ReadLogsRequest, response: ReadLogsResponse| {
+        for line in &response.lines {
+            session
+                .console
+                .eprintln(OutputLine::from(line).text(false).trim_end());
+        }
+        Ok(Next::stop_if(response.complete))
+    };
+    connection
+        .follow(LogsClient::read_logs, request, receive)
+        .await
 }
 
 pub(super) async fn print_lines(session: &mut Session, request: ReadLogsRequest) -> Result {

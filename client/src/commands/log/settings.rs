@@ -1,6 +1,6 @@
 //! `env logs`, and `env unload --delete-logs`.
 
-use std::{fs::File, io::Read as _, path::Path};
+use std::path::Path;
 
 use fleet_proto::v1::logs_client::LogsClient;
 use fleet_proto::v1::{GetLogSettingsRequest, LogCollector, Receipt, SetLogSettingsRequest};
@@ -83,15 +83,7 @@ async fn show(session: &mut Session, environment: String) -> Result {
 }
 
 fn read_file(path: &Path) -> Result<String> {
-    let mut text = String::new();
-    File::open(path)
-        .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_string(&mut text))
-        .map_err(|error| Failure::unreadable(path, &error))?;
-    if text.is_empty() || text.len() as u64 > MAX_FILE_BYTES {
-        return Err(Failure::invalid(format!(
-            "{} is empty or larger than 16 KiB",
-            path.display()
-        )));
-    }
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    let text =
+        Some(crate::local_file::read_text(path, MAX_FILE_BYTES)?).filter(|it| !it.is_empty());
+    text.ok_or_else(|| Failure::invalid(format!("{} is empty", path.display())))
 }

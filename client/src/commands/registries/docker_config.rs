@@ -1,8 +1,6 @@
 //! The logins in Docker's `config.json` and in the credential helpers that it names.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -86,13 +84,9 @@ fn default_path(invocation: &Invocation) -> PathBuf {
 }
 
 fn read(path: &Path) -> Result<Config, String> {
-    let mut text = String::new();
-    let read = File::open(path).and_then(|file| file.take(MAX_BYTES + 1).read_to_string(&mut text));
-    if read.map_err(|error| error.to_string())? as u64 > MAX_BYTES {
-        return Err(format!("it is larger than {MAX_BYTES} bytes"));
-    }
+    let text = fleet_package::text::read(path, MAX_BYTES).map_err(|error| error.to_string())?;
     // Report only the position, because the parser's own message may quote a password.
-    serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| {
+    serde_json::from_str(&text).map_err(|error| {
         let (line, column) = (error.line(), error.column());
         format!("invalid Docker configuration at line {line}, column {column}")
     })

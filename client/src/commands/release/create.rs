@@ -2,7 +2,6 @@
 //! waits until the build has finished.
 
 use fleet_package::Source;
-use fleet_proto::v1::builds_client::BuildsClient;
 
 use crate::args::ReleaseCreate;
 use crate::commands::receipt;
@@ -37,7 +36,7 @@ pub(super) async fn run(session: &mut Session, options: ReleaseCreate) -> Result
     request.name = options.name.unwrap_or(request.name);
     request.message = options.message.unwrap_or(request.message);
     let name = request.name.clone();
-    let response = session.write(BuildsClient::create, request).await?;
+    let response = session.create_build(request).await?;
     let name = response.build.map_or(name, |build| build.name);
     let mut receipt = response.receipt.unwrap_or_default();
     receipt.notices.extend(uploaded.notices);

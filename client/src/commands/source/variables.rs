@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use fleet_manifest::dotenv;
-use fleet_package::{Report, decode};
+use fleet_package::Report;
 use fleet_proto::v1::{
     ListVariablesRequest, ListVariablesResponse, SetVariablesRequest,
     variables_client::VariablesClient,
@@ -13,7 +13,7 @@ use fleet_proto::v1::{
 
 use crate::connection::request_id;
 use crate::failure::{Failure, Result};
-use crate::local_file::read_limited;
+use crate::local_file::read_text;
 use crate::session::Session;
 
 const MAX_LISTED: usize = 12;
@@ -138,10 +138,12 @@ pub(super) async fn left_behind(
     if !path.is_file() || uploaded.iter().any(|it| it.0 == Path::new(".env")) {
         return None;
     }
-    let bytes = read_limited(&path, MAX_DOTENV_BYTES)
-        .ok()
-        .filter(|it| it.len() as u64 <= MAX_DOTENV_BYTES)?;
-    let mut local = dotenv::File::parse(&decode(bytes)?).ok()?.variables;
+    let text = read_text(&path, MAX_DOTENV_BYTES).ok();
+    let Some(mut local) = text.and_then(|it| Some(dotenv::File::parse(&it).ok()?.variables)) else {
+        return Some(
+            ".env is not uploaded, and cannot be read; to see why: fleet env set < .env".into(),
+        );
+    };
     // The manifest gives a name that it mentions a value, or the deploy reports it as missing.
     let lines = manifest
         .lines()

@@ -48,7 +48,7 @@ pub(super) async fn read(session: &mut Session, source: Option<&str>) -> Result<
     let text = decode(bytes).ok_or_else(|| {
         Failure::invalid("the script is not valid text").hint("save the file as UTF-8")
     })?;
-    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n"))
+    Ok(text.replace("\r\n", "\n"))
 }
 
 /// Stops reading after [`MAX_INPUT_BYTES`]. Errors omit the URL, which can contain a password.

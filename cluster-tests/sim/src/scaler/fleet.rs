@@ -236,6 +236,7 @@ fn initial_state(key: &LoadedKey, service: &ServiceName) -> State {
         fallbacks: Default::default(),
         measured_bytes: Default::default(),
         bad_starts: Default::default(),
+        home_statuses: Default::default(),
         release: key.release.clone(),
         build: BuildId::from_index(1),
         name: "1".to_owned(),

@@ -1,4 +1,4 @@
-//! The `fleet resources` and `fleet database` commands work with PostgreSQL, Redis, MariaDB and
+//! The `fleet resources` and `fleet database` commands work with PostgreSQL, Redis, MySQL, MariaDB and
 //! Memcached, whether these run from container images or from packages installed on the node.
 //!
 //! `fleet exec` reaches the resource `main` as `resource-main`.
@@ -55,6 +55,34 @@ fn mariadb_and_memcached_from_packages() -> Result<()> {
         Runtime::Packages,
         MARIADB_AND_MEMCACHED,
         mariadb_and_memcached,
+    )
+}
+
+#[test]
+#[ignore = "long"]
+fn mysql_and_memcached_from_images() -> Result<()> {
+    scenario(
+        Runtime::Images,
+        ["mysql:8.4", "memcached:1.6"],
+        async |cluster, app| {
+            mariadb_and_memcached(cluster, app).await?;
+            let objects = "DROP DATABASE app; CREATE DATABASE app; USE app; CREATE TABLE a (n int);
+            CREATE FUNCTION f(n int) RETURNS int RETURN n + 1; CREATE VIEW v AS SELECT f(n) FROM a;
+            CREATE TRIGGER t BEFORE INSERT ON a FOR EACH ROW SET NEW.n = 41 + @@log_bin;
+            CREATE PROCEDURE p() INSERT INTO a VALUES (0);";
+            console(app, "main", objects).await?;
+            app.cli.line("resources export main -f objects.sql").await?;
+            app.cli.line("snapshot create --name objects").await?;
+            for line in [
+                "resources import main -f objects.sql",
+                "snapshot restore objects --no-confirm",
+            ] {
+                app.cli.line(line).await?;
+                let rows = console(app, "main", "CALL p(); SELECT * FROM v;").await?;
+                ensure!(rows == "f(n)\n42\n", "{line}: {rows}");
+            }
+            Ok(())
+        },
     )
 }
 
@@ -217,15 +245,15 @@ async fn foreign_postgres_dumps(app: &Project) -> Result<()> {
 async fn foreign_mysql_dumps(app: &Project) -> Result<()> {
     let fill = format!(
         "CREATE USER keeper@'%'; GRANT ALL ON *.* TO keeper@'%'; CREATE DATABASE shop; USE shop;
-        CREATE TABLE stored (text text); INSERT INTO stored VALUES ('{STATEMENTS}');
-        CREATE DEFINER = keeper@'%' VIEW notes AS SELECT * FROM stored;"
+        CREATE TABLE texts (text text); INSERT INTO texts VALUES ('{STATEMENTS}');
+        CREATE DEFINER = keeper@'%' VIEW notes AS SELECT * FROM texts;"
     );
     let dumps = [
         "shop",
         "--databases shop --skip-comments",
         "--databases shop | gzip",
     ];
-    let dumps = dumps.map(|options| format!("connect mariadb-dump {options}"));
+    let dumps = dumps.map(|options| format!("connect $(program mariadb-dump mysqldump) {options}"));
     foreign_dumps(
         app,
         &fill,
@@ -422,11 +450,12 @@ fn scenario(
             }
         };
         let app = Project::create(&cluster, "notes").await?;
+        let memory = if main == "mysql" { 800 } else { 400 };
         app.write(
             "fleet.yml",
             &format!(
                 "resources:\n  \
-                 main: {{type: {main}, options: {{mem: 400, settings: {{max_connections: 60}}}}}}\n  \
+                 main: {{type: {main}, options: {{mem: {memory}, settings: {{max_connections: 60}}}}}}\n  \
                  cache: {{type: {cache}, options: {{mem: 64}}}}\n\
                  services: {{web: {{command: sleep infinity, resources: [main, cache]}}}}\n"
             ),

@@ -19,7 +19,7 @@ pub(super) const ORDERS_OF_A_ROUND: usize = 6;
 const ORDERS_OF_A_DELAY: usize = 24;
 
 /// The conditions and operations that are faults.
-const FAULTS: [&str; 2] = ["dead_node", "kill_leader"];
+const FAULTS: [&str; 3] = ["dead_node", "hang_frontend", "kill_leader"];
 
 /// Orders that fail for so long must have a problem.
 const LASTING: Duration = Duration::from_secs(60);

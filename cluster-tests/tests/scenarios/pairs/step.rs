@@ -53,6 +53,8 @@ pub(super) enum Step {
     BackUp,
     /// Protects the cluster. That need not succeed while a node is out of service.
     Protect,
+    /// Stops a frontend of `web` with SIGSTOP, and waits for its replacement.
+    HangFrontend,
     KillLeader,
     /// Stops the victim if it is alive, or else the node with Redis, and starts it again.
     Reboot,
@@ -79,6 +81,7 @@ pub(super) enum State {
     Asleep,
     Awake,
     JobRuns,
+    LayerKept,
     MoveRuns,
     /// The snapshot `during-{n}` is verified.
     SnapshotVerified,
@@ -231,6 +234,7 @@ impl Step {
                 faults::wait_for_replacement(node, &killed).await?;
                 world.cluster.leader().await?;
             }
+            Self::HangFrontend => hang_frontend(world).await?,
             Self::Reboot => reboot(world).await?,
             Self::ChooseVictim => choose_victim(world).await?,
             Self::KillVictim => kill_victim(world).await?,
@@ -287,6 +291,10 @@ impl State {
                 ensure!(is_held, "{all:?}");
             }
             Self::JobRuns => ensure!(!detached_jobs(world).await?.is_empty()),
+            Self::LayerKept => {
+                let kept = world.cli().json(&["kept"]).await?.to_string();
+                ensure!(kept.contains(&format!("/report-{} ", world.serial)));
+            }
             Self::VictimLost => {
                 let nodes = world.api().nodes().await?;
                 ensure!(nodes.iter().any(|it| it.state() == v1::NodeState::Lost));
@@ -295,6 +303,23 @@ impl State {
         }
         Ok(())
     }
+}
+
+async fn hang_frontend(world: &World) -> Result<()> {
+    let list = async || world.api().frontends(&world.app).await;
+    let is_web = |it: &v1::Process| (&*it.service, &*it.environment) == ("web", "prod");
+    // A rollout would fail instead, and a sleeping service has no frontend.
+    let may_hang = world.describe().await?.rollout.is_none() && world.ledger.is_running();
+    let Some(hung) = list().await?.into_iter().find(|it| may_hang && is_web(it)) else {
+        return Ok(());
+    };
+    let line = format!("exec {} -- killall -STOP python3", hung.id);
+    world.cli().line(&line).await?;
+    let is_gone = async || {
+        ensure!(list().await?.iter().all(|it| it.id != hung.id));
+        Ok(())
+    };
+    world.until("the replacement", is_gone).await
 }
 
 async fn until_verified(world: &World) -> Result<()> {

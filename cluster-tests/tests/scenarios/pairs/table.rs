@@ -6,8 +6,8 @@ use fleet_cluster_tests::cli::REFUSED;
 
 use super::checker::{Fault, Pause};
 use super::step::State::{
-    Asleep, Awake, CanaryRuns, InSync, JobRuns, MoveRuns, NodesReady, RolloutHeld, Settled,
-    SnapshotVerified, VictimLost,
+    Asleep, Awake, CanaryRuns, InSync, JobRuns, LayerKept, MoveRuns, NodesReady, RolloutHeld,
+    Settled, SnapshotVerified, VictimLost,
 };
 use super::step::Step::{self, Fleet, Until};
 use super::world::Form;
@@ -106,6 +106,22 @@ pub(super) const OPERATIONS: &[Operation] = &[
     Operation {
         name: "run_job",
         steps: &[Fleet("run worker -- python3 migrate.py")],
+        ..OPERATION
+    },
+    Operation {
+        name: "write_outside_volumes",
+        steps: &[
+            Fleet("run worker -- cp /etc/passwd /report-{n}"),
+            Until(LayerKept),
+        ],
+        ..OPERATION
+    },
+    // docs/reference/overload.md: the requests that it has accepted fail.
+    Operation {
+        name: "hang_frontend",
+        steps: &[Step::HangFrontend],
+        pause: Pause::All,
+        form: Some(Form::Manifest),
         ..OPERATION
     },
     Operation {

@@ -80,6 +80,9 @@ pub struct Loaded {
     /// From format level 5.
     #[wire(6001)]
     pub bad_starts: OrdMap<NodeId, BadStart>,
+    /// The last known HTTP status of `/` for each public service. From format level 5.
+    #[wire(6002)]
+    pub home_statuses: OrdMap<ServiceName, u16>,
 }
 
 /// The state of a release command that has not succeeded.

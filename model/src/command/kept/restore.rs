@@ -38,6 +38,12 @@ pub(super) fn restore(
                 let name = restore_snapshot(state, snapshot.clone())?;
                 format!("{kept} is back as {name}")
             }
+            Kept::Volume(KeptVolume { layer: Some(_), .. }) => {
+                let message = format!("{id} has the files of a container, and is no volume");
+                return Err(Rejection::new(Code::InvalidValue, message).hint(format!(
+                    "download them with fleet cp --kept {id} PATH DIRECTORY, and upload them with fleet cp"
+                )));
+            }
             Kept::Volume(volume) => {
                 key.name = to.unwrap_or(&key.name).clone();
                 let node = volume.volume.node;

@@ -42,6 +42,18 @@ pub struct HealthCheck {
     /// [`CheckKind::Uptime`] first waits a limited time for the container to listen on any port.
     #[wire(3600)]
     pub awaits_listener: bool,
+    #[wire(6000)]
+    pub home_page: Option<HomePage>,
+}
+
+/// What the worker does with the response to `/`, which it requests once the check passes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
+pub enum HomePage {
+    #[wire(1)]
+    Reported,
+    /// Also, the start fails at a lasting server error.
+    #[wire(2)]
+    Required,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]

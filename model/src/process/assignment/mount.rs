@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc};
 
 use fleet_wire::Wire;
 
-use crate::ids::VolumeId;
+use crate::{data::written::FirstFiles, ids::VolumeId};
 
 /// The worker understands [`Mount`], and exports, imports and deletes volumes.
 pub const VOLUMES_CAPABILITY: &str = "volumes";
@@ -33,9 +33,12 @@ pub struct Mount {
     /// The size with which the worker creates a [`MountSource::Volume`].
     #[wire(5)]
     pub size_bytes: Option<u64>,
-    /// While the volume is empty, it gets the files that the image has at `path`.
+    /// While the volume is empty, it gets the files, owner and mode that the image has at `path`.
     #[wire(6)]
     pub fill: bool,
+    /// Unlike with `fill`, the volume stays writable for the user of the container.
+    #[wire(7)]
+    pub first_files: Option<FirstFiles>,
 }
 
 #[derive(Clone, PartialEq, Eq, Wire)]
@@ -108,6 +111,7 @@ impl Mount {
             read_only: false,
             exclusive: false,
             fill: false,
+            first_files: None,
             size_bytes: None,
         }
     }

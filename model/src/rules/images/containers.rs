@@ -59,9 +59,10 @@ impl Selector<'_> {
                 aliases: options.aliases,
                 max_processes: options.max_processes,
                 max_open_files: options.max_open_files,
+                fills_no_volumes: options.fills_no_volumes,
                 ..ContainerOptions::default()
             };
-            if service.runtime.container != of_any_process
+            if (service.runtime.container != of_any_process || service.keeps_files())
                 && self
                     .selection
                     .images
@@ -70,7 +71,7 @@ impl Selector<'_> {
             {
                 let message =
                     format!("service {name} is a plain process, but has keys for a container");
-                self.selection.problems.push(invalid(message, "give it a Dockerfile or an image, or remove files, fillVolumes, user, workingDir, hostname, \
+                self.selection.problems.push(invalid(message, "give it a Dockerfile or an image, or remove files, fillVolumes, keepFiles, user, workingDir, hostname, \
  networks, extraHosts and termination.signal"));
             }
         }

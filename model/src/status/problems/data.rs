@@ -3,7 +3,7 @@
 use super::{Problem, ProblemKind as Kind, Scene};
 use crate::{
     data::volume::{self, Volume},
-    status::{durability, sizes},
+    status::{durability, sizes, written},
     team::problem::Key,
 };
 
@@ -22,6 +22,7 @@ pub(super) fn problems(scene: Scene<'_>) -> Vec<Problem> {
         let found = newer.or_else(|| Some((Kind::VolumeFound, kept.found_problem()?)));
         all.extend(found.map(|(kind, detail)| Problem::of(key, &id, kind, detail)));
     }
+    all.extend(written::problems(state));
     let resources = state.resources.values().filter(|it| !it.temporary);
     all.extend(resources.flat_map(|it| durability::problems(state, it)));
     for (key, history) in &state.snapshot_histories {

@@ -70,6 +70,7 @@ const DEPLOY: &str = "the-deploy-is-rolled-back";
 const TIMER: &str = "a-timer-fails";
 const DATABASE: &str = "a-database-is-down-or-unprotected";
 const DATA: &str = "data-is-missing-or-was-found";
+const FILES: &str = "files-disappear-after-a-deploy";
 const BACKUP: &str = "backups-fail";
 const DISK: &str = "a-disk-or-volume-is-full";
 const CERTIFICATE: &str = "the-browser-rejects-the-certificate";
@@ -152,6 +153,7 @@ kinds! {
         VolumeFull "VOLUME_FULL" Warning 30 DISK "Volume {subject} of {scope} is running out of space" "fleet volumes {flags}";
         VolumeFound "VOLUME_FOUND" Warning 0 DATA "A node has data of {scope} that is not in use" "fleet kept";
         NewerData "NEWER_DATA" Warning 0 DATA "A node has returned with newer data of {scope}" "fleet kept";
+        DataOutsideVolume "DATA_OUTSIDE_VOLUME" Warning 0 FILES "{subject} of {scope} has data outside its volumes" WHY;
         RolloutFailed "ROLLOUT_FAILED" Note 0 DEPLOY "The last rollout of {scope} failed" WHY;
         Maintenance "MAINTENANCE" Note 0 REQUESTS "{scope} is in maintenance" WHY;
     }

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use fleet_model::{
     Command, State, Time,
     build::Build,
+    cluster::format::FormatLevel,
     command::{BuildReport, BuildStepResult, KeptCommand, VolumeCommand},
+    data::written::Layer,
     data::{
         found::{Finding, Label},
         kept::Released,
@@ -15,6 +17,7 @@ use fleet_model::{
         },
     },
     ids::{NodeId, VolumeId},
+    process::frontend::Frontend,
     rules::{copies, found},
 };
 
@@ -98,6 +101,44 @@ impl World {
                 }
             }
             disk.labels.insert(own, label);
+        }
+    }
+
+    /// In some histories, each frontend leaves files outside its volumes.
+    pub(super) fn report_layers(&mut self, machine: usize, before: &State) {
+        let (node, state) = (
+            self.machines[machine].node.unwrap(),
+            &self.machines[machine].worker.orders,
+        );
+        if self.setup.seed % 16 != 13 || state.format_level() < FormatLevel::V5 {
+            return;
+        }
+        let layer = |it: &Frontend| {
+            let environment = before.environments.get(&it.loaded.environment)?;
+            (it.node == node && !state.frontends.contains_key(&it.id)).then(|| Layer {
+                id: it.id.0,
+                environment: environment.stored_key(),
+                environment_created: environment.created,
+                service: it.service.clone(),
+                release: it.loaded.release.to_string(),
+                is_of_job: false,
+                paths: [("/uploads".into(), "/uploads/1".into())].into(),
+                changed_bytes: it.id.0 % 7,
+            })
+        };
+        let (running, ended) = (
+            Vec::new(),
+            Vec::from_iter(before.frontends.values().filter_map(layer)),
+        );
+        if !ended.is_empty() {
+            self.propose(
+                machine,
+                Command::Kept(KeptCommand::RecordLayers {
+                    node,
+                    running,
+                    ended,
+                }),
+            );
         }
     }
 

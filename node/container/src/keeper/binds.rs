@@ -6,9 +6,9 @@
 //! container cannot make a mount writable.
 
 use std::{
-    fs::{self, File, Permissions},
+    fs::{self, File, Metadata, Permissions},
     io,
-    os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _},
+    os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _, lchown, symlink},
     path::{Path, PathBuf},
 };
 
@@ -104,15 +104,43 @@ fn chown_to_user(bind: &Bind, spec: &Spec, user: &User) -> io::Result<()> {
 
 fn fill(bind: &Bind, spec: &Spec, user: &User, rootfs: &Rootfs) -> io::Result<()> {
     let inner = |id: u32| id.checked_sub(spec.first_id).unwrap_or(id);
+    let as_in_image = |it: &Metadata| (inner(it.uid()), inner(it.gid()));
+    let in_image = || rootfs.directory(bind.target.as_ref());
+    let writable = |from: Option<PathBuf>| {
+        chown_to_user(bind, spec, user)?;
+        volume::fill(
+            from.as_deref(),
+            &bind.source,
+            false,
+            &|it| match as_in_image(it) {
+                (0, _) if user.uid != 0 => (user.uid, user.gid),
+                owner => owner,
+            },
+        )
+    };
     match &bind.fill {
-        Some(Fill::Directory(from)) => volume::fill(from, &bind.source, &|_| (user.uid, user.gid)),
-        Some(Fill::Image) => rootfs
-            .directory(bind.target.as_ref())
-            .map_or(Ok(()), |from| {
-                volume::fill(&from, &bind.source, &|it| {
-                    (inner(it.uid()), inner(it.gid()))
-                })
-            }),
+        Some(Fill::Directory(from)) => {
+            volume::fill(Some(from), &bind.source, true, &|_| (user.uid, user.gid))
+        }
+        Some(Fill::Image) => volume::fill(in_image().as_deref(), &bind.source, true, &as_in_image),
+        Some(Fill::Writable) => writable(in_image()),
+        Some(Fill::File(path)) => {
+            let (parent, name) = path
+                .parent()
+                .zip(path.file_name())
+                .ok_or(io::ErrorKind::InvalidInput)?;
+            let parent = rootfs.create_directory(parent, spec.first_id + user.uid);
+            let file = parent.map_err(io::Error::other)?.join(name);
+            let old = fs::symlink_metadata(&file).ok();
+            writable(old.as_ref().filter(|it| it.is_file()).map(|_| file.clone()))?;
+            old.map_or(Ok(()), |_| fs::remove_file(&file))?;
+            symlink(Path::new(&bind.target).join(name), &file)?;
+            lchown(
+                &file,
+                Some(spec.first_id + user.uid),
+                Some(spec.first_id + user.gid),
+            )
+        }
         None => Ok(()),
     }
 }

@@ -209,7 +209,8 @@ fn to_api(state: &State, kept: Kept<'_>) -> v1::KeptData {
             let outage = outage.map(|outage| format!("{kept} {outage}"));
             let note = outage
                 .or(volume.missed_writes(state))
-                .or(volume.found_problem());
+                .or(volume.found_problem())
+                .or(volume.written_files());
             v1::KeptData {
                 r#type: kind.into(),
                 reason: reason(volume.reason).into(),
@@ -235,6 +236,7 @@ fn reason(reason: Reason) -> KeptReason {
         Reason::Upgraded => KeptReason::Upgraded,
         Reason::FailedOver => KeptReason::FailedOver,
         Reason::Found => KeptReason::Found,
+        Reason::Written => KeptReason::Written,
     }
 }
 

@@ -11,6 +11,7 @@ use fleet_model::{
     ids::{NodeId, RequestId},
     placement::{capacity::Requested, drain},
     process::assignment::PRIVILEGED_CAPABILITY,
+    status::written,
     status::{Problem, Source},
     time::Millis,
 };
@@ -158,7 +159,7 @@ impl Api {
         let outcome = self
             .commit(&id, Command::ChangeNode { node, change })
             .await?;
-        let notes = [drain::staying_data, drain::exposed_data]
+        let notes = [drain::staying_data, drain::exposed_data, written::of_node]
             .into_iter()
             .filter(|_| wait.is_some());
         let notices = notes.filter_map(|note| note(&state, node)).collect();

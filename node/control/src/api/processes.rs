@@ -14,6 +14,7 @@ use fleet_model::{
     rollout::standby,
     rules::session,
     status::notes,
+    status::written,
 };
 use fleet_proto::v1::{self, ProcessStatus, processes_server::Processes};
 use tonic::{Request, Status};
@@ -159,6 +160,10 @@ impl Processes for Api {
         if let session::Process::Frontend(frontend) = process {
             let pending = notes::pending_variables(&state, &frontend.loaded.release);
             receipt.notices.extend(pending);
+            receipt::warn(
+                &mut receipt,
+                written::of_running(&state, process.environment(), frontend.service.as_str()),
+            );
         }
         let receipt = Some(receipt);
         reply(v1::StopProcessResponse { receipt })

@@ -10,6 +10,7 @@ use fleet_model::{
     route,
     rules::allow,
     status::notes,
+    status::written,
 };
 use fleet_proto::v1::{self, ServiceStatus, WaitGoal, services_server::Services};
 use tonic::Request;
@@ -75,6 +76,7 @@ impl Services for Api {
             count
                 .into_iter()
                 .chain(notes::lack_of_room(state, &key, &request.service))
+                .chain(written::of_running(state, &key, &request.service))
         };
         self.change_services(&request.request_id, &key, command, note)
             .await
@@ -88,7 +90,7 @@ impl Services for Api {
         let is_for_all = request.service.is_empty();
         let command = Command::Restart {
             environment: key.clone(),
-            service: non_empty(request.service),
+            service: non_empty(request.service.clone()),
         };
         let note = |state: &State| {
             let active = state
@@ -97,7 +99,11 @@ impl Services for Api {
                 .and_then(|it| it.active.as_ref());
             let pending = active.and_then(|it| notes::pending_variables(state, it));
             let outage = notes::restart_of_stateful(state, &key).filter(|_| is_for_all);
-            pending.into_iter().chain(outage)
+            pending.into_iter().chain(outage).chain(written::of_running(
+                state,
+                &key,
+                &request.service,
+            ))
         };
         self.change_services(&request.request_id, &key, command, note)
             .await

@@ -116,6 +116,18 @@ fn assignment(
             ..loaded.limits(service, &environment.settings).into()
         };
     }
+    // The request goes to the address of the health check, with its scheme.
+    let serves_pages = |it: &Service| {
+        it.public()
+            && !it.uses_http2()
+            && base.health.port.is_none()
+            && base.health.tls == it.runtime.tls
+    };
+    if state.format_level() >= FormatLevel::V5
+        && manifest.services.get(service).is_some_and(serves_pages)
+    {
+        base.health.home_page = state.home_page_check(key, service);
+    }
     if let Some(conversion) = state.sealing(frontend) {
         conversion.seal(&mut base);
     }
@@ -378,6 +390,7 @@ fn image_health_check(service: &Service, image: &Image) -> Option<HealthCheck> {
         retries: check.retries,
         awaits_app: false,
         awaits_listener: false,
+        home_page: None,
     })
 }
 

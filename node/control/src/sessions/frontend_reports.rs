@@ -111,6 +111,7 @@ fn report(mut status: FrontendStatus, level: FormatLevel) -> Report {
         address: Some(status.address).filter(|address| !address.is_empty()),
         ports: status.ports,
         listens: status.listens.clone().filter(|_| level >= FormatLevel::V4),
+        home_status: status.home_status.filter(|_| level >= FormatLevel::V5),
         pid: status.pid,
         reason: status.reason,
         exit: status.exit.map(|exit| Exit {

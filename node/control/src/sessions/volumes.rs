@@ -6,20 +6,21 @@ use std::{sync::Arc, time::Duration};
 
 use fleet_model::{
     Command, State, Time,
-    cluster::node::Role,
+    cluster::{format::FormatLevel, node::Role},
     command::{KeptCommand, VolumeCommand},
     data::kept::Released,
     data::volume::{Volume, size},
     ids::{NodeId, VolumeId},
 };
 use fleet_proto::internal::{GrowVolume, VolumeOrders, WorkerVolumes};
-use fleet_wire::Wire as _;
-use tokio::sync::watch;
+use fleet_wire::Wire;
+use tokio::{sync::watch, time::timeout};
 
 use crate::{context::Context, errors::CommandError};
 
 /// The delay before a confirmation is proposed again if it could not be committed.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+const LEVEL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The orders that were last sent to a worker.
 #[derive(Default)]
@@ -65,13 +66,15 @@ fn growth_order(volume: &Volume) -> Option<GrowVolume> {
     })
 }
 
-/// Skips the reports of a newer worker that this version cannot decode.
 pub(super) fn size_reports(encoded: &[impl AsRef<[u8]>]) -> Arc<[size::Report]> {
-    let decode = |bytes| size::Report::decode(bytes).ok();
+    decode(encoded).into()
+}
+
+/// Skips the reports of a newer worker that this version cannot decode.
+fn decode<T: Wire>(encoded: &[impl AsRef<[u8]>]) -> Vec<T> {
     encoded
         .iter()
-        .map(AsRef::as_ref)
-        .filter_map(decode)
+        .filter_map(|it| T::decode(it.as_ref()).ok())
         .collect()
 }
 
@@ -81,7 +84,15 @@ pub(super) async fn record_reports(
     node: NodeId,
     mut reports: watch::Receiver<WorkerVolumes>,
 ) {
-    while reports.changed().await.is_ok() {
+    // Layers wait for format level 5, which no report announces.
+    let recheck = || {
+        if context.local_state().format_level() < FormatLevel::V5 {
+            LEVEL_INTERVAL
+        } else {
+            Duration::MAX
+        }
+    };
+    while !matches!(timeout(recheck(), reports.changed()).await, Ok(Err(_))) {
         let commands = commands(&context.local_state(), node, &reports.borrow_and_update());
         for command in commands {
             match context.propose(&command).await {
@@ -118,5 +129,21 @@ fn commands(state: &State, node: NodeId, report: &WorkerVolumes) -> Vec<Command>
             },
         }))
     });
-    released.chain(deleted.map(Command::Volume)).collect()
+    released
+        .chain(deleted.map(Command::Volume))
+        .chain(layers(state, node, report))
+        .collect()
+}
+
+fn layers(state: &State, node: NodeId, report: &WorkerVolumes) -> Option<Command> {
+    let (running, mut ended) = (decode(&report.running_layers), decode(&report.ended_layers));
+    ended.retain(|it| !state.keeps_layer(node, it));
+    let is_new = !ended.is_empty() || state.nodes.get(&node)?.layers != running;
+    (is_new && state.format_level() >= FormatLevel::V5).then_some(Command::Kept(
+        KeptCommand::RecordLayers {
+            node,
+            running,
+            ended,
+        },
+    ))
 }

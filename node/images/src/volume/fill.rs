@@ -9,20 +9,29 @@ use std::{
 
 use rustix::fs::{CWD, RenameFlags, renameat_with, syncfs};
 
+use super::layer;
+
 /// Returns the user and group of a copy.
 type Owner<'a> = &'a dyn Fn(&Metadata) -> (u32, u32);
 
-/// Copies the directory `from` into `volume` if that is empty.
+/// Copies the directory or file `from` into `volume` if that is empty, and then what was
+/// [staged](super::stage_written). With `takes_mode`, the volume gets the owner and mode of `from`.
 ///
 /// The copy is made beside the volume, where no container can change it. Another container may have
 /// mounted the volume already, so the entries are then renamed one by one. After a crash, the next
 /// call completes that.
-pub fn fill(from: &Path, volume: &Path, owner: Owner<'_>) -> io::Result<()> {
+pub fn fill(
+    from: Option<&Path>,
+    volume: &Path,
+    takes_mode: bool,
+    owner: Owner<'_>,
+) -> io::Result<()> {
     let volume = volume.canonicalize()?;
     let (partial, complete) = (
         volume.with_extension("filling"),
         volume.with_extension("filled"),
     );
+    let staged = layer::staged(&volume);
     let is_empty = || Ok::<_, io::Error>(fs::read_dir(&volume)?.next().is_none());
     if !is_empty()? && !complete.exists() {
         return Ok(());
@@ -34,15 +43,22 @@ pub fn fill(from: &Path, volume: &Path, owner: Owner<'_>) -> io::Result<()> {
             return Ok(());
         }
         let _ = fs::remove_dir_all(&partial);
-        copy_tree(from, &partial, owner).inspect_err(|_| drop(fs::remove_dir_all(&partial)))?;
+        assemble(from, &staged, &partial, owner)
+            .inspect_err(|_| drop(fs::remove_dir_all(&partial)))?;
         if fs::read_dir(&partial)?.next().is_some() {
             syncfs(&parent)?;
         }
         fs::rename(&partial, &complete)?;
     }
-    let root = fs::metadata(&complete)?;
-    lchown(&volume, Some(root.uid()), Some(root.gid()))?;
-    fs::set_permissions(&volume, root.permissions())?;
+    if staged.exists() {
+        parent.sync_all()?;
+        fs::remove_dir_all(&staged).and_then(|()| fs::create_dir(&staged))?;
+    }
+    if takes_mode && from.is_some() {
+        let root = fs::metadata(&complete)?;
+        lchown(&volume, Some(root.uid()), Some(root.gid()))?;
+        fs::set_permissions(&volume, root.permissions())?;
+    }
     for entry in fs::read_dir(&complete)? {
         let name = entry?.file_name();
         match renameat_with(
@@ -57,6 +73,21 @@ pub fn fill(from: &Path, volume: &Path, owner: Owner<'_>) -> io::Result<()> {
         }
     }
     fs::remove_dir_all(&complete)
+}
+
+fn assemble(from: Option<&Path>, staged: &Path, to: &Path, owner: Owner<'_>) -> io::Result<()> {
+    match from {
+        Some(from) if from.is_dir() => copy_tree(from, to, owner)?,
+        Some(file) => {
+            fs::create_dir(to)?;
+            copy_tree(file, &to.join(file.file_name().unwrap_or_default()), owner)?;
+        }
+        None => fs::create_dir(to)?,
+    }
+    match staged.exists() {
+        true => layer::overlay(staged, to),
+        false => Ok(()),
+    }
 }
 
 /// Copies files, directories and links with their modes. `to` must not exist, and no other process
@@ -97,7 +128,12 @@ mod tests {
     fn a_volume_is_filled_once_and_an_interrupted_fill_is_completed() {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);
-        let fill = || fill(&path("image"), &path("data"), &|it| (it.uid(), it.gid())).unwrap();
+        let fill = || {
+            fill(Some(&path("image")), &path("data"), true, &|it| {
+                (it.uid(), it.gid())
+            })
+            .unwrap()
+        };
         for name in ["image/a", "data", "data.filling/left"] {
             fs::create_dir_all(path(name)).unwrap();
         }

@@ -44,8 +44,8 @@ pub(super) const FILL_VOLUMES: Key = key(
     "fillVolumes",
     Kind::Texts,
     "[/data]",
-    "the paths of the volumes that get the files, owner and mode of the image while they are empty",
-);
+    "the paths of the volumes that get the files, owner and mode of the image while they are empty; the others start empty",
+).defaults_to("each new volume gets [first files](written-files.md#new-volumes)");
 pub(super) const HOSTNAME: Key = key(
     "hostname",
     Kind::Text,
@@ -53,6 +53,12 @@ pub(super) const HOSTNAME: Key = key(
     "the host name in the container",
 )
 .defaults_to("the name of the frontend, or of a stateful service");
+pub(super) const KEEP_FILES: Key = key(
+    "keepFiles",
+    Kind::Texts,
+    "[/app/db.sqlite3]",
+    "single files beside the code, which each get [a volume](written-files.md#keepfiles)",
+);
 pub(super) const NETWORKS: Key = key(
     "networks",
     Kind::Texts,

@@ -141,6 +141,7 @@ pub(crate) const SERVICE: &[Key] = &[
         "alias of `internal`; set only one of them",
     )
     .defaults_to("false"),
+    container::KEEP_FILES,
     key("labels", Kind::Anything, "{tier: web}", "labels of the service").ignored(),
     key(
         "lifecycle",

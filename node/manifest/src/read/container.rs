@@ -31,6 +31,8 @@ pub(super) fn read(
         stop_signal: fields.nested("termination").text("signal"),
         hostname: fields.read("hostname", host)?,
         networks: BTreeSet::from_iter(fields.read("networks", values::texts)?.unwrap_or_default()),
+        fills_no_volumes: fields.get("fillVolumes").is_some()
+            && fields.list("fillVolumes").is_empty(),
         max_processes: limits.number("nproc"),
         max_open_files: limits.number("nofile"),
         ..ContainerOptions::default()

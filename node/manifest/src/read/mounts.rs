@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_model::{
     data::volume::{SHARED_DIRECTORY, size},
+    data::written::FILE_VOLUMES,
     ids::ServiceName,
     manifest::{MAX_CONFIG_BYTES, MAX_MOUNTS, Service, ServiceMount, Storage, is_storage_id},
     process::assignment::Mount,
@@ -37,6 +38,9 @@ pub(super) fn read(service: &str, fields: &Fields<'_>, report: &mut Report) -> V
     let mut entries = Vec::new();
     for node in fields.list("volumes") {
         entries.push((node, volume(service, node)));
+    }
+    for node in fields.list("keepFiles") {
+        entries.push((node, file_volume(service, node)));
     }
     for fields in [fields, &fields.nested("initContainer")] {
         for node in fields.list("volumeOptions") {
@@ -132,6 +136,16 @@ fn variable_clash(mounts: &[ServiceMount], mount: &ServiceMount) -> Option<Strin
 
 fn is_same_empty_dir(a: &Storage, b: &Storage) -> bool {
     matches!((a, b), (Storage::Empty { name: a, .. }, Storage::Empty { name: b, .. }) if a == b)
+}
+
+/// An entry of `keepFiles`.
+fn file_volume(service: &str, node: &Node) -> Result<ServiceMount, ManifestError> {
+    let path = absolute(node, &values::text(node, "an entry of keepFiles")?)?;
+    Ok(ServiceMount {
+        storage: Storage::Volume(format!("{service}:{path}")),
+        path: format!("{FILE_VOLUMES}{path}"),
+        read_only: false,
+    })
 }
 
 /// `/path`, `source:/path` or `source:/path:ro`.

@@ -268,7 +268,10 @@ impl AppJson {
             &spec["quantity"],
             "a whole number",
         );
-        self.counts.extend(count.map(|it: u64| (name, it)));
+        match count {
+            Some(10_001u64..) => self.ignore(path, "its quantity is above the limit of 10000"),
+            _ => self.counts.extend(count.map(|it| (name, it))),
+        }
     }
 
     fn buildpack(&mut self, path: &str, spec: &Value, dockerfile: Option<&str>) {

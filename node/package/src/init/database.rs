@@ -34,6 +34,14 @@ pub(super) fn connect(directory: &Directory, names: &Names, stack: &mut Stack) {
         [kind] if !is_special => bind(directory, names, kind),
         _ => None,
     });
+    // This driver cannot log in to MySQL 8 (mysqljs/mysql, issue 2005).
+    if let Some(resource) = database
+        .as_mut()
+        .filter(|it| it.kind == "mysql" && !directory.is_deploy)
+        && directory.text("package.json").contains("\"mysql\":")
+    {
+        resource.kind = "mariadb";
+    }
     // Django's own settings must load before the generated ones can replace the database.
     if let Some(resource) = database.as_mut().filter(|it| it.variables.is_empty()) {
         let part = regex(PART);

@@ -1,9 +1,8 @@
 //! Reads the files that identify a kind of app.
 
 use std::{
-    cell::OnceCell,
+    cell::{Cell, OnceCell},
     fs,
-    io::Read as _,
     path::{Path, PathBuf},
 };
 
@@ -14,7 +13,7 @@ use crate::{
     checks::MAX_ENTRIES,
     dockerignore::DockerIgnore,
     error::{Error, Result},
-    text::{decode, is_shell_safe},
+    text::{self, is_shell_safe},
 };
 
 /// The size limit of a file that is read. Such files are normally far smaller.
@@ -30,7 +29,10 @@ pub(super) struct Directory {
     /// Whether each deploy generates the files from a Procfile. Such an app may already run, so it
     /// gets no databases, settings or secrets that it has not declared.
     pub(super) is_heroku_deploy: bool,
+    /// Whether each deploy generates the files. The type of a database must then never change.
+    pub(super) is_deploy: bool,
     paths: OnceCell<Vec<String>>,
+    unreadable: Cell<Option<Error>>,
 }
 
 impl Directory {
@@ -47,7 +49,9 @@ impl Directory {
             path,
             subdirectories: names,
             is_heroku_deploy: false,
+            is_deploy: false,
             paths: OnceCell::new(),
+            unreadable: Cell::new(None),
         })
     }
 
@@ -68,22 +72,37 @@ impl Directory {
         if !self.has(name) {
             return Ok(None);
         }
-        let path = self.path.join(name);
-        let mut bytes = Vec::new();
-        fs::File::open(&path)
-            .and_then(|file| file.take(MAX_BYTES + 1).read_to_end(&mut bytes))
-            .map_err(|error| Error::unreadable(&path, &error))?;
-        if bytes.len() as u64 > MAX_BYTES {
-            return Err(Error::failed(format!("{name} is larger than 1 MiB")));
-        }
-        let not_text = || Error::failed(format!("{name} is not text")).hint("save it as UTF-8");
-        let text = decode(bytes).ok_or_else(not_text)?;
-        Ok(Some(text.trim_start_matches('\u{feff}').to_owned()))
+        let text = text::read(&self.path.join(name), MAX_BYTES);
+        text.map(Some)
+            .map_err(|error| Error::unreadable(name.as_ref(), &error))
     }
 
-    /// For searches: a file that is missing, too large or not text counts as empty.
+    /// For searches: the first MiB of a file, in a form that does not depend on its encoding, its
+    /// line endings or the layout of its JSON. An error is deferred to [`Self::check_reads`].
     pub(super) fn text(&self, name: &str) -> String {
-        self.read(name).ok().flatten().unwrap_or_default()
+        let bytes = self
+            .has(name)
+            .then(|| text::read_limited(&self.path.join(name), MAX_BYTES));
+        let bytes = bytes.transpose().unwrap_or_else(|error| {
+            self.unreadable
+                .set(Some(Error::unreadable(name.as_ref(), &error)));
+            None
+        });
+        let text = text::decode_lossily(&bytes.unwrap_or_default());
+        match name
+            .ends_with(".json")
+            .then(|| serde_json::from_str::<Value>(&text))
+        {
+            Some(Ok(json)) => format!("{json:#}"),
+            _ => text.replace("\r\n", "\n"),
+        }
+    }
+
+    /// Fails if a search has skipped a file.
+    pub(super) fn check_reads(&self) -> Result<()> {
+        self.unreadable
+            .take()
+            .map_or(Ok(()), |it| Err(it.hint("make it readable")))
     }
 
     /// Returns the texts of several files as one.

@@ -65,7 +65,6 @@ pub(super) fn examine(directory: &Directory, marker: &str) -> Result<Option<Stac
         .with("project", project)
         .with("output", output);
     let mut stack = Stack {
-        is_sticky: true,
         // An address in the code overrides the variable.
         listener: directory
             .search(

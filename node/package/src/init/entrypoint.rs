@@ -110,7 +110,11 @@ fn script(directory: &Directory, copies: &[Vec<&str>], path: &str) -> Option<Str
     candidates.extend(path.match_indices('/').map(|(at, _)| path[at..].to_owned()));
     candidates.push(path.to_owned());
     let mut candidates = candidates.iter().map(|path| path.trim_start_matches('/'));
-    candidates.find_map(|path| directory.read(path).ok()?)
+    // A compiled program is no script.
+    candidates
+        .find(|path| directory.has(path))
+        .map(|path| directory.text(path))
+        .filter(|it| !it.contains('\0'))
 }
 
 fn file_name(path: &str) -> &str {

@@ -10,7 +10,7 @@ use super::{
     dotenv,
     entrypoint::{self, Entrypoint},
     manifest::{INTERACTIVE_PROCESSES, Manifest},
-    needs, nested,
+    nested,
     patterns::is_match,
     php, pitfalls, port,
     procfile::{self, Process},
@@ -54,6 +54,7 @@ pub struct Setup {
 /// Returns the files for a deploy of a source without a manifest.
 pub(crate) fn for_deploy(path: &Path) -> Result<Setup> {
     let mut directory = Directory::open(path)?;
+    directory.is_deploy = true;
     directory.is_heroku_deploy = directory.has("Procfile");
     let mut setup = of_source(&directory, &Request::default())?;
     let has_data = |text: &str| text.contains("\nresources:") || text.contains("\n    volumes:");
@@ -65,6 +66,11 @@ pub(crate) fn for_deploy(path: &Path) -> Result<Setup> {
 
 /// Derives the files from the app's `Procfile`, `app.json` and code.
 pub(super) fn of_source(directory: &Directory, request: &Request) -> Result<Setup> {
+    let setup = derive(directory, request);
+    directory.check_reads().and(setup)
+}
+
+fn derive(directory: &Directory, request: &Request) -> Result<Setup> {
     let processes = procfile::parse(&directory.read("Procfile")?.unwrap_or_default())?;
     let command = |name: &str| {
         processes
@@ -99,13 +105,12 @@ pub(super) fn of_source(directory: &Directory, request: &Request) -> Result<Setu
     let names = Vec::from_iter(services.iter().map(|it| it.0));
     let mut heroku = AppJson::read(directory, &names, detected.dockerfile().as_deref())?;
     heroku.add_needs_of(stack);
-    if detected.language.is_some() && !directory.is_heroku_deploy {
-        let open = needs::warnings(directory, stack, &heroku.resources);
-        setup.warnings.extend(open);
-        if pitfalls::broadcasts(directory) {
-            let count = heroku.counts.entry("web".into()).or_insert(1);
-            findings.push(format!("web has scale: {count}; a message from memory reaches only the clients of one frontend"));
-        }
+    if detected.language.is_some() && !directory.is_heroku_deploy && pitfalls::broadcasts(directory)
+    {
+        let count = heroku.counts.entry("web".into()).or_insert(1);
+        findings.push(format!(
+            "web has scale: {count}; a message from memory reaches only the clients of one frontend"
+        ));
     }
     findings.extend(heroku.findings.clone());
     let suggested = resources::suggested(directory, &heroku.resources, findings);
@@ -144,12 +149,6 @@ fn configure(directory: &Directory, stack: &mut Stack) {
             .push(format!("SQLite starts empty, in the volume at {path}"));
     }
     variables::pass_to_build(directory, &read, stack);
-    // Laravel's settings read more than a hundred optional variables.
-    let names = match directory.has("artisan") && !example.is_empty() {
-        true => example,
-        false => &read | &example,
-    };
-    stack.notes.extend(variables::unset(&names, stack));
 }
 
 /// `web` is the command in the Procfile.

@@ -91,7 +91,6 @@ pub(super) fn examine(directory: &Directory, marker: &str) -> Result<Option<Stac
         .with("build", build)
         .with("link", link);
     Ok(Some(Stack {
-        is_sticky: true,
         database: database(directory, parent(file)),
         ignored: ".gradle\nbuild\n*/build\n*/target\n",
         // These may ignore the property.

@@ -90,7 +90,7 @@ impl Manifest<'_> {
         }
         if name == "web" {
             let _ = writeln!(text, "    port: {}", self.port);
-            if self.stack.is_sticky {
+            if self.stack.published.is_empty() {
                 *text += "    sticky: true # remove it if the frontends share their sessions\n";
             }
             text.extend(

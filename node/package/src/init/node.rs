@@ -79,7 +79,6 @@ pub(super) fn examine(directory: &Directory, _: &str) -> Result<Option<Stack>> {
     // Bun's own server reads `$PORT` too.
     has_framework |= package.bun_version.is_some() && !package.uses("elysia express fastify koa");
     stack.listener = (!has_framework).then_some("cjs js mjs mts ts");
-    stack.is_sticky = package.uses("express-session socket.io") && !directory.is_heroku_deploy;
     stack.migration = migration(directory, &package);
     Ok(Some(
         stack.with("generate", preparation(directory, &package)),

@@ -12,7 +12,7 @@ pub(super) fn with_public(path: &str, text: Option<&str>, public: &[String]) -> 
         "public: [{}]",
         Vec::from_iter(public.iter().map(|it| quoted(it))).join(", ")
     );
-    let text = text.unwrap_or(HEADING).trim_start_matches('\u{feff}');
+    let text = text.unwrap_or(HEADING);
     let mut lines = Vec::from_iter(text.lines());
     if !lines.iter().any(|it| it.starts_with("x-fleet:")) {
         lines.push("x-fleet:");

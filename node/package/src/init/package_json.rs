@@ -120,11 +120,20 @@ impl Package {
 
     /// The slim image lacks OpenSSL, Git and the compiler, which many packages need.
     pub(super) fn image(&self) -> String {
-        format!("node:{}", self.node_major_version)
+        format!("node:{}", self.node_tag())
+    }
+
+    /// Yarn 1 refuses a later version than `engines` allows.
+    fn node_tag(&self) -> String {
+        let range = self.json["engines"]["node"].as_str().unwrap_or_default();
+        let pinned = capture(r"^[=v]*([0-9]+\.[0-9]+\.[0-9]+)$", range)
+            .or(capture(r"^~?([0-9]+\.[0-9]+)[.0-9x]*$", range));
+        let pinned = pinned.filter(|_| self.lock == Some("yarn.lock"));
+        pinned.map_or(self.node_major_version.to_string(), str::to_owned)
     }
 
     pub(super) fn toolchain(&self) -> String {
-        toolchain(self.node_major_version)
+        toolchain(self.node_tag())
     }
 
     /// Returns a shell line that runs `command` in the package's directory.
@@ -215,8 +224,9 @@ impl Package {
             return Err("a local dependency".to_owned());
         }
         // The second copy would mix the modules of this machine with the installed ones.
-        let rules = directory.read(".dockerignore").ok().flatten();
-        if rules.is_some_and(|rules| !rules.contains("node_modules")) {
+        if directory.has(".dockerignore")
+            && !directory.text(".dockerignore").contains("node_modules")
+        {
             return Err("a .dockerignore without node_modules".to_owned());
         }
         without_paths(directory, &INSTALL_PATHS)
@@ -312,8 +322,8 @@ impl Package {
 }
 
 /// Returns the lines that add Node to the image of another language.
-pub(super) fn toolchain(major_version: u32) -> String {
-    let copy = format!("COPY --from=node:{major_version}-slim");
+pub(super) fn toolchain(tag: impl std::fmt::Display) -> String {
+    let copy = format!("COPY --from=node:{tag}-slim");
     format!("{copy} /usr/local /usr/local\n{copy} /opt /opt")
 }
 
@@ -361,8 +371,9 @@ pub(super) fn with_assets(stack: Stack, directory: &Directory, base: &str) -> Re
 
 /// The same for the root, in languages whose apps often have that file only for their tools.
 pub(super) fn with_built_assets(stack: Stack, directory: &Directory) -> Result<Stack> {
-    let package = Package::read(directory, "").ok().flatten();
-    match package.is_some_and(|it| it.build_script().is_some()) && !directory.is_heroku_deploy {
+    match !directory.is_heroku_deploy
+        && Package::read(directory, "")?.is_some_and(|it| it.build_script().is_some())
+    {
         true => with_assets(stack, directory, ""),
         false => Ok(stack),
     }

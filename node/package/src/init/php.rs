@@ -88,8 +88,6 @@ pub(super) fn examine(directory: &Directory, marker: &str) -> Result<Option<Stac
     )
     .with("root", root)
     .with("extensions", extensions(&requirements, installer));
-    stack.is_sticky = true;
-    stack.notes.push("files that the app writes in /var/www/html are lost at each restart; to keep a directory, add it to volumes in fleet.yml".into());
     if directory.has("artisan") {
         stack = laravel(directory, stack);
     } else if composer["require"]["symfony/framework-bundle"].is_string() {
@@ -115,6 +113,7 @@ fn laravel(directory: &Directory, mut stack: Stack) -> Stack {
         .any(|it| it.starts_with("database/migrations/"))
     {
         let (kind, connection) = match default {
+            "mariadb" if !directory.is_deploy => ("mariadb", "DB_CONNECTION=mariadb"),
             "mariadb" | "mysql" => ("mysql", "DB_CONNECTION=mysql"),
             "pgsql" => ("postgres", "DB_CONNECTION=pgsql"),
             // As in SQLite, its LIKE ignores case.

@@ -1,4 +1,5 @@
-//! Warns of what a generated Dockerfile cannot get right without a change of the app.
+//! Warns of what a generated Dockerfile cannot get right without a change of the app. What
+//! a build or a running app shows by itself does not belong here.
 
 use std::sync::LazyLock;
 
@@ -32,27 +33,13 @@ const OF_DATABASES: &[Pitfall] = &[
         unless: Some(
             "DATABASE_URL|(environ|getenv).*DATABASE_URI|dj_database_url|adapter: (mysql|postg|trilogy)",
         ),
-        warning: "a SQLite file or other local database is lost at each restart; keep it in a volume, or use a resource",
+        warning: "a SQLite file or other local database needs a volume; once the app has written it, fleet problems has the lines for that",
     },
     Pitfall {
         paths: r"\.(cs|properties|ya?ml)$",
         line: r"jdbc:(h2|hsqldb):mem|^database=h2|\.UseInMemoryDatabase\(",
         unless: Some("Use(MySql|Npgsql|SqlServer)"),
         warning: "each frontend has its own database in memory, and loses it at each restart; use a resource",
-    },
-    Pitfall {
-        paths: r"\.(cs|go|java|js|kt|php|properties|py|rs|ts)$|(^|/)(application\.ya?ml|appsettings\.json|(orm)?config\.(json|toml|ya?ml)|default\.json)$",
-        line: r#"(?i)\b(mariadb|mongodb|mysql|postgres(ql)?|redis|sqlserver)(\+\w+)?://([^/\s]*@)?(localhost|127\.0\.0\.1)|\(localdb\)|sqlexpress|\b(host|server)=(localhost|127\.0\.0\.1|\.;)|@tcp\((localhost|127\.0\.0\.1)|mysqli(_connect)? *\( *["']localhost|(db_?host|db_?server|\$host|hostname|servername)["'\]]* *(=>?|,) *["'](localhost|127\.0\.0\.1)|["']host["'] *(:|=>) *["'](localhost|127\.0\.0\.1)"#,
-        unless: Some(
-            r"(?i)process\.env|environ|getenv|\benv[(:.]|BaseSettings|memcached|\$\{[A-Z]",
-        ),
-        warning: "the app connects to a database on localhost, where none runs; take its address from a variable",
-    },
-    Pitfall {
-        paths: r"(pom\.xml|\.gradle(\.kts)?)$",
-        line: "com.h2database|org.hsqldb",
-        unless: Some("mariadb|mysql|postgresql"),
-        warning: "the embedded database is lost at each restart; use a resource",
     },
 ];
 
@@ -88,28 +75,10 @@ const BROADCAST: Pitfall = Pitfall {
 
 const OTHERS: &[Pitfall] = &[
     Pitfall {
-        paths: r"^Gemfile\.lock$",
-        line: r"^    json \(1\.([0-7]\.|8\.[0-3]\))",
-        unless: None,
-        warning: "this version of json does not compile since Ruby 2.4; run bundle update json",
-    },
-    Pitfall {
-        paths: r"^mix\.lock$",
-        line: r#":phoenix_pubsub, "1\."#,
-        unless: None,
-        warning: "Phoenix before 1.5 needs pg2, which OTP 24 removed; upgrade it, or use an image with OTP 23",
-    },
-    Pitfall {
         paths: r"^(app|lib)/.*\.(ex|php|rb)$|(models|views)\.py$",
         line: r"\.deliver_(later|now)|Mailer\.deliver|Mail::to\(|\bsend_mail\(",
         unless: None,
         warning: "the app sends mail; its settings for production need a mail server, and its own host for links",
-    },
-    Pitfall {
-        paths: r"(?i)(^|/)(api|app|controllers?|handlers?|main|models?|routes?|server|services?|stor\w+|views)(/.*)?\.(cs|go|java|js|py|rb|rs|ts)$",
-        line: r#"\b(writeFile(Sync)?|WriteFile|File\.(write|WriteAll\w+)|Files\.write\w*|fs::write|(json|pickle)\.dump)\(|FileMode\.Create|\bopen\(.*, *["'][aw]b?["']"#,
-        unless: Some("(?i)tempfile|te?mp_?dir"),
-        warning: "files that this code writes are lost at each restart; if they are data, keep them in a volume",
     },
     Pitfall {
         paths: r"^(Gemfile|Pipfile|package\.json|pyproject\.toml|requirements.*\.txt)$",
@@ -124,28 +93,10 @@ const OTHERS: &[Pitfall] = &[
         warning: "nothing runs a provider's serverless functions; serve them from the app",
     },
     Pitfall {
-        paths: r"^package\.json$",
-        line: r#""((post|pre)?build|postinstall)": *"[^"]*(migrat|db[: ]push)"#,
-        unless: None,
-        warning: "the build has no database; move the migration from its script to release in fleet.yml",
-    },
-    Pitfall {
-        paths: r"^package\.json$",
-        line: r#""(post|pre)?build": *"[^"]*\b(cypress|karma|ng test|playwright)\b"#,
-        unless: None,
-        warning: "the build has no browser; remove the tests from its script",
-    },
-    Pitfall {
         paths: r"^requirements.*\.txt$",
         line: r"(?i)^django==(1\.|2\.0|2\.1(\.[0-4])?$)",
         unless: Some("(?i)mysql|psycopg"),
         warning: "Django before 2.1.5 breaks the tables of a current SQLite; upgrade it",
-    },
-    Pitfall {
-        paths: r"^database/schema/(mariadb|mysql|pgsql)-",
-        line: r"CREATE TABLE",
-        unless: None,
-        warning: "Laravel loads this file with the database's client program; install that in the Dockerfile",
     },
     Pitfall {
         paths: r"^(routes/console|app/Console/Kernel)\.php$",
@@ -160,28 +111,10 @@ const OTHERS: &[Pitfall] = &[
         warning: "the app drops its tables at each start; turn that off",
     },
     Pitfall {
-        paths: r"\.(cs|ex|go|java|js|kt|php|py|rb|ts)$",
-        line: r"\bdiskStorage\(|multer\(\{ *dest|models\.(File|Image)Field\(|has_(many|one)_attached|mount_uploader|UPLOAD_(DIR|FOLDER)|request\.files|FileAllowed\(|\bUploadFile\b|\.FormFile\(|\bIFormFile\b|\bMultipartFile\b|move_uploaded_file|->store(As|Publicly)?\(.\w+.,|consume_uploaded_entr|express-fileupload|^from wagtail\.images",
-        unless: Some("cloudinary"),
-        warning: "uploaded files are lost at each restart; keep them in a bucket, or in a volume that the app serves",
-    },
-    Pitfall {
         paths: r"\.(jsx?|svelte|tsx?|vue)$",
         line: r#"(?i)(api\w*|base_?url|axios\.\w+|fetch) *[(:=] *["'`]http://(localhost|127\.0\.0\.1)"#,
         unless: Some(r"\.env\b|cypress|playwright|production: false"),
         warning: "requests go to localhost; take the address from a variable",
-    },
-    Pitfall {
-        paths: r"^(src/)?app/[^\[]*(layout|page)\.[jt]sx?$",
-        line: r"await (db|payload|prisma)\b",
-        unless: Some(r"(?i)force-dynamic|searchParams|(auth|cookies|headers|session|user)\("),
-        warning: "Next.js renders this page in the build, which has no database; make it dynamic",
-    },
-    Pitfall {
-        paths: r"\.(js|ts)$",
-        line: r"\$env/static/private",
-        unless: None,
-        warning: "the build has no private variables; use $env/dynamic/private",
     },
     Pitfall {
         paths: r"\.py$",
@@ -196,22 +129,10 @@ const OTHERS: &[Pitfall] = &[
         warning: "links lead to localhost; replace that with the app's domain",
     },
     Pitfall {
-        paths: r"\.php$",
-        line: r"\bmysql_p?connect *\(",
-        unless: Some("mysqli|function_exists|class "),
-        warning: "PHP 7 removed mysql_connect; use mysqli or PDO",
-    },
-    Pitfall {
         paths: r"^(package\.json|(astro|docusaurus|vite|vue)\.config\.\w+)$",
         line: r#"^ {0,4}(base|baseUrl|publicPath): *(.*["'`]/\w|[A-Z_]+,)|"build":.*--(base|base-href|public-url)[= ]\W*\w"#,
         unless: None,
         warning: "the site expects to be served below a path, but is at /; remove that setting",
-    },
-    Pitfall {
-        paths: r"^requirements.*\.txt$",
-        line: r"(?i)^(pypiwin32|pywin32|pywinpty|twisted-iocpsupport)\b[^;]*$|@ file://",
-        unless: None,
-        warning: "a package exists only for Windows or on another machine; remove it",
     },
     Pitfall {
         paths: r"\.csproj$",
@@ -224,18 +145,6 @@ const OTHERS: &[Pitfall] = &[
         line: r#"^ *url: \[host: "(example\.com|[\w-]+\.(herokuapp\.com|gigalixirapp\.com))""#,
         unless: Some("check_origin"),
         warning: "Phoenix accepts WebSockets only from the host in url; replace that with the app's domain",
-    },
-    Pitfall {
-        paths: r"^config/prod\.exs$",
-        line: r#"^import_config "prod\.secret|System\.fetch_env!|^ *raise "#,
-        unless: None,
-        warning: "the build has no secrets; move these settings to config/runtime.exs",
-    },
-    Pitfall {
-        paths: r"^(go\.mod|Cargo\.toml)$",
-        line: r"(spf13/cobra|urfave/cli(/v\d)?|pocketbase/pocketbase) v[\w.+-]+$|^loco-rs\b",
-        unless: None,
-        warning: "the program may need a subcommand to start its server; add it to command in the fleet.yml of fleet init",
     },
     Pitfall {
         paths: r"^(package\.json|vite\.config\.\w+)$",
@@ -287,10 +196,7 @@ pub(super) fn warnings(directory: &Directory, stack: &Stack) -> Vec<String> {
         .filter(|(_, is_solved)| !is_solved)
         .flat_map(|(table, _)| table)
         .filter_map(|it| it.find(directory));
-    found
-        .chain(missing_settings(directory))
-        .chain(unprepared_queries(directory))
-        .collect()
+    found.chain(missing_settings(directory)).collect()
 }
 
 /// Finds a settings file of which the upload has only an example, such as `config.php.dist`.
@@ -309,13 +215,4 @@ fn missing_settings(directory: &Directory) -> Option<String> {
             format!("{path} is absent or ignored; if the app needs it, create it from {example}, and take its secrets from variables")
         })
     })
-}
-
-fn unprepared_queries(directory: &Directory) -> Option<String> {
-    let is_prepared = directory.path().join(".sqlx").is_dir() || directory.has("sqlx-data.json");
-    let query = r"sqlx(?s:.*)\bquery(_as|_scalar|_file)?!";
-    let path = directory.search("rs", query).filter(|_| !is_prepared)?;
-    Some(format!(
-        "{path}: SQLx checks queries against a database, which a build lacks; run cargo sqlx prepare, and commit its files"
-    ))
 }

@@ -46,10 +46,6 @@ pub(super) fn examine(directory: &Directory, file: &str) -> Result<Option<Stack>
     let install = install_lines(directory, file, server, &version::bounds(&dependencies));
     let mut stack = Stack::new(format!("{file}: Python {python}"), command.map(Some));
     stack.listener = is_script.then_some("py");
-    stack.is_sticky = ["gradio", "socketio", "streamlit"]
-        .into_iter()
-        .any(depends_on)
-        && !directory.is_heroku_deploy;
     if let Some(path) = directory
         .search("py", r"__main__(?s:.*)(create_all|create_db\w*|init_db)\(")
         .filter(|_| !is_script)
@@ -111,7 +107,7 @@ fn requirement_inputs(directory: &Directory, first: &str) -> Result<String, Stri
     let (mut files, mut lines) = (vec![first.to_owned()], Vec::new());
     while let Some(file) = files.get(lines.len()).cloned() {
         let text = is_plain_path(&file)
-            .then(|| directory.read(&file).ok()?)
+            .then(|| directory.has(&file).then(|| directory.text(&file)))
             .flatten();
         let text = text.filter(|_| files.len() <= MAX_REQUIREMENT_FILES);
         let text = text.ok_or_else(|| format!("the included file {file:?}"))?;

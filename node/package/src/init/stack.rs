@@ -32,8 +32,6 @@ pub(super) struct Stack {
     pub(super) settings: Settings,
     /// The path and text of a further file to write.
     pub(super) file: Option<(String, String)>,
-    /// Whether each frontend has its own sessions by default.
-    pub(super) is_sticky: bool,
 }
 
 /// What the manifest gives to each service.
@@ -66,7 +64,6 @@ impl Stack {
             file: None,
             database: None,
             migration: None,
-            is_sticky: false,
         }
     }
 

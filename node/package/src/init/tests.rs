@@ -62,6 +62,7 @@ services:
     build: .
     command: [sh, -c, "exec serve -p ${PORT} \"$A\""]
     port: 8080
+    sticky: true # remove it if the frontends share their sessions
   mail-worker:
     build: .
     command: [sh, -c, "exec work: now"]

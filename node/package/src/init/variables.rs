@@ -90,15 +90,6 @@ pub(super) fn provide(directory: &Directory, names: &Names, stack: &mut Stack) {
     }
 }
 
-/// Returns a finding with the names that are left to the user.
-pub(super) fn unset(names: &Names, stack: &Stack) -> Option<String> {
-    let is_unset = |it: &&String| !has_word("NODE_ENV PORT", it) && !stack.provides(it);
-    // The list is never shortened, because any of them may be the one that the app cannot lack.
-    let names = Vec::from_iter(names.iter().filter(is_unset).cloned()).join(", ");
-    (!names.is_empty())
-        .then(|| format!("set the variables that the app needs with fleet env set: {names}"))
-}
-
 /// Next.js loads the server's code in the build. That gets the variables of the example file as
 /// secrets, and placeholders for those that have no value before the release.
 pub(super) fn pass_to_build(directory: &Directory, read: &Names, stack: &mut Stack) {

@@ -86,6 +86,7 @@ fn an_assignment_has_a_stable_encoding() {
         variables: [("A".into(), "b".into())].into(),
         health: HealthCheck {
             awaits_listener: false,
+            home_page: None,
             kind: CheckKind::Command,
             path: "/health".into(),
             port: None,
@@ -134,6 +135,7 @@ fn an_assignment_has_a_stable_encoding() {
 fn a_status_has_a_stable_encoding() {
     let status = FrontendStatus {
         listens: None,
+        home_status: None,
         id: FrontendId(7),
         incarnation: 2,
         phase: Phase::Failed,

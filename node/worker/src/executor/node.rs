@@ -162,6 +162,21 @@ impl Executor for NodeExecutor {
         result
     }
 
+    async fn home_status(
+        &self,
+        frontend: &Launch,
+        check: &HealthCheck,
+        address: &str,
+    ) -> Option<u16> {
+        probe::home_status(check, address, &frontend.assignment.check_host).await
+    }
+
+    fn passed(&self, frontend: &Launch) {
+        if let Err(error) = self.runtime.layers.ready(&frontend.assignment) {
+            tracing::debug!(%error, "cannot label the layer of a container");
+        }
+    }
+
     async fn listening_ports(&self, frontend: &Launch) -> std::collections::BTreeSet<u16> {
         let ports = self.runtime.listening_ports(frontend).await;
         ports.unwrap_or_default()

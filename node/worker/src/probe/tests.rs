@@ -151,7 +151,14 @@ async fn a_proxy_that_cannot_reach_its_app_is_not_up() {
     ];
     for (answer, is_up) in cases {
         let (address, _received) = serve(answer, false).await;
-        let result = app_is_up(&tcp(), &address, "shop.example").await;
+        let check = HealthCheck {
+            awaits_app: true,
+            ..tcp()
+        };
+        let status = home_status(&check, &address, "shop.example").await;
+        let result = status.map_or(Ok(()), |it| {
+            Home::default().judge(it, &check, tokio::time::Instant::now())
+        });
         assert_eq!(result.is_ok(), is_up, "{result:?}");
     }
 }

@@ -130,12 +130,12 @@ impl<E: Executor> EventLoop<E> {
                 });
             }
             Action::Probe(kind) => {
-                let Some(mut check) = check(assignment, kind) else {
+                let Some(check) = check(assignment, kind) else {
                     return;
                 };
                 let own = local_address(&self.config.host);
                 let mut status = frontend.status(&frontend.ports.binding.host(own));
-                check.awaits_app &= status.phase == Phase::Starting;
+                let asks_home = frontend.is_home_page_due(&check);
                 let address = match check.port.map(TransportPort::tcp) {
                     Some(port) => status.ports.remove(&port).unwrap_or_default(),
                     None => status.address,
@@ -145,12 +145,21 @@ impl<E: Executor> EventLoop<E> {
                     && status.listens.is_some()
                     && !assignment.wants_port;
                 self.spawn(id, async move |executor| {
-                    match executor.probe(&launch, &check, &address).await {
-                        Ok(()) if lists_ports => {
-                            Outcome::Passed(executor.listening_ports(&launch).await)
-                        }
-                        result => Outcome::Probed(kind, result),
+                    let result = executor.probe(&launch, &check, &address).await;
+                    if result.is_err() || kind != ProbeKind::Health {
+                        return Outcome::Probed(kind, result);
                     }
+                    let outcome = if lists_ports {
+                        Outcome::Passed(executor.listening_ports(&launch).await)
+                    } else if asks_home
+                        && let Some(status) = executor.home_status(&launch, &check, &address).await
+                    {
+                        Outcome::Answered(status)
+                    } else {
+                        Outcome::Probed(kind, result)
+                    };
+                    executor.passed(&launch);
+                    outcome
                 });
             }
             Action::Stop(reason) => {

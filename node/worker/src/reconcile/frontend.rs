@@ -6,6 +6,7 @@
 use fleet_local::clock::Now;
 use fleet_model::{
     Cause,
+    process::assignment::HealthCheck,
     process::assignment::{Assignment, Desired, FrontendStatus},
     process::frontend::Phase,
 };
@@ -200,6 +201,11 @@ impl Frontend {
         }
     }
 
+    pub(super) fn is_home_page_due(&self, check: &HealthCheck) -> bool {
+        let is_starting = self.phase() == Phase::Starting;
+        matches!(&self.stage, Stage::Running(it) if it.home.is_due(check, is_starting))
+    }
+
     /// Returns the status to report. `host` is the node's advertised host.
     pub(crate) fn status(&self, host: &str) -> FrontendStatus {
         let extra = self.ports.extra.iter();
@@ -224,6 +230,10 @@ impl Frontend {
             exit: self.stage.end().and_then(|end| end.exit.clone()),
             reason: self.reason(),
             based_on_index: self.based_on_index,
+            home_status: match &self.stage {
+                Stage::Running(running) => running.home.status,
+                _ => None,
+            },
             listens: match &self.stage {
                 Stage::Running(running) => {
                     running.listeners.as_ref().and_then(ListenerSearch::report)

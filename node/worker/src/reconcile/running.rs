@@ -15,7 +15,7 @@ use super::action::{Action, Next, ProbeKind, ProbeState, StopReason};
 use super::listeners::ListenerSearch;
 use crate::{
     launch::Step,
-    probe::{Health, Streak, Threshold, Verdict},
+    probe::{Health, Home, Streak, Threshold, Verdict},
 };
 
 #[derive(Clone, Debug, PartialEq)]
@@ -24,6 +24,7 @@ pub(crate) struct Running {
     /// When the process started.
     pub(crate) since: Now,
     pub(crate) health: Health,
+    pub(crate) home: Home,
     /// The schedule of the health check, which waits for the startup check.
     pub(crate) probe: ProbeState,
     /// When health checks began.
@@ -90,6 +91,7 @@ impl Running {
             liveness: assignment.liveness.as_ref().map(begin),
             listeners: ListenerSearch::begin(assignment, health.verdict(), now),
             health,
+            home: Home::default(),
             post_start_pending: assignment.post_start.is_some(),
             failure: None,
         }
@@ -150,6 +152,7 @@ impl Running {
         match kind {
             ProbeKind::Health => {
                 let was_starting = self.health.verdict() == Verdict::Starting;
+                self.home.checks = self.home.checks.saturating_add((!was_starting).into());
                 self.health.observe(result, &assignment.health);
                 self.probe = match self.health.next_check_delay(&assignment.health) {
                     Some(pause) => ProbeState::DueAt(
@@ -171,6 +174,20 @@ impl Running {
         self
     }
 
+    /// The health check has passed, and `/` has this status.
+    pub(super) fn answered(mut self, status: u16, assignment: &Assignment, now: Now) -> Self {
+        let result = match self.health.verdict() {
+            Verdict::Starting => self.home.judge(status, &assignment.health, now.instant),
+            _ => Ok(()),
+        };
+        match &result {
+            Ok(()) => self.home.status = Some(status),
+            Err(reason) if self.home.has_failed(now.instant) => self.failure = Some(reason.clone()),
+            Err(_) => {}
+        }
+        self.probed(ProbeKind::Health, result, assignment, now)
+    }
+
     pub(super) fn listed(
         mut self,
         ports: &BTreeSet<u16>,
@@ -186,7 +203,9 @@ impl Running {
     /// Shortens the pause between the checks of a starting container, which is usually still being
     /// created at its first check. Requests may be waiting for it.
     fn shorten_pause(&self, pause: Duration, assignment: &Assignment, now: Instant) -> Duration {
-        match assignment.image.is_some() && self.health.verdict() == Verdict::Starting {
+        let is_starting =
+            self.health.verdict() == Verdict::Starting && self.home.failing_since.is_none();
+        match assignment.image.is_some() && is_starting {
             true => pause.min(Duration::from_millis(25) + (now - self.checks_since) / 64),
             false => pause,
         }
@@ -306,8 +325,11 @@ fn deadline_message(health: &Health, check: &HealthCheck) -> String {
         CheckKind::Command => "did not pass HEALTHCHECK".to_owned(),
         CheckKind::Uptime => "did not stay running".to_owned(),
     };
-    match health.last_failure() {
-        Some(failure) => format!("{problem} within {seconds} s of its start: {failure}"),
-        None => format!("{problem} within {seconds} s of its start"),
-    }
+    let failure = health
+        .last_failure()
+        .map(|it| format!(": {it}"))
+        .unwrap_or_default();
+    format!(
+        "{problem} within {seconds} s of its start{failure}; if it needs longer, raise health.grace"
+    )
 }

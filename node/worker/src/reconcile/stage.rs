@@ -107,6 +107,8 @@ pub(crate) enum Outcome {
     /// A starting container has passed its health check, and listens on these ports. One report must
     /// have both, or callers would be refused after its predecessor has been withdrawn.
     Passed(BTreeSet<u16>),
+    /// The health check has passed, and `/` has this HTTP status.
+    Answered(u16),
     /// The process exited, for any reason.
     Exited(ProcessExit),
     /// A stop has completed.
@@ -174,6 +176,9 @@ impl Stage {
             }
             (Stage::Running(running), Outcome::Listed(ports)) => {
                 Stage::Running(running.listed(&ports, assignment, now))
+            }
+            (Stage::Running(running), Outcome::Answered(status)) => {
+                Stage::Running(running.answered(status, assignment, now))
             }
             (Stage::Running(running), Outcome::Passed(ports)) => {
                 let running = running.listed(&ports, assignment, now);

@@ -16,6 +16,7 @@ use std::{
 use fleet_container::{Bind, BindKind, Fill};
 use fleet_images::{tree, volume::UNOWNED};
 use fleet_model::{
+    data::written::kept_file,
     ids::{FrontendId, VolumeId},
     process::assignment::{Assignment, Mount, MountSource},
 };
@@ -155,7 +156,10 @@ impl Mounts {
         let bind = |(mount, source): (&Mount, PathBuf)| Bind {
             fill: match seeds.iter().find(|(seed, _)| seed.path == mount.path) {
                 Some((_, directory)) => Some(Fill::Directory(directory.clone())),
-                None => mount.fill.then_some(Fill::Image),
+                None if mount.fill => Some(Fill::Image),
+                None => kept_file(&mount.path)
+                    .map(|it| Fill::File(it.into()))
+                    .or(mount.first_files.map(|_| Fill::Writable)),
             },
             source,
             target: mount.path.clone(),

@@ -7,7 +7,9 @@ use fleet_model::process::assignment::{Mount, MountSource};
 use fleet_supervisor::{Cgroups, ProcessInfo, ProcessSpec};
 
 use super::{
-    Runtime, command, gpus,
+    Runtime, command,
+    directories::failed,
+    gpus,
     limits::with_defaults,
     mounts::uid_owner,
     names::{process_id, step_id},
@@ -62,7 +64,11 @@ impl Runtime {
             }
             Some(image) => {
                 let binds = self.mounts.binds(assignment);
-                self.containers.process(name, launch, image, binds, gpus)?
+                let process = self.containers.process(name, launch, image, binds, gpus)?;
+                self.layers
+                    .starting(assignment)
+                    .map_err(failed("write to", &self.containers.directory(id)))?;
+                process
             }
         };
         self.mounts.add_claims_and_tmpfs(launch, &mut process);
@@ -105,6 +111,11 @@ impl Runtime {
                 self.directories.allow_traversal(&parent, user)
             })?;
         }
-        Ok(())
+        let (layers, assignment) = (self.layers.clone(), launch.assignment.clone());
+        let staged = blocking(move || layers.stage_first_files(&assignment)).await;
+        staged.map_err(failed(
+            "copy the files of the service to",
+            self.mounts.volumes.root(),
+        ))
     }
 }

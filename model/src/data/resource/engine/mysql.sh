@@ -52,6 +52,10 @@ configure() {
     if [[ $("$daemon" --version) == *MariaDB* ]]; then
         options+=(--log-warnings=1)
         reserve=128
+    elif ! needs_binary_log; then
+        # MySQL would keep each changed row for 30 days, and nothing reads that log.
+        options+=(--skip-log-bin)
+        rm -f "$data"/binlog.{index,[0-9]*}
     fi
     if [ -n "$memory" ] && ! { in_image && [[ $("$daemon" --print-defaults) == *innodb?buffer?pool?size* ]]; }; then
         # The server would round the size up, to a multiple of 128 MiB for each instance of the pool.
@@ -60,6 +64,12 @@ configure() {
         [ "$reserve" = 128 ] || [ "$size" -ge 8192 ] || options+=(--innodb-buffer-pool-instances=1)
     fi
     while read -r name value; do options+=("--$name=$value"); done < <(settings)
+}
+
+needs_binary_log() {
+    ! grep -qE 'log.bin([= ]|$)|binlog|gtid|server.id' <<<"$(settings) $("$daemon" --print-defaults)" || return 0
+    # The recovery from a crash reads the last commits from it. This byte marks a file that was not closed.
+    [ -s "$data/binlog.index" ] && [[ $(cd "$data" && od -An -j21 -N1 -tu1 "$(tail -n 1 binlog.index)") == *1 ]]
 }
 
 initialise() {
@@ -168,11 +178,12 @@ rehearse() {
     clean_up
     password=$(od -An -N16 -tx1 /dev/urandom | tr -d ' ')
     # SUPER is for triggers and sql_log_bin. MariaDB has a separate privilege for the latter.
+    # MySQL needs SYSTEM_USER to replace the views and routines of root.
     connect "$client" --comments <<SQL
 CREATE DATABASE fleet_import;
 CREATE USER fleet_import IDENTIFIED BY '$password';
 GRANT ALL ON fleet_import.* TO fleet_import;
-GRANT SELECT, SUPER /*M!100502 , BINLOG ADMIN */ ON *.* TO fleet_import;
+GRANT SELECT, SUPER /*M!100502 , BINLOG ADMIN */ /*!80016 , SYSTEM_USER */ ON *.* TO fleet_import;
 SQL
     {
         [ -n "$replace" ] || dump --no-data --skip-triggers --skip-events -- "$database" |

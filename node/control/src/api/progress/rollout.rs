@@ -13,6 +13,7 @@ use fleet_model::{
     status::durability,
     status::notes,
     status::sizes,
+    status::written,
 };
 use fleet_proto::v1::{RolloutProgress, ServiceProgress};
 
@@ -31,6 +32,7 @@ pub(super) fn progress(api: &Api, state: &State, rollout: &Rollout) -> Option<Ro
         name: name.to_string(),
         healthy: state.group(&key, name).map_or(0, Group::healthy),
         desired: *desired,
+        home_status: state.home_status(&key, name).map_or(0, u32::from),
         url: manifest
             .and_then(|manifest| manifest.services.get(name))
             .and_then(|service| crate::urls::service(state, environment, name, service, settings))
@@ -62,6 +64,8 @@ pub(super) fn progress(api: &Api, state: &State, rollout: &Rollout) -> Option<Ro
             .chain(fleet_model::rules::sleep::warnings(state, environment))
             .chain(fleet_model::rules::cache::warning(state, &key))
             .chain(notes::ended_services(state, rollout))
+            .chain(notes::broken_home_pages(state, &key))
+            .chain(written::of_rollout(state, rollout))
             .chain(still_stopping(api, state, rollout))
             .collect(),
         release_command_ms: release_command_ms(state, rollout),
@@ -74,7 +78,10 @@ pub(super) fn progress(api: &Api, state: &State, rollout: &Rollout) -> Option<Ro
         guard_ms,
         warnings,
         all_warnings: Vec::new(),
-        failure_warnings: Vec::from_iter(notes::discarded_variables(state, &key.release)),
+        failure_warnings: notes::discarded_variables(state, &key.release)
+            .into_iter()
+            .chain(written::of_rollout(state, rollout))
+            .collect(),
         balancers: manifest
             .map(|manifest| balancers::ports(state, environment, manifest, &failures))
             .unwrap_or_default(),

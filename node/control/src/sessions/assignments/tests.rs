@@ -69,6 +69,7 @@ pub(crate) fn state(service: &str) -> State {
         fallbacks: Default::default(),
         measured_bytes: Default::default(),
         bad_starts: Default::default(),
+        home_statuses: Default::default(),
         release: key.release.clone(),
         build: id.clone(),
         name: "037205f".to_owned(),

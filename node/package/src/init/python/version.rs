@@ -65,7 +65,11 @@ fn is_pinned_before(dependencies: &str, name: &str, version: &str) -> bool {
 
 /// `dependencies` is the text of the files that declare or lock them, in lower case.
 pub(super) fn choose(directory: &Directory, dependencies: &str) -> Result<String> {
-    if let Some(version) = directory.version(&[".python-version", "runtime.txt"], &["python"], 2)? {
+    // uv refuses another patch release than the pinned one.
+    let parts = if directory.has("uv.lock") { 3 } else { 2 };
+    if let Some(version) =
+        directory.version(&[".python-version", "runtime.txt"], &["python"], parts)?
+    {
         return Ok(version);
     }
     let old = OLD_PACKAGES

@@ -2,7 +2,8 @@ FROM php:{{version}}-apache
 COPY --from=mlocati/php-extension-installer:2 /usr/bin/install-php-extensions /usr/local/bin/
 RUN install-php-extensions {{extensions}}
 # Without the E, $_ENV would lack the app's variables.
-RUN cd "$PHP_INI_DIR" && cp php.ini-production php.ini && echo variables_order=EGPCS >>php.ini
+RUN cd "$PHP_INI_DIR" && cp php.ini-production php.ini && printf '%s\n' \
+    variables_order=EGPCS upload_max_filesize=100M post_max_size=100M >>php.ini
 RUN a2enmod headers rewrite && printf '%s\n' \
     'ServerName localhost' \
     'DocumentRoot /var/www/html/{{root}}' \

@@ -9,40 +9,22 @@ const CASES: &[(&str, &str, &str, &str)] = &[
     ("a.cs", "a.UseInMemoryDatabase(b)", "a.UseNpgsql(b)", "in memory"),
     ("config/database.yml", "adapter: sqlite3", "adapter: sqlite3\nadapter: postgresql", "SQLite"),
     ("application.properties", "url=jdbc:h2:mem:a", "# url=jdbc:h2:mem:a", "in memory"),
-    ("db.js", "connect('mongodb://localhost/a')", "process.env.A || 'mongodb://localhost/a'", "on localhost"),
-    ("db.php", "$host = 'localhost';", "$host = getenv('A') ?: 'localhost';", "on localhost"),
-    ("appsettings.json", r"Server=(localdb)\a", "Server=db", "on localhost"),
     ("a/settings.py", "ALLOWED_HOSTS = ['a.test']", "ALLOWED_HOSTS = ['*']", "ALLOWED_HOSTS"),
     ("a/settings.py", "DEBUG = True", "DEBUG = False", "debug mode"),
     ("a/settings.py", "contrib.staticfiles", "contrib.staticfiles whitenoise", "no static files"),
     ("config.php", "$base_url = 'http://localhost/a'", "$base_url = '/'", "links lead"),
-    ("db.php", "mysql_connect($a)", "mysqli_connect($a)", "PHP 7"),
     ("vite.config.js", "  base: '/shop/'", "  base: '/'", "below a path"),
     ("vite.config.js", "  proxy: {", "  // proxy: {", "this proxy"),
-    ("a.js", "multer.diskStorage(a)", "multer.memoryStorage()", "uploaded files"),
     ("a.js", "fetch('http://localhost:81/a')", "fetch('/a')", "go to localhost"),
     ("a.js", "db.sync({ force: true })", "db.sync()", "drops its tables"),
-    ("a.js", "'$env/static/private'", "'$env/dynamic/private'", "no private variables"),
     ("a.py", "st.secrets['A']", "os.environ['A']", "secrets.toml"),
     ("app.py", "app = Flask()\n__main__\n db.create_all()", "app = Flask()\ndb.create_all()", "skips the block"),
-    ("app/page.tsx", "await db.a()", "'force-dynamic'\nawait db.a()", "make it dynamic"),
-    ("package.json", r#"{"build": "migrate && a"}"#, r#"{"build": "a"}"#, "has no database"),
-    ("package.json", r#"{"prebuild": "ng test"}"#, r#"{"test": "ng test"}"#, "no browser"),
-    ("requirements.txt", "pymongo", "# pymongo", "client for MongoDB"),
     ("requirements.txt", "opencv-python", "opencv-python-headless", "system package"),
-    ("README.md", "$ flask init-db", "$ flask run", "does not run: flask"),
-    ("a.go", "c.FormFile(a)", "c.Form(a)", "uploaded files"),
-    ("app.py", "open(a, 'w')", "open(a, 'r')", "this code writes"),
     ("api/a.js", "exports.handler = a", "exports.a = a", "serverless"),
     ("requirements.txt", "Django==2.0.1", "Django==2.1.15", "2.1.5"),
-    ("database/schema/mysql-schema.sql", "CREATE TABLE", "", "client program"),
     ("routes/console.php", "Schedule::call()", "// Schedule::call()", "timer"),
     ("requirements.txt", "", "-e lib", "lib/pyproject.toml"),
-    ("pom.xml", "com.h2database", "com.h2database postgresql", "embedded"),
-    ("requirements.txt", "pywin32==1", "pywin32==1; os_name == 'nt'", "only for Windows"),
     ("requirements.txt", "celery==5", "celery-types", "background jobs"),
-    ("config/prod.exs", "import_config \"prod.secret.exs\"", "", "runtime.exs"),
-    ("go.mod", "github.com/spf13/cobra v1.2.3", "github.com/spf13/cobra v1.2.3 // indirect", "subcommand"),
     ("main.py", "serve(settings.port)", "serve(os.environ['PORT'])", "read $PORT"),
     ("main.py", "run(port=81)\nrun(port=82)", "run(port=81)", "listens on 81"),
     ("package.json", r#"{"dependencies": {"a": "1"}}"#, r#"{"scripts": {"lint": "a"}}"#, "package.json; if"),
@@ -67,7 +49,7 @@ fn each_problem_gets_a_warning_until_it_is_solved() {
         assert!(warnings((path, bad)).contains(warning), "{bad}");
         assert!(!warnings((path, good)).contains(warning), "{good}");
     }
-    let for_development = ("config/development.js", "mongodb://localhost");
+    let for_development = ("config/development.js", "fetch('http://localhost')");
     assert!(!warnings(for_development).contains("localhost"));
 }
 

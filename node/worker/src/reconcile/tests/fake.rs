@@ -191,6 +191,10 @@ impl Executor for FakeExecutor {
         Ok(end(&ended).unwrap())
     }
 
+    async fn home_status(&self, _: &Launch, _: &HealthCheck, _: &str) -> Option<u16> {
+        None
+    }
+
     async fn probe(&self, _: &Launch, _: &HealthCheck, address: &str) -> Result<(), String> {
         let starts = self.0.starts.lock().unwrap();
         let unhealthy = self.0.unhealthy.lock().unwrap();

@@ -171,7 +171,7 @@ async fn a_frontend_that_never_becomes_healthy_is_stopped_and_fails() {
         .await
         .unwrap();
     let failed = wait_for_phase(&reconciler, 1, Phase::Failed).await;
-    let expected = "did not pass the health check GET /health within 2.5 s of its start: answered with status 500";
+    let expected = "did not pass the health check GET /health within 2.5 s of its start: answered with status 500; if it needs longer, raise health.grace";
     assert_eq!(failed.reason.to_string(), expected);
     assert!(node.machine.running.lock().unwrap().is_empty());
 }

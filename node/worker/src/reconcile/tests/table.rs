@@ -153,7 +153,7 @@ fn a_missed_start_deadline_reports_the_last_check_failure() {
         ..Running::begin(7, &assignment, now)
     });
     let late = now.instant + assignment.health.start_deadline;
-    let expected = "did not pass the health check GET /health within 60 s of its start: answered with status 503";
+    let expected = "did not pass the health check GET /health within 60 s of its start: answered with status 503; if it needs longer, raise health.grace";
     let stop = Next::Do(Action::Stop(StopReason::Failed(expected.into())));
     assert_eq!(next(DesiredState::Run, &stage, &assignment, late), stop);
     assert_eq!(

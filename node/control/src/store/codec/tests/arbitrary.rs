@@ -365,6 +365,7 @@ fn report() -> impl Strategy<Value = Report> {
             address,
             ports: [].into(),
             listens: None,
+            home_status: None,
             pid,
             reason: reason.into(),
             exit,

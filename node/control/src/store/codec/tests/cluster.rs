@@ -178,6 +178,7 @@ pub(super) fn worker_reports(state: &State) -> Vec<Command> {
             address: Some(format!("10.0.0.{}:{}", frontend.node, frontend.id)),
             ports: [].into(),
             listens: None,
+            home_status: None,
             pid: Some(4),
             reason: Default::default(),
             exit: None,

@@ -89,6 +89,11 @@ fn kept() -> BoxedStrategy<KeptCommand> {
     prop_oneof![
         (ids(), to).prop_map(|(ids, to)| KeptCommand::Restore { ids, to }),
         ids().prop_map(|ids| KeptCommand::Purge { ids }),
+        node().prop_map(|node| KeptCommand::RecordLayers {
+            node,
+            running: Vec::new(),
+            ended: Vec::new()
+        }),
         id().prop_map(KeptCommand::Expire),
         (node(), ids()).prop_map(|(node, ids)| KeptCommand::FreeSpace { node, ids }),
         (id(), any::<u64>(), any::<u64>(), any::<u64>()).prop_map(release),

@@ -1,0 +1,88 @@
+//! Records what the containers of a node have written, and keeps the layers of those that ended.
+
+use std::{cmp::Reverse, sync::Arc};
+
+use crate::{
+    Rejection, State,
+    command::checks::find_node,
+    data::{
+        kept::{KeptVolume, Reason},
+        volume::{Attachment, Directory, Kind, Volume},
+        written::{ENDED_LAYERS, Layer},
+    },
+    ids::{NodeId, VolumeId},
+};
+
+/// A service keeps this many of its newest layers, and as many of the largest older ones. A crash
+/// loop thus cannot displace the layer with the data of months.
+const LAYERS_PER_RULE: usize = 5;
+
+pub(super) fn record(
+    state: &mut State,
+    node: NodeId,
+    (running, ended): (Vec<Layer>, Vec<Layer>),
+    actor: &Arc<str>,
+) -> Result<(), Rejection> {
+    find_node(state, node)?;
+    for layer in ended {
+        if !state.keeps_layer(node, &layer) {
+            keep(state, node, &layer, actor)?;
+        }
+    }
+    if let Some(node) = state.nodes.get_mut(&node) {
+        node.layers = running;
+    }
+    Ok(())
+}
+
+impl State {
+    /// Whether a layer of a node is among the kept data.
+    #[must_use]
+    pub fn keeps_layer(&self, node: NodeId, layer: &Layer) -> bool {
+        let mut all = self.kept_layers();
+        all.any(|(_, it, kept)| it.id == layer.id && kept.volume.node == Some(node))
+    }
+}
+
+fn keep(state: &mut State, node: NodeId, layer: &Layer, actor: &Arc<str>) -> Result<(), Rejection> {
+    let owner = state.environment_of_layer(layer).map(|it| it.key.clone());
+    // The admins of a later app with the same name must not get the files. The worker expires them.
+    let app = state.apps.get(&layer.environment.app);
+    if owner.is_none() && app.is_some_and(|it| it.created > layer.environment_created) {
+        return Ok(());
+    }
+    let key = owner.unwrap_or_else(|| layer.environment.clone());
+    let (id, name) = (VolumeId(state.next_id), format!("{}:/", layer.service));
+    state.next_id += 1;
+    let from = Directory {
+        cluster: format!("{}/{ENDED_LAYERS}", state.cluster.id),
+        id: VolumeId(layer.id),
+    };
+    let volume = Volume {
+        node: Some(node),
+        node_name: find_node(state, node)?.name.clone(),
+        attachment: Some(Attachment {
+            from,
+            index: state.index,
+        }),
+        ..Volume::new(id, &key, &name, Kind::Local, state.now)
+    };
+    state.put_kept(KeptVolume {
+        layer: Some(layer.clone()),
+        ..state.new_kept(volume, None, Reason::Written)
+    });
+
+    let peers = state.kept_layers().filter(|(owner, it, _)| {
+        (*owner, &it.service, it.is_of_job) == (&key, &layer.service, layer.is_of_job)
+    });
+    let mut older =
+        Vec::from_iter(peers.map(|(_, it, kept)| Reverse((it.changed_bytes, kept.volume.id))));
+    older.truncate(older.len().saturating_sub(LAYERS_PER_RULE));
+    older.sort();
+    let why = (
+        "limit",
+        "early, because newer and larger ones of its service are kept",
+    );
+    let mut surplus = older.into_iter().skip(LAYERS_PER_RULE);
+    surplus.try_for_each(|Reverse((_, id))| super::purge(state, id.0, why, actor))
+}

@@ -13,6 +13,7 @@ import sys
 import time
 from collections.abc import Callable
 from http.client import HTTPConnection, HTTPResponse
+from http.cookiejar import CookieJar, DefaultCookiePolicy
 from typing import Any
 from urllib.error import HTTPError
 from urllib.parse import urlencode
@@ -32,7 +33,9 @@ class ToIngress(HTTPHandler):
         return self.do_open(connect, req)
 
 
-BROWSER = build_opener(ProxyHandler({}), ToIngress(), HTTPCookieProcessor())
+# Browsers send secure cookies to *.localhost too.
+COOKIES = CookieJar(DefaultCookiePolicy(secure_protocols=("http",)))
+BROWSER = build_opener(ProxyHandler({}), ToIngress(), HTTPCookieProcessor(COOKIES))
 
 
 def ask(path: str, body: str | None = None, method: str | None = None, **headers: str) -> str:

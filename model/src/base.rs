@@ -9,3 +9,4 @@ pub(crate) mod outcome;
 pub mod port;
 pub(crate) mod rejection;
 pub mod time;
+pub mod written;

@@ -11,4 +11,3 @@ pub mod restore;
 pub mod snapshot;
 pub mod sql_script;
 pub mod volume;
-pub mod written;

@@ -40,7 +40,7 @@ pub mod status;
 pub mod team;
 pub mod traffic;
 
-pub use base::{builtin, cause, ids, maps, network, port, time};
+pub use base::{builtin, cause, ids, maps, network, port, time, written};
 use base::{outcome, rejection};
 pub use cause::{Cause, CauseKind};
 pub use command::{Command, Entry};

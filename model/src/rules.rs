@@ -38,3 +38,4 @@ pub mod sources;
 pub mod timers;
 pub mod visibility;
 pub mod write_only;
+mod written;

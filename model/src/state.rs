@@ -33,7 +33,6 @@ mod team;
 mod trust;
 mod volume_sizes;
 mod volumes;
-mod written;
 
 use std::sync::Arc;
 

@@ -3,9 +3,10 @@
 use fleet_model::{
     Command,
     command::KeptCommand,
-    data::written::{FirstFiles, Layer},
+    data::kept::Released,
     manifest::Storage,
     status::{protection, written},
+    written::{FirstFiles, Layer},
 };
 
 use crate::common::{Fleet, count, prod, service, singleton};
@@ -41,9 +42,26 @@ fn a_crash_loop_does_not_displace_the_layer_with_the_data() {
         let ended = layer(&fleet, id, if id == 1 { 1_000 } else { 1 });
         record(&mut fleet, 1, Vec::new(), vec![ended.clone(), ended]);
     }
-    let kept = fleet.checked.state.kept_volumes.values();
-    let ids = Vec::from_iter(kept.map(|it| it.layer.as_ref().unwrap().id));
-    assert_eq!(ids, [1, 22, 23, 24, 25, 26, 27, 28, 29, 30]);
+    let ids = |fleet: &Fleet| {
+        let kept = fleet.checked.state.kept_volumes.values();
+        Vec::from_iter(kept.map(|it| it.layer.as_ref().unwrap().id))
+    };
+    assert_eq!(ids(&fleet), [1, 22, 23, 24, 25, 26, 27, 28, 29, 30]);
+
+    for (volume, kept) in fleet.checked.state.kept_volumes.clone() {
+        let released = Released {
+            last_write: fleet.now,
+            used_bytes: 600 << 20,
+        };
+        fleet.commit(Command::Kept(KeptCommand::Release {
+            volume,
+            expected_revision: kept.revision,
+            released,
+        }));
+    }
+    let ended = vec![layer(&fleet, 31, 1)];
+    record(&mut fleet, 1, Vec::new(), ended);
+    assert_eq!(ids(&fleet), [1, 29, 30, 31]);
 }
 
 #[test]

@@ -59,7 +59,7 @@ async fn deploy_rollback_and_delete_work_after_a_failed_variable_change() -> Res
         "Build: B".to_owned(),
         "Release: R".to_owned(),
         format!("({name}) in shop/prod, replacing {first}, changing A..."),
-        "  www: 1 of 1 healthy".to_owned(),
+        "  www: 1 of 1 healthy, GET / answers 200".to_owned(),
         "Checking the new release for 4 s....".to_owned(),
         format!("URL: http://{}:{port}/", app::host("www")),
         "OK".to_owned(),

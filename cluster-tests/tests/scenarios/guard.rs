@@ -30,7 +30,7 @@ const FAULTS: [(&str, u64, &str, bool); 6] = [
     ("crash", 1, "exited with status 70", false),
     ("crash", 8, "exited with status 70", false),
     ("crash", 25, "exited with status 70", false),
-    ("errors", 0, "responses were server errors", false),
+    ("errors", 0, "unlike the previous release", false),
     ("errors", 8, "responses were server errors", true),
     ("memory", 8, "ran out of its memory limit", true),
 ];

@@ -7,9 +7,9 @@ use fleet_wire::Wire;
 use crate::{
     Time,
     cluster::shutdown::{Phase, Shutdown},
-    data::written::Layer,
     ids::NodeId,
     time::Millis,
+    written::Layer,
 };
 
 /// A worker reports this capability once for each of its GPUs.

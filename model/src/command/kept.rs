@@ -12,10 +12,10 @@ use crate::{
     State,
     cluster::event,
     data::kept::{KEPT_FOR, Kept, MAX_IDS, Reason, Released},
-    data::written::Layer,
     ids::{EnvironmentName, NodeId, VolumeId},
     maps::update,
     time::Millis,
+    written::Layer,
 };
 
 /// After volumes were deleted to free a disk, its node needs this time to report the free space.

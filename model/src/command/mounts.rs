@@ -10,11 +10,11 @@ use crate::{
     cluster::{event, node::Node},
     data::snapshot::SourceKind,
     data::volume::{Kind, MAX_VOLUMES, NFS_SERVER_CAPABILITY, SHARED_DIRECTORY, Volume},
-    data::written::FirstFiles,
     ids::{EnvironmentKey, NodeId, ServiceName, VolumeId},
     manifest::{Manifest, Service},
     placement::volumes::{nfs_server, ties_to_node},
     process::assignment::PRIVILEGED_CAPABILITY,
+    written::FirstFiles,
 };
 
 /// Rejects a release with mounts that no node can provide, or that exceed the environment's limit

@@ -12,9 +12,9 @@ use crate::{
     data::resource::{Definition, Password},
     data::snapshot::{Snapshot, SourceName},
     data::volume::{Volume, size::Limit},
-    data::written::Layer,
     ids::EnvironmentKey,
     time::Millis,
+    written::Layer,
 };
 
 /// How long data is kept. The time during which the node of a volume is lost does not count.

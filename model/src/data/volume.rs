@@ -13,8 +13,8 @@ use self::size::{Growth, Limit, Size};
 pub use crate::ids::VolumeId;
 use crate::{
     Time,
-    data::written::FirstFiles,
     ids::{EnvironmentKey, NodeId},
+    written::FirstFiles,
 };
 
 /// The name and path of the volume that the environment setting `nfs` adds to every service.

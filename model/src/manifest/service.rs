@@ -9,7 +9,7 @@ use super::{
     Manifest, NumberTemplates, Port, Run, Scale, Scheme, SecurityContext, ServiceMount, Startup,
     Targets,
 };
-use crate::{data::written::kept_file, ids::ServiceName, port::TransportPort, time::Millis};
+use crate::{ids::ServiceName, port::TransportPort, time::Millis, written::kept_file};
 
 /// An entry of `services`.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]

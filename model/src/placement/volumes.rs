@@ -10,10 +10,10 @@ use crate::{
         node::{Lease, Node, Role},
     },
     data::volume::{Kind, NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY, SHARED_DIRECTORY, Volume},
-    data::written::WRITTEN_FILES_CAPABILITY,
     ids::{EnvironmentKey, ServiceName},
     manifest::{Manifest, Service},
     process::assignment::{PRIVILEGED_CAPABILITY, VOLUMES_CAPABILITY},
+    written::WRITTEN_FILES_CAPABILITY,
 };
 
 /// What the mounts of a service require of a node.

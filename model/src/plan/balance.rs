@@ -3,7 +3,10 @@
 //! The replacement starts before the old frontend stops, as when a node is drained. A frontend
 //! moves only to a strictly better node, so rebalancing terminates.
 
-use std::{cell::LazyCell, collections::BTreeMap};
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use super::Draft;
 use crate::{
@@ -89,13 +92,18 @@ fn next_of<'a>(
         state,
         total: state.frontends_per_node(),
     };
+    // A replacement would lack the files.
+    let layers = state.running_layers().filter(|it| it.1.changed_bytes > 0);
+    let with_files = BTreeSet::from_iter(layers.map(|(key, it, _)| (key, &it.service)));
     releases.find_map(|(key, loaded)| {
         if !loaded.status.wants_frontends() || state.is_rolling(&key.environment) {
             return None;
         }
         let services = loaded.manifest.services.iter();
         // A singleton must never run twice, and an agent service has one frontend on each node.
-        let movable = services.filter(|(_, service)| !service.stops_first());
+        let movable = services.filter(|(name, it)| {
+            !it.stops_first() && !with_files.contains(&(&key.environment, *name))
+        });
         movable
             .filter(|(name, _)| is_at_desired_count(state, key, loaded, name))
             .find_map(|(name, service)| counts.find_movable(key, name, service))

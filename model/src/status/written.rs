@@ -6,13 +6,11 @@ use super::{Problem, ProblemKind, Severity, notes::list};
 use crate::{
     State,
     app::rollout::Rollout,
-    data::{
-        kept::KeptVolume,
-        written::{Layer, kept_file},
-    },
+    data::kept::KeptVolume,
     ids::{EnvironmentKey, NodeId, ServiceName},
     manifest::Service,
     rules::timers::active_release,
+    written::{Layer, is_within, kept_file},
 };
 
 /// The written files of one service that its next container will not have.
@@ -45,10 +43,18 @@ fn findings<'a>(
             continue;
         };
         // An app can replace the link of `keepFiles`, so the manifest proves nothing about its own layers.
-        let paths = match layer.release == active.release.to_string() {
-            true => Vec::from_iter(&layer.paths),
-            false => Vec::from_iter(layer.unmounted(service)),
-        };
+        let is_own = layer.release == active.release.to_string();
+        let mounts = service
+            .runtime
+            .mounts
+            .iter()
+            .map(|it| kept_file(&it.path).unwrap_or(&it.path));
+        let paths = Vec::from_iter(
+            layer
+                .paths
+                .iter()
+                .filter(|(_, file)| is_own || !mounts.clone().any(|it| is_within(file, it))),
+        );
         if !paths.is_empty() {
             let (_, it) = all
                 .entry((key, &layer.service))

@@ -76,6 +76,9 @@ pub(super) async fn leave(
     agent.processes.stop_gateways().await?;
     fleet_worker::remove_port_filter(&node.identity);
     fleet_worker::unmount_volumes(&agent.paths.volumes());
+    remove(&agent.paths.worker(), |_| {
+        fleet_worker::keep_written_files(&agent.paths, &node.identity.cluster_id)
+    })?;
     // Only a removal by the cluster shows that other nodes have copies.
     if was_removed {
         remove(&agent.paths.blobs(), |path| std::fs::remove_dir_all(path))?;

@@ -6,10 +6,10 @@ use fleet_manifest::compose::{self, Input, NAMES, OVERLAY, PathKind, Translation
 
 use crate::{
     error::Error,
-    manifest,
     options::Options,
     text::decode,
     tree::{Tree, normalize},
+    yaml,
 };
 
 /// The Compose files of a source, with their texts.
@@ -81,12 +81,12 @@ impl Files {
 
     /// Whether it builds the app. Laravel Sail only builds tools, and mounts the code.
     pub(super) fn builds(&self) -> bool {
-        let builds =
-            |(_, text): &(String, String)| match manifest::parse(text)["services"].as_object() {
-                Some(services) => services.values().any(|it| it.get("build").is_some()),
-                // The choice of a file must not depend on its being valid.
-                None => self.contains("build:"),
-            };
+        let builds = |(_, text): &(String, String)| match yaml::parse(text)["services"].as_object()
+        {
+            Some(services) => services.values().any(|it| it.get("build").is_some()),
+            // The choice of a file must not depend on its being valid.
+            None => self.contains("build:"),
+        };
         self.0.iter().any(builds) && !self.contains("LARAVEL_SAIL")
     }
 

@@ -29,6 +29,7 @@ mod subprocess;
 pub mod text;
 mod tree;
 mod writer;
+mod yaml;
 
 use std::path::{Path, PathBuf};
 

@@ -15,12 +15,12 @@ use fleet_model::{
     data::volume::{
         COPY_CAPABILITY, NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY, size::SIZES_CAPABILITY,
     },
-    data::written::WRITTEN_FILES_CAPABILITY,
     process::assignment::{
         CONTAINER_OPTIONS_CAPABILITY, PORTS_CAPABILITY, PRIVILEGED_CAPABILITY,
         TLS_CHECKS_CAPABILITY, VOLUMES_CAPABILITY,
     },
     process::job::JOBS_CAPABILITY,
+    written::WRITTEN_FILES_CAPABILITY,
 };
 use fleet_proto::internal as wire;
 use tokio::sync::watch;

@@ -71,6 +71,7 @@ pub use self::{
     nfs::server::remove_exports,
     runtime::{ContainerSettings, InventoryState, Runtime, UIDS},
     volume_store::unmount_volumes,
+    written::keep_written_files,
 };
 
 /// Runs the worker until the future is dropped. Frontends keep running afterwards. While the

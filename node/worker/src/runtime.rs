@@ -157,7 +157,10 @@ impl Runtime {
             code: data_dir.join("worker").join(artefacts::CODE_CACHE_DIR),
             fleetd: containers.fleetd.clone(),
             containers: Arc::new(Containers::open(&data_dir, containers)?),
-            layers: Arc::new(WritableLayers::new(&data_dir, mounts.volumes.clone())),
+            layers: Arc::new(WritableLayers::new(
+                data_dir.join("worker"),
+                mounts.volumes.clone(),
+            )),
             directories,
             mounts,
             copies: Copies::default(),

@@ -156,7 +156,7 @@ async fn measure(
 }
 
 /// Returns whether the value has changed.
-pub(crate) fn update<T: PartialEq>(value: &mut T, new: T) -> bool {
+fn update<T: PartialEq>(value: &mut T, new: T) -> bool {
     std::mem::replace(value, new) != *value
 }
 

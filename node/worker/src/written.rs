@@ -16,12 +16,12 @@ use std::{
 };
 
 use fleet_images::volume;
-use fleet_local::config::write_atomic;
+use fleet_local::config::{Paths, write_atomic};
 use fleet_model::{
     Time,
-    data::written::{ENDED_LAYERS, FirstFiles, Layer, kept_file},
     ids::{AppName, EnvironmentKey, EnvironmentName, FrontendId, ServiceName},
     process::assignment::{Assignment, MountSource},
+    written::{ENDED_LAYERS, FirstFiles, Layer, kept_file},
 };
 use fleet_supervisor::disk::create_private_dir;
 use fleet_wire::Wire;
@@ -56,9 +56,9 @@ pub(crate) struct WritableLayers {
 }
 
 impl WritableLayers {
-    pub(crate) fn new(data_dir: &Path, volumes: Arc<Store>) -> Self {
+    pub(crate) fn new(root: PathBuf, volumes: Arc<Store>) -> Self {
         Self {
-            root: data_dir.join("worker"),
+            root,
             volumes,
             moving: Mutex::default(),
             kept: Notify::new(),
@@ -247,6 +247,16 @@ impl WritableLayers {
     fn ended_root(&self) -> PathBuf {
         self.volumes.root().join(ENDED_LAYERS)
     }
+}
+
+/// Moves the layers with data to the volumes, which stay when a node leaves. No container may run. Blocks.
+pub fn keep_written_files(paths: &Paths, cluster_id: &str) -> io::Result<()> {
+    let store = Store::new(
+        paths.volumes().join(cluster_id),
+        paths.worker().join("volumes"),
+    );
+    let layers = WritableLayers::new(paths.worker(), Arc::new(store));
+    layers.containers().try_for_each(|id| layers.keep(id))
 }
 
 /// Returns `None` for a plain process, and for a resource, which has no release.

@@ -76,10 +76,7 @@ fn a_home_page_that_turns_into_an_error_fails_the_deploy() -> Result<()> {
             "COPY --chmod=755 index.cgi /www/cgi-bin/",
         )?;
         app.write("index.cgi", "#!/bin/sh\necho no database >&2\nprintf 'Status: %s X\\r\\n\\r\\nhome' ${STATUS:-500}\n")?;
-        app.append(
-            "fleet.yml",
-            "    health: {grace: 6}\n    environment: ['*']\n",
-        )?;
+        app.append("fleet.yml", "    environment: ['*']\n")?;
         app.cli.line("env guard prod 1").await?;
         let first = app.deploy().await?;
         ensure!(
@@ -100,7 +97,8 @@ fn a_home_page_that_turns_into_an_error_fails_the_deploy() -> Result<()> {
 /// Returns the text of the problem about written files.
 pub(super) async fn problem(app: &Project) -> Result<Option<String>> {
     let all = app.cli.json(&["problems"]).await?;
-    let found = all["problems"].as_array()
+    let found = all["problems"]
+        .as_array()
         .context("no list")?
         .iter()
         .find(|it| it["kind"] == "DATA_OUTSIDE_VOLUME");

@@ -8,14 +8,16 @@ use crate::{
     data::{
         kept::{KeptVolume, Reason},
         volume::{Attachment, Directory, Kind, Volume},
-        written::{ENDED_LAYERS, Layer},
     },
     ids::{NodeId, VolumeId},
+    written::{ENDED_LAYERS, Layer},
 };
 
 /// A service keeps this many of its newest layers, and as many of the largest older ones. A crash
 /// loop thus cannot displace the layer with the data of months.
 const LAYERS_PER_RULE: usize = 5;
+/// The limit for the layers of a service, besides the newest two and the largest.
+const MAX_BYTES: u64 = 1 << 30;
 
 pub(super) fn record(
     state: &mut State,
@@ -75,14 +77,36 @@ fn keep(state: &mut State, node: NodeId, layer: &Layer, actor: &Arc<str>) -> Res
     let peers = state.kept_layers().filter(|(owner, it, _)| {
         (*owner, &it.service, it.is_of_job) == (&key, &layer.service, layer.is_of_job)
     });
-    let mut older =
-        Vec::from_iter(peers.map(|(_, it, kept)| Reverse((it.changed_bytes, kept.volume.id))));
-    older.truncate(older.len().saturating_sub(LAYERS_PER_RULE));
-    older.sort();
     let why = (
         "limit",
         "early, because newer and larger ones of its service are kept",
     );
-    let mut surplus = older.into_iter().skip(LAYERS_PER_RULE);
-    surplus.try_for_each(|Reverse((_, id))| super::purge(state, id.0, why, actor))
+    let ids = surplus(
+        peers
+            .map(|(_, it, kept)| (it.changed_bytes, kept))
+            .collect(),
+    );
+    ids.into_iter()
+        .try_for_each(|id| super::purge(state, id.0, why, actor))
+}
+
+/// `all` has the layers of a service with the size of their data, oldest first.
+fn surplus(mut all: Vec<(u64, &KeptVolume)>) -> Vec<VolumeId> {
+    let largest = all.iter().max_by_key(|it| it.0).map(|it| it.1.volume.id);
+    all.reverse();
+    if let Some(older) = all.get_mut(LAYERS_PER_RULE..) {
+        older.sort_by_key(|it| Reverse(it.0));
+    }
+    let ranked = all.into_iter().map(|it| it.1).enumerate().skip(2);
+    let mut bytes = 0;
+    let ranked = ranked
+        .filter(|(_, it)| Some(it.volume.id) != largest)
+        .filter(|(rank, it)| {
+            bytes = it
+                .released
+                .map_or(0, |it| it.used_bytes)
+                .saturating_add(bytes);
+            *rank >= 2 * LAYERS_PER_RULE || bytes > MAX_BYTES
+        });
+    ranked.map(|(_, it)| it.volume.id).collect()
 }

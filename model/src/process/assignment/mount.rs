@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc};
 
 use fleet_wire::Wire;
 
-use crate::{data::written::FirstFiles, ids::VolumeId};
+use crate::{ids::VolumeId, written::FirstFiles};
 
 /// The worker understands [`Mount`], and exports, imports and deletes volumes.
 pub const VOLUMES_CAPABILITY: &str = "volumes";

@@ -41,8 +41,7 @@ pub(super) fn volumes_are_kept(before: &State, after: &State, command: &Command,
             Command::Kept(KeptCommand::Purge { ids }) => ids.contains(&id.0),
             Command::Kept(KeptCommand::FreeSpace { node: full, .. }) => full == node,
             Command::Kept(KeptCommand::RecordLayers { .. }) => {
-                kept.layer.is_some()
-                    && after.kept_volumes_of(&kept.volume.environment).count() >= 10
+                kept.layer.is_some() && after.kept_volumes_of(&kept.volume.environment).count() >= 2
             }
             Command::Kept(KeptCommand::Expire(_)) => {
                 kept.until <= after.now && before.nodes[node].lease != Lease::Lost

@@ -7,7 +7,6 @@ use fleet_model::{
     build::Build,
     cluster::format::FormatLevel,
     command::{BuildReport, BuildStepResult, KeptCommand, VolumeCommand},
-    data::written::Layer,
     data::{
         found::{Finding, Label},
         kept::Released,
@@ -19,6 +18,7 @@ use fleet_model::{
     ids::{NodeId, VolumeId},
     process::frontend::Frontend,
     rules::{copies, found},
+    written::Layer,
 };
 
 use super::Process;

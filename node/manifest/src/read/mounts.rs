@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_model::{
     data::volume::{SHARED_DIRECTORY, size},
-    data::written::FILE_VOLUMES,
     ids::ServiceName,
     manifest::{MAX_CONFIG_BYTES, MAX_MOUNTS, Service, ServiceMount, Storage, is_storage_id},
     process::assignment::Mount,
+    written::FILE_VOLUMES,
 };
 
 use super::super::{

@@ -325,11 +325,14 @@ fn deadline_message(health: &Health, check: &HealthCheck) -> String {
         CheckKind::Command => "did not pass HEALTHCHECK".to_owned(),
         CheckKind::Uptime => "did not stay running".to_owned(),
     };
+    // With `health`, the check becomes a request, by default for `/`.
+    let remedy = match check.kind {
+        CheckKind::Tcp => "set health.grace, and health.path to a page that works",
+        _ => "raise health.grace",
+    };
     let failure = health
         .last_failure()
         .map(|it| format!(": {it}"))
         .unwrap_or_default();
-    format!(
-        "{problem} within {seconds} s of its start{failure}; if it needs longer, raise health.grace"
-    )
+    format!("{problem} within {seconds} s of its start{failure}; if it needs longer, {remedy}")
 }

@@ -16,9 +16,9 @@ use std::{
 use fleet_container::{Bind, BindKind, Fill};
 use fleet_images::{tree, volume::UNOWNED};
 use fleet_model::{
-    data::written::kept_file,
     ids::{FrontendId, VolumeId},
     process::assignment::{Assignment, Mount, MountSource},
+    written::kept_file,
 };
 use fleet_supervisor::{Claim, ProcessSpec, Tmpfs, User};
 

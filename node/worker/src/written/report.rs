@@ -9,10 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use fleet_model::{
-    data::{kept::KEPT_FOR, written::Layer},
-    ids::FrontendId,
-};
+use fleet_model::{data::kept::KEPT_FOR, ids::FrontendId, written::Layer};
 use fleet_proto::internal::WorkerVolumes;
 use fleet_wire::Wire as _;
 use rustix::time::{ClockId, clock_gettime};
@@ -22,7 +19,7 @@ use tokio::{
 };
 
 use super::{LABEL, WritableLayers, ended_in};
-use crate::{error::blocking, volumes::update};
+use crate::error::blocking;
 
 /// The shortest pause between two scans.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -56,7 +53,9 @@ pub(crate) async fn report(layers: Arc<WritableLayers>, report: watch::Sender<Wo
         })
         .await;
         report.send_if_modified(|it| {
-            update(&mut it.running_layers, running) | update(&mut it.ended_layers, ended)
+            let is_new = (&it.running_layers, &it.ended_layers) != (&running, &ended);
+            (it.running_layers, it.ended_layers) = (running, ended);
+            is_new
         });
         let _ = timeout(INTERVAL, layers.kept.notified()).await;
     }

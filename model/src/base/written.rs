@@ -7,7 +7,6 @@ use fleet_wire::Wire;
 use crate::{
     Time,
     ids::{EnvironmentKey, ServiceName},
-    manifest::Service,
 };
 
 /// The worker observes and keeps writable layers, and implements `keepFiles`.
@@ -65,17 +64,6 @@ impl Layer {
             .keys()
             .any(|it| is_within(it, mount) || is_within(mount, it))
     }
-
-    /// Returns the entries of [`Self::paths`] for which a service has no mount.
-    pub(crate) fn unmounted<'a>(
-        &'a self,
-        service: &'a Service,
-    ) -> impl Iterator<Item = (&'a String, &'a String)> {
-        self.paths.iter().filter(|(_, file)| {
-            let mut mounts = service.runtime.mounts.iter().map(|it| &*it.path);
-            !mounts.any(|it| is_within(file, kept_file(it).unwrap_or(it)))
-        })
-    }
 }
 
 /// Returns the path of the file of `keepFiles` whose volume is mounted at `mount`.
@@ -86,7 +74,7 @@ pub fn kept_file(mount: &str) -> Option<&str> {
         .filter(|it| it.starts_with('/'))
 }
 
-fn is_within(path: &str, directory: &str) -> bool {
+pub(crate) fn is_within(path: &str, directory: &str) -> bool {
     let rest = path.strip_prefix(directory);
     rest.is_some_and(|it| it.is_empty() || it.starts_with('/'))
 }

@@ -1,13 +1,14 @@
 //! Finds the writable layers that have data.
 
-use super::State;
 use crate::{
+    State,
     app::environment::Environment,
     cluster::node::{Lease, Node},
-    data::{kept::KeptVolume, written::Layer},
+    data::kept::KeptVolume,
     ids::{EnvironmentKey, ServiceName},
     manifest::Service,
     rules::timers::active_release,
+    written::Layer,
 };
 
 impl State {

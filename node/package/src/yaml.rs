@@ -1,0 +1,33 @@
+//! Reads YAML for a look at single keys.
+
+use serde_json::Value;
+
+/// Returns null for invalid YAML, which the reader of the manifest reports.
+pub(super) fn parse(text: &str) -> Value {
+    let options = serde_saphyr::options! {
+        strict_booleans: true,
+        leading_zero_numbers_as_strings: true,
+        underscored_numbers_as_strings: true,
+    };
+    let mut root: Value = serde_saphyr::from_str_with_options(text, options).unwrap_or_default();
+    expand_merge_keys(&mut root);
+    root
+}
+
+/// Expands quoted `"<<"` keys as the cluster does. The YAML parser expands only unquoted ones.
+fn expand_merge_keys(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(expand_merge_keys),
+        Value::Object(entries) => {
+            entries.values_mut().for_each(expand_merge_keys);
+            let sources = match entries.remove("<<") {
+                Some(Value::Array(sources)) => sources,
+                source => source.into_iter().collect(),
+            };
+            for (key, value) in sources.iter().filter_map(Value::as_object).flatten() {
+                entries.entry(key).or_insert_with(|| value.clone());
+            }
+        }
+        _ => {}
+    }
+}

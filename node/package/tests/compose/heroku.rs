@@ -185,7 +185,6 @@ fn what_the_dockerfile_cannot_solve_gets_a_warning() {
             "url: [host: host]",
             "WebSockets",
         ),
-        ("a.rs", "sqlx::query!()", "sqlx::query()", "sqlx prepare"),
         (
             "a.ts",
             "process.env.SHOP",

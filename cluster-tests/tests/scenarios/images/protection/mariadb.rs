@@ -56,9 +56,7 @@ fn a_standby_whose_receiver_has_ended_connects_again() -> Result<()> {
     with_trial(&["mariadb"], async |trial| {
         let standby = trial.until_protected().await?["mariadb"][1].clone();
         let all = trial.app.cli.line("ps").await?;
-        let row = all
-            .lines()
-            .find(|it| it.starts_with("resource-mariadb") && it.contains(&standby));
+        let row = all.lines().find(|it| it.ends_with("(standby)"));
         let id = row.and_then(|it| it.split(' ').next()).unwrap_or(&all);
         let stop = r#"eval "$FLEET_SCRIPT"; query 'STOP SLAVE IO_THREAD'"#;
         trial

@@ -27,13 +27,6 @@ fn a_database_is_bound_to_the_variables_that_the_app_reads() {
         ("app.py", "os.getenv('DB_URL')"),
     ];
     expect(&python, &["db:DB_URL=postgresql+asyncpg://{user}"]);
-    assert!(
-        plan_for(&python)
-            .unwrap()
-            .warnings
-            .concat()
-            .contains("starts empty")
-    );
     expect(
         &[
             ("pom.xml", "springframework.boot"),

@@ -361,7 +361,7 @@ fn data_repairs(state: &State, gives_up: bool) -> Vec<Command> {
                 .is_some_and(|it| state.volume_outage(it).is_some())
         };
         let lost = it.instances().filter(|it| is_lost(it)).count();
-        if it.replication.mode == Mode::Comparing && lost == 1 {
+        if it.replication.mode == Mode::Comparing && lost <= 1 {
             all.push(Command::Resource(
                 key.clone(),
                 ResourceCommand::SwitchOver { force: true },

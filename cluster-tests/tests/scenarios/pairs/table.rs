@@ -111,7 +111,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     Operation {
         name: "write_outside_volumes",
         steps: &[
-            Fleet("run worker -- cp /etc/passwd /report-{n}"),
+            Fleet("run api -- cp api.py /receipts/report-{n}"),
             Until(LayerKept),
         ],
         ..OPERATION

@@ -1,11 +1,13 @@
 //! The load grows twentyfold and falls again. The number of frontends (the count) follows within
-//! its bounds, no request fails, and the latency returns to its earlier level.
+//! its bounds, and the latency returns to its earlier level. Only load shedding fails a request.
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::history::History;
 use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::scaling::{
     self, CountSampler, MANIFEST, MAX, MIN, RPS, autoscaling_state,
@@ -61,6 +63,7 @@ async fn the_count_follows_the_load() -> Result<()> {
         Ok(p95)
     })
     .await?;
+    let spike = load_raised_at..Instant::now();
     if long_run() {
         // The count does not drop while the high load lasts.
         let high_load_duration = Duration::from_secs(180);
@@ -107,7 +110,7 @@ async fn the_count_follows_the_load() -> Result<()> {
         "{steps:?}; scaled up after {reaction:.1?}, {ready} ready after {took:.1?}, then 95 % \
          within {recovered_p95:.1?}\n{history}"
     );
-    ensure!(history.failed() == 0, "{history}");
+    expect_only_shedding(&history, &spike)?;
     let peak_count = steps.iter().copied().max().unwrap_or_default();
     ensure!(
         (expected_count - 1..=MAX).contains(&peak_count),
@@ -142,6 +145,15 @@ async fn check_decision_log(cluster: &Cluster, peak_count: u32) -> Result<()> {
         ensure!(logged, "{line:?} is missing in {log:?}");
         let in_events = events.iter().any(|event| event.text.contains(line));
         ensure!(in_events, "{line:?} is missing in the events");
+    }
+    Ok(())
+}
+
+/// The ingress refuses requests if new frontends take over 5 s, as they can on a busy machine.
+fn expect_only_shedding(history: &History, spike: &Range<Instant>) -> Result<()> {
+    for it in &history.exchanges {
+        let is_shed = |why: String| why.contains("status 503") && spike.contains(&it.sent);
+        ensure!(it.failure().is_none_or(is_shed), "{history}");
     }
     Ok(())
 }

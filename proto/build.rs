@@ -66,7 +66,34 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .btree_map(".")
         .skip_debug(WITH_SECRETS)
         .compile_fds(descriptors)?;
+    for package in ["fleet.v1.rs", "fleet.internal.rs"] {
+        share_transport(&out.join(package))?;
+    }
     Ok(())
+}
+
+/// Makes the unary methods in a generated file use `src/unary.rs`. The generator has no option for that.
+fn share_transport(file: &Path) -> Result<(), Box<dyn std::error::Error>> {
+    const SERVER: &str = "let res = grpc.unary(method, req).await;";
+    const CLIENT: &str = "self.inner.unary(req, path, codec).await";
+    let code = std::fs::read_to_string(file)?;
+    if !code.contains(CLIENT) || code.matches(SERVER).count() != code.matches(CLIENT).count() {
+        return Err("tonic generates other code than build.rs expects".into());
+    }
+    let mut shared = String::new();
+    let mut parts = Vec::from_iter(code.split(SERVER));
+    let last = parts.pop().unwrap_or_default();
+    for before in parts {
+        let (kept, _) = before
+            .rsplit_once("let codec = ")
+            .ok_or("a method has no codec")?;
+        shared += kept;
+        shared += "let _ = (accept_compression_encodings, send_compression_encodings);
+            let limits = [max_decoding_message_size, max_encoding_message_size];
+            let res = crate::unary::serve(method, req, limits).await;";
+    }
+    let call = "crate::unary::call(&mut self.inner, req, path, codec).await";
+    Ok(std::fs::write(file, (shared + last).replace(CLIENT, call))?)
 }
 
 fn collect(dir: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {

@@ -5,6 +5,7 @@
 #![allow(clippy::all, missing_docs, unreachable_pub)]
 
 mod redacted;
+mod unary;
 
 /// Every ingress accepts Git push webhooks at this path plus the name of the app.
 pub const WEBHOOK_PATH: &str = "/.well-known/fleet/git/";

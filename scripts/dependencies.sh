@@ -352,8 +352,6 @@ ensure_packaging_tools() {
     command -v lowdown >/dev/null || missing+=(lowdown)
     [ -x /usr/bin/python3 ] || missing+=(python3)
     install_packages ${missing[@]+"${missing[@]}"}
-    [[ "$(cargo cyclonedx --version 2>/dev/null)" == *" $CYCLONEDX_VERSION" ]] ||
-        install_crate cargo-cyclonedx "$CYCLONEDX_VERSION"
 }
 
 ensure_package_test_tools() {

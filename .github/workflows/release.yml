@@ -43,7 +43,7 @@ jobs:
           name=fleet-${GITHUB_REF_NAME#v}-macos-$(uname -m)
           mkdir "$name" dist
           cp target/release/fleet LICENSE "$name"
-          scripts/third-party-licences > "$name/THIRD-PARTY-LICENSES"
+          scripts/libraries.py licences > "$name/THIRD-PARTY-LICENSES"
           tar -czf "dist/$name.tar.gz" "$name"
           cd dist && shasum -a 256 fleet* > SHA256SUMS
       - uses: actions/upload-artifact@v4

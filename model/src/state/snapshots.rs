@@ -6,7 +6,7 @@ use super::State;
 use crate::{
     Rejection,
     data::resource::{Resource, ResourceKey},
-    data::restore::{self, Item, Purpose, Restore},
+    data::restore::{self, Item, Purpose, Restore, Stage},
     data::snapshot::{
         self, Content, FinalSnapshot, Part, Snapshot, Source, SourceKind, SourceName, Transfer,
         TransferId, Trigger, Verification,
@@ -17,6 +17,18 @@ use crate::{
 };
 
 impl State {
+    /// Whether a resource is the temporary one beside which a restore replays an archive. Its own data is
+    /// never used.
+    #[must_use]
+    pub fn is_for_replay(&self, key: &ResourceKey) -> bool {
+        let restores = self.restores.values();
+        let own = restores.filter(|it| it.environment == key.environment);
+        own.flat_map(|it| &it.items).any(|item| {
+            item.replay().is_some()
+                && matches!(&item.stage, Stage::LoadingDump(it) if *it == key.name)
+        })
+    }
+
     /// Returns an environment's snapshots that are neither orphaned nor kept, newest first.
     pub fn snapshots_of<'a>(
         &'a self,

@@ -23,6 +23,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use fleet_proto::internal::Compressed;
 use fleet_proto::v1::{
     SessionExit, SessionMarker, SessionOpen, SessionOpened, session_request::Kind as Request,
     session_response::Kind as Response,
@@ -51,6 +52,8 @@ pub struct Options {
     /// Set if the command is a job, which continues when its client closes the session. Other
     /// commands get SIGHUP.
     pub job: Option<Job>,
+    /// The stream that the client sends or receives compressed.
+    pub compressed: Compressed,
 }
 
 pub struct Job {
@@ -83,7 +86,7 @@ struct Session {
 
 /// Serves clients until the command has ended and no client needs its output.
 pub fn run(mut command: Command, options: Options) -> io::Result<ExitStatus> {
-    command.start_relays()?;
+    command.start_relays(options.compressed)?;
     options.listener.set_nonblocking(true)?;
     let mut session = Session {
         command,

@@ -25,4 +25,7 @@ pub use bucket::Bucket;
 pub use error::Error;
 pub use key::RecoveryKey;
 pub use listing::Listed;
-pub use repository::{Repository, StoredBlobs, archive::Archived};
+pub use repository::{
+    Repository, StoredBlobs,
+    archive::{Archived, Form},
+};

@@ -11,7 +11,7 @@ use fleet_model::{
     cluster::network::{GATEWAY_CAPABILITY, PORT_FILTER_CAPABILITY},
     cluster::node::GPU_CAPABILITY,
     data::mirror::MIRROR_CAPABILITY,
-    data::resource::engine::Engine,
+    data::resource::engine::{COMPRESSION_CAPABILITY, Engine},
     data::volume::{
         COPY_CAPABILITY, NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY, size::SIZES_CAPABILITY,
     },
@@ -158,6 +158,8 @@ impl Prober {
         }
         let tls_checks = "health checks of https and secure-grpc ports";
         results.push((TLS_CHECKS_CAPABILITY, Ok(tls_checks.into())));
+        let compression = "backups of databases cross the network compressed";
+        results.push((COMPRESSION_CAPABILITY, Ok(compression.into())));
         let mut all = self.static_capabilities.clone();
         for (name, result) in results {
             all.push(capability_from_result(name, result));

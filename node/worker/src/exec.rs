@@ -17,7 +17,10 @@ use std::{
 };
 
 use fleet_model::process::assignment::AssignedJob;
-use fleet_proto::v1::{SessionCommand, TerminalSize};
+use fleet_proto::{
+    internal::Compressed,
+    v1::{SessionCommand, TerminalSize},
+};
 use prost::Message as _;
 use tokio::{net::UnixStream, sync::Mutex};
 
@@ -125,6 +128,7 @@ impl Sessions {
         &self,
         id: &ProcessId,
         command: &SessionCommand,
+        compressed: Compressed,
         target: Option<Target>,
     ) -> Result<(), Error> {
         validate(command)?;
@@ -150,7 +154,11 @@ impl Sessions {
         };
         // Whether `argv[0]` names a tool that is built into fleetd, as for `fleet cp`.
         let tool = command.tool;
-        let kind = Kind::Exec { tool, container };
+        let kind = Kind::Exec {
+            tool,
+            container,
+            compressed: compressed.into(),
+        };
         let config = Config::new(&self.data_dir, id, kind, command.terminal, &process);
         let session = ProcessSpec {
             limits: process.limits,

@@ -17,7 +17,7 @@ use fleet_model::{
     team::Role,
 };
 use fleet_proto::{
-    internal::{NodeExecRequest, node_exec_client::NodeExecClient},
+    internal::{Compressed, NodeExecRequest, node_exec_client::NodeExecClient},
     v1::{
         ExecProcess, SessionCommand, SessionExit, SessionOpen, SessionRequest, session_open::Mode,
         session_request::Kind,
@@ -66,6 +66,7 @@ pub(crate) async fn run(
         context: context.clone(),
         request: Some(request),
         process: None,
+        compressed: Compressed::None,
     };
     run_through(transport, start, Streams::new(input, output)).await
 }
@@ -75,6 +76,7 @@ pub(crate) async fn run_unrecorded(
     context: &Arc<Context>,
     process: FrontendId,
     start: SessionCommand,
+    compressed: Compressed,
     input: mpsc::Receiver<Input>,
     output: mpsc::Sender<Output>,
 ) -> Result<SessionExit, Status> {
@@ -82,6 +84,7 @@ pub(crate) async fn run_unrecorded(
         context: context.clone(),
         request: None,
         process: Some(locate(&context.local_state(), process).map_err(rejected)?),
+        compressed,
     };
     run_through(transport, start, Streams::new(input, output)).await
 }
@@ -102,6 +105,7 @@ struct TunnelTransport {
     /// `None` if the cluster runs the command itself; `process` is then known from the start.
     request: Option<Request>,
     process: Option<ExecProcess>,
+    compressed: Compressed,
 }
 
 impl Transport for TunnelTransport {
@@ -120,7 +124,7 @@ impl Transport for TunnelTransport {
         let process = process.ok_or_else(|| Status::internal("the session has no process"))?;
         match self.request {
             Some(_) => connect_user(&self.context, process, open, requests).await,
-            None => connect(&self.context, process, open, requests).await,
+            None => connect(&self.context, process, open, self.compressed, requests).await,
         }
     }
 }
@@ -272,10 +276,11 @@ fn action(open: &SessionOpen) -> Result<String, Status> {
 
 /// Opens one connection of a session through the tunnel that the worker keeps open to this control
 /// node.
-pub(crate) async fn connect(
+async fn connect(
     context: &Context,
     process: &ExecProcess,
     mut open: SessionOpen,
+    compressed: Compressed,
     requests: Requests,
 ) -> Result<Responses, Status> {
     if let Some(Mode::Start(command)) = &mut open.mode {
@@ -288,6 +293,7 @@ pub(crate) async fn connect(
     let requests = requests.map(move |request| NodeExecRequest {
         frontend_id,
         request: Some(request),
+        compressed: compressed.into(),
     });
     // Turns a broken tunnel into UNAVAILABLE, so that the client connects again.
     let relayed = |status: Status| Status::from(Error::from(status));
@@ -313,6 +319,6 @@ pub(crate) async fn connect_user(
     requests: Requests,
 ) -> Result<Responses, Status> {
     let awake = super::wake::keep_awake(context, FrontendId(process.id));
-    let responses = connect(context, process, open, requests).await?;
+    let responses = connect(context, process, open, Compressed::None, requests).await?;
     Ok(responses.inspect(move |_| _ = &awake).boxed())
 }

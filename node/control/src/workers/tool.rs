@@ -7,7 +7,8 @@ use fleet_exec::client::{Input, Output};
 use fleet_model::cause::with_inline_output;
 use fleet_model::ids::FrontendId;
 use fleet_model::rules::write_only::Mask;
-use fleet_proto::v1::SessionCommand;
+use fleet_model::{State, data::resource::engine::COMPRESSION_CAPABILITY};
+use fleet_proto::{internal::Compressed, v1::SessionCommand};
 use futures::{Stream, StreamExt as _, stream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -49,6 +50,25 @@ pub(crate) async fn run(
     stdin: impl Stream<Item = io::Result<Bytes>>,
     stdout: Option<mpsc::Sender<Bytes>>,
 ) -> Result<(), Error> {
+    run_compressed(context, process, argv, Compressed::None, stdin, stdout).await
+}
+
+/// Whether the worker of a process supports [`run_compressed`].
+pub(crate) fn can_compress(state: &State, process: FrontendId) -> bool {
+    let node = state.resource_process(process).map(|(_, it)| it.node);
+    node.and_then(|id| state.nodes.get(&id))
+        .is_some_and(|it| it.supports(COMPRESSION_CAPABILITY))
+}
+
+/// Like [`run`]. One of the streams is compressed with zstd, and the worker converts it.
+pub(crate) async fn run_compressed(
+    context: &Arc<Context>,
+    process: FrontendId,
+    argv: Vec<String>,
+    compressed: Compressed,
+    stdin: impl Stream<Item = io::Result<Bytes>>,
+    stdout: Option<mpsc::Sender<Bytes>>,
+) -> Result<(), Error> {
     // A session without arguments would run a shell on the input.
     if argv.is_empty() {
         return Err(Error::Unsupported);
@@ -60,7 +80,7 @@ pub(crate) async fn run(
     // `input` must outlive the session, which ends when the channel is closed.
     let (input, inputs) = mpsc::channel(1);
     let (output, outputs) = mpsc::channel(1);
-    let session = exec::run_unrecorded(context, process, command, inputs, output);
+    let session = exec::run_unrecorded(context, process, command, compressed, inputs, output);
     let session = async { session.await.map_err(Error::Session) };
     let drained = async { Ok(drain(outputs, stdout).await) };
     let (exit, (), stderr) = tokio::try_join!(session, feed(stdin, &input), drained)?;

@@ -8,6 +8,7 @@ use std::{
 };
 
 use bytes::Buf as _;
+use fleet_proto::internal::Compressed;
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     io::{Errno, retry_on_intr},
@@ -79,14 +80,20 @@ impl Command {
 
     /// Replaces the streams with pipes that never block. This process must not fork afterwards,
     /// because it then has threads.
-    pub(super) fn start_relays(&mut self) -> io::Result<()> {
-        let streams = &mut self.streams;
-        if streams.terminal.is_none() {
-            streams.input = streams.input.take().map(relay::input).transpose()?;
+    pub(super) fn start_relays(&mut self, compressed: Compressed) -> io::Result<()> {
+        let (streams, Some(pidfd)) = (&mut self.streams, &self.pidfd) else {
+            return Err(Errno::CHILD.into());
+        };
+        if let Some(stdin) = streams.input.take_if(|_| streams.terminal.is_none()) {
+            streams.input = Some(match compressed {
+                Compressed::Stdin => relay::compressed_input(stdin, pidfd.try_clone()?)?,
+                _ => relay::input(stdin)?,
+            });
         }
-        for output in &mut streams.outputs {
-            if let (Some(source), Some(pidfd)) = (output.take(), &self.pidfd) {
-                *output = Some(relay::output(source, pidfd.try_clone()?)?);
+        let compresses = [compressed == Compressed::Stdout, false];
+        for (output, compresses) in streams.outputs.iter_mut().zip(compresses) {
+            if let Some(source) = output.take() {
+                *output = Some(relay::output(source, pidfd.try_clone()?, compresses)?);
             }
         }
         for fd in streams.outputs.iter().chain([&streams.input]).flatten() {

@@ -6,8 +6,8 @@
 
 use std::{
     fs::File,
-    io::{self, PipeWriter, Read as _, Write as _},
-    os::fd::OwnedFd,
+    io::{self, Read as _, Write},
+    os::fd::{AsFd, OwnedFd},
     thread,
     time::{Duration, Instant},
 };
@@ -15,6 +15,7 @@ use std::{
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     io::{Errno, ioctl_fionbio, retry_on_intr},
+    process::{Signal, pidfd_send_signal},
 };
 
 use crate::MAX_CHUNK;
@@ -24,6 +25,8 @@ use crate::MAX_CHUNK;
 /// capacity of a pipe) have been read.
 const DRAIN_TIME: Duration = Duration::from_secs(1);
 const DRAIN_BYTES: usize = 1 << 20;
+/// The capacity of the pipes of a compressed stream. It must not exceed [`DRAIN_BYTES`].
+const BULK_BYTES: usize = DRAIN_BYTES;
 
 /// Returns a pipe whose content is copied to `stdin`. Closing either one closes the other.
 pub(super) fn input(stdin: OwnedFd) -> io::Result<OwnedFd> {
@@ -39,16 +42,51 @@ pub(super) fn input(stdin: OwnedFd) -> io::Result<OwnedFd> {
     Ok(writer.into())
 }
 
-/// Returns a pipe that receives the content of `source`, an output of the process `pidfd`.
-pub(super) fn output(source: OwnedFd, pidfd: OwnedFd) -> io::Result<OwnedFd> {
-    ioctl_fionbio(&source, true)?;
+/// Like [`input`], for content that is compressed. If that is damaged or incomplete, the process `pidfd` is
+/// killed, so that it does not take a part of its input for all of it.
+pub(super) fn compressed_input(stdin: OwnedFd, pidfd: OwnedFd) -> io::Result<OwnedFd> {
     let (reader, writer) = io::pipe()?;
+    enlarge(&writer);
+    enlarge(&stdin);
+    let (mut decoder, mut stdin) = (zstd::Decoder::new(reader)?, File::from(stdin));
+    thread::Builder::new().spawn(move || {
+        let mut buffer = vec![0; BULK_BYTES / 4];
+        loop {
+            match decoder.read(&mut buffer) {
+                Ok(length @ 1..) if stdin.write_all(&buffer[..length]).is_ok() => {}
+                Ok(_) => return Ok(()),
+                Err(_) => return pidfd_send_signal(&pidfd, Signal::KILL),
+            }
+        }
+    })?;
+    Ok(writer.into())
+}
+
+/// Returns a pipe that receives the content of `source`, an output of the process `pidfd`.
+pub(super) fn output(source: OwnedFd, pidfd: OwnedFd, compresses: bool) -> io::Result<OwnedFd> {
+    ioctl_fionbio(&source, true)?;
+    let (reader, mut writer) = io::pipe()?;
     // An error ends the output like end of file. Reading a closed terminal fails with EIO.
-    thread::Builder::new().spawn(move || copy_output(&source, &pidfd, writer))?;
+    if compresses {
+        enlarge(&source);
+        enlarge(&writer);
+        let mut encoder = zstd::Encoder::new(writer, zstd::DEFAULT_COMPRESSION_LEVEL)?;
+        thread::Builder::new().spawn(move || {
+            copy_output(&source, &pidfd, &mut encoder)?;
+            encoder.finish().map(drop)
+        })?;
+    } else {
+        thread::Builder::new().spawn(move || copy_output(&source, &pidfd, &mut writer))?;
+    }
     Ok(reader.into())
 }
 
-fn copy_output(source: &OwnedFd, pidfd: &OwnedFd, mut writer: PipeWriter) -> io::Result<()> {
+/// Lets the two ends of a pipe work at the same time. The kernel may refuse, which costs only speed.
+fn enlarge(pipe: impl AsFd) {
+    let _ = rustix::pipe::fcntl_setpipe_size(pipe, BULK_BYTES);
+}
+
+fn copy_output(source: &OwnedFd, pidfd: &OwnedFd, writer: &mut dyn Write) -> io::Result<()> {
     let mut buffer = vec![0; MAX_CHUNK];
     let mut drain_until: Option<Instant> = None;
     let mut drained = 0;

@@ -25,8 +25,17 @@ struct Fixture {
 
 /// Starts `script` in a session. If `attached` is `Some`, the script runs as a job, and the value
 /// is whether a client is about to attach.
-#[allow(clippy::zombie_processes, reason = "the session reaps it")]
 fn start(script: &str, attached: Option<bool>, reconnect_timeout: Duration) -> Fixture {
+    start_with(script, attached, reconnect_timeout, Compressed::None)
+}
+
+#[allow(clippy::zombie_processes, reason = "the session reaps it")]
+fn start_with(
+    script: &str,
+    attached: Option<bool>,
+    reconnect_timeout: Duration,
+    compressed: Compressed,
+) -> Fixture {
     let directory = tempfile::tempdir().unwrap();
     let (streams, [stdin, stdout, stderr]) = Streams::pipes().unwrap();
     // Reset the signal handlers, because SIGHUP is ignored if the tests run under nohup.
@@ -46,6 +55,7 @@ fn start(script: &str, attached: Option<bool>, reconnect_timeout: Duration) -> F
         terminate: reader.into(),
         reconnect_timeout,
         job: attached.map(|attached| Job { attached, log }),
+        compressed,
     };
     Fixture {
         directory,
@@ -251,4 +261,32 @@ fn attaching_keeps_the_complete_input_of_the_previous_client() {
     second.input(0, b"late", true);
     second.send(Request::Signal(15));
     assert_eq!(second.finish().1[0], format!("{WINDOW}\n"));
+}
+
+#[test]
+fn a_command_reads_compressed_input_as_plain_data_and_is_killed_if_it_is_incomplete() {
+    let input = zstd::encode_all(&vec![b'x'; 4 * WINDOW][..], 0).unwrap();
+    for (missing, expected) in [(0, (0, "4194304\n")), (1, (137, ""))] {
+        let session = start_with("exec wc -c", None, LONG_TIMEOUT, Compressed::Stdin);
+        let mut peer = session.connect("a", 0);
+        peer.input(0, &input[..input.len() - missing], true);
+        let (code, [stdout, _]) = peer.finish();
+        assert_eq!((code, stdout.as_str()), expected);
+    }
+}
+
+#[test]
+fn only_standard_output_is_compressed() {
+    let script = "head -c 4194304 /dev/zero; echo done >&2";
+    let session = start_with(script, None, LONG_TIMEOUT, Compressed::Stdout);
+    let (mut peer, mut outputs) = (session.connect("a", 0), [Vec::new(), Vec::new()]);
+    loop {
+        match peer.receive() {
+            Response::Output(it) => outputs[usize::from(it.stderr)].extend(it.data),
+            Response::Exit(_) => break,
+            _ => {}
+        }
+    }
+    assert_eq!(zstd::decode_all(&*outputs[0]).unwrap(), vec![0; 4 * WINDOW]);
+    assert_eq!(outputs[1], b"done\n");
 }

@@ -8,6 +8,7 @@ use std::{
 use bytes::{Buf, Bytes};
 use fleet_blobs::Digest;
 use tokio::sync::mpsc;
+use zstd::stream::read::Encoder;
 
 use super::Repository;
 use crate::{
@@ -27,12 +28,21 @@ pub struct Archived {
     pub written_ms: u64,
 }
 
+/// The form in which the content of an object is passed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Form {
+    Plain,
+    /// As it is stored, so that the other end can compress or decompress it.
+    Zstd,
+}
+
 impl Repository {
     /// Uploads `chunks`, which end with an empty one. If the sender is dropped before that, no
     /// object appears. `max_bytes` determines the size of the parts.
     pub async fn write_archived(
         &self,
         object: &str,
+        form: Form,
         chunks: mpsc::Receiver<Bytes>,
         max_bytes: u64,
     ) -> Result<(), Error> {
@@ -41,7 +51,10 @@ impl Repository {
             chunk: Bytes::new(),
             has_ended: false,
         };
-        let compressed = zstd::stream::read::Encoder::new(reader, 0).map_err(Error::local)?;
+        let compressed: Box<dyn Read + Send> = match form {
+            Form::Plain => Box::new(Encoder::new(reader, 0).map_err(Error::local)?),
+            Form::Zstd => Box::new(reader),
+        };
         let parts = Parts::encrypt(&self.key, compressed, max_bytes);
         self.bucket.put(object, parts, |_| {}).await.map(drop)
     }
@@ -79,7 +92,7 @@ impl Repository {
         digest: &Digest,
         chunks: mpsc::Sender<Bytes>,
     ) -> Result<(), Error> {
-        self.read_archived(&self.blob_object(cluster_id, digest), chunks)
+        self.read_archived(&self.blob_object(cluster_id, digest), Form::Plain, chunks)
             .await
     }
 
@@ -87,20 +100,17 @@ impl Repository {
     pub async fn read_archived(
         &self,
         object: &str,
+        form: Form,
         chunks: mpsc::Sender<Bytes>,
     ) -> Result<(), Error> {
         // The receiver sees the end only after the result, so it does not blame a damaged object on itself.
         let _open = chunks.clone();
-        let copy = move |plain: Plaintext| {
-            let mut decoder = zstd::Decoder::new(plain).map_err(Error::local)?;
-            loop {
-                let mut chunk = Vec::with_capacity(CHUNK_BYTES as usize);
-                let read = decoder.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk);
-                let read = read.map_err(|error| decoder.get_ref().get_ref().damaged(error))?;
-                if read == 0 || chunks.blocking_send(chunk.into()).is_err() {
-                    return Ok(());
-                }
+        let copy = move |mut plain: Plaintext| {
+            match form {
+                Form::Plain => zstd::Decoder::new(&mut plain).and_then(|it| send_all(it, &chunks)),
+                Form::Zstd => send_all(&mut plain, &chunks),
             }
+            .map_err(|error| plain.damaged(error))
         };
         self.read(object, copy).await
     }
@@ -129,6 +139,16 @@ impl Repository {
             }
         }
         self.delete_all(unneeded).await
+    }
+}
+
+fn send_all(mut content: impl Read, chunks: &mpsc::Sender<Bytes>) -> io::Result<()> {
+    loop {
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES as usize);
+        let read = content.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk)?;
+        if read == 0 || chunks.blocking_send(chunk.into()).is_err() {
+            return Ok(());
+        }
     }
 }
 

@@ -38,6 +38,9 @@ pub(super) enum Kind {
         tool: bool,
         /// The directory of the `fleetd keep` process that runs the frontend's container.
         container: Option<PathBuf>,
+        /// A [`fleet_proto::internal::Compressed`].
+        #[serde(default)]
+        compressed: i32,
     },
     Job {
         /// A client is about to attach to the job.

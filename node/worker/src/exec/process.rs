@@ -75,6 +75,10 @@ fn run() -> anyhow::Result<ExitStatus> {
         terminate,
         reconnect_timeout: EXEC_RECONNECT_TIMEOUT,
         job: None,
+        compressed: match config.kind {
+            Kind::Exec { compressed, .. } => compressed.try_into()?,
+            Kind::Job { .. } => Default::default(),
+        },
     };
     if let Kind::Job { attached, .. } = config.kind {
         let stdout = io::stdout().as_fd().try_clone_to_owned()?;
@@ -129,6 +133,7 @@ fn start(config: &Config, directory: &File) -> Result<Command, StartError> {
         Kind::Exec {
             tool: true,
             container,
+            ..
         } => {
             let run =
                 || tool(&spec, container.as_deref()).unwrap_or_else(|e| fail(e, INTERNAL_ERROR));

@@ -50,6 +50,7 @@ impl NodeExec for Service {
     ) -> Result<Response<Responses>, Status> {
         let mut requests = request.into_inner();
         let first = requests.message().await?.unwrap_or_default();
+        let compressed = first.compressed();
         let (id, first) = (first.frontend_id, first.request.unwrap_or_default());
         let Some(Kind::Open(open)) = &first.kind else {
             return Err(Status::invalid_argument("the first message must be open"));
@@ -58,7 +59,7 @@ impl NodeExec for Service {
 
         let socket = self
             .runtime
-            .open_session(FrontendId(id), launch.as_ref(), open);
+            .open_session(FrontendId(id), launch.as_ref(), open, compressed);
         let (reader, writer) = socket.await.map_err(status)?.into_split();
         // A separate task, so that the client's final `close` message reaches the session process
         // even if the response stream is dropped first.

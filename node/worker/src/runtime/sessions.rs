@@ -4,7 +4,10 @@
 use std::path::PathBuf;
 
 use fleet_model::ids::FrontendId;
-use fleet_proto::v1::{SessionOpen, session_open::Mode};
+use fleet_proto::{
+    internal::Compressed,
+    v1::{SessionOpen, session_open::Mode},
+};
 use fleet_supervisor::ProcessSpec;
 use tokio::net::UnixStream;
 
@@ -23,12 +26,15 @@ impl Runtime {
         id: FrontendId,
         frontend: Option<&Launch>,
         open: &SessionOpen,
+        compressed: Compressed,
     ) -> Result<UnixStream, Error> {
         let session = session_id(&open.id)?;
         let process = match &open.mode {
             Some(Mode::Start(command)) => {
                 let target = frontend.map(|frontend| self.target(frontend)).transpose()?;
-                self.sessions.start(&session, command, target).await?;
+                self.sessions
+                    .start(&session, command, compressed, target)
+                    .await?;
                 session
             }
             Some(Mode::Resume(_)) => session,

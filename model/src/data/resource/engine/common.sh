@@ -39,11 +39,13 @@ program() {
     fail "$1 is not installed"
 }
 
+# The entrypoint of an image continues as another user.
+open_volume() { if in_image && [ "$(id -u)" = 0 ]; then chmod 755 "$volume"; fi; }
+
 # prepare_volume COMMAND...: unless the volume has data, runs a command that fills $staging.
 prepare_volume() {
     rm -rf "$staging" "$scratch"
-    # The entrypoint of an image continues as another user.
-    if in_image && [ "$(id -u)" = 0 ]; then chmod 755 "$volume"; fi
+    open_volume
     [ ! -d "$data" ] || return 0
     "$@"
     flush

@@ -61,7 +61,14 @@ do_base_backup() { exec pg_basebackup --pgdata=- --format=tar --wal-method=none 
 do_base_unpack() {
     rm -rf "$staging"
     mkdir -m 700 "$staging"
-    tar -x -o -f - -C "$staging"
+    # By default, GNU tar writes 10 KiB at a time.
+    local options=()
+    [[ $(tar --version 2>&1) != *GNU* ]] || options=(--read-full-records --record-size=256K)
+    touch "$staging.unpacking"
+    # The server syncs each file before it starts. By then, the disk should have most of them.
+    while sleep 0.2 && [ -e "$staging.unpacking" ] && [ -d "/proc/$$" ]; do flush; done </dev/null &>/dev/null &
+    tar -x -o -f - -C "$staging" ${options[@]+"${options[@]}"}
+    rm "$staging.unpacking"
     # tar stops at the end marker.
     cat >/dev/null
     touch "$staging/recovery.signal"
@@ -83,7 +90,7 @@ start_staged() {
     server=$!
     until pg_isready --quiet; do
         kill -0 "$server" 2>/dev/null || fail "the replay failed: $(grep -v 'database system is\|standby mode' "$log" | tail -n 5)"
-        sleep 0.2
+        sleep 0.05
     done
 }
 

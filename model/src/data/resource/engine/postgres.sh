@@ -1,5 +1,7 @@
 # shellcheck shell=bash disable=SC2154 # follows common.sh
 set -o pipefail
+# The server of a replay has only a socket, whose name needs a number.
+[ -z "${FLEET_REPLAY:-}" ] || PORT=5432
 export PGHOST=127.0.0.1 PGPORT=$PORT PGUSER=app PGPASSWORD=$FLEET_PASSWORD PGDATABASE=app
 database=${FLEET_DATABASE:-app}
 
@@ -22,6 +24,11 @@ use_socket() { exec 9<"$sockets" && export PGHOST=/proc/self/fd/9; }
 [ ! -S "$sockets/.s.PGSQL.$PORT" ] || use_socket
 
 do_serve() {
+    # A replay starts its own server, so it need not wait for an empty one.
+    if [ -n "${FLEET_REPLAY:-}" ]; then
+        open_volume
+        exec sleep 2147483647
+    fi
     # The scripts of the entrypoint connect through the socket of the image.
     unset PGHOST PGDATABASE
     exec 9<&-
@@ -179,6 +186,7 @@ accepts_connections() { reply=$(pg_isready --host=127.0.0.1 --dbname=postgres) |
 log_in() { PGHOST=127.0.0.1 PGDATABASE=postgres PGCONNECT_TIMEOUT=5 batch --command=SELECT 2>&1; }
 
 do_ready() {
+    [ -z "${FLEET_REPLAY:-}" ] || return 0
     accepts_connections
     end_start || true
     if is_rotating; then

@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use super::Engine;
 
+/// The name under which a worker reports that it compresses and decompresses the streams of tools.
+pub const COMPRESSION_CAPABILITY: &str = "compressed streams";
+
 /// A command that runs beside the server, through `exec`. It exits with a non-zero status at the
 /// first error, which it writes to stderr.
 ///

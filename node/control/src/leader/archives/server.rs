@@ -15,7 +15,8 @@ use fleet_model::{
     },
     ids::FrontendId,
 };
-use fleet_offsite::Repository;
+use fleet_offsite::{Form, Repository};
+use fleet_proto::internal::Compressed;
 use futures::StreamExt;
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -28,6 +29,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(900);
 const MAX_OUTPUT_BYTES: usize = 1 << 20;
 /// The largest segment that PostgreSQL allows.
 const MAX_SEGMENT_BYTES: usize = 1 << 30;
+const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 /// The exit status of `wal_read` for a missing file.
 const GONE: u32 = 44;
 /// The exit status of `wal_replay` if it must be repeated.
@@ -120,7 +122,7 @@ impl Server {
 
     pub(super) async fn output(&self, action: &str, arguments: &[&str]) -> Result<String, Error> {
         let (stdout, chunks) = mpsc::channel(1);
-        let run = self.run(action, arguments, None, Some(stdout));
+        let run = self.run(action, arguments, Compressed::None, None, Some(stdout));
         let ((), output) = tokio::try_join!(run, collect(chunks, MAX_OUTPUT_BYTES))?;
         Ok(String::from_utf8_lossy(&output).into_owned())
     }
@@ -134,9 +136,15 @@ impl Server {
         arguments: &[&str],
     ) -> Result<(), Error> {
         let ((stdout, mut output), (sender, chunks)) = (mpsc::channel(1), mpsc::channel(4));
+        let (form, compressed) = self.bulk(Compressed::Stdout);
         // If the upload has ended, it has the error.
         let forward = async {
+            // A worker that has just been downgraded would send plain data.
+            let mut magic = ZSTD_MAGIC.iter().filter(|_| form == Form::Zstd);
             while let Some(chunk) = next(&mut output).await? {
+                if chunk.iter().zip(&mut magic).any(|(a, b)| a != b) {
+                    return Err(Error::Output);
+                }
                 if !chunk.is_empty() {
                     let _ = sender.send(chunk).await;
                 }
@@ -144,14 +152,15 @@ impl Server {
             Ok(())
         };
         let read = async {
-            tokio::try_join!(self.run(action, arguments, None, Some(stdout)), forward)?;
+            let run = self.run(action, arguments, compressed, None, Some(stdout));
+            tokio::try_join!(run, forward)?;
             let _ = sender.send(Bytes::new()).await;
             Ok(())
         };
         let write = async {
             Ok(self
                 .repository()?
-                .write_archived(object, chunks, max_bytes)
+                .write_archived(object, form, chunks, max_bytes)
                 .await?)
         };
         tokio::try_join!(read, write).map(drop)
@@ -194,8 +203,15 @@ impl Server {
     async fn replay_to(&self, replay: &Replay, time: Time) -> Result<(), Error> {
         let (sender, base) = mpsc::channel(4);
         let object = format!("{}/base/{}", replay.directory, replay.base);
-        let download = async { Ok(self.repository()?.read_archived(&object, sender).await?) };
-        tokio::try_join!(biased; download, self.run("base_unpack", &[], Some(base), None))?;
+        let (form, compressed) = self.bulk(Compressed::Stdin);
+        let download = async {
+            Ok(self
+                .repository()?
+                .read_archived(&object, form, sender)
+                .await?)
+        };
+        let unpack = self.run("base_unpack", &[], compressed, Some(base), None);
+        tokio::try_join!(biased; download, unpack)?;
 
         let time = i64::try_from(time.0)
             .ok()
@@ -209,7 +225,13 @@ impl Server {
             if replay.is_latest { "true" } else { "false" },
         ];
         let ((answers, stdin), (stdout, requests)) = (mpsc::channel(1), mpsc::channel(1));
-        let run = self.run("wal_replay", &arguments, Some(stdin), Some(stdout));
+        let run = self.run(
+            "wal_replay",
+            &arguments,
+            Compressed::None,
+            Some(stdin),
+            Some(stdout),
+        );
         tokio::try_join!(biased; self.serve_wal(&replay.directory, requests, answers), run)
             .map(drop)
     }
@@ -237,7 +259,11 @@ impl Server {
             };
             let (object, (sender, chunks)) = (format!("{directory}/{name}"), mpsc::channel(4));
             let download = async {
-                match self.repository()?.read_archived(&object, sender).await {
+                match self
+                    .repository()?
+                    .read_archived(&object, Form::Plain, sender)
+                    .await
+                {
                     Err(fleet_offsite::Error::Missing(_)) => Ok(()),
                     other => Ok(other?),
                 }
@@ -255,18 +281,29 @@ impl Server {
         Ok(())
     }
 
+    /// Returns how the data of `stream` travels. If the worker converts it, only a fraction passes through the
+    /// leader and the network.
+    fn bulk(&self, stream: Compressed) -> (Form, Compressed) {
+        match tool::can_compress(&self.context.local_state(), self.process) {
+            true => (Form::Zstd, stream),
+            false => (Form::Plain, Compressed::None),
+        }
+    }
+
     async fn run(
         &self,
         action: &str,
         arguments: &[&str],
+        compressed: Compressed,
         stdin: Option<mpsc::Receiver<Bytes>>,
         stdout: Option<mpsc::Sender<Bytes>>,
     ) -> Result<(), Error> {
         let stdin = ReceiverStream::new(stdin.unwrap_or_else(|| mpsc::channel(1).1)).map(Ok);
-        match Box::pin(tool::run(
+        match Box::pin(tool::run_compressed(
             &self.context,
             self.process,
             archive_tool(action, arguments),
+            compressed,
             stdin,
             stdout,
         ))

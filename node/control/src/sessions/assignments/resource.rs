@@ -68,6 +68,11 @@ pub(super) fn assignment(
         assignment.command = Some(engine.command());
         assignment.variables = variables(engine, resource, definition, image.is_some(), size_bytes);
         assignment.health = engine.readiness();
+        if resource.temporary && state.is_for_replay(&resource.key) {
+            (assignment.variables).insert("FLEET_REPLAY".to_owned(), "true".to_owned());
+            // The check would wait for a server on the port.
+            (assignment.wants_port, assignment.manifest_port) = (false, None);
+        }
     }
     let path = data_path(state, resource);
     // A stopping process gets no mount. The resource's volume may have been replaced since the

@@ -216,11 +216,13 @@ async fn send_orders(
         .await
         .then(|| table.version());
     loop {
+        let update = table.since(context, base, Support::of(hello)).await;
         let order = IngressOrder {
             fence: Some(table.fence),
             lease_granted_for,
             control_addresses: table.control_addresses.clone(),
-            routes: table.since(context, base, Support::of(hello)).await,
+            routes: update.routes,
+            is_compressed: update.is_compressed,
         };
         base = Some(table.version());
         drop(table);

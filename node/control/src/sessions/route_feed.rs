@@ -14,10 +14,19 @@ use super::{
 };
 use crate::{Context, certificates::KeyDecryptor, context::control_addresses};
 
-/// Sending this many bytes costs about as much as one more message.
-const BYTES_PER_MESSAGE: usize = 16 << 10;
+/// Deriving and sending this many compressed bytes costs about as much as one more message.
+const BYTES_PER_MESSAGE: usize = 4 << 10;
 /// An order to a worker costs as much as this many tables, because it leads to commits.
 const TABLES_PER_ORDER: usize = 4;
+
+/// Smaller routes are not compressed, because that would cost more than it saves.
+const MIN_COMPRESSED_BYTES: usize = 4 << 10;
+
+#[derive(Clone, Default)]
+pub(super) struct Update {
+    pub(super) routes: Option<Encoded>,
+    pub(super) is_compressed: bool,
+}
 
 /// The version that an ingress has, and what it supports.
 type Recipient = (Option<u64>, Support);
@@ -31,7 +40,7 @@ pub(super) struct Table {
     state: State,
     pub(super) fence: Fence,
     pub(super) control_addresses: Vec<String>,
-    encoded: Mutex<BTreeMap<Recipient, Option<Encoded>>>,
+    encoded: Mutex<BTreeMap<Recipient, Update>>,
     digest: OnceCell<Vec<u8>>,
 }
 
@@ -39,7 +48,8 @@ pub(super) struct Table {
 pub(super) enum Support {
     Basic,
     TlsAndBalancers,
-    All,
+    AllRoutes,
+    Compression,
 }
 
 impl Support {
@@ -48,7 +58,8 @@ impl Support {
             hello.supports_canaries_and_sign_in,
             hello.supports_tls_and_balancers,
         ) {
-            (true, _) => Self::All,
+            (true, _) if hello.supports_compression => Self::Compression,
+            (true, _) => Self::AllRoutes,
             (_, true) => Self::TlsAndBalancers,
             _ => Self::Basic,
         }
@@ -81,8 +92,9 @@ impl Feed {
                     if recipients > 0 && self.update(&context) {
                         let table = self.0.borrow().clone();
                         let bytes = table
-                            .since(&context, Some(base), Support::All)
+                            .since(&context, Some(base), Support::Compression)
                             .await
+                            .routes
                             .map_or(0, |it| it.encoded_len());
                         pause_after(
                             recipients * (1 + bytes / BYTES_PER_MESSAGE) / TABLES_PER_ORDER,
@@ -127,7 +139,7 @@ impl Table {
     /// Whether an ingress reports the version and the digest of this table.
     pub(super) async fn is_known_to(&self, context: &Context, hello: &IngressHello) -> bool {
         let digest = || async {
-            match self.since(context, None, Support::All).await {
+            match self.since(context, None, Support::AllRoutes).await.routes {
                 Some(Encoded::Full(bytes)) => Sha256::digest(bytes).to_vec(),
                 _ => Vec::new(),
             }
@@ -142,7 +154,7 @@ impl Table {
         context: &Context,
         base: Option<u64>,
         support: Support,
-    ) -> Option<Encoded> {
+    ) -> Update {
         let mut encoded = self.encoded.lock().await;
         let encode = || {
             let (decryptor, node) = (KeyDecryptor::new(context), &context.node.settings);
@@ -150,7 +162,7 @@ impl Table {
                 Some(base) => routes::delta(&self.state, base, &decryptor, node)?,
                 None => Routes::Full(routes::full(&self.state, &decryptor, node)),
             };
-            if support < Support::All {
+            if support < Support::AllRoutes {
                 routes = routes::without_canaries_and_sign_in(routes);
             }
             if support < Support::TlsAndBalancers {
@@ -163,7 +175,24 @@ impl Table {
         };
         encoded
             .entry((base, support))
-            .or_insert_with(encode)
+            .or_insert_with(|| Update::new(encode(), support))
             .clone()
+    }
+}
+
+impl Update {
+    fn new(mut routes: Option<Encoded>, support: Support) -> Self {
+        let mut is_compressed = false;
+        if let Some(Encoded::Full(bytes) | Encoded::Delta(bytes)) = &mut routes
+            && support == Support::Compression
+            && bytes.len() >= MIN_COMPRESSED_BYTES
+            && let Ok(compressed) = zstd::bulk::compress(bytes, 1)
+        {
+            (*bytes, is_compressed) = (compressed.into(), true);
+        }
+        Self {
+            routes,
+            is_compressed,
+        }
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use fleet_local::clock::BootTime;
 use fleet_local::leader;
 use fleet_proto::internal as wire;
@@ -119,6 +120,8 @@ enum SessionEnd {
     Superseded,
     #[error("received routes that cannot be decoded")]
     Undecodable(#[from] prost::DecodeError),
+    #[error("received routes that cannot be decompressed")]
+    Compression(#[source] std::io::Error),
     #[error("this process has sent its final report")]
     Stopped,
 }
@@ -224,13 +227,20 @@ impl Session {
         let addresses_changed = self.addresses.search.replace(order.control_addresses);
         let new_term = order_fence.term != self.fence.term;
         self.fence = order_fence;
+        let expand = |routes: Bytes| match order.is_compressed {
+            true => zstd::decode_all(&*routes)
+                .map(Bytes::from)
+                .map_err(SessionEnd::Compression),
+            false => Ok(routes),
+        };
         let applied = match order.routes {
             Some(RouteUpdate::Full(table)) => {
-                Some(self.router.apply(wire::RouteTable::decode(table)?))
+                Some(self.router.apply(wire::RouteTable::decode(expand(table)?)?))
             }
-            Some(RouteUpdate::Delta(delta)) => {
-                Some(self.router.apply_delta(wire::RouteDelta::decode(delta)?))
-            }
+            Some(RouteUpdate::Delta(delta)) => Some(
+                self.router
+                    .apply_delta(wire::RouteDelta::decode(expand(delta)?)?),
+            ),
             None => None,
         };
         let changed = match applied {
@@ -315,6 +325,7 @@ impl Session {
             busy: status.busy,
             supports_tls_and_balancers: true,
             supports_canaries_and_sign_in: true,
+            supports_compression: true,
         }
     }
 

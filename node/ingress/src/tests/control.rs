@@ -205,7 +205,12 @@ impl Drop for MockControl {
 }
 
 impl State {
-    fn order(&self, routes: Option<Routes>) -> wire::IngressOrder {
+    fn order(&self, mut routes: Option<Routes>) -> wire::IngressOrder {
+        // The tests use both forms.
+        let mut is_compressed = false;
+        if let Some(Routes::Delta(bytes)) = &mut routes {
+            (*bytes, is_compressed) = (zstd::bulk::compress(bytes, 1).unwrap().into(), true);
+        }
         let index = self.table.as_ref().map_or(0, |table| table.generation);
         wire::IngressOrder {
             fence: Some(wire::Fence {
@@ -215,6 +220,7 @@ impl State {
             control_addresses: self.addresses.clone(),
             lease_granted_for: self.lease,
             routes,
+            is_compressed,
         }
     }
 }

@@ -24,6 +24,7 @@ fn main() -> Result<(), &'static str> {
     };
     let mut cluster = Cluster::new(frontends);
     cluster.roll_half_way();
+    cluster.state.update_cache();
     let observations = cluster.observations();
     let mut commands = 0;
     for _ in 0..rounds {

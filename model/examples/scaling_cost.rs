@@ -121,6 +121,7 @@ impl Cluster {
         if std::env::var_os("FLEET_UNMEASURED").is_none() {
             cluster.measure();
         }
+        cluster.state.update_cache();
         cluster
     }
 

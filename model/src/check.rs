@@ -423,6 +423,9 @@ fn indexes_match_frontends(state: &State, problems: &mut Vec<String>) {
     if recomputed.groups != state.groups || recomputed.leaving != state.leaving {
         problems.push("the groups disagree with the frontends".to_owned());
     }
+    if !state.is_cache_correct() {
+        problems.push("the cache disagrees with the state".to_owned());
+    }
 }
 
 /// Collections that grow over time are bounded.

@@ -458,11 +458,12 @@ impl<'a> Placer<'a> {
     }
 
     fn requested_on(&self, node: NodeId) -> Requested {
-        let counts = |it: &Frontend| {
-            !self.counts_only_production || self.state.is_production(&it.loaded.environment)
-        };
+        let is_production = |it: &Frontend| self.state.is_production(&it.loaded.environment);
         let sum = || {
-            let mut sum = Requested::counting(self.state, node, counts);
+            let mut sum = match self.counts_only_production {
+                true => Requested::counting(self.state, node, is_production),
+                false => Requested::on(self.state, node),
+            };
             // Frontends without data are replaced first, but only they can run elsewhere.
             for group in mirrors::arriving(self.state, node) {
                 group

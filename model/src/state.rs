@@ -3,6 +3,7 @@
 mod access;
 mod acme;
 mod balance;
+mod cache;
 mod certificates;
 mod conversions;
 pub mod dependencies;
@@ -152,6 +153,8 @@ pub struct State {
     pub(crate) groups: OrdMap<(LoadedKey, ServiceName), Group>,
     /// The frontends that are withdrawn or stopping.
     pub(crate) leaving: OrdSet<FrontendId>,
+
+    pub(crate) cache: cache::Cache,
 }
 
 /// The identity and domain of the cluster.

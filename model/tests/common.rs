@@ -6,7 +6,7 @@ mod names;
 mod problems;
 mod random;
 
-pub use checked::CheckedState;
+pub use checked::{CheckedState, without_cache};
 pub use fleet::{Fleet, agent, count, prod, report, singleton};
 pub use names::{
     app, build_of, change, digest, drain, environment, manifest, registration, removal, service,

@@ -2,7 +2,7 @@
 
 use fleet_model::{
     State,
-    command::{ChannelChange, ProblemChange},
+    command::{ChannelChange, ProblemChange, ProtectionChange},
     history::{
         Collector, Metric, series_prefix,
         visits::{Traffic, Visits},
@@ -22,7 +22,7 @@ use fleet_model::{
     time::Millis,
 };
 
-use crate::common::{Fleet, app, count, environment, prod, service};
+use crate::common::{Fleet, app, count, drain, environment, prod, service};
 
 /// A cluster with its leader's memory, and a default channel.
 struct Watched {
@@ -383,4 +383,26 @@ fn refusals_are_reported_as_an_overload_and_not_as_errors() {
         ..Traffic::default()
     };
     assert_eq!(it.pass(120), ["Resolved: web of shop/prod is overloaded"]);
+}
+
+#[test]
+fn the_remembered_losses_of_nodes_follow_a_change_at_once() {
+    let mut it = Watched {
+        fleet: Fleet::latest(3, &[("web", count(2, |_| {}))]),
+        ..Watched::new()
+    };
+    it.fleet.commit(ProtectionChange::Set { on: true }.into());
+    let stops = |it: &Watched| {
+        let problem = it.listed(Kind::Unprotected);
+        problem.is_some_and(|it| it.detail.contains("web stops and cannot be replaced"))
+    };
+    it.pass(10);
+    assert!(!stops(&it));
+    for number in [2, 3] {
+        it.fleet.commit(drain(it.fleet.node(number), true));
+    }
+    it.fleet.settle();
+    assert!(stops(&it), "{:?}", it.listed(Kind::Unprotected));
+    it.pass(10);
+    assert!(stops(&it));
 }

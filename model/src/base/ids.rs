@@ -285,6 +285,13 @@ impl EnvironmentName {
     }
 }
 
+impl ServiceName {
+    /// Returns a value that sorts before every name, for range queries.
+    pub(crate) fn lowest() -> Self {
+        Self(Arc::default())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -46,9 +46,21 @@ impl Requested {
     /// restarted.
     #[must_use]
     pub fn on(state: &State, node: NodeId) -> Self {
-        Self::counting(state, node, |_| true)
+        let Some(sizes) = state.cached_sizes(node) else {
+            return Self::counting(state, node, |_| true);
+        };
+        let [cpu_millicores, memory_bytes, gpus, measured_bytes] =
+            sizes.map(|it| it.try_into().unwrap_or(u64::MAX));
+        let frontends = Self {
+            cpu_millicores,
+            memory_bytes,
+            gpus,
+            measured_bytes,
+        };
+        frontends.with_others(state, node)
     }
 
+    /// Like [`Self::on`], with only some frontends.
     pub(super) fn counting(
         state: &State,
         node: NodeId,
@@ -62,6 +74,12 @@ impl Requested {
             let (request, bytes) = size(state, &it.loaded, &it.service);
             sum.add_sized(request, bytes);
         }
+        sum.with_others(state, node)
+    }
+
+    /// Adds the jobs and the resources of a node.
+    fn with_others(self, state: &State, node: NodeId) -> Self {
+        let mut sum = self;
         for job in state.jobs.active_on(node) {
             sum.add(job.spec.options.requests);
         }
@@ -158,18 +176,7 @@ pub(crate) fn size(
     key: &LoadedKey,
     service: &ServiceName,
 ) -> (Compute, Option<u64>) {
-    let Some((loaded, environment)) = state
-        .loaded
-        .get(key)
-        .zip(state.environments.get(&key.environment))
-    else {
-        return Default::default();
-    };
-    let request = loaded.requests(service, &environment.settings);
-    (
-        request,
-        request
-            .memory_bytes
-            .or_else(|| loaded.measured_bytes.get(service).copied()),
-    )
+    let found = (state.loaded.get(key)).zip(state.environments.get(&key.environment));
+    let size = found.map(|(loaded, it)| loaded.size(service, &it.settings));
+    size.unwrap_or_default()
 }

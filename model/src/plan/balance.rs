@@ -35,11 +35,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
         return;
     }
     // A rollout distorts the numbers of frontends on the nodes.
-    if state
-        .rollouts
-        .values()
-        .any(|rollout| !rollout.phase.has_ended())
-    {
+    if state.running_rollouts().next().is_some() {
         return;
     }
     let has_other_work = !draft.commands.is_empty() || !draft.steps.is_empty();

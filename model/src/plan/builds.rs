@@ -29,7 +29,7 @@ type Running<'a> = BTreeMap<NodeId, Vec<&'a AppName>>;
 
 fn running_steps(state: &State) -> Running<'_> {
     let mut running = Running::new();
-    for build in state.builds.values() {
+    for build in state.running_builds() {
         if let Some(node) = build.pending_step().and_then(|step| step.node) {
             running.entry(node).or_default().push(&build.app);
         }
@@ -47,8 +47,7 @@ pub fn queue_reason(state: &State, build: &Build) -> Option<Reason> {
 
 pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Draft) {
     let mut pending: Vec<(&Build, &BuildStep)> = state
-        .builds
-        .values()
+        .running_builds()
         .filter_map(|build| Some((build, build.pending_step()?)))
         .collect();
     pending.sort_by_key(|(build, _)| (build.created, &build.id));
@@ -129,7 +128,7 @@ fn choose_worker(
         memory_shortage: Requested::on(state, node.id).shortage(node, 2 * UNKNOWN_BYTES),
         without_cache: !has_cache(node),
         steps: steps(node).len(),
-        frontends: state.frontends_on(node.id).count(),
+        frontends: state.by_node.get(&node.id).map_or(0, |ids| ids.len()),
     };
     choice::choose(workers(), refusal, score).map(|node| node.id)
 }

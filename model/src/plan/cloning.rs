@@ -4,7 +4,7 @@ use super::Draft;
 use crate::{Command, State, rules::cloning::transition};
 
 pub(super) fn plan(state: &State, draft: &mut Draft) {
-    let environments = state.environments.values();
+    let environments = state.unsettled_environments();
     let ready = environments.filter(|environment| transition(state, environment).is_some());
     let commands = ready.map(|environment| Command::AdvanceClone(environment.key.clone()));
     draft.commands.extend(commands);

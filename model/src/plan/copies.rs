@@ -3,7 +3,6 @@
 use super::Draft;
 use crate::{
     State,
-    build::BuildStatus,
     rules::{
         copies::required_replicas,
         report::{Reason, Waiting},
@@ -11,11 +10,7 @@ use crate::{
 };
 
 pub(super) fn plan(state: &State, draft: &mut Draft) {
-    for build in state
-        .builds
-        .values()
-        .filter(|b| b.status == BuildStatus::Running && b.step.is_none())
-    {
+    for build in state.running_builds().filter(|it| it.step.is_none()) {
         draft.waiting.push(Waiting {
             environment: None,
             release: None,

@@ -15,7 +15,7 @@ use crate::{
 };
 
 pub(super) fn plan(state: &State, draft: &mut Draft) {
-    for (key, loaded) in &state.loaded {
+    for (key, loaded) in state.unsettled_releases() {
         let verdict = match loaded.status {
             LoadedStatus::Loading => load_result(state, key, loaded, draft),
             LoadedStatus::Unloading if state.frontends_of(key).next().is_none() => {
@@ -31,7 +31,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
             });
         }
     }
-    for environment in state.environments.values().filter(|e| e.destroying) {
+    for environment in state.unsettled_environments().filter(|e| e.destroying) {
         if state.is_removable(&environment.key) {
             draft.commands.push(Command::RemoveEnvironment {
                 environment: environment.key.clone(),

@@ -4,7 +4,8 @@ use super::Draft;
 use crate::{Command, State, command::PreviewCommand, rules::previews};
 
 pub(super) fn plan(state: &State, draft: &mut Draft) {
-    for (key, environment) in &state.environments {
+    for environment in state.unsettled_environments() {
+        let key = &environment.key;
         match previews::end(state, environment) {
             Some((at, _)) if at <= draft.now => draft.commands.push(Command::Preview(
                 key.app.clone(),
@@ -14,7 +15,8 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
             None => {}
         }
     }
-    for (name, app) in &state.apps {
+    for app in state.apps_with_previews() {
+        let name = &app.name;
         // Newest first, and one at a time, because each can take the last free place.
         let mut pulls = app.previews.iter().flat_map(|it| it.pulls.iter().rev());
         let next = pulls.find(|(number, pull)| previews::can_start(state, name, **number, pull));

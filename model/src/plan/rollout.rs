@@ -24,11 +24,7 @@ pub(super) fn plan(
     ingresses: &Ingresses<'_>,
     draft: &mut Draft,
 ) {
-    for rollout in state
-        .rollouts
-        .values()
-        .filter(|rollout| !rollout.phase.has_ended())
-    {
+    for rollout in state.running_rollouts() {
         let step = match rollout.phase {
             Phase::Warming => warming(state, rollout, draft),
             Phase::Switching { route_version } => {

@@ -5,7 +5,7 @@ use imbl::OrdSet;
 use super::{Draft, Observations, ingress::Ingresses};
 use crate::{
     Command, State, Time,
-    app::environment::{Environment, Loaded},
+    app::environment::Environment,
     ids::{FrontendId, LoadedKey, ServiceName},
     manifest::Service,
     process::frontend::Frontend,
@@ -45,11 +45,9 @@ impl Watched {
 
     fn may_contain(&mut self, state: &State, id: FrontendId, now: Time) -> bool {
         if !(self.at..self.at.plus(Self::MAX_AGE)).contains(&now) {
-            let releases = state.loaded.iter().filter(|(key, loaded)| {
-                state
-                    .environments
-                    .get(&key.environment)
-                    .is_some_and(|it| has_any_minimum_0(loaded, it))
+            let releases = state.unsettled_environments().flat_map(|it| {
+                let all = state.loaded_in(&it.key);
+                all.filter(|(_, loaded)| loaded.has_minimum_0(&it.settings))
             });
             *self = Self {
                 at: now,
@@ -142,11 +140,6 @@ fn has_minimum_0(state: &State, frontend: &Frontend) -> bool {
     found.is_some_and(|(loaded, it)| loaded.bounds(&frontend.service, &it.settings).min == 0)
 }
 
-fn has_any_minimum_0(loaded: &Loaded, environment: &Environment) -> bool {
-    let mut names = loaded.manifest.services.keys();
-    names.any(|it| loaded.bounds(it, &environment.settings).min == 0)
-}
-
 pub(super) fn plan(
     state: &State,
     observations: &Observations,
@@ -155,14 +148,9 @@ pub(super) fn plan(
 ) {
     // A silent ingress may have requests, and could not wake anything.
     let knows_all_requests = ingresses.silent_unconfirmed(u64::MAX).is_empty();
-    let mut releases = state.loaded.iter().peekable();
-    for environment in state.environments.values().filter(|it| !it.destroying) {
-        // Reading the releases side by side saves a lookup for each environment.
-        let mut has_minimum_0 = false;
-        while let Some((_, loaded)) = releases.next_if(|(it, _)| it.environment <= environment.key)
-        {
-            has_minimum_0 |= has_any_minimum_0(loaded, environment);
-        }
+    for environment in state.unsettled_environments().filter(|it| !it.destroying) {
+        let mut releases = state.loaded_in(&environment.key);
+        let has_minimum_0 = releases.any(|(_, it)| it.has_minimum_0(&environment.settings));
         let (key, sleep) = (&environment.key, &environment.sleep);
         if sleep.is_asleep {
             if ingresses.is_holding(key)

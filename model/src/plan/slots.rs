@@ -34,14 +34,11 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
     let on_draining_nodes = draining::frontends(state);
     let now = draft.now;
     let failing = healing::failing(observations, now);
-    let with_failing = BTreeSet::from_iter(
-        failing
-            .iter()
-            .filter_map(|id| Some(&state.frontends.get(id)?.loaded)),
-    );
-    let needs_change =
-        |key: &LoadedKey| on_draining_nodes.contains_key(key) || with_failing.contains(key);
-    for (key, loaded) in steady::other_releases(state, needs_change) {
+    let with_failing = failing
+        .iter()
+        .filter_map(|id| Some(&state.frontends.get(id)?.loaded));
+    let affected = with_failing.chain(on_draining_nodes.keys().copied());
+    for (key, loaded) in steady::other_releases(state, affected.collect()) {
         let Some(environment) = state.environments.get(&key.environment) else {
             continue;
         };

@@ -6,7 +6,8 @@ use imbl::{OrdMap, OrdSet};
 
 use super::{Group, State};
 use crate::{
-    ids::{FrontendId, LoadedKey, NodeId, ServiceName},
+    app::environment::Loaded,
+    ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, ReleaseId, ServiceName},
     process::frontend::{Desired, Frontend, Phase},
 };
 
@@ -72,6 +73,35 @@ impl State {
     #[must_use]
     pub fn group(&self, loaded: &LoadedKey, service: &ServiceName) -> Option<&Group> {
         self.groups.get(&(loaded.clone(), service.clone()))
+    }
+
+    /// Returns the groups of all releases of an environment, by release and service.
+    pub(super) fn groups_in<'a>(
+        &'a self,
+        environment: &'a EnvironmentKey,
+    ) -> impl Iterator<Item = (&'a (LoadedKey, ServiceName), &'a Group)> {
+        let first = LoadedKey {
+            environment: environment.clone(),
+            release: ReleaseId::lowest(),
+        };
+        let groups = self.groups.range((first, ServiceName::lowest())..);
+        groups.take_while(move |((key, _), _)| key.environment == *environment)
+    }
+
+    /// Whether a release has exactly its desired frontends, all of them healthy, and no reason of its own
+    /// to start or stop one.
+    pub(crate) fn is_steady(&self, key: &LoadedKey, loaded: &Loaded) -> bool {
+        let mut wanted = loaded.desired.iter().filter(|(_, count)| **count > 0);
+        let groups = self.groups.range((key.clone(), ServiceName::lowest())..);
+        let mut groups = groups.take_while(|((other, _), _)| other == key);
+        loaded.status.wants_frontends()
+            && loaded.restarts.is_empty()
+            && !loaded.manifest.services.values().any(|it| it.agent)
+            && groups.all(|((_, service), group)| {
+                let next = wanted.next();
+                next.is_some_and(|(name, count)| name == service && group.is_complete(*count))
+            })
+            && wanted.next().is_none()
     }
 
     /// Whether each slot of a service is limited to one frontend at a time.

@@ -19,9 +19,8 @@ use crate::{
 impl State {
     #[must_use]
     pub fn mirror_of(&self, source: VolumeId) -> Option<&Mirror> {
-        self.mirrors
-            .values()
-            .find(|it| it.has_source(source) && it.phase != Phase::Retired)
+        self.mirrors_of(source)
+            .find(|it| it.phase != Phase::Retired)
     }
 
     /// Returns the kept copies of a volume that have no write which the volume lacks, oldest first.

@@ -15,23 +15,12 @@ use crate::{
 const SHORT_OUTAGE: Millis = Millis::seconds(300);
 
 impl State {
-    /// Returns the volumes of an environment, including those of resources, oldest first.
-    pub fn volumes_of<'a>(
-        &'a self,
-        environment: &'a EnvironmentKey,
-    ) -> impl Iterator<Item = &'a Volume> {
-        let all = self.volumes.values();
-        all.filter(move |volume| volume.environment == *environment)
-    }
-
     /// Returns the [`Kind::Local`] or [`Kind::Shared`] volume that has or had this name.
     #[must_use]
     pub fn named_volume(&self, environment: &EnvironmentKey, name: &str) -> Option<&Volume> {
         let name = self.current_name(environment, SourceKind::Volume, name);
-        self.volumes.values().find(|volume| {
-            matches!(volume.kind, Kind::Local | Kind::Shared)
-                && (&volume.environment, volume.name.as_str()) == (environment, name)
-        })
+        self.volumes_of(environment)
+            .find(|it| matches!(it.kind, Kind::Local | Kind::Shared) && it.name == name)
     }
 
     /// Returns the [`Kind::PerNode`] volume with this name on a node. Such volumes belong to agent
@@ -47,12 +36,6 @@ impl State {
             volume.kind == Kind::PerNode
                 && (&volume.environment, volume.name.as_str()) == (environment, name)
         })
-    }
-
-    /// Returns the volumes whose data is on a node, oldest first.
-    pub fn volumes_on(&self, node: NodeId) -> impl Iterator<Item = &Volume> {
-        let all = self.volumes.values();
-        all.filter(move |volume| volume.node == Some(node))
     }
 
     /// Returns the volumes that the worker of a node must delete once no process uses them.

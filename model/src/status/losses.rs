@@ -1,18 +1,21 @@
 //! What would stop if one node or one zone were lost.
 
 use std::{
+    borrow::Cow,
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
+    sync::{Arc, OnceLock},
 };
 
 use crate::{
-    State,
+    State, Time,
     cluster::format::FormatLevel,
     cluster::node::{Lease, Node, Role, Vote},
     data::{mirror::Phase, resource::Resource, volume::Kind},
     ids::{EnvironmentKey, LoadedKey, NodeId, ServiceName},
     placement::{self, Placer},
     process::replication::Member,
+    time::Millis,
 };
 
 /// Each case scans the cluster, so only the fullest nodes of a larger one are tried.
@@ -103,6 +106,49 @@ pub fn of_nodes(state: &State) -> impl Iterator<Item = Loss> {
         .filter_map(|it| loss(state, format!("node {}", it.name), &[it.id].into()))
 }
 
+/// The result of [`of_nodes`], for as long as it holds.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Known {
+    state: State,
+    at: Time,
+    losses: Arc<OnceLock<Vec<Loss>>>,
+}
+
+impl Known {
+    /// A change of anything but the compared maps, such as a new job, takes effect after this time.
+    const MAX_AGE: Millis = Millis::seconds(60);
+
+    /// Forgets the result if it is outdated.
+    pub(super) fn update(&mut self, state: &State, now: Time) {
+        if !self.is_of(state) || !(self.at..self.at.plus(Self::MAX_AGE)).contains(&now) {
+            *self = Self {
+                state: state.clone(),
+                at: now,
+                losses: Arc::default(),
+            };
+        }
+    }
+
+    pub(super) fn of_nodes(&self, state: &State) -> Cow<'_, [Loss]> {
+        let simulate = || Vec::from_iter(of_nodes(state));
+        match self.is_of(state) {
+            true => self.losses.get_or_init(simulate).into(),
+            false => simulate().into(),
+        }
+    }
+
+    fn is_of(&self, state: &State) -> bool {
+        let old = &self.state;
+        old.nodes.ptr_eq(&state.nodes)
+            && old.frontends.ptr_eq(&state.frontends)
+            && old.loaded.ptr_eq(&state.loaded)
+            && old.environments.ptr_eq(&state.environments)
+            && old.resources.ptr_eq(&state.resources)
+            && old.volumes.ptr_eq(&state.volumes)
+            && old.mirrors.ptr_eq(&state.mirrors)
+    }
+}
+
 fn is_up(node: &Node) -> bool {
     node.lease != Lease::Lost && node.unreachable_since.is_none()
 }
@@ -163,6 +209,7 @@ fn loss(before: &State, of: String, lost: &BTreeSet<NodeId>) -> Option<Loss> {
             });
         }
     }
+    state.update_cache();
     let mut after = Aftermath {
         before,
         state: &state,

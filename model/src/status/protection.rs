@@ -167,6 +167,10 @@ fn of_missing_mirror(
 /// Returns what keeps the cluster from surviving any one node, the lasting reasons first.
 #[must_use]
 pub fn gaps(state: &State, space: &Space) -> Vec<Gap> {
+    gaps_with(state, space, &losses::Known::default())
+}
+
+fn gaps_with(state: &State, space: &Space, losses: &losses::Known) -> Vec<Gap> {
     let mut all = Vec::from_iter(durability::of_quorum(state).map(Gap::lasting));
     let rebooting = state.nodes.values().filter(|it| it.is_rebooting());
     all.extend(rebooting.map(|it| Gap::pending(format!("node {} is rebooting", it.name))));
@@ -177,10 +181,10 @@ pub fn gaps(state: &State, space: &Space) -> Vec<Gap> {
     }));
     // Until then, the losses would only repeat these.
     if all.is_empty() {
-        for loss in losses::of_nodes(state) {
+        for loss in losses.of_nodes(state).iter() {
             let lasting = loss.effects.iter();
             let lasting = lasting.filter(|it| !it.is_temporary && !it.is_accepted);
-            all.extend(lasting.map(|it| Gap::lasting(it.describe(&loss))));
+            all.extend(lasting.map(|it| Gap::lasting(it.describe(loss))));
         }
         all.extend(state.environments.keys().filter_map(|key| {
             let build = state
@@ -243,8 +247,15 @@ pub fn advice(state: &State) -> Vec<String> {
         .collect()
 }
 
-pub(super) fn problem(state: &State, space: impl FnOnce() -> Space) -> Option<Problem> {
-    let gaps = state.cluster.is_protected.then(|| gaps(state, &space()))?;
+pub(super) fn problem(
+    state: &State,
+    space: impl FnOnce() -> Space,
+    losses: &losses::Known,
+) -> Option<Problem> {
+    let gaps = state
+        .cluster
+        .is_protected
+        .then(|| gaps_with(state, &space(), losses))?;
     let is_planned = gaps.first()?.is_pending || state.nodes.values().any(|it| it.draining);
     let problem = Problem::of_cluster(ProblemKind::Unprotected, summary(state, &gaps));
     Some(problem.noted_if(is_planned))

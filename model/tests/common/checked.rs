@@ -27,6 +27,14 @@ use fleet_model::{
 /// The maximum number of consecutive plans that may have commands.
 const MAX_PLAN_ROUNDS: usize = 12;
 
+/// Returns an equal state whose queries read everything, because its maps are not those of the cache.
+pub fn without_cache(state: &State) -> State {
+    let mut state = state.clone();
+    state.apps = state.apps.into_iter().collect();
+    state.volumes = state.volumes.into_iter().collect();
+    state
+}
+
 /// The state, its log, and the history that the checks need.
 #[derive(Clone, Debug)]
 pub struct CheckedState {
@@ -93,6 +101,7 @@ impl CheckedState {
         let before = self.state.clone();
         self.log.push(entry.clone());
         let result = self.state.apply(entry.clone());
+        self.state.update_cache();
         let after = &self.state;
         let context = format!("after {:?}: {result:?}", entry.command);
         assert_eq!(check::violations(after), Vec::<String>::new(), "{context}");
@@ -130,8 +139,8 @@ impl CheckedState {
             let mut planned = plan(&self.state, observations, now);
             assert_eq!(
                 planned,
-                plan(&self.state, observations, now),
-                "the plan is not deterministic"
+                plan(&without_cache(&self.state), observations, now),
+                "the plan is not deterministic, or depends on the cache"
             );
             if !self.initial_snapshots {
                 planned.commands.retain(|it| !begins_initial_snapshot(it));

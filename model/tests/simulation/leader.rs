@@ -135,6 +135,10 @@ impl World {
         for _ in 0..MAX_PLAN_ROUNDS {
             self.plant_in_observations();
             let mut planned = plan(self.state(), &self.leader.observations, now);
+            if self.state().index.is_multiple_of(4) {
+                let state = crate::common::without_cache(self.state());
+                assert_eq!(planned, plan(&state, &self.leader.observations, now));
+            }
             let seed = u128::from(self.state().index).to_be_bytes();
             planned
                 .commands

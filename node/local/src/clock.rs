@@ -1,7 +1,7 @@
 //! Reads the clocks. Code that makes decisions receives the time as an argument.
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use fleet_model::{Time, time::Millis};
 use tokio::time::Instant;
@@ -39,6 +39,13 @@ impl BootTime {
     pub fn plus(self, span: Millis) -> Self {
         Self(self.0.saturating_add(span.0))
     }
+}
+
+/// The CPU time of this thread. It measures work that does not await, however busy the machine is.
+#[must_use]
+pub fn thread_time() -> Duration {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    time.try_into().unwrap_or_default()
 }
 
 /// Milliseconds since 1970 by the wall clock; 0 before that.

@@ -297,6 +297,24 @@ impl Loaded {
         }
     }
 
+    /// Returns the [requests](Self::requests) of each frontend of a service, and its memory: the requested,
+    /// or else the measured.
+    pub(crate) fn size(
+        &self,
+        service: &ServiceName,
+        settings: &Settings,
+    ) -> (Compute, Option<u64>) {
+        let request = self.requests(service, settings);
+        let measured = || self.measured_bytes.get(service).copied();
+        (request, request.memory_bytes.or_else(measured))
+    }
+
+    /// Whether any of its services has the minimum 0.
+    pub(crate) fn has_minimum_0(&self, settings: &Settings) -> bool {
+        let mut names = self.manifest.services.keys();
+        names.any(|it| self.bounds(it, settings).min == 0)
+    }
+
     /// Whether a service can be autoscaled: it is no agent service, and its minimum is below its
     /// maximum.
     #[must_use]

@@ -1,30 +1,24 @@
 //! Skips the releases that need nothing, which in a large cluster are nearly all.
 
+use std::collections::BTreeSet;
+
 use crate::{State, app::environment::Loaded, ids::LoadedKey};
 
-/// Returns the releases that may need a start or a stop. It reads the releases and their groups side by side,
-/// because a lookup for each would take most of the time of a plan.
-pub(super) fn other_releases(
-    state: &State,
-    needs_change: impl Fn(&LoadedKey) -> bool,
-) -> impl Iterator<Item = (&LoadedKey, &Loaded)> {
+/// Returns the releases that may need a start or a stop, in order. Those in `affected` need one for a reason
+/// outside of them.
+pub(super) fn other_releases<'a>(
+    state: &'a State,
+    mut affected: BTreeSet<&'a LoadedKey>,
+) -> Vec<(&'a LoadedKey, &'a Loaded)> {
+    if state.is_paused() {
+        return state.loaded.iter().collect();
+    }
     let moving = state.balance.moving.and_then(|id| state.frontends.get(&id));
-    let mut groups = state.groups.iter().peekable();
-    state.loaded.iter().filter(move |(key, loaded)| {
-        let (mut wanted, mut is_complete) =
-            (loaded.desired.iter().filter(|(_, count)| **count > 0), true);
-        while let Some(((_, service), group)) = groups.next_if(|((other, _), _)| other <= *key) {
-            is_complete &= wanted
-                .next()
-                .is_some_and(|(name, count)| name == service && group.is_complete(*count));
-        }
-        !is_complete
-            || wanted.next().is_some()
-            || state.is_paused()
-            || !loaded.status.wants_frontends()
-            || !loaded.restarts.is_empty()
-            || loaded.manifest.services.values().any(|it| it.agent)
-            || moving.is_some_and(|it| it.loaded == **key)
-            || needs_change(key)
-    })
+    affected.extend(moving.map(|it| &it.loaded));
+    let unsteady = (state.unsettled_releases())
+        .filter(|(key, loaded)| !affected.contains(key) && !state.is_steady(key, loaded));
+    let affected = (affected.iter()).filter_map(|key| state.loaded.get_key_value(*key));
+    let mut all = Vec::from_iter(unsteady.chain(affected));
+    all.sort_by_key(|(key, _)| *key);
+    all
 }

@@ -14,8 +14,8 @@ pub(super) fn problems(
     Scene {
         state,
         observed,
+        tracker,
         now,
-        ..
     }: Scene<'_>,
 ) -> Vec<Problem> {
     let mut all = Vec::from_iter(observed.nodes.iter().map(|problem| {
@@ -52,7 +52,11 @@ pub(super) fn problems(
             .values()
             .filter_map(|it| expiry(state, it, now)),
     );
-    all.extend(protection::problem(state, || observed.observations.space()));
+    all.extend(protection::problem(
+        state,
+        || observed.observations.space(),
+        &tracker.losses,
+    ));
     let failure = state
         .cluster
         .dns

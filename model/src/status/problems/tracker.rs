@@ -7,7 +7,7 @@ use imbl::OrdMap;
 use super::{Observed, Problem, ProblemKind, Scene, Severity};
 use crate::{
     State, Time, cluster::format::FormatLevel, command::ProblemChange, maps::retain,
-    team::problem::Key, time::Millis,
+    status::losses, team::problem::Key, time::Millis,
 };
 
 /// A condition that is absent for less than this keeps its age. It is more than two intervals.
@@ -27,6 +27,7 @@ const MAX_STORED: usize = 5_000;
 pub struct Tracker {
     /// When each condition was seen first and last, by its key and by whether it is a note.
     seen: OrdMap<(Key, bool), [Time; 2]>,
+    pub(super) losses: losses::Known,
 }
 
 impl Tracker {
@@ -74,6 +75,9 @@ impl Tracker {
         observed: Observed<'_>,
         now: Time,
     ) -> Option<ProblemChange> {
+        if state.cluster.is_protected {
+            self.losses.update(state, now);
+        }
         let (mut opened, mut present) = (BTreeMap::new(), BTreeSet::new());
         let room = MAX_STORED
             .saturating_sub(state.team.incidents.len())

@@ -170,7 +170,14 @@ async fn run_command(
         }
         Ok::<_, String>(all)
     };
-    let session = exec::run_unrecorded(context, process, command, inputs, output);
+    let session = exec::run_unrecorded(
+        context,
+        process,
+        command,
+        Default::default(),
+        inputs,
+        output,
+    );
     let (exit, all) = tokio::join!(session, collect);
     let all = all?;
     match exit.map_err(|status| format!("{} (in {name})", status.message()))? {

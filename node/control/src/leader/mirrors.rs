@@ -6,8 +6,11 @@ use fleet_local::{clock::BootTime, duties::PerKey};
 use fleet_model::{
     State, Time,
     command::{MirrorStep, MoveStep, ProtectionChange},
-    data::mirror::{self, Item, Mirror},
-    ids::VolumeId,
+    data::{
+        mirror::{self, Item, Mirror},
+        moves::Move,
+    },
+    ids::{MoveId, VolumeId},
     plan::mirrors::Rounds,
     time::Millis,
 };
@@ -31,6 +34,8 @@ const MAX_RETRY_DELAY: Duration = Duration::from_mins(10);
 /// A worker removes the images that it has not used for some time.
 const PREFETCH_INTERVAL: Duration = Duration::from_mins(10);
 
+type Moves = watch::Receiver<imbl::OrdMap<MoveId, Move>>;
+
 pub(crate) async fn run(context: Arc<Context>) {
     context.while_leader(|| supervise(&context)).await;
 }
@@ -48,30 +53,37 @@ async fn supervise(context: &Arc<Context>) {
         context.state.clone(),
         PerKey::new(&context.alarms, "mirrors"),
     );
+    // The task of each mirror waits for its handover, and must not wake up for every commit.
+    let moves = watch::Sender::new(Default::default());
     loop {
         let mirrors = states.borrow_and_update().mirrors.clone();
+        let current = states.borrow().moves.clone();
+        moves.send_if_modified(|old| !current.ptr_eq(&std::mem::replace(old, current.clone())));
         for (id, ..) in tasks
             .retain(|it: &(VolumeId, _, _)| mirrors.get(&it.0).is_some_and(|now| key(now) == *it))
         {
             context.observations.record_round(id, None);
         }
         for it in mirrors.values() {
-            tasks.ensure(key(it), || keep(context.clone(), it.clone()));
+            tasks.ensure(key(it), || {
+                keep(context.clone(), it.clone(), moves.subscribe())
+            });
         }
+        let has_changed = |it: &State| !it.mirrors.ptr_eq(&mirrors) || !it.moves.ptr_eq(&current);
         tokio::select! {
-            changed = states.changed() => if changed.is_err() { return },
+            has_ended = async { states.wait_for(has_changed).await.is_err() } => if has_ended { return },
             () = tasks.ended() => {}
         }
     }
 }
 
-async fn keep(context: Arc<Context>, it: Mirror) {
+async fn keep(context: Arc<Context>, it: Mirror, moves: Moves) {
     if it.is_closing() {
         return close(&context, &it).boxed().await;
     }
     let rounds = watch::Sender::new(Rounds::new(uptime()));
     tokio::join!(
-        copy(&context, &it, &rounds).boxed(),
+        copy(&context, &it, &rounds, moves).boxed(),
         report(&context, &it, rounds.subscribe()).boxed(),
         fetch_images(&context, &it).boxed(),
     );
@@ -81,7 +93,7 @@ fn uptime() -> Time {
     Time(BootTime::now().0)
 }
 
-async fn copy(context: &Context, it: &Mirror, rounds: &watch::Sender<Rounds>) {
+async fn copy(context: &Context, it: &Mirror, rounds: &watch::Sender<Rounds>, mut moves: Moves) {
     loop {
         let (state, start, time) = (context.local_state(), uptime(), context.now());
         let Some(current) = state.mirrors.get(&it.id).filter(|it| it.can_copy(&state)) else {
@@ -121,8 +133,8 @@ async fn copy(context: &Context, it: &Mirror, rounds: &watch::Sender<Rounds>) {
             super::moves::commit(context, handover, step).await;
             sleep(POLL).await;
         } else {
-            let mut states = context.state.clone();
-            let is_awaited = states.wait_for(|state| it.awaiting_last_round(state).is_some());
+            let is_awaited =
+                moves.wait_for(|_| it.awaiting_last_round(&context.state.borrow()).is_some());
             drop(timeout(delay, is_awaited.map(drop)).await);
         }
     }

@@ -6,8 +6,9 @@
 
 use std::{sync::Arc, time::Duration};
 
+use fleet_local::clock::thread_time;
 use fleet_model::{Command, State, command::Code, plan, rules::report::Waiting};
-use futures::future::join_all;
+use futures::future::{OptionFuture, join_all};
 use tokio::{sync::watch, time::Instant};
 
 use crate::{cluster::cluster_time, context::Context, errors::CommandError};
@@ -26,9 +27,11 @@ const PRUNE_INTERVAL: Duration = Duration::from_secs(30);
 /// batch would last until the next election.
 const COMMANDS_AT_ONCE: usize = 16;
 
-/// Reports alone keep the planner busy for at most a quarter of the time.
+/// The planner works for at most a quarter of the time, so that in a large cluster each plan covers many changes.
 const PAUSE_PER_PLANNING_TIME: u32 = 3;
-const MAX_PAUSE: Duration = Duration::from_millis(100);
+const MAX_PAUSE: Duration = Duration::from_millis(500);
+/// A timer would round a shorter pause up.
+const MIN_PAUSE: Duration = Duration::from_millis(3);
 
 pub(crate) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool>) {
     let mut leadership = context.consensus.leadership();
@@ -79,7 +82,7 @@ async fn plan_continuously(context: &Context) {
             last_pruned = Instant::now();
             context.observations.prune_measurements(&snapshot);
         }
-        let (now, began) = (context.now(), Instant::now());
+        let (now, began) = (context.now(), thread_time());
         let mut observations = context.observations.take_for_plan(now);
         observations.full_disks = context.monitor.full_disks(&snapshot);
         observations.disks = context.monitor.disks(&snapshot);
@@ -87,10 +90,14 @@ async fn plan_continuously(context: &Context) {
         plan.commands
             .extend(plan::resources::passwords(&snapshot, rand::random));
         publish(context, plan.waiting);
+        let pause = thread_time().saturating_sub(began) * PAUSE_PER_PLANNING_TIME;
+        let pause = (pause >= MIN_PAUSE).then(|| tokio::time::sleep(pause.min(MAX_PAUSE)));
+        drop(observations);
+        if !plan.commands.is_empty() && commit_all(context, &plan.commands).await == 0 {
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        OptionFuture::from(pause).await;
         if !plan.commands.is_empty() {
-            if commit_all(context, &plan.commands).await == 0 {
-                tokio::time::sleep(RETRY_DELAY).await;
-            }
             continue;
         }
         let wake = plan.next_wake.map_or(Duration::from_secs(3600), |at| {
@@ -101,21 +108,13 @@ async fn plan_continuously(context: &Context) {
                 Ok(()) => Vec::new(),
                 Err(_) => return,
             },
-            () = new_reports(context, began.elapsed()) => Vec::new(),
+            () = context.observations.changed() => Vec::new(),
             () = cluster_time::adjustment_due(context) => Vec::new(),
             () = tokio::time::sleep(wake) => Vec::new(),
             commands = autoscale(context, &snapshot) => commands,
         };
         commit_all(context, &commands).await;
     }
-}
-
-async fn new_reports(context: &Context, planning_time: Duration) {
-    // A timer would round a shorter pause up.
-    if planning_time >= Duration::from_millis(1) {
-        tokio::time::sleep((planning_time * PAUSE_PER_PLANNING_TIME).min(MAX_PAUSE)).await;
-    }
-    context.observations.changed().await;
 }
 
 /// Runs the autoscaler on new measurements until it returns commands. The caller must cancel this

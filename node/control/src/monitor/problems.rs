@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use fleet_local::clock::thread_time;
 use fleet_model::{
     State,
     history::visits::Visits,
@@ -18,13 +19,13 @@ use crate::context::Context;
 pub(crate) async fn run(context: Arc<Context>) {
     loop {
         tokio::time::sleep(Duration::from_millis(Tracker::INTERVAL.0)).await;
-        let began = thread_micros();
+        let began = thread_time();
         let (state, mut tracker) = (context.local_state(), context.monitor.tracker().clone());
         let change = observe(&context, |observed| {
             tracker.update(&state, observed, context.now())
         });
         *context.monitor.tracker() = tracker;
-        let spent = thread_micros().saturating_sub(began);
+        let spent = thread_time().saturating_sub(began).as_micros() as u64;
         (context.monitor.tracker_micros).fetch_add(spent, std::sync::atomic::Ordering::Relaxed);
         if let Some(change) = change
             && let Err(error) = context.propose(&change.into()).await
@@ -32,11 +33,6 @@ pub(crate) async fn run(context: Arc<Context>) {
             tracing::warn!(%error, "cannot record the problems");
         }
     }
-}
-
-fn thread_micros() -> u64 {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
-    Duration::try_from(time).map_or(0, |it| it.as_micros() as u64)
 }
 
 /// `state` may be the part that a caller sees.

@@ -63,7 +63,8 @@ impl ReplicatedState {
         self.publisher.limit_wakeups();
     }
 
-    fn publish(&self) {
+    fn publish(&mut self) {
+        self.state.update_cache();
         self.publisher.publish(self.state.clone());
     }
 

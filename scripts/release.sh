@@ -30,8 +30,20 @@ compile_release() (
     use_rocksdb build-rocksdb || exit
     awk '/^(MemAvailable|SwapFree):/ { kb += $2 } END { exit kb < 6e6 }' /proc/meminfo ||
         say "the compiler needs about 6 GB of free memory and may be killed; add swap, or build on a larger machine" >&2
-    quiet_cargo build --locked --release --package fleetd --package fleet-client --target "$(rustc --print host-tuple)" "$@"
+    quiet_cargo build --locked --release --package fleetd --package fleet-client --package fleet-model \
+        --target "$(rustc --print host-tuple)" "$@"
 )
+
+# Links the programs that repeat plans with the model of the release build. For an example, cargo would enable the
+# features of the tests, and so compile most crates again.
+link_planning_programs() {
+    local name
+    for name in plan_cost scaling_cost; do
+        rustc --edition 2024 -C opt-level=2 --extern "fleet_model=$(release_dir)/libfleet_model.rlib" \
+            -L "dependency=$(release_dir)/deps" -L "dependency=$CARGO_TARGET_DIR/release/deps" \
+            -o "$(release_dir)/$name" "model/examples/$name.rs" || return
+    done
+}
 
 # compile_with FLAGS ARGUMENT...: a mapped profile has no data about indirect calls, and cannot be read unless
 # `-disable-vp` turns that off.

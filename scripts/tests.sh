@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # `./dev test`. Compiling overlaps with the downloads of a new machine.
 
-readonly LONG_PARTS=(unit macos processes containers apps pairs upgrades packages costs)
+readonly LONG_PARTS=(unit macos processes containers apps pairs upgrades packages costs benchmarks)
 readonly ALL_TESTS=(--workspace --lib --bins --test '*') # `--tests` would omit the scenarios
 readonly SCENARIOS='binary(scenarios)' UPGRADES='test(/^(images::)?upgrade::/)'
 readonly DEFAULT_IMAGES=(busybox nginx postgres python redis)
@@ -188,7 +188,23 @@ long_costs() {
     ensure_valgrind
     if [ ! -e "scripts/profiles/$(profile_name)" ] || ! command -v valgrind >/dev/null; then
         skip "costs" "they need valgrind, and are recorded for the compiler in scripts/profiles"
-    elif step "release build" build_release; then
+    elif step "release build" build_release && step "programs that plan" link_planning_programs; then
         FLEET_BIN_DIR=$(release_dir) step "costs" "$(bin_dir)/fleet-bench" costs || true
     fi
+}
+
+# Each benchmark at its smallest size. `costs` has its own part.
+readonly SMALLEST_BENCHMARKS=(autoscale cache "commits 256" dashboard "data --scale 0.001" "failover 1" idle images
+    "ingress h2" "logs 10000" "mirrors files 100" overload planning queries releases "restores 0.001" "scale 30"
+    "scheduler 30" team)
+
+long_benchmarks() {
+    local line words
+    is_root || { skip "benchmarks" "they need root" && return; }
+    step "release build" build_release && step "programs that plan" link_planning_programs || return 0
+    for line in "${SMALLEST_BENCHMARKS[@]}"; do
+        read -ra words <<<"$line"
+        ensure_tools_of "${words[0]}"
+        FLEET_BIN_DIR=$(release_dir) step "bench $line" "$(bin_dir)/fleet-bench" "${words[@]}" || true
+    done
 }

@@ -10,7 +10,7 @@ use crate::callgrind::Callgrind;
 use crate::cluster::Cluster;
 use crate::commits_bench::set_limits;
 use crate::programs::KillOnDrop;
-use crate::{app, idle_bench, ingress_bench, wait};
+use crate::{app, idle_bench, ingress_bench, planning, wait};
 
 const TOLERANCE: f64 = 1.1;
 
@@ -37,6 +37,14 @@ pub async fn check(print: impl Fn(&str)) -> Result<()> {
         (
             "Instructions per commit",
             commit_instructions(&cluster).await?,
+        ),
+        (
+            "Instructions per plan",
+            planning::in_large_cluster("100")? as f64,
+        ),
+        (
+            "Instructions per placement",
+            planning::in_large_cluster("placement")? as f64,
         ),
     ];
     cluster.end()?;

@@ -44,6 +44,7 @@ pub mod process;
 pub mod process_tracker;
 pub mod programs;
 pub mod python;
+mod relays;
 pub mod releases;
 pub mod repository;
 pub mod s3;

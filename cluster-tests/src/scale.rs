@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use fleet_proto::v1::{
-    self, apps_client::AppsClient, builds_client::BuildsClient, releases_client::ReleasesClient,
+    self, apps_client::AppsClient, builds_client::BuildsClient, cluster_client::ClusterClient,
+    releases_client::ReleasesClient,
 };
 use fleet_simnodes::{Counters, Counts, Options, SimulatedNode, Traffic};
 use futures::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
@@ -21,6 +22,7 @@ use crate::{
 
 pub const FRONTENDS_PER_APP: usize = 50;
 const SMALL: &str = "small";
+const STORE: &str = "  store: {command: [/bin/true], volumes: [/data], stateful: true, scale: 1}\n";
 const DEADLINE: Duration = Duration::from_secs(180);
 const CALLS_IN_FLIGHT: usize = 250;
 
@@ -114,23 +116,36 @@ impl LargeCluster {
         })
     }
 
-    /// Creates apps with a release each, of which every tenth is autoscaled. Returns the requests that start them.
-    pub async fn create_apps(&self, count: usize) -> Result<Vec<v1::PromoteRequest>> {
+    /// Creates apps with a release each, of which every tenth is autoscaled. With `has_data`, another tenth has a
+    /// frontend with a volume. Returns the requests that start them.
+    pub async fn create_apps(
+        &self,
+        count: usize,
+        has_data: bool,
+    ) -> Result<Vec<v1::PromoteRequest>> {
         let (api, template) = (
             self.cluster.api(self.leader)?,
             Project::create(&self.cluster, "template").await?,
         );
+        let all = FRONTENDS_PER_APP;
         let mut builds = Vec::new();
-        for max in [FRONTENDS_PER_APP, 2 * FRONTENDS_PER_APP] {
-            template.write(
-                "fleet.yml",
-                &manifest(&format!("{FRONTENDS_PER_APP}-{max}")),
-            )?;
+        for text in [
+            manifest(&format!("{all}-{}", 2 * all)),
+            manifest(&(all - 1).to_string()) + STORE,
+            manifest(&all.to_string()),
+        ] {
+            template.write("fleet.yml", &text)?;
             template.cli.line("build").await?;
             builds.push(api.newest_build("template").await?);
         }
-        let apps = (0..count)
-            .map(|it| create_app(&api, format!("app{it}"), &builds[usize::from(it % 10 == 0)]));
+        let apps = (0..count).map(|it| {
+            let kind = match it % 10 {
+                0 => 0,
+                5 if has_data => 1,
+                _ => 2,
+            };
+            create_app(&api, format!("app{it}"), &builds[kind])
+        });
         stream::iter(apps)
             .buffered(CALLS_IN_FLIGHT)
             .try_collect()
@@ -152,6 +167,38 @@ impl LargeCluster {
             .try_collect::<()>()
             .await?;
         self.wait_for_running(total).await.map(|()| began.elapsed())
+    }
+
+    /// Waits until each volume has a current mirror.
+    pub async fn until_protected(&self) -> Result<()> {
+        let mut client = ClusterClient::new(self.cluster.api(self.leader)?.channel());
+        // Each call simulates the loss of nodes.
+        let mut ticks = tokio::time::interval(Duration::from_secs(2));
+        wait::until_within("the mirrors", DEADLINE, async || {
+            ticks.tick().await;
+            let protection = client.get_protection(v1::GetProtectionRequest {}).await?;
+            let v1::Protection { gaps, pending, .. } = protection.into_inner();
+            let gaps = [gaps, pending].concat();
+            ensure!(
+                gaps.is_empty(),
+                "{} gaps, such as {:?}",
+                gaps.len(),
+                gaps[0]
+            );
+            Ok(())
+        })
+        .await
+    }
+
+    /// Turns rebalancing off, which starts a frontend at any time. Returns how many it has moved, as far as the
+    /// events go back.
+    pub async fn stop_rebalancing(&self) -> Result<usize> {
+        self.cluster.cli.line("node moves 0").await?;
+        let events = self.cluster.api(self.leader)?.events().await?;
+        Ok(events
+            .iter()
+            .filter(|it| it.r#type == "frontend.moving")
+            .count())
     }
 
     pub async fn deploy_small(&self) -> Result<Deploy> {
@@ -274,7 +321,7 @@ impl LargeCluster {
 }
 
 fn manifest(count: &str) -> String {
-    format!("services: {{web: {{command: [/bin/true], port: 3000, scale: {{count: {count}}}}}}}")
+    format!("services:\n  web: {{command: [/bin/true], port: 3000, scale: {{count: {count}}}}}\n")
 }
 
 async fn create_app(api: &Api, app: String, build: &v1::Build) -> Result<v1::PromoteRequest> {

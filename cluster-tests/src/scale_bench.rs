@@ -1,4 +1,4 @@
-//! `./dev bench scale [WORKERS]`: the control plane with 100 frontends on each simulated worker.
+//! `./dev bench scale [WORKERS [brief]]`: the control plane with 100 frontends on each simulated worker.
 
 use std::time::{Duration, Instant};
 
@@ -14,64 +14,101 @@ use crate::{
 const DEPLOYS: usize = 5;
 const IDLE: Duration = Duration::from_secs(20);
 
-pub async fn measure(workers: usize, print: impl Fn(&str)) -> Result<()> {
-    let (apps, began) = (2 * workers, Instant::now());
-    let frontends = apps * FRONTENDS_PER_APP;
+/// `is_brief` leaves out the protected data and the steps after the idle phase, so that it also runs with the
+/// programs of 0.3.0.
+pub async fn measure(workers: usize, is_brief: bool, print: impl Fn(&str)) -> Result<()> {
+    let began = Instant::now();
     print(&format!(
         "scale: 3 control nodes, {workers} simulated workers, {} simulated ingresses",
         workers / 10
     ));
     let mut large = LargeCluster::start(workers).await?;
     print(&format!("  all have joined after {:.0?}", began.elapsed()));
-    print(&format!(
-        "  small deploy without other apps: {}",
-        deploys(&large).await?
-    ));
+    if !is_brief {
+        large.cluster.cli.line("cluster protect --yes").await?;
+        print(&format!(
+            "  small deploy without other apps: {}",
+            deploys(&large).await?
+        ));
+    }
+    let controls = large.cluster.nodes.iter().cycle().skip(large.leader);
+    let controls = controls.take(2).map(|it| it.process(Role::Control));
+    let processes: Vec<_> = controls.chain([process::own()]).collect::<Result<_>>()?;
+    start(&large, 2 * workers, !is_brief, &processes, &print).await?;
+    idle(&large, &processes, &print).await?;
+    if !is_brief {
+        use_and_break(&mut large, &print).await?;
+    }
+    large.end()
+}
 
-    let (began, requests) = (Instant::now(), large.create_apps(apps).await?);
+async fn start(
+    large: &LargeCluster,
+    apps: usize,
+    has_data: bool,
+    processes: &[Process],
+    print: &impl Fn(&str),
+) -> Result<()> {
+    let (began, requests) = (Instant::now(), large.create_apps(apps, has_data).await?);
     print(&format!(
         "  {apps} apps with a release each are created in {:.1?}",
         began.elapsed()
     ));
-    let controls = large
-        .cluster
-        .nodes
-        .iter()
-        .cycle()
-        .skip(large.leader)
-        .take(2)
-        .map(|it| it.process(Role::Control));
-    let processes: Vec<_> = controls.chain([process::own()]).collect::<Result<_>>()?;
-    let (before, time) = (cpu(&processes)?, large.promote(requests).await?);
+    let (routes, frontends) = (large.quiet().await?.routes, apps * FRONTENDS_PER_APP);
+    let (before, time) = (cpu(processes)?, large.promote(requests).await?);
     print(&format!(
         "  {frontends} frontends run after {time:.1?}: {:.0} per second; CPU seconds: {}",
         frontends as f64 / time.as_secs_f64(),
-        used(&processes, &before, 1.0)?
+        used(processes, &before, 1.0)?
     ));
+    if has_data {
+        let (before, began) = (cpu(processes)?, Instant::now());
+        large.until_protected().await?;
+        print(&format!(
+            "  all data has mirrors {:.0?} later; CPU seconds: {}",
+            began.elapsed(),
+            used(processes, &before, 1.0)?
+        ));
+    }
+    let routes = large.quiet().await?.routes - routes;
+    print(&format!(
+        "  the ingresses have received {} MB of routes",
+        routes.bytes / 1_000_000
+    ));
+    Ok(())
+}
 
-    large.quiet().await?;
+async fn idle(large: &LargeCluster, processes: &[Process], print: &impl Fn(&str)) -> Result<()> {
     let leader = &large.cluster.nodes[large.leader];
     let of_list = async || {
-        leader
-            .control_value("fleet_control_problems_cpu_seconds_total")
-            .await
+        let seconds = leader.control_value("fleet_control_problems_cpu_seconds_total");
+        seconds.await.ok()
     };
-    let (list_before, before) = (of_list().await?, cpu(&processes)?);
+    let (list_before, before) = (of_list().await, cpu(processes)?);
     wait::holds_for("idleness", IDLE, async || Ok(())).await?;
     print(&format!(
         "  idle, % of a core: {}; the leader has {:.0} MB",
-        used(&processes, &before, 100.0 / IDLE.as_secs_f64())?,
+        used(processes, &before, 100.0 / IDLE.as_secs_f64())?,
         proportional_bytes(&processes[0])? / 1e6
     ));
-    let share = (of_list().await? - list_before) * 100.0 / IDLE.as_secs_f64();
+    if let Some((after, before)) = of_list().await.zip(list_before) {
+        let share = (after - before) * 100.0 / IDLE.as_secs_f64();
+        print(&format!(
+            "  of the leader's share, the list of problems takes {share:.2}"
+        ));
+    }
+    // The remaining steps count the frontends that start.
+    let moved = large.stop_rebalancing().await?;
     print(&format!(
-        "  of the leader's share, the list of problems takes {share:.2}"
+        "  rebalancing has moved {moved} frontends, and is off from here on"
     ));
-    // The remaining steps count the frontends that start, and rebalancing starts one at any time.
-    large.cluster.cli.line("node moves off").await?;
+    Ok(())
+}
+
+async fn use_and_break(large: &mut LargeCluster, print: &impl Fn(&str)) -> Result<()> {
     print(&format!(
         "  small deploy beside the other apps: {}",
-        deploys(&large).await?
+        deploys(large).await?
     ));
     for command in [
         "apps",
@@ -97,7 +134,7 @@ pub async fn measure(workers: usize, print: impl Fn(&str)) -> Result<()> {
     print(&format!(
         "  zone lost: {count} replacements run {time:.1?} after the decision; slowest write {slowest:.2?}"
     ));
-    large.end()
+    Ok(())
 }
 
 /// Describes the deploy with the median time.

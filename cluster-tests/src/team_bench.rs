@@ -1,9 +1,8 @@
-//! The cost of authorization, audit and encryption, for a large team.
+//! The cost of authentication and authorization, for a large team.
 
-use std::path::Path;
 use std::time::Instant;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use fleet_proto::v1::{
     self, apps_client::AppsClient, grants_client::GrantsClient, users_client::UsersClient,
 };
@@ -20,16 +19,9 @@ const GRANTS_PER_USER: usize = 5;
 const APPS: usize = 300;
 const ROUNDS: usize = 9;
 
-/// `FLEET_BASELINE_BIN_DIR` has a `fleetd` without users, which gets the same apps and the operator token.
+/// The baseline is a cluster without users, which gets the same apps and the operator token.
 pub async fn measure(mut print: impl FnMut(&str)) -> Result<()> {
-    let baseline = &Path::new(
-        &std::env::var_os("FLEET_BASELINE_BIN_DIR").context("FLEET_BASELINE_BIN_DIR is not set")?,
-    )
-    .join("fleetd");
-    let clusters = [
-        Cluster::start_with_daemon(3, baseline).await?,
-        Cluster::start(3).await?,
-    ];
+    let clusters = [Cluster::start(3).await?, Cluster::start(3).await?];
     for cluster in &clusters {
         add_apps(cluster).await?;
     }

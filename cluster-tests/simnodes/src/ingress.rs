@@ -1,13 +1,13 @@
 //! An ingress without requests. It keeps only the version of its table, so each session begins with a whole one.
 
-use std::time::Duration;
+use std::{io::Read as _, time::Duration};
 
 use fleet_local::{config::Node, leader::Backoff};
 use fleet_proto::internal::{
     self as wire, ingress_order::Routes, ingress_report::Report,
     ingress_sessions_client::IngressSessionsClient,
 };
-use prost::Message;
+use prost::encoding::{WireType, decode_key, decode_varint};
 use tokio::{
     sync::mpsc,
     time::{MissedTickBehavior, interval},
@@ -16,22 +16,6 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Status, transport::Channel};
 
 use crate::counts::Counters;
-
-/// The start of a `RouteTable`.
-#[derive(Message)]
-struct Table {
-    #[prost(uint64, tag = "1")]
-    version: u64,
-}
-
-/// The start of a `RouteDelta`.
-#[derive(Message)]
-struct Delta {
-    #[prost(uint64, tag = "1")]
-    base: u64,
-    #[prost(uint64, tag = "2")]
-    version: u64,
-}
 
 pub(crate) async fn session(
     node: &Node,
@@ -50,6 +34,7 @@ pub(crate) async fn session(
         node_id: node.identity.node_id,
         supports_tls_and_balancers: true,
         supports_canaries_and_sign_in: true,
+        supports_compression: true,
         ..Default::default()
     }));
     let mut client = IngressSessionsClient::new(channel).max_decoding_message_size(64 << 20);
@@ -69,7 +54,7 @@ pub(crate) async fn session(
             order = orders.message() => {
                 let Some(order) = order? else { return Ok(()) };
                 counters.lock().routes.add(&order);
-                let version = next_version(status.applied_generation, order.routes);
+                let version = next_version(status.applied_generation, order);
                 status.applied_generation = version.ok_or_else(|| Status::internal("invalid routes"))?;
             }
             _ = seconds.tick() => {}
@@ -79,15 +64,24 @@ pub(crate) async fn session(
     }
 }
 
-fn next_version(current: u64, routes: Option<Routes>) -> Option<u64> {
-    match routes {
-        None => Some(current),
-        Some(Routes::Full(bytes)) => Some(Table::decode(bytes).ok()?.version),
-        Some(Routes::Delta(bytes)) => Some(
-            Delta::decode(bytes)
-                .ok()
-                .filter(|it| it.base == current)?
-                .version,
-        ),
+/// Reads only the versions, with which both messages begin.
+fn next_version(current: u64, order: wire::IngressOrder) -> Option<u64> {
+    let Some(Routes::Full(bytes) | Routes::Delta(bytes)) = &order.routes else {
+        return Some(current);
+    };
+    let (mut plain, mut start) = (Vec::new(), &**bytes);
+    if order.is_compressed {
+        let decoder = zstd::Decoder::with_buffer(start).ok()?;
+        decoder.take(32).read_to_end(&mut plain).ok()?;
+        start = &plain;
+    }
+    // A field with the value 0 is absent.
+    let mut fields = [0; 2];
+    while let Ok((tag @ 1..=2, WireType::Varint)) = decode_key(&mut start) {
+        fields[tag as usize - 1] = decode_varint(&mut start).ok()?;
+    }
+    match order.routes {
+        Some(Routes::Delta(_)) => (fields[0] == current).then_some(fields[1]),
+        _ => Some(fields[0]),
     }
 }

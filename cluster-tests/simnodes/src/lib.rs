@@ -8,6 +8,7 @@ mod counts;
 mod ingress;
 mod join;
 mod streams;
+mod volumes;
 mod worker;
 
 use std::sync::Arc;

@@ -13,7 +13,9 @@ use fleet_proto::internal::{
     self as wire,
     gateway_sessions_client::GatewaySessionsClient,
     log_forwarding_server::{LogForwarding, LogForwardingServer},
+    node_caches_server::NodeCachesServer,
     node_logs_server::{NodeLogs, NodeLogsServer},
+    node_volumes_server::NodeVolumesServer,
     tunnels_client::TunnelsClient,
 };
 use fleet_wire::Wire as _;
@@ -26,7 +28,7 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, transport::Server};
 
-use crate::counts::Counters;
+use crate::{counts::Counters, volumes::Volumes};
 
 const RETRY: Duration = Duration::from_millis(500);
 
@@ -47,7 +49,9 @@ pub(crate) async fn run(node: Node, of_gateway: Trust, counters: Counters) {
     }
     let server = Server::builder()
         .add_service(NodeLogsServer::new(counters.clone()))
-        .add_service(LogForwardingServer::new(counters));
+        .add_service(LogForwardingServer::new(counters))
+        .add_service(NodeVolumesServer::new(Volumes))
+        .add_service(NodeCachesServer::new(Volumes));
     let _ = server
         .serve_with_incoming(ReceiverStream::new(incoming))
         .await;

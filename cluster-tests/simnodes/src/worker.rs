@@ -1,13 +1,17 @@
 //! A worker whose frontends start and stop at once.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use fleet_local::{clock, config::Node, leader::Backoff};
 use fleet_model::{
     cluster::network::{GATEWAY_CAPABILITY, PORT_FILTER_CAPABILITY},
+    data::{mirror::MIRROR_CAPABILITY, volume::COPY_CAPABILITY},
     ids::FrontendId,
     process::{
-        assignment::{Assignment, Desired, FrontendStatus},
+        assignment::{Assignment, Desired, FrontendStatus, VOLUMES_CAPABILITY},
         frontend::Phase,
     },
 };
@@ -25,6 +29,13 @@ use tonic::{Status, transport::Channel};
 
 use crate::counts::Counters;
 
+const CAPABILITIES: [&str; 5] = [
+    GATEWAY_CAPABILITY,
+    PORT_FILTER_CAPABILITY,
+    VOLUMES_CAPABILITY,
+    COPY_CAPABILITY,
+    MIRROR_CAPABILITY,
+];
 const NODE_BYTES: u64 = 256 << 30;
 const FRONTEND_BYTES: u64 = 32 << 20;
 
@@ -92,9 +103,7 @@ impl<'a> Worker<'a> {
         Report::Hello(wire::WorkerHello {
             cluster_id: self.node.identity.cluster_id.clone(),
             node_id: self.node.identity.node_id,
-            capabilities: [GATEWAY_CAPABILITY, PORT_FILTER_CAPABILITY]
-                .map(capability)
-                .into(),
+            capabilities: CAPABILITIES.map(capability).into(),
             cpu_millicores: 64_000,
             memory_bytes: NODE_BYTES,
             known: self
@@ -115,13 +124,13 @@ impl<'a> Worker<'a> {
         {
             self.counters.lock().orders.add(&order);
         }
-        let (upserts, mut removals) = match order.order {
+        let (upserts, mut removals): (_, BTreeSet<u64>) = match order.order {
             None => return Ok(Vec::new()),
             Some(Order::Full(full)) => (
                 full.assignments,
                 self.frontends.keys().map(|id| id.0).collect(),
             ),
-            Some(Order::Delta(delta)) => (delta.upserts, delta.removals),
+            Some(Order::Delta(delta)) => (delta.upserts, delta.removals.into_iter().collect()),
         };
         let (before, mut changes) = (self.frontends.len(), BTreeMap::<_, Vec<_>>::new());
         for bytes in upserts {
@@ -131,7 +140,7 @@ impl<'a> Worker<'a> {
                 has_fixed_count,
                 ..
             } = Assignment::decode(&bytes).map_err(|error| Status::internal(error.to_string()))?;
-            removals.retain(|it| *it != id.0);
+            removals.remove(&id.0);
             let (steps, phase): (&[Phase], _) = match desired {
                 Desired::Run => (&[Phase::Fetching, Phase::Starting], Phase::Healthy),
                 Desired::Stop => (&[Phase::Stopping], Phase::Stopped),

@@ -202,6 +202,10 @@ impl Pair {
         }
     }
 
+    pub(super) fn port(&self, index: usize) -> u16 {
+        self.ports[index].api().port()
+    }
+
     pub(super) fn url(&self, index: usize) -> String {
         format!("postgres://postgres@{}/postgres", self.ports[index].api())
     }

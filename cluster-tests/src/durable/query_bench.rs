@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result};
 
 use super::{Database, peers::Pair, programs};
-use crate::{cluster::Cluster, images::Registry, programs::run};
+use crate::{cluster::Cluster, images::Registry, ports::PortBlock, programs::run, relays};
 
 /// The speed of a shared machine changes within seconds, so trials are short and compared within their round.
 const ROUNDS: usize = 15;
@@ -39,6 +39,8 @@ pub async fn measure(print: impl Fn(&str)) -> Result<()> {
     let frontends = cluster.api(0)?.frontends("ledger").await?;
 
     let mut rows = vec![("without fleet".to_owned(), Client::Process(plain.url(0)))];
+    let ports = PortBlock::reserve()?;
+    let _relays = relays::start(cluster.path(), &ports, plain.port(0))?;
     for (title, index) in [
         ("the primary's", roles.primary),
         ("a third", 3 - roles.primary - roles.standby),
@@ -57,6 +59,14 @@ pub async fn measure(print: impl Fn(&str)) -> Result<()> {
             Client::Process(url),
         ));
     }
+    let url = format!(
+        "postgres://postgres@{}/postgres?sslmode=disable",
+        ports.http()
+    );
+    rows.push((
+        "without fleet, two haproxy relays".to_owned(),
+        Client::Process(url),
+    ));
     for (_, client) in &rows[..2] {
         client.pgbench(&database, "--initialize --scale=10").await?;
     }

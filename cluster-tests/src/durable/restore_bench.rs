@@ -58,7 +58,7 @@ pub async fn measure(gigabytes: f64, print: impl Fn(&str)) -> Result<()> {
     let server = server.context("rclone is not installed")?;
     let peer = Box::pin(pgbackrest(&server, &fill)).await?;
     print(&format!(
-        "restores: PostgreSQL with {gigabytes} GB under 50 writes per second; goal: 1.2 times pgBackRest"
+        "restores: PostgreSQL with {gigabytes} GB under 50 writes per second"
     ));
     let rows = Box::pin(fleet(&server, &certificate, &fill)).await?;
     for (index, (title, seconds, memory)) in rows.into_iter().enumerate() {

@@ -16,9 +16,9 @@ const APPS: usize = 40;
 #[ignore = "long"]
 async fn nodes_receive_only_what_has_changed_for_them() -> Result<()> {
     let mut large = LargeCluster::start(WORKERS).await?;
-    large.cluster.cli.line("node moves 0").await?;
+    large.stop_rebalancing().await?;
     let alone = large.deploy_small().await?;
-    let (requests, before) = (large.create_apps(APPS).await?, large.quiet().await?);
+    let (requests, before) = (large.create_apps(APPS, false).await?, large.quiet().await?);
     large.promote(requests).await?;
     let (after, frontends) = (large.quiet().await?, APPS * FRONTENDS_PER_APP);
     assert_eq!(after.started - before.started, frontends);

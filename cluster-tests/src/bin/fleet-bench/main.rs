@@ -6,15 +6,15 @@
     reason = "the output is the result"
 )]
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Parser;
 use fleet_cluster_tests::programs::installed;
 use fleet_cluster_tests::{
-    binaries, commits_bench, costs, dashboard_bench, data_bench, durable, failover, idle_bench,
-    images, images_bench, ingress_bench, logs_bench, mirror_bench, netns, peers, planning,
-    releases, scale_bench, scheduler_bench, team_bench,
+    commits_bench, costs, dashboard_bench, data_bench, durable, failover, idle_bench, images,
+    images_bench, ingress_bench, logs_bench, mirror_bench, netns, peers, planning, releases,
+    scale_bench, scheduler_bench, team_bench,
 };
 use fleet_sim::campaign::{self, Campaign};
 use fleet_sim::contender::Contender;
@@ -32,7 +32,7 @@ const TRIALS: usize = 30;
 #[tokio::main]
 async fn main() -> Result<()> {
     match std::env::args().nth(1).as_deref() {
-        Some("planning") => planning_cost(),
+        Some("planning") => planning::measure(|line| println!("{line}")),
         Some("failover") => failovers().await,
         Some("commits") => commits().await,
         Some("cache") => Box::pin(ingress_bench::cache::measure(|line| println!("{line}"))).await,
@@ -62,7 +62,11 @@ async fn main() -> Result<()> {
                 .nth(2)
                 .map_or(Ok(1_000), |it| it.parse())
                 .context("the number of workers")?;
-            Box::pin(scale_bench::measure(workers, |it| println!("{it}"))).await
+            let is_brief = std::env::args().nth(3).is_some_and(|it| it == "brief");
+            Box::pin(scale_bench::measure(workers, is_brief, |it| {
+                println!("{it}")
+            }))
+            .await
         }
         Some("scheduler") => {
             let filter = std::env::args().nth(2).unwrap_or_default();
@@ -140,55 +144,6 @@ async fn logs() -> Result<()> {
         None => println!("  {name:<18} SKIPPED: needs root and the systemd package"),
     })
     .await
-}
-
-/// Prints how the instruction count of a plan grows with the number of frontends.
-fn planning_cost() -> Result<()> {
-    let program = binaries::example("plan_cost")?;
-    println!("planning: instructions of one plan in the middle of a rolling update");
-    let mut before = None;
-    for frontends in planning::SIZES {
-        let Some(count) = planning::instructions(&program, &[frontends])? else {
-            println!("  (counting instructions needs valgrind, which is not installed)");
-            return Ok(());
-        };
-        let growth = before.map(|before| format!("{:>6.2} x", count as f64 / before as f64));
-        println!(
-            "  {frontends:>6} frontends {count:>12} {}",
-            growth.unwrap_or_default()
-        );
-        before = Some(count);
-    }
-    autoscaling_cost(&program.with_file_name("scaling_cost"))
-}
-
-/// Prints how the cost of autoscaling grows with the number of services that must be scaled up.
-fn autoscaling_cost(program: &Path) -> Result<()> {
-    let (services, mut idle) = (planning::SERVICES, None);
-    println!("planning: instructions and CPU time of one plan for {services} services with ten");
-    println!("frontends each, by the number of services that need to scale up");
-    for changed in planning::CHANGED {
-        let sizes = [services, changed];
-        let cpu = planning::cpu(program, &sizes)?;
-        let count = planning::instructions(program, &sizes)?;
-        let above_idle = |count: u64| count.saturating_sub(*idle.get_or_insert(count));
-        let per_service = count.map(above_idle).filter(|_| changed > 0);
-        let per_service = per_service.map(|extra_instructions| {
-            format!("{:>9} each", extra_instructions / u64::from(changed))
-        });
-        println!(
-            "  {changed:>6} changed {:>13} {:>7.1} ms {}",
-            count.unwrap_or_default(),
-            cpu.as_secs_f64() * 1000.0,
-            per_service.unwrap_or_default()
-        );
-    }
-    println!("planning: instructions for the same services on 1,000 nodes");
-    for work in ["placement", "losses"] {
-        let count = planning::instructions(program, &[services.to_string().as_str(), work])?;
-        println!("  {work:>14} {:>13}", count.unwrap_or_default());
-    }
-    Ok(())
 }
 
 /// Compares autoscalers under simulated load.

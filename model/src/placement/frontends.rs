@@ -1,7 +1,6 @@
 //! Ranks the nodes for the frontends of one service.
 
 use std::{
-    borrow::Cow,
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet, BinaryHeap},
 };
@@ -10,6 +9,7 @@ use super::{
     Candidate, Placer, affinity, capacity,
     choice::{self, Demand},
     images, volume_needs,
+    volumes::VolumeNeeds,
 };
 use crate::{
     cluster::node::Lease,
@@ -32,6 +32,8 @@ pub(crate) enum Effort {
 /// Lower is better. The fields are in order of priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Score {
+    /// If a node has the data, no other one can be chosen.
+    lacks_data: bool,
     /// The memory that the node would lack. It is computed only when the node is the best otherwise.
     shortage: u64,
     is_avoided: bool,
@@ -103,7 +105,7 @@ impl<'a> Placer<'a> {
             memory_bytes: capacity::expected_bytes(state, loaded, service),
             new_bytes: needs.new_bytes,
         };
-        let mut zones = self.rank(&key, demand);
+        let mut zones = self.rank(&key, demand, &needs);
         let mut with_agent = spec
             .filter(|it| it.agent)
             .map(|_| self.nodes_with_agent(&key));
@@ -114,6 +116,11 @@ impl<'a> Placer<'a> {
             && let Some((zone, score)) = take_best(&mut zones)
         {
             let node = self.nodes[score.node];
+            // Check the volumes first, so that the other reasons count only nodes that can mount them.
+            if let Some(why) = needs.refusal(node) {
+                refusals.push(why);
+                continue;
+            }
             let shortage = self.shortage(node, demand);
             if !must_fit && shortage > score.shortage {
                 zone.nodes.push(Reverse(Score { shortage, ..score }));
@@ -147,14 +154,9 @@ impl<'a> Placer<'a> {
                 fits,
                 has_same_agent: with_agent.as_ref().is_some_and(|it| it.contains(&node.id)),
             };
-            // Check the volumes first, so that the other reasons count only nodes that can mount them.
-            if let Some(why) = needs.refusal(node).or_else(|| {
-                candidate
-                    .refusal()
-                    .or(waits.then_some("have failed to start it"))
-                    .map(Cow::Borrowed)
-            }) {
-                refusals.push(why);
+            if let Some(why) = (candidate.refusal()).or(waits.then_some("have failed to start it"))
+            {
+                refusals.push(why.into());
                 continue;
             }
             self.reserve(node.id, demand);
@@ -203,7 +205,12 @@ impl<'a> Placer<'a> {
             .collect()
     }
 
-    fn rank(&self, key: &(LoadedKey, ServiceName), demand: Demand) -> Zones<'a> {
+    fn rank(
+        &self,
+        key: &(LoadedKey, ServiceName),
+        demand: Demand,
+        needs: &VolumeNeeds<'_>,
+    ) -> Zones<'a> {
         let (state, (loaded, service)) = (self.state, key);
         let spec = state.spec(loaded, service);
         let release = state.loaded.get(loaded);
@@ -230,6 +237,7 @@ impl<'a> Placer<'a> {
             );
             zone.frontends += on_node;
             zone.nodes.push(Reverse(Score {
+                lacks_data: !needs.is_tied_to(node),
                 shortage: 0,
                 is_avoided: release.is_some_and(|it| it.avoids(node.id, self.now)),
                 disk: self.disk_rank(node, demand),

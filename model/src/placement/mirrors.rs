@@ -134,7 +134,9 @@ pub(crate) fn leaving(state: &State, node: NodeId) -> impl Iterator<Item = &Volu
 
 /// Returns the data that may soon continue on the node of its mirror.
 pub(super) fn arriving(state: &State, node: NodeId) -> impl Iterator<Item = VolumeGroup<'_>> {
-    state.mirrors.values().filter_map(move |it| {
+    let has_volumes = state.volumes_on(node).next().is_some();
+    let all = state.mirrors.values().take_while(move |_| has_volumes);
+    all.filter_map(move |it| {
         (matches!(
             it.phase,
             Phase::Current | Phase::Closing { was_current: true }

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use fleet_local::clock::thread_time;
 use fleet_model::{
     State,
+    command::ProblemChange,
     history::visits::Visits,
     plan::Observations,
     status::{
@@ -19,20 +20,31 @@ use crate::context::Context;
 pub(crate) async fn run(context: Arc<Context>) {
     loop {
         tokio::time::sleep(Duration::from_millis(Tracker::INTERVAL.0)).await;
-        let began = thread_time();
-        let (state, mut tracker) = (context.local_state(), context.monitor.tracker().clone());
-        let change = observe(&context, |observed| {
-            tracker.update(&state, observed, context.now())
-        });
-        *context.monitor.tracker() = tracker;
-        let spent = thread_time().saturating_sub(began).as_micros() as u64;
-        (context.monitor.tracker_micros).fetch_add(spent, std::sync::atomic::Ordering::Relaxed);
+        // In a large cluster, it would delay the heartbeats that wait for the same thread.
+        let own = context.clone();
+        let change = match tokio::task::spawn_blocking(move || update(&own)).await {
+            Ok(change) => change,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Err(_) => return,
+        };
         if let Some(change) = change
             && let Err(error) = context.propose(&change.into()).await
         {
             tracing::warn!(%error, "cannot record the problems");
         }
     }
+}
+
+fn update(context: &Context) -> Option<ProblemChange> {
+    let began = thread_time();
+    let (state, mut tracker) = (context.local_state(), context.monitor.tracker().clone());
+    let change = observe(context, |observed| {
+        tracker.update(&state, observed, context.now())
+    });
+    *context.monitor.tracker() = tracker;
+    let spent = thread_time().saturating_sub(began).as_micros() as u64;
+    (context.monitor.tracker_micros).fetch_add(spent, std::sync::atomic::Ordering::Relaxed);
+    change
 }
 
 /// `state` may be the part that a caller sees.

@@ -157,15 +157,14 @@ impl LargeCluster {
         let total = self.quiet().await?.assigned + requests.len() * FRONTENDS_PER_APP;
         let (api, began) = (self.cluster.api(self.leader)?, Instant::now());
         let calls = requests.into_iter().map(async |it| {
-            ReleasesClient::new(api.channel())
+            // On saturated cores, a call can wait longer than the usual timeout.
+            ReleasesClient::new(api.stream_channel.clone())
                 .promote(it)
                 .await
                 .map(drop)
         });
-        stream::iter(calls)
-            .buffer_unordered(CALLS_IN_FLIGHT)
-            .try_collect::<()>()
-            .await?;
+        let calls = stream::iter(calls).buffer_unordered(CALLS_IN_FLIGHT);
+        tokio::time::timeout(DEADLINE, calls.try_collect::<()>()).await??;
         self.wait_for_running(total).await.map(|()| began.elapsed())
     }
 

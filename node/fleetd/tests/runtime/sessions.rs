@@ -12,6 +12,7 @@ use std::{fs, os::unix::fs::MetadataExt as _};
 use bytes::{Bytes, BytesMut};
 use fleet_exec::frame;
 use fleet_model::process::{assignment::AssignedJob, job::Terminal};
+use fleet_proto::internal::Compressed;
 use fleet_proto::v1::{
     SessionCommand, SessionInput, SessionMarker, SessionOpen, SessionRequest, SessionResponse,
     TerminalSize, session_open::Mode, session_request::Kind as Request,
@@ -79,9 +80,9 @@ impl Frontend<'_> {
     }
 
     async fn open(&self, open: &SessionOpen) -> Result<Client, Error> {
-        let socket = self
-            .0
-            .open_session(self.1.assignment.id, Some(self.1), open);
+        let socket =
+            self.0
+                .open_session(self.1.assignment.id, Some(self.1), open, Compressed::None);
         let mut client = Client {
             socket: socket.await?,
             buffer: BytesMut::new(),
@@ -429,9 +430,9 @@ async fn sessions_survive_the_supervisor_and_start_once() {
     retry.write("\n", false).await;
     retry.finish(0, "1 /runs").await;
     eventually("a late retry is refused", async || {
-        let late = node
-            .runtime
-            .open_session(spec.assignment.id, Some(&spec), &start);
+        let late =
+            node.runtime
+                .open_session(spec.assignment.id, Some(&spec), &start, Compressed::None);
         matches!(late.await, Err(Error::Ended)).then_some(())
     })
     .await;

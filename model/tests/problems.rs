@@ -2,7 +2,7 @@
 
 use fleet_model::{
     State,
-    command::{ChannelChange, ProblemChange, ProtectionChange},
+    command::{ChannelChange, ProblemChange},
     history::{
         Collector, Metric, series_prefix,
         visits::{Traffic, Visits},
@@ -391,7 +391,8 @@ fn the_remembered_losses_of_nodes_follow_a_change_at_once() {
         fleet: Fleet::latest(3, &[("web", count(2, |_| {}))]),
         ..Watched::new()
     };
-    it.fleet.commit(ProtectionChange::Set { on: true }.into());
+    // The command would need the private network.
+    it.fleet.checked.state.cluster.is_protected = true;
     let stops = |it: &Watched| {
         let problem = it.listed(Kind::Unprotected);
         problem.is_some_and(|it| it.detail.contains("web stops and cannot be replaced"))

@@ -271,6 +271,8 @@ async fn a_connection_above_the_limit_waits_for_another_to_end() {
     let _ingress = balancer.start().await;
     let first = open(balancer.address).await.unwrap();
     let second = TcpStream::connect(balancer.address).await.unwrap();
+    // Earlier reports may still be queued.
+    balancer.control.next_status(|it| it.connections > 0).await;
     for _ in 0..2 {
         assert_eq!(balancer.control.next_status(|_| true).await.connections, 1);
     }

@@ -263,8 +263,8 @@ impl Releases {
     }
 
     fn recount(&mut self, [before, after]: [Option<(NodeId, Sizes)>; 2]) {
-        let steps: [(_, fn(u128, u128) -> u128); 2] =
-            [(before, u128::wrapping_sub), (after, u128::wrapping_add)];
+        type Change = fn(u128, u128) -> u128;
+        let steps: [(_, Change); 2] = [(before, u128::wrapping_sub), (after, u128::wrapping_add)];
         for (share, change) in steps.into_iter().filter(|_| before != after) {
             let Some((node, sizes)) = share else { continue };
             let old = self.sizes.get(&node).copied().unwrap_or_default();

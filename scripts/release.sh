@@ -6,6 +6,7 @@ release_dir() { echo "$CARGO_TARGET_DIR/$(rustc --print host-tuple)/release"; }
 # The symbols in a profile depend on the compiler.
 profile_name() { echo "rust-$(rustc -V | cut -d ' ' -f 2)-$(rustc -vV | sha256sum | cut -c -8).profdata.gz"; }
 
+# build_release [ARGUMENT OF CARGO...]
 build_release() {
     local packed profile
     packed="scripts/profiles/$(profile_name)"
@@ -16,13 +17,13 @@ build_release() {
     fi
     if [ ! -e "$packed" ]; then
         say "scripts/profiles has nothing for this compiler, so fleetd will need more CPU; use Rust $RUST_PINNED on x86-64, or FLEET_PGO=1 to make a profile" >&2
-        compile_release
+        compile_release "$@"
         return
     fi
     # Cargo compiles everything again when the name or the time of this file changes.
     profile="$CACHE/profiles/$(sha256sum "$packed" | cut -c -12)"
     [ -e "$profile" ] || { gunzip <"$packed" >"$profile.new" && mv "$profile.new" "$profile"; }
-    compile_with "-Cprofile-use=$profile"
+    compile_with "-Cprofile-use=$profile" "$@"
 }
 
 # `--target` keeps RUSTFLAGS away from build scripts and macros.
@@ -66,7 +67,7 @@ train() {
     build_binaries
     rm -rf -- "$raw"
     mkdir -p "$raw" "$LOG_DIR/training"
-    cp "$(release_dir)/fleetd" "$(bin_dir)/fleet" "$LOG_DIR/training/"
+    cp "$(release_dir)/fleetd" "$(bin_dir)"/{fleet,fleet-simnodes} "$LOG_DIR/training/"
     echo "running benchmarks for the profile" >>"$LOG_DIR/progress"
     printf '%s\n' commits queries "ingress GET" "scale 100" "ingress h2" cache |
         FLEET_BIN_DIR="$LOG_DIR/training" xargs --max-procs 4 --max-lines=1 "$(bin_dir)/fleet-bench" >/dev/null

@@ -50,7 +50,9 @@ compile_quick_tests() {
     if step "compiling fleet" build_binaries; then step "compiling the tests" quiet_cargo test --no-run "${QUICK_PROGRAMS[@]}" || true; fi
 }
 
-compile_all_tests() { step "compiling" quiet_cargo test --no-run "${ALL_TESTS[@]}" || true; }
+compile_all_tests() {
+    if step "compiling fleet" build_binaries; then step "compiling" quiet_cargo test --no-run "${ALL_TESTS[@]}" || true; fi
+}
 
 # The tests make a missing image themselves, but that would count against their time.
 base_images() { cluster-tests/base-images "$@" >/dev/null; }
@@ -201,7 +203,7 @@ readonly SMALLEST_BENCHMARKS=(autoscale cache "commits 256" dashboard "data --sc
 long_benchmarks() {
     local line words
     is_root || { skip "benchmarks" "they need root" && return; }
-    step "release build" build_release && step "programs that plan" link_planning_programs || return 0
+    step "release build" build_release --package fleet-simnodes && step "programs that plan" link_planning_programs || return 0
     for line in "${SMALLEST_BENCHMARKS[@]}"; do
         read -ra words <<<"$line"
         ensure_tools_of "${words[0]}"

@@ -1,5 +1,7 @@
 //! Three real control nodes with many simulated workers and ingresses, for `./dev bench scale` and its scenario.
 
+mod zone;
+
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -7,16 +9,17 @@ use fleet_proto::v1::{
     self, apps_client::AppsClient, builds_client::BuildsClient, cluster_client::ClusterClient,
     releases_client::ReleasesClient,
 };
-use fleet_simnodes::{Counters, Counts, Options, SimulatedNode, Traffic};
-use futures::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
+use fleet_simnodes::{Counts, Options, Traffic};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use rustix::process::Signal;
 
+use self::zone::Zone;
 use crate::{
     api::Api,
     cluster::Cluster,
     commits_bench::random_id,
     images::Project,
-    process::{self, Role},
+    process::{self, Process, Role},
     wait,
 };
 
@@ -28,10 +31,10 @@ const CALLS_IN_FLIGHT: usize = 250;
 
 #[derive(Debug)]
 pub struct LargeCluster {
-    /// With the zone of each worker.
-    nodes: Vec<(Option<usize>, SimulatedNode)>,
+    zones: Vec<Zone>,
+    /// The number of simulated nodes.
+    size: usize,
     pub cluster: Cluster,
-    pub counters: Counters,
     pub leader: usize,
     small: Project,
 }
@@ -50,41 +53,32 @@ impl LargeCluster {
     /// Starts `workers` in three zones, a tenth as many ingresses, and one small app.
     pub async fn start(workers: usize) -> Result<Self> {
         process::raise_file_limit()?;
-        let (cluster, counters) = (
-            Cluster::start_configured(3, "roles = ['control']").await?,
-            Counters::default(),
-        );
+        let cluster = Cluster::start_configured(3, "roles = ['control']").await?;
         for node in &cluster.nodes {
             // It would probe the simulated gateways, which do not listen.
             wait::until("a gateway", async || node.process(Role::Gateway))
                 .await?
                 .signal(Signal::STOP)?;
         }
-        // A control node accepts ten joins per second from one address.
-        let joins = (0..3).map(async |zone| {
-            let (token, mut nodes) = (cluster.token(&["--uses", "1000"]).await?, Vec::new());
-            for number in (zone..workers + workers / 10).step_by(3) {
-                let options = Options {
-                    number: number.try_into()?,
-                    cluster_size: (workers + workers / 10).try_into()?,
-                    zone: (number < workers).then_some(zone),
-                    root: cluster.path().to_owned(),
-                    control: cluster.nodes[zone].api(),
-                    token: token.clone(),
-                };
-                nodes.push((
-                    options.zone,
-                    wait::until("a join", async || {
-                        SimulatedNode::join(&options, &counters).await
-                    })
-                    .await?,
-                ));
-            }
-            anyhow::Ok(nodes)
-        });
-        let nodes = Vec::from_iter(try_join_all(joins).await?.into_iter().flatten());
-        wait::until_true("all sessions", async || {
-            counters.get().sessions >= nodes.len()
+        let (size, mut zones) = (workers + workers / 10, Vec::new());
+        let (first_ingress, cluster_size) = (u32::try_from(workers)?, u32::try_from(size)?);
+        for zone in 0..3 {
+            // The last zone will be lost, and the ingresses stay.
+            let ingresses = (first_ingress..cluster_size).skip(zone).step_by(2);
+            zones.push(Zone::start(&Options {
+                workers: (0..first_ingress).skip(zone).step_by(3).collect(),
+                ingresses: ingresses.filter(|_| zone < 2).collect(),
+                cluster_size,
+                zone,
+                root: cluster.path().to_owned(),
+                control: cluster.nodes[zone].api(),
+                token: cluster.token(&["--uses", "1000"]).await?,
+            })?);
+        }
+        wait::until_within("all sessions", DEADLINE, async || {
+            let sessions = counts(&zones)?.sessions;
+            ensure!(sessions >= size, "{sessions} have begun");
+            Ok(())
         })
         .await?;
         // The end of their sessions changes every table, and would be counted as the effect of something else.
@@ -108,9 +102,9 @@ impl LargeCluster {
         small.write("fleet.yml", &manifest("2"))?;
         small.deploy().await?;
         Ok(Self {
-            nodes,
+            zones,
+            size,
             cluster,
-            counters,
             leader,
             small,
         })
@@ -232,7 +226,8 @@ impl LargeCluster {
         wait::until("a write", async || write(&api).await).await?;
         let written = began.elapsed();
         wait::until_true("new sessions", async || {
-            self.counters.get().sessions >= before.sessions + self.nodes.len()
+            self.counts()
+                .is_ok_and(|it| it.sessions >= before.sessions + self.size)
         })
         .await?;
         let (connected, after) = (began.elapsed(), self.quiet().await?);
@@ -255,7 +250,8 @@ impl LargeCluster {
     /// the leader declares until all replacements run, and the slowest write meanwhile.
     pub async fn lose_zone(&mut self) -> Result<(usize, [Duration; 2])> {
         let (before, api) = (self.quiet().await?, self.cluster.api(self.leader)?);
-        self.nodes.retain(|(zone, _)| *zone != Some(2));
+        self.zones.pop();
+        let started = self.counts()?.started;
         wait::until_true("a lost worker", async || {
             self.frontends(self.leader, "lost")
                 .await
@@ -273,19 +269,16 @@ impl LargeCluster {
             result = writes => result?,
             result = self.wait_for_running(before.assigned) => result?,
         }
-        Ok((
-            self.counters.get().started - before.started,
-            [began.elapsed(), slowest],
-        ))
+        Ok((self.counts()?.started - started, [began.elapsed(), slowest]))
     }
 
     /// Waits until the nodes receive nothing but confirmations of heartbeats.
     pub async fn quiet(&self) -> Result<Counts> {
         // Longer than the longest pause in which the leader collects changes.
         let silence = Duration::from_millis(2_500);
-        let (mut last, mut since) = (self.counters.get(), Instant::now());
+        let (mut last, mut since) = (self.counts()?, Instant::now());
         wait::until_within("silence", DEADLINE, async || {
-            if std::mem::replace(&mut last, self.counters.get()) != last {
+            if std::mem::replace(&mut last, self.counts()?) != last {
                 since = Instant::now();
             }
             ensure!(since.elapsed() >= silence, "{last:?}");
@@ -294,14 +287,26 @@ impl LargeCluster {
         .await
     }
 
+    pub fn counts(&self) -> Result<Counts> {
+        counts(&self.zones)
+    }
+
+    pub fn simulators(&self) -> Result<Vec<Process>> {
+        self.zones.iter().map(Zone::process).collect()
+    }
+
     pub fn end(self) -> Result<()> {
-        drop(self.nodes);
+        drop(self.zones);
         self.cluster.end()
     }
 
     async fn wait_for_running(&self, total: usize) -> Result<()> {
+        // The metrics include the list of problems, whose cost would count as that of the start.
+        let mut ticks = tokio::time::interval(Duration::from_millis(250));
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         wait::until_within(&format!("{total} frontends"), DEADLINE, async || {
-            let counts = self.counters.get();
+            ticks.tick().await;
+            let counts = self.counts()?;
             ensure!(counts.assigned == total, "{counts:?}");
             for node in 0..3 {
                 let running = self.frontends(node, "running").await?;
@@ -317,6 +322,10 @@ impl LargeCluster {
             .control_metric(&format!("fleet_control_frontends{{state=\"{state}\"}}"))
             .await
     }
+}
+
+fn counts(zones: &[Zone]) -> Result<Counts> {
+    (zones.iter()).try_fold(Counts::default(), |sum, it| Ok(sum.plus(it.counts()?)))
 }
 
 fn manifest(count: &str) -> String {

@@ -6,7 +6,7 @@ use anyhow::Result;
 
 use crate::{
     idle_bench::proportional_bytes,
-    process::{self, Process, Role},
+    process::{Process, Role},
     scale::{FRONTENDS_PER_APP, LargeCluster},
     wait,
 };
@@ -33,7 +33,7 @@ pub async fn measure(workers: usize, is_brief: bool, print: impl Fn(&str)) -> Re
     }
     let controls = large.cluster.nodes.iter().cycle().skip(large.leader);
     let controls = controls.take(2).map(|it| it.process(Role::Control));
-    let processes: Vec<_> = controls.chain([process::own()]).collect::<Result<_>>()?;
+    let processes = [controls.collect::<Result<_>>()?, large.simulators()?].concat();
     start(&large, 2 * workers, !is_brief, &processes, &print).await?;
     idle(&large, &processes, &print).await?;
     if !is_brief {
@@ -159,13 +159,13 @@ fn cpu(processes: &[Process]) -> Result<Vec<Duration>> {
     processes.iter().map(Process::cpu_time).collect()
 }
 
+/// `processes` are the leader, a follower and the simulators.
 fn used(processes: &[Process], before: &[Duration], factor: f64) -> Result<String> {
-    let all = cpu(processes)?
-        .into_iter()
-        .zip(before)
-        .zip(["leader", "follower", "simulator"]);
-    Ok(Vec::from_iter(all.map(|((after, before), name)| {
-        format!("{name} {:.1}", factor * (after - *before).as_secs_f64())
-    }))
-    .join(", "))
+    let all = cpu(processes)?.into_iter().zip(before);
+    let all = Vec::from_iter(all.map(|(after, before)| factor * (after - *before).as_secs_f64()));
+    let simulators: f64 = all[2..].iter().sum();
+    Ok(format!(
+        "leader {:.1}, follower {:.1}, simulators {simulators:.1}",
+        all[0], all[1]
+    ))
 }

@@ -48,20 +48,31 @@ use crate::{
 pub struct Placer<'a> {
     state: &'a State,
     now: Time,
-    /// Computed for a node when it is first considered for a process with requests.
-    requested: BTreeMap<NodeId, OnceCell<Requested>>,
+    /// In id order.
     nodes: Vec<&'a Node>,
+    /// One for each of `nodes`.
+    loads: Vec<Load>,
+    /// The positions in `nodes` of the nodes of each zone.
+    zones: OnceCell<BTreeMap<Option<&'a str>, Vec<usize>>>,
     full_disks: BTreeSet<NodeId>,
     /// The nodes whose room is promised to a frontend of a higher rank.
     excluded: BTreeSet<NodeId>,
     space: Space,
-    /// The number of frontends, jobs and resources on each node.
-    total: BTreeMap<NodeId, u32>,
     /// The placements that this `Placer` has made.
     placed: BTreeMap<(LoadedKey, ServiceName), Vec<NodeId>>,
     may_overcommit: bool,
     /// Whether the frontends of other environments count as absent.
     counts_only_production: bool,
+}
+
+/// What a node runs.
+#[derive(Debug)]
+struct Load {
+    node: NodeId,
+    /// Frontends, jobs and resources.
+    processes: u32,
+    /// Computed when the node is first considered for a process with requests.
+    requested: OnceCell<Requested>,
 }
 
 /// A possible node for a new frontend.
@@ -393,31 +404,33 @@ fn images<'a>(state: &'a State, loaded: &LoadedKey, service: &ServiceName) -> Ve
 impl<'a> Placer<'a> {
     #[must_use]
     pub fn of(state: &'a State, now: Time) -> Self {
-        let mut placer = Self {
+        let mut counts = state.frontends_per_node();
+        let of_jobs = state.jobs.active().filter_map(|job| job.node);
+        for node in of_jobs.chain(state.resource_processes().map(|(_, it)| it.node)) {
+            *counts.entry(node).or_default() += 1;
+        }
+        let load = |&node: &NodeId| Load {
+            node,
+            processes: counts.get(&node).copied().unwrap_or(0),
+            requested: OnceCell::new(),
+        };
+        Self {
             state,
             now,
-            requested: state
-                .nodes
-                .keys()
-                .map(|id| (*id, OnceCell::new()))
-                .collect(),
-
             nodes: state.nodes.values().collect(),
+            loads: state.nodes.keys().map(load).collect(),
+            zones: OnceCell::new(),
             full_disks: BTreeSet::new(),
             excluded: BTreeSet::new(),
             space: Space::default(),
-            total: state.frontends_per_node(),
             placed: BTreeMap::new(),
             may_overcommit: false,
             counts_only_production: false,
-        };
-        for node in state.jobs.active().filter_map(|job| job.node) {
-            *placer.total.entry(node).or_default() += 1;
         }
-        for (_, process) in state.resource_processes() {
-            *placer.total.entry(process.node).or_default() += 1;
-        }
-        placer
+    }
+
+    fn position(&self, node: NodeId) -> Option<usize> {
+        self.loads.binary_search_by_key(&node, |it| it.node).ok()
     }
 
     /// Lets a service that [`is_down`] start on the node with its data. Checks and predictions do
@@ -472,9 +485,8 @@ impl<'a> Placer<'a> {
             }
             sum
         };
-        self.requested
-            .get(&node)
-            .map_or_else(sum, |it| *it.get_or_init(sum))
+        self.position(node)
+            .map_or_else(sum, |it| *self.loads[it].requested.get_or_init(sum))
     }
 }
 

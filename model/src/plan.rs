@@ -276,6 +276,17 @@ impl Draft {
         time <= self.now
     }
 
+    /// Divides a check that would cost more than `limit` in each plan. Returns the current turn, and the
+    /// number of turns.
+    fn turn(&mut self, cost: usize, limit: usize) -> (usize, usize) {
+        const TURN: Millis = Millis::seconds(2);
+        let turns = cost.div_ceil(limit).max(1);
+        if turns > 1 {
+            self.wake(self.now.plus(TURN));
+        }
+        ((self.now.0 / TURN.0) as usize % turns, turns)
+    }
+
     fn finish(self) -> Plan {
         let steps: Vec<Step> = self.steps.into_values().collect();
         let mut commands = self.commands;

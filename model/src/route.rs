@@ -266,8 +266,8 @@ fn add_maintenance_hosts(state: &State, environment: &Environment, routes: &mut 
         return;
     };
     let last_manifest = || {
-        let all = state.releases.values();
-        let former = all.filter(|r| r.environment == environment.key && r.deactivated.is_some());
+        let all = state.releases_of(&environment.key);
+        let former = all.filter(|r| r.deactivated.is_some());
         let release = former.max_by_key(|release| release.deactivated)?;
         let build = state.builds.get(release.build.as_ref()?)?;
         build.manifest.interpolate(&release.variables).ok()

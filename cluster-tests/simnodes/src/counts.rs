@@ -5,7 +5,9 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Traffic {
     pub messages: usize,
     /// Without the framing of gRPC, HTTP/2 and TLS.
@@ -31,7 +33,7 @@ impl Sub for Traffic {
 }
 
 /// The sums over all nodes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
     /// Without the orders that only confirm a heartbeat.
     pub orders: Traffic,
@@ -43,6 +45,25 @@ pub struct Counts {
     pub started: usize,
     /// The frontends that the existing workers have now.
     pub assigned: usize,
+}
+
+impl Counts {
+    #[must_use]
+    pub fn plus(self, other: Self) -> Self {
+        let sum = |a: Traffic, b: Traffic| Traffic {
+            messages: a.messages + b.messages,
+            bytes: a.bytes + b.bytes,
+        };
+        Self {
+            orders: sum(self.orders, other.orders),
+            routes: sum(self.routes, other.routes),
+            gateway_tables: sum(self.gateway_tables, other.gateway_tables),
+            log_settings: sum(self.log_settings, other.log_settings),
+            sessions: self.sessions + other.sessions,
+            started: self.started + other.started,
+            assigned: self.assigned + other.assigned,
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default)]

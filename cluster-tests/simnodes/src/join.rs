@@ -10,38 +10,39 @@ use fleet_local::{
     config::{Flags, Identity, Node, Peers, Settings},
     trust::{self, CertificateWithKey},
 };
-use fleet_model::cluster::format::FormatLevel;
+use fleet_model::cluster::{format::FormatLevel, node::Role};
 use fleet_proto::internal::{NodeRole, RegisterRequest, membership_client::MembershipClient};
 use fleet_trust::{ExpectedPeer, JoinToken, connector, pinned_client_config};
+use serde::{Deserialize, Serialize};
 use tonic::transport::Endpoint;
 
-#[derive(Clone, Debug)]
+/// The nodes of one process.
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Options {
-    /// Gives the node its name and its loopback address.
-    pub number: u32,
+    /// A number gives a node its name and its loopback address.
+    pub workers: Vec<u32>,
+    pub ingresses: Vec<u32>,
     pub cluster_size: u32,
-    /// `None` for an ingress.
-    pub zone: Option<usize>,
-    /// The parent of its data directory.
+    /// The zone of the workers.
+    pub zone: usize,
+    /// The parent of the data directories.
     pub root: PathBuf,
     pub control: SocketAddr,
     pub token: String,
 }
 
-pub(crate) async fn join(options: &Options) -> Result<Node> {
-    let (name, token) = (
-        format!("sim{}", options.number),
-        options.token.parse::<JoinToken>()?,
-    );
-    let advertise = format!("{}:7400", Ipv4Addr::from_bits(0x7f40_0001 + options.number));
+pub(crate) async fn join(options: &Options, number: u32, role: Role) -> Result<Node> {
+    let (name, token) = (format!("sim{number}"), options.token.parse::<JoinToken>()?);
+    let advertise = format!("{}:7400", Ipv4Addr::from_bits(0x7f40_0001 + number));
     let settings = Settings::load(&Flags {
         data_dir: Some(options.root.join(&name)),
         advertise: Some(advertise.clone()),
         ..Flags::default()
     })?;
+    let zone = (role == Role::Worker).then_some(options.zone);
     let (paths, role) = (
         settings.paths(),
-        options.zone.map_or(NodeRole::Ingress, |_| NodeRole::Worker),
+        zone.map_or(NodeRole::Ingress, |_| NodeRole::Worker),
     );
     let (key, request_id) = (
         trust::read_or_create_joining_key(&paths)?,
@@ -52,8 +53,7 @@ pub(crate) async fn join(options: &Options) -> Result<Node> {
         http_advertise: advertise.clone(),
         advertise,
         roles: vec![role.into()],
-        labels: options
-            .zone
+        labels: zone
             .iter()
             .map(|it| ("zone".to_owned(), it.to_string()))
             .collect(),

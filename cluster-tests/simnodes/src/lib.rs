@@ -21,8 +21,7 @@ use fleet_local::{
 use fleet_model::{cluster::node::Role, status::Source};
 use tokio::{
     sync::watch,
-    task::JoinSet,
-    time::{Duration, sleep},
+    time::{Duration, Instant, sleep},
 };
 use tonic::Status;
 
@@ -31,33 +30,32 @@ pub use self::{
     join::Options,
 };
 
-/// Dropping it closes all its connections.
-#[derive(Debug)]
-pub struct SimulatedNode {
-    _tasks: JoinSet<()>,
-}
+/// A control node accepts ten joins per second from one address.
+const JOIN_RETRY_DELAY: Duration = Duration::from_millis(40);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-impl SimulatedNode {
-    /// Joins the cluster and connects to it.
-    pub async fn join(options: &Options, counters: &Counters) -> anyhow::Result<Self> {
-        let node = join::join(options).await?;
+/// Joins the nodes one after the other. They run until the runtime ends.
+pub async fn start(options: Options, counters: Counters) -> anyhow::Result<()> {
+    let workers = options.workers.iter().map(|it| (*it, Role::Worker));
+    let ingresses = options.ingresses.iter().map(|it| (*it, Role::Ingress));
+    for (number, role) in Vec::from_iter(workers.chain(ingresses)) {
+        let began = Instant::now();
+        let node = loop {
+            match join::join(&options, number, role).await {
+                Err(_) if began.elapsed() < JOIN_TIMEOUT => sleep(JOIN_RETRY_DELAY).await,
+                result => break result?,
+            }
+        };
         // A gateway is another process, with its own connections. It takes the size from its table.
         let of_gateway = trust::Trust::load(&node.paths())?;
         of_gateway
             .connections()
             .set_cluster_size(options.cluster_size);
-        Ok(Self::start(&node, of_gateway, counters))
+        tokio::spawn(report(node.clone()));
+        tokio::spawn(streams::run(node.clone(), of_gateway, counters.clone()));
+        tokio::spawn(keep_session(node, counters.clone()));
     }
-
-    // Not inlined, so that the tasks are compiled with the optimisation level of this crate.
-    #[inline(never)]
-    fn start(node: &Node, of_gateway: trust::Trust, counters: &Counters) -> Self {
-        let mut tasks = JoinSet::new();
-        tasks.spawn(report(node.clone()));
-        tasks.spawn(streams::run(node.clone(), of_gateway, counters.clone()));
-        tasks.spawn(keep_session(node.clone(), counters.clone()));
-        Self { _tasks: tasks }
-    }
+    Ok(())
 }
 
 async fn report(node: Node) {

@@ -49,7 +49,7 @@ async fn nodes_receive_only_what_has_changed_for_them() -> Result<()> {
 
     Project::create(&large.cluster, "another").await?;
     let settings = wait::until("the log settings of the new app", async || {
-        let settings = large.counters.get().log_settings - after.log_settings;
+        let settings = large.counts()?.log_settings - after.log_settings;
         ensure!(settings.messages == WORKERS, "{settings:?}");
         Ok(settings)
     });

@@ -168,9 +168,8 @@ pub(super) fn discard(state: &mut State, id: &ReleaseId, outcome: Outcome) {
 /// The variables that were already set when the new build of a release was made. They were set on
 /// purpose, often for that code, so they stay pending when the code fails.
 fn variables_before_build<'a>(state: &'a State, release: &Release) -> Option<&'a Variables> {
-    let has_same_build =
-        |r: &&Release| r.environment == release.environment && r.build == release.build;
-    let first = state.releases.values().filter(has_same_build);
+    let all = state.releases_of(&release.environment);
+    let first = all.filter(|r| r.build == release.build);
     let first = first.min_by_key(|r| r.id.index())?;
     first.known_good_at.is_none().then_some(&first.variables)
 }
@@ -222,8 +221,7 @@ pub(super) fn discard_known_failures(state: &mut State) {
 fn set_base(state: &mut State, key: &EnvironmentKey, build_source: &Release, variables: Variables) {
     let has_both = |r: &&Release| r.build == build_source.build && r.variables == variables;
     let pending = || {
-        let all = state.releases.values();
-        let usable = all.filter(|r| r.environment == *key && r.outcome.is_none());
+        let usable = state.releases_of(key).filter(|r| r.outcome.is_none());
         usable.filter(has_both).max_by_key(|r| r.id.index())
     };
     let newest = Some(build_source).filter(has_both).or_else(pending);

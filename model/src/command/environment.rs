@@ -186,9 +186,7 @@ pub(super) fn forget(state: &mut State, key: &EnvironmentKey) {
     super::restore::delete_clone_snapshot(state, key);
     super::git::forget_environment(state, key);
     let releases: Vec<_> = state
-        .releases
-        .values()
-        .filter(|release| release.environment == *key)
+        .releases_of(key)
         .map(|release| release.id.clone())
         .collect();
     for release in releases {

@@ -85,7 +85,7 @@ fn resolve_release(
 ) -> Result<ReleaseId, Rejection> {
     let environment = reference::environment(state, key)?;
     if name.is_empty() {
-        let releases = state.releases.values().filter(|r| r.environment == *key);
+        let releases = state.releases_of(key);
         let with_build = releases.filter(|release| release.build.is_some());
         return match with_build.max_by_key(|release| release.id.index()) {
             Some(newest)

@@ -33,12 +33,9 @@ pub(super) fn release_of(
         Loadable::Build(build) => build,
     };
     let existing = state
-        .releases
-        .values()
+        .releases_of(&environment.key)
         .filter(|release| {
-            release.environment == environment.key
-                && release.build.as_ref() == Some(&build.id)
-                && release.variables == environment.variables
+            release.build.as_ref() == Some(&build.id) && release.variables == environment.variables
         })
         .max_by_key(|release| (release.created, release.id.clone()));
     if let Some(release) = existing {

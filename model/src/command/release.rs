@@ -206,7 +206,7 @@ pub(super) fn keep_check_hosts(state: &mut State, key: &LoadedKey) {
 /// job.
 pub(super) fn delete_old(state: &mut State, key: &EnvironmentKey) {
     let (mut known_good, mut others) = (Vec::new(), Vec::new());
-    for release in state.releases.values().filter(|r| r.environment == *key) {
+    for release in state.releases_of(key) {
         match release.known_good_at {
             Some(at) => known_good.push((at, release.created, release.id.clone())),
             None => others.push((release.created, release.created, release.id.clone())),

@@ -89,22 +89,23 @@ pub(super) fn set(
 
 /// A name stays write-only for as long as any release has a value for it.
 fn update_write_only(state: &mut State, key: &EnvironmentKey, change: &VariableChange) {
-    let Some(environment) = state.environments.get_mut(key) else {
+    let Some(environment) = state.environments.get(key) else {
         return;
     };
     let has_value = |name: &&Arc<str>| {
-        let mut releases = state.releases.values().filter(|it| it.environment == *key);
+        let mut releases = state.releases_of(key);
         environment.variables.contains_key(*name)
             || releases.any(|it| it.variables.contains_key(*name))
     };
     let new = change.set.keys().filter(|_| change.write_only);
-    environment.write_only = environment
+    let names = environment
         .write_only
         .iter()
         .filter(has_value)
         .chain(new)
         .cloned()
         .collect();
+    state.environments[key].write_only = names;
 }
 
 impl VariableChange {

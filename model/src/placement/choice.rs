@@ -95,16 +95,19 @@ impl Placer<'_> {
     }
 
     pub(super) fn reserve(&mut self, node: NodeId, demand: Demand) {
-        *self.total.entry(node).or_default() += 1;
-        // If the sum matters, the choice of the node has computed it.
-        if let Some(requested) = self.requested.get_mut(&node).and_then(|it| it.get_mut()) {
-            requested.add_sized(demand.compute, demand.memory_bytes);
+        if let Some(load) = self.position(node).map(|it| &mut self.loads[it]) {
+            load.processes += 1;
+            // If the sum matters, the choice of the node has computed it.
+            if let Some(requested) = load.requested.get_mut() {
+                requested.add_sized(demand.compute, demand.memory_bytes);
+            }
         }
         self.space.take(node, demand.new_bytes);
     }
 
     /// Returns the number of frontends, jobs and resources on a node.
     pub(super) fn processes_on(&self, node: &Node) -> u32 {
-        self.total.get(&node.id).copied().unwrap_or(0)
+        self.position(node.id)
+            .map_or(0, |it| self.loads[it].processes)
     }
 }

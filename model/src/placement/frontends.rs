@@ -53,7 +53,6 @@ struct Score {
     node: usize,
 }
 
-#[derive(Default)]
 struct Zone {
     frontends: u32,
     nodes: BinaryHeap<Reverse<Score>>,
@@ -215,28 +214,25 @@ impl<'a> Placer<'a> {
         let spec = state.spec(loaded, service);
         let release = state.loaded.get(loaded);
         let build = release.and_then(|it| state.builds.get(&it.build));
-        let mut with_artefact: BTreeSet<_> = build
-            .into_iter()
-            .flat_map(|it| &it.replicas)
-            .copied()
-            .collect();
-        let mut counts = BTreeMap::new();
-        for frontend in state.frontends_of(loaded) {
-            with_artefact.insert(frontend.node);
-            *counts.entry(frontend.node).or_insert(0) +=
-                u32::from(frontend.service == *service && frontend.desired != Desired::Stop);
+        // For each node: the frontends of the service, and whether it has the artefact.
+        let mut present = vec![(0, false); self.nodes.len()];
+        let replicas = build.into_iter().flat_map(|it| &it.replicas);
+        let frontends = state.frontends_of(loaded).map(|it| {
+            let counts = it.service == *service && it.desired != Desired::Stop;
+            (it.node, u32::from(counts), true)
+        });
+        let placed = self.placed.get(key).into_iter().flatten();
+        let all = (replicas.map(|node| (*node, 0, true)))
+            .chain(frontends)
+            .chain(placed.map(|node| (*node, 1, false)));
+        for (node, count, has_artefact) in all {
+            if let Some(it) = self.position(node).map(|it| &mut present[it]) {
+                *it = (it.0 + count, it.1 || has_artefact);
+            }
         }
-        for node in self.placed.get(key).into_iter().flatten() {
-            *counts.entry(*node).or_insert(0) += 1;
-        }
-        let mut zones = Zones::new();
-        for (position, &node) in self.nodes.iter().enumerate() {
-            let (zone, on_node) = (
-                zones.entry(node.zone()).or_default(),
-                counts.get(&node.id).copied().unwrap_or(0),
-            );
-            zone.frontends += on_node;
-            zone.nodes.push(Reverse(Score {
+        let score = |&position: &usize| {
+            let (node, (on_node, has_artefact)) = (self.nodes[position], present[position]);
+            Reverse(Score {
                 lacks_data: !needs.is_tied_to(node),
                 shortage: 0,
                 is_avoided: release.is_some_and(|it| it.avoids(node.id, self.now)),
@@ -244,12 +240,29 @@ impl<'a> Placer<'a> {
                 affinity: affinity(spec, node),
                 in_zone: 0,
                 on_node,
-                total: self.processes_on(node),
-                must_download: !with_artefact.contains(&node.id),
+                total: self.loads[position].processes,
+                must_download: !has_artefact,
                 node: position,
-            }));
-        }
-        zones
+            })
+        };
+        let zones = self.zones().iter().map(|(name, positions)| {
+            let zone = Zone {
+                frontends: positions.iter().map(|it| present[*it].0).sum(),
+                nodes: positions.iter().map(score).collect(),
+            };
+            (*name, zone)
+        });
+        zones.collect()
+    }
+
+    fn zones(&self) -> &BTreeMap<Option<&'a str>, Vec<usize>> {
+        self.zones.get_or_init(|| {
+            let mut zones = BTreeMap::<_, Vec<_>>::new();
+            for (position, &node) in self.nodes.iter().enumerate() {
+                zones.entry(node.zone()).or_default().push(position);
+            }
+            zones
+        })
     }
 }
 

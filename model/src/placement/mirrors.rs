@@ -54,12 +54,13 @@ impl<'a> VolumeGroup<'a> {
         let others = state.nodes.values();
         let others = others.filter(|it| ![source, except].contains(&Some(it.id)));
         let has_base = |node: &Node| self.bases_on(state, node.id).is_some();
+        let would_crowd = self.crowding();
         let rank = |it: &Node| {
             let is_same_zone = zone.is_some() && it.zone() == zone;
             (
                 !has_base(it),
                 is_same_zone,
-                self.would_crowd(it),
+                would_crowd(it),
                 state.volumes_on(it.id).count(),
             )
         };
@@ -134,14 +135,13 @@ pub(crate) fn leaving(state: &State, node: NodeId) -> impl Iterator<Item = &Volu
 
 /// Returns the data that may soon continue on the node of its mirror.
 pub(super) fn arriving(state: &State, node: NodeId) -> impl Iterator<Item = VolumeGroup<'_>> {
-    let has_volumes = state.volumes_on(node).next().is_some();
-    let all = state.mirrors.values().take_while(move |_| has_volumes);
-    all.filter_map(move |it| {
-        (matches!(
+    state.volumes_on(node).filter_map(move |copy| {
+        let it = state.mirrors.get(&copy.id)?;
+        matches!(
             it.phase,
             Phase::Current | Phase::Closing { was_current: true }
-        ) && it.node(state)?.id == node)
-            .then_some(())?;
+        )
+        .then_some(())?;
         let is_steady = |it: &Node| it.lease == Lease::Ready && it.shutdown.is_none();
         let source = state.volumes.get(&it.items.first()?.source)?;
         (!it.source_node(state).is_some_and(is_steady)).then(|| VolumeGroup::of(state, source))

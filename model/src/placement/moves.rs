@@ -130,12 +130,13 @@ impl<'a> VolumeGroup<'a> {
         all
     }
 
-    /// Whether a node is expected to lack memory for the users of the data.
-    pub(super) fn would_crowd(&self, node: &Node) -> bool {
-        let mut sum = Requested::on(self.state, node.id);
+    /// Returns a test of whether a node is expected to lack memory for the users of the data.
+    pub(super) fn crowding(&self) -> impl Fn(&Node) -> bool {
+        let mut own = Requested::default();
         self.desired_requests()
-            .for_each(|(request, bytes)| sum.add_sized(request, bytes));
-        sum.shortage(node, 0) > 0
+            .for_each(|(request, bytes)| own.add_sized(request, bytes));
+        let bytes = own.memory_bytes.saturating_add(own.measured_bytes);
+        move |node: &Node| Requested::on(self.state, node.id).shortage(node, bytes) > 0
     }
 
     fn has_room(&self, node: NodeId, space: &Space) -> bool {
@@ -214,6 +215,7 @@ impl<'a> VolumeGroup<'a> {
         let is_other = |node: &&Node| Some(node.id) != self.volumes[0].node;
         let nodes = state.nodes.values().filter(is_other);
         let nodes = nodes.filter(|node| only.is_none_or(|id| id == node.id));
+        let would_crowd = self.crowding();
         let rank = |node: &Node| {
             let related = state.volumes_on(node.id).filter(|volume| {
                 self.resource.is_none()
@@ -228,7 +230,7 @@ impl<'a> VolumeGroup<'a> {
                 // The data would have no second copy for a time.
                 mirror.is_some_and(|it| it.node(state).is_some_and(|it| it.id == node.id)),
                 has_size && !node.supports(SIZES_CAPABILITY),
-                self.would_crowd(node),
+                would_crowd(node),
                 Reverse(related.count()),
                 Reverse(weights.fold(0, u32::saturating_add)),
                 state.volumes_on(node.id).count(),

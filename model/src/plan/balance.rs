@@ -27,7 +27,6 @@ const MOVE_TIMEOUT: Millis = Millis::seconds(300);
 /// Checking a release reads all nodes. A plan reads about this many, so in a large cluster the releases
 /// take turns.
 const NODES_PER_PLAN: usize = 5_000;
-const TURN: Millis = Millis::seconds(2);
 
 pub(super) fn plan(state: &State, draft: &mut Draft) {
     let balance = &state.balance;
@@ -54,13 +53,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
             return;
         }
     }
-    let turns = (state.loaded.len() * state.nodes.len())
-        .div_ceil(NODES_PER_PLAN)
-        .max(1);
-    if turns > 1 {
-        draft.wake(draft.now.plus(TURN));
-    }
-    let turn = (draft.now.0 / TURN.0) as usize % turns;
+    let (turn, turns) = draft.turn(state.loaded.len() * state.nodes.len(), NODES_PER_PLAN);
     let releases = || state.loaded.iter().skip(turn).step_by(turns);
     // A move shows without risk whether a node has recovered.
     for it in releases().flat_map(|(_, it)| it.bad_starts.values()) {

@@ -1,7 +1,7 @@
 //! Gives the data of a protected cluster its mirrors, replaces those that no longer serve, and
 //! decides when one takes the place of its source.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{cell::LazyCell, collections::BTreeMap, ops::Range};
 
 use super::{Draft, Observations};
 use crate::{
@@ -29,6 +29,9 @@ const BOOT_SPREAD: Millis = Millis::seconds(40);
 const RELEASE_WITHIN: Millis = Millis::seconds(15);
 /// A node that reboots in this time saves copying the data again.
 const REPLACE_LOST_AFTER: Millis = Millis::seconds(60);
+
+/// Checking that the node of a mirror could still run its users is a placement. With more mirrors, they take turns.
+const CHECKS_PER_PLAN: usize = 20;
 
 /// Rounds fail for a moment when a mirror is new, or a node restarts.
 const REPORT_FAILURE_AFTER: Millis = Millis::seconds(20);
@@ -142,10 +145,18 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
     }
     let space = observations.space();
     let handovers = handovers(state, &draft.commands);
-    for it in state.mirrors.values() {
+    let (turn, turns) = draft.turn(state.mirrors.len(), CHECKS_PER_PLAN);
+    for (index, it) in state.mirrors.values().enumerate() {
         let is_handed_over = handovers.values().any(|id| *id == it.id);
-        if let Some(step) = step(state, observations, it, &space, draft)
-            .or(is_handed_over.then_some(MirrorStep::HandOver))
+        if let Some(step) = step(
+            state,
+            observations,
+            it,
+            index % turns == turn,
+            &space,
+            draft,
+        )
+        .or(is_handed_over.then_some(MirrorStep::HandOver))
         {
             let change = ProtectionChange::Mirror {
                 id: it.id,
@@ -231,6 +242,7 @@ fn step(
     state: &State,
     observations: &Observations,
     it: &Mirror,
+    has_turn: bool,
     space: &Space,
     draft: &mut Draft,
 ) -> Option<MirrorStep> {
@@ -280,12 +292,15 @@ fn step(
     if source.is_none() || !mirrors::fits(state, it) {
         return Some(give_up(None));
     }
-    let group = VolumeGroup::of(state, state.volumes.get(&it.items.first()?.source)?);
+    let first = state.volumes.get(&it.items.first()?.source)?;
+    let group = LazyCell::new(|| VolumeGroup::of(state, first));
     let is_unsuitable = match node.lease {
         _ if node.is_rebooting() => node.is_drained_by_user(),
         Lease::Lost => draft.has_come(node.lease_since.plus(REPLACE_LOST_AFTER)),
         Lease::Ready if node.quarantined_until() <= Some(draft.now) => {
-            it.is_broken || group.mirror_refusal(node, &Space::default()).is_some()
+            it.is_broken
+                || (has_turn || node.draining)
+                    && group.mirror_refusal(node, &Space::default()).is_some()
         }
         _ => false,
     };

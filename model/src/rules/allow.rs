@@ -50,18 +50,20 @@ impl Export {
 /// Returns the exports of all environments.
 #[must_use]
 pub fn exports(state: &State) -> Vec<Export> {
-    let all = state.loaded.iter().flat_map(|(release, loaded)| {
-        let lists = loaded.manifest.allow_lists();
-        let built_in = lists.filter(|(endpoint, _)| match endpoint {
-            Endpoint::Service(_) => true,
-            Endpoint::Resource(name) => name.external_url(&loaded.variables).is_none(),
+    let all = state
+        .releases_with_allow_lists()
+        .flat_map(|(release, loaded)| {
+            let lists = loaded.manifest.allow_lists();
+            let built_in = lists.filter(|(endpoint, _)| match endpoint {
+                Endpoint::Service(_) => true,
+                Endpoint::Resource(name) => name.external_url(&loaded.variables).is_none(),
+            });
+            built_in.map(move |(endpoint, allow)| Export {
+                release: release.clone(),
+                endpoint,
+                allow: allow.to_vec(),
+            })
         });
-        built_in.map(move |(endpoint, allow)| Export {
-            release: release.clone(),
-            endpoint,
-            allow: allow.to_vec(),
-        })
-    });
     all.filter(|it| serving(state, &it.release.environment).contains(&it.release))
         .collect()
 }

@@ -71,7 +71,7 @@ fn predecessors<'a>(state: &'a State, key: &'a EnvironmentKey) -> Vec<Declaratio
         state.releases.get(id)
     };
     let last_active = || {
-        let own = state.releases.values().filter(|it| it.environment == *key);
+        let own = state.releases_of(key);
         let own = own.filter(|release| release.deactivated.is_some());
         own.max_by_key(|release| release.deactivated)
     };

@@ -79,10 +79,7 @@ pub fn item(state: &State, key: &ResourceKey) -> Result<Item, Rejection> {
 }
 
 fn newest_build<'a>(state: &'a State, key: &ResourceKey) -> Option<&'a Build> {
-    let releases = state
-        .releases
-        .values()
-        .filter(|it| it.environment == key.environment);
+    let releases = state.releases_of(&key.environment);
     let newest = releases
         .filter_map(|it| it.build.as_ref())
         .max_by_key(|id| id.index())?;

@@ -148,7 +148,7 @@ pub fn status(state: &State, environment: &Environment) -> (Status, Option<Strin
     if running.is_some_and(|it| fetched.is_none() || it.commit.as_ref() == fetched) {
         return (Status::Ready, None);
     }
-    let releases = state.releases.values().filter(|it| it.environment == *key);
+    let releases = state.releases_of(key);
     let build = releases
         .filter_map(|it| state.builds.get(it.build.as_ref()?))
         .max_by_key(|it| it.id.index());

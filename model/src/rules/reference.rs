@@ -313,7 +313,7 @@ fn only_release_of(
     let is_requested_build = |id: &BuildId| {
         *id == build.id || by_name && state.builds.get(id).is_some_and(|b| b.name == build.name)
     };
-    let releases = state.releases.values().filter(|r| r.environment == *key);
+    let releases = state.releases_of(key);
     let mut found: Vec<_> = releases
         .filter(|r| r.build.as_ref().is_some_and(is_requested_build))
         .collect();

@@ -33,7 +33,7 @@ impl<'a> Mask<'a> {
         let Some(environment) = environment.filter(|it| !it.write_only.is_empty()) else {
             return Self::default();
         };
-        let releases = state.releases.values().filter(|it| it.environment == *key);
+        let releases = state.releases_of(key);
         let all = releases
             .map(|it| &it.variables)
             .chain([&environment.variables]);

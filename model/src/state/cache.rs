@@ -3,7 +3,10 @@
 //! The cache is not replicated, and changes no result. It keeps the maps from which it was derived, and
 //! a query uses it only while the state has those very maps. Otherwise the query reads everything.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use imbl::{OrdMap, OrdSet};
 
@@ -12,11 +15,15 @@ use crate::{
     app::{
         App,
         environment::{Environment, Loaded, LoadedStatus},
+        release::Release,
         rollout::Rollout,
     },
     build::{Build, BuildStatus},
     data::{mirror::Mirror, volume::Volume},
-    ids::{AppName, BuildId, EnvironmentKey, FrontendId, LoadedKey, NodeId, ServiceName, VolumeId},
+    ids::{
+        AppName, BuildId, EnvironmentKey, FrontendId, LoadedKey, NodeId, ReleaseId, ServiceName,
+        VolumeId,
+    },
     manifest::Compute,
     maps::changes,
     process::frontend::Frontend,
@@ -25,6 +32,7 @@ use crate::{
 #[derive(Clone, Default)]
 pub(crate) struct Cache {
     releases: Arc<Releases>,
+    history: Arc<History>,
     volumes: Arc<Volumes>,
 }
 
@@ -54,6 +62,7 @@ struct Releases {
     frontends: OrdMap<FrontendId, Frontend>,
 
     with_previews: OrdSet<AppName>,
+    with_allow_lists: OrdSet<LoadedKey>,
     running_builds: OrdSet<BuildId>,
     unsettled: OrdSet<EnvironmentKey>,
     sizes: OrdMap<NodeId, Sizes>,
@@ -62,6 +71,13 @@ struct Releases {
 /// Millicores, requested bytes, GPUs, and the measured bytes of frontends that request no memory. The type
 /// is wide enough for the sum of any requests, so that a frontend can be subtracted again.
 pub(crate) type Sizes = [u128; 4];
+
+/// All releases, loaded or not. Commands change them and then query them, so a query adds the differences.
+#[derive(Clone, Default)]
+struct History {
+    releases: OrdMap<ReleaseId, Release>,
+    by_environment: OrdMap<EnvironmentKey, BTreeSet<ReleaseId>>,
+}
 
 /// It is derived again after each change.
 #[derive(Default)]
@@ -81,6 +97,9 @@ impl State {
         if self.cached_releases().is_none() {
             self.cache.releases = Arc::new(self.cache.releases.updated(self));
         }
+        if !self.cache.history.releases.ptr_eq(&self.releases) {
+            Arc::make_mut(&mut self.cache.history).update(&self.releases);
+        }
         if self.cached_volumes().is_none() {
             self.cache.volumes = Arc::new(Volumes::of(self));
         }
@@ -88,7 +107,9 @@ impl State {
 
     /// Whether the updates have led to what the state itself implies.
     pub(crate) fn is_cache_correct(&self) -> bool {
+        let is_found = |it: &Release| self.releases_of(&it.environment).any(|own| own.id == it.id);
         (self.cached_releases()).is_none_or(|it| *it == Releases::default().updated(self))
+            && self.releases.values().all(is_found)
     }
 
     /// Returns at least the environments in which the planner may have to act or to wait, in order. In a
@@ -116,6 +137,28 @@ impl State {
     pub(crate) fn apps_with_previews(&self) -> impl Iterator<Item = &App> {
         let names = self.cached_releases().map(|it| &it.with_previews);
         among(&self.apps, names).filter(|it| it.previews.is_some())
+    }
+
+    /// Returns at least the loaded releases whose manifest has `allow`, in order.
+    pub(crate) fn releases_with_allow_lists(&self) -> impl Iterator<Item = (&LoadedKey, &Loaded)> {
+        let keys = self.cached_releases().map(|it| &it.with_allow_lists);
+        let all = keys.is_none().then(|| self.loaded.iter());
+        let listed = (keys.into_iter().flatten()).filter_map(|key| self.loaded.get_key_value(key));
+        all.into_iter().flatten().chain(listed)
+    }
+
+    /// Returns the releases of an environment, in the order of their ids.
+    pub fn releases_of(&self, environment: &EnvironmentKey) -> std::vec::IntoIter<&Release> {
+        let history = &*self.cache.history;
+        let known = history
+            .by_environment
+            .get(environment)
+            .into_iter()
+            .flatten();
+        let changed = changes(&history.releases, &self.releases).map(|it| it.0);
+        let ids = BTreeSet::from_iter(known.chain(changed));
+        let all = ids.into_iter().filter_map(|id| self.releases.get(id));
+        Vec::from_iter(all.filter(|it| it.environment == *environment)).into_iter()
     }
 
     /// Returns the sum for the live frontends of a node.
@@ -187,6 +230,7 @@ impl Releases {
             rollouts: state.rollouts.clone(),
             frontends: state.frontends.clone(),
             with_previews: self.with_previews.clone(),
+            with_allow_lists: self.with_allow_lists.clone(),
             running_builds: self.running_builds.clone(),
             unsettled: self.unsettled.clone(),
             sizes: self.sizes.clone(),
@@ -199,8 +243,12 @@ impl Releases {
             include(&mut new.running_builds, id, build.is_some_and(is_running));
         }
         let environments = changes(&self.environments, &state.environments).map(|it| it.0);
-        let releases = changes(&self.loaded, &state.loaded).map(|it| &it.0.environment);
-        let mut changed = Vec::from_iter(environments.chain(releases));
+        let mut changed = Vec::from_iter(environments);
+        for (key, [_, loaded]) in changes(&self.loaded, &state.loaded) {
+            let allows = loaded.is_some_and(|it| it.manifest.allow_lists().next().is_some());
+            include(&mut new.with_allow_lists, key, allows);
+            changed.push(&key.environment);
+        }
         changed.sort();
         changed.dedup();
         let mut shares = Vec::new();
@@ -272,6 +320,29 @@ impl Releases {
                 [0, 0, 0, 0] => self.sizes.remove(&node),
                 sum => self.sizes.insert(node, sum),
             };
+        }
+    }
+}
+
+impl History {
+    fn update(&mut self, releases: &OrdMap<ReleaseId, Release>) {
+        let old = std::mem::replace(&mut self.releases, releases.clone());
+        for (id, both) in changes(&old, releases) {
+            let [before, after] = both.map(|it| it.map(|it| &it.environment));
+            if before == after {
+                continue;
+            }
+            if let Some(key) = before
+                && let Some(ids) = self.by_environment.get_mut(key)
+                && ids.remove(id)
+                && ids.is_empty()
+            {
+                self.by_environment.remove(key);
+            }
+            if let Some(key) = after {
+                let ids = self.by_environment.entry(key.clone()).or_default();
+                ids.insert(id.clone());
+            }
         }
     }
 }

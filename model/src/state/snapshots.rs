@@ -17,8 +17,7 @@ use crate::{
 };
 
 impl State {
-    /// Whether a resource is the temporary one beside which a restore replays an archive. Its own data is
-    /// never used.
+    /// Whether a restore has created a resource only to replay an archive, so that it needs no server of its own.
     #[must_use]
     pub fn is_for_replay(&self, key: &ResourceKey) -> bool {
         let restores = self.restores.values();

@@ -115,7 +115,8 @@ pub(super) struct Known {
 }
 
 impl Known {
-    /// A change of anything but the compared maps, such as a new job, takes effect after this time.
+    /// A change of anything but the compared maps, such as a new job, takes effect after this time. So does
+    /// every change of a large cluster that would survive each loss, because it changes all the time.
     const MAX_AGE: Millis = Millis::seconds(60);
 
     /// Forgets the result if it is outdated.
@@ -138,6 +139,19 @@ impl Known {
     }
 
     fn is_of(&self, state: &State) -> bool {
+        let is_harmless = |it: &Loss| {
+            it.effects
+                .iter()
+                .all(|it| it.is_temporary || it.is_accepted)
+        };
+        if state.nodes.len() > MAX_NODES
+            && self
+                .losses
+                .get()
+                .is_some_and(|it| it.iter().all(is_harmless))
+        {
+            return true;
+        }
         let old = &self.state;
         old.nodes.ptr_eq(&state.nodes)
             && old.frontends.ptr_eq(&state.frontends)

@@ -149,9 +149,9 @@ pub fn dropped_variables(
 #[must_use]
 pub fn rejected_build(before: &State, to: &Release) -> Option<String> {
     let live = live(before, before.environments.get(&to.environment)?)?;
-    let releases = before.releases.values();
-    let last = releases
-        .filter(|it| it.environment == to.environment && it.build == to.build)
+    let last = before
+        .releases_of(&to.environment)
+        .filter(|it| it.build == to.build)
         .filter(|it| it.outcome.is_some() || it.known_good_at.is_some())
         .max_by_key(|it| it.id.index())?;
     (last.outcome.is_some() && live.build != to.build).then(|| {

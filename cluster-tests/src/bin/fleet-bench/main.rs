@@ -20,7 +20,7 @@ use fleet_sim::campaign::{self, Campaign};
 use fleet_sim::contender::Contender;
 use fleet_sim::report::{self, defaults, plot, variance};
 
-/// Simulated nodes use the allocator of real ones.
+/// The load generators allocate for each request.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -85,7 +85,7 @@ fn last_good(state: &State, environment: &Environment) -> Result<ReleaseId, Reje
         true => a.build == b.build && a.variables == b.variables,
         false => a.id == b.id,
     };
-    let all = || state.releases.values().filter(|r| r.environment == *key);
+    let all = || state.releases_of(key);
     // If a release was rolled back, also skip earlier releases with the same build and variables.
     let was_rolled_back_later = |release: &Release| {
         all().any(|later| {

@@ -39,7 +39,7 @@ impl Principal<'_> {
         let Some((build, owner)) = build.and_then(|it| Some((it, it.owner()?))) else {
             return Ok(());
         };
-        let mut releases = state.releases.values().filter(|it| it.environment == *key);
+        let mut releases = state.releases_of(key);
         // `apply` rejects the release of another app as unknown, which reveals nothing about it.
         if build.app != key.app
             || self.allows(&need_to_read(build))

@@ -22,8 +22,7 @@ use super::{
 use crate::{context::CommandOutcome, errors::rejected};
 
 pub(super) fn add_deploy_warnings(state: &State, receipt: &mut v1::Receipt) {
-    let mut releases = state.releases.values();
-    let release = releases.find(|release| release.id.as_str() == receipt.release_id);
+    let release = ReleaseId::parse(&receipt.release_id).and_then(|id| state.releases.get(&id));
     let warnings = release.and_then(|release| {
         let build = state.builds.get(release.build.as_ref()?)?;
         let mut all = fleet_manifest::deploy_warnings(build, &release.variables);
@@ -56,7 +55,7 @@ impl Releases for Api {
             resolve::existing_environment(&state, &request.app, &request.environment)?;
         let key = &environment.key;
         // `sort_key` puts the newest release first.
-        let releases = state.releases.values().filter(|r| r.environment == *key);
+        let releases = state.releases_of(key);
         let rows = releases.map(|record| {
             let age = page::key(u64::MAX - record.created.0);
             let sort_key = format!("{age}{}", record.id);

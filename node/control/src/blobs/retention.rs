@@ -16,7 +16,10 @@ use fleet_model::{
 };
 use tokio::{sync::watch, time::sleep};
 
-use crate::context::{Context, periodic::RETRY_DELAY};
+use crate::context::{
+    Context,
+    periodic::{RETRY_DELAY, paced},
+};
 
 /// The shortest time between two cleanups. Each cleanup reads all builds and releases.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
@@ -33,18 +36,24 @@ pub(crate) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
     let mut objects = BTreeSet::new();
     loop {
         let state = context.local_state();
-        let referenced = copies::referenced(&state);
-        objects.retain(|digest| referenced.contains(digest) || context.blobs.has(digest));
-        let needs_cleanup =
-            !retention.expired(&state).is_empty() || !objects.is_subset(&referenced);
-        objects.extend(referenced);
+        let (needs_cleanup, pause) = paced(MIN_INTERVAL, || {
+            let referenced = copies::referenced(&state);
+            objects.retain(|digest| referenced.contains(digest) || context.blobs.has(digest));
+            let needs_cleanup =
+                !retention.expired(&state).is_empty() || !objects.is_subset(&referenced);
+            objects.extend(referenced);
+            needs_cleanup
+        });
         // Use a quorum read, because a node that is behind would delete objects that newer builds
         // use.
         if needs_cleanup && let Ok(confirmed) = context.quorum_read().await {
             delete_builds(&context, &confirmed, &mut retention).await;
             delete_objects(&context, &objects - &copies::referenced(&confirmed)).await;
         }
-        sleep(MIN_INTERVAL).await;
+        tokio::select! {
+            _ = stopped.changed() => return,
+            () = sleep(pause) => {}
+        }
         let changed = |new: &State| {
             !new.builds.ptr_eq(&state.builds)
                 || !new.releases.ptr_eq(&state.releases)

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use fleet_local::clock::thread_time;
 use fleet_model::{State, Time};
 use tokio::sync::watch;
 
@@ -13,6 +14,14 @@ pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The longest sleep while waiting for the next run. It is limited because the clock can be
 /// changed, and the machine can be suspended.
 const MAX_SLEEP: Duration = Duration::from_secs(20);
+
+/// Runs `scan`, and returns the pause before the next one. That grows with the cluster, so that the scans take
+/// about a hundredth of a core.
+pub(crate) fn paced<T>(shortest: Duration, scan: impl FnOnce() -> T) -> (T, Duration) {
+    let (began, result) = (thread_time(), scan());
+    let pause = 100 * thread_time().saturating_sub(began);
+    (result, pause.clamp(shortest, Duration::from_secs(15)))
+}
 
 /// Runs `task` on a schedule while this node is the leader. `next_run_at` returns the time of the
 /// next run, or `None` if no run is scheduled. `task` gets a state that a quorum has confirmed, and

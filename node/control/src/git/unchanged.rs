@@ -37,7 +37,7 @@ impl Baseline {
             .get(&key.name)
             .filter(|it| it.branch == *branch)?;
         let environment = state.environments.get(key)?;
-        let releases = state.releases.values().filter(|it| it.environment == *key);
+        let releases = state.releases_of(key);
         let newest = releases
             .filter_map(|it| state.builds.get(it.build.as_ref()?))
             .filter(|it| !it.step_failed())

@@ -243,9 +243,11 @@ impl Archiver {
             )
             .await?;
         // After this commit, the standby has the end of the backup, so a fail-over forks later.
-        let ended = self.server.switch().await?.time;
+        let switched = self.server.switch().await?.time;
         // Times are shown in whole seconds, and the first one shown must work.
-        let ended = Time(ended.0 - ended.0 % 1000).plus(Millis::seconds(1));
+        let ended = Time(switched.0 - switched.0 % 1000).plus(Millis::seconds(1));
+        // The commit starts a round, which would have to be repeated if it came before that time.
+        sleep(ended.since(switched).into()).await;
         self.commit(ArchiveStep::AddBase(Base { name, ended }))
             .await
     }

@@ -20,7 +20,11 @@ use futures::{StreamExt as _, future::OptionFuture, stream};
 use tokio::time::{sleep, timeout};
 use tonic::{Response, Status, transport::Channel};
 
-use crate::context::{Context, periodic::RETRY_DELAY, tunnels::Connected};
+use crate::context::{
+    Context,
+    periodic::{RETRY_DELAY, paced},
+    tunnels::Connected,
+};
 
 /// The shortest time between two checks for changed settings. Each check reads all environments.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
@@ -54,10 +58,11 @@ async fn distribute(context: &Context) {
             sleep(RETRY_DELAY).await;
             continue;
         };
-        let old = std::mem::replace(&mut current, settings(context, &state));
+        let (new, pause) = paced(MIN_INTERVAL, || settings(context, &state));
+        let old = std::mem::replace(&mut current, new);
         let connected = tunnels.borrow_and_update().clone();
         up_to_date = update(&connected, &up_to_date, &old, &current).await;
-        sleep(MIN_INTERVAL).await;
+        sleep(pause).await;
         if old != current {
             crate::sessions::pause_after(connected.len()).await;
         }

@@ -2,13 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use crate::context::Context;
+use crate::context::{Context, periodic::paced};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// In a large cluster, it pauses so many times as long as it has worked.
-const IDLE_FACTOR: u32 = 100;
 
 pub(crate) async fn run(context: Arc<Context>) {
     context.while_leader(|| record(&context)).await;
@@ -16,12 +14,8 @@ pub(crate) async fn run(context: Arc<Context>) {
 
 async fn record(context: &Context) {
     loop {
-        let start = Instant::now();
-        let commands = context
-            .observations
-            .memory()
-            .plan(&context.local_state(), context.now());
-        let pause = (IDLE_FACTOR * start.elapsed()).clamp(INTERVAL, 15 * INTERVAL);
+        let (state, reports) = (context.local_state(), context.observations.memory());
+        let (commands, pause) = paced(INTERVAL, move || reports.plan(&state, context.now()));
         for command in commands {
             if let Err(error) = context.propose(&command).await {
                 tracing::info!(%error, "cannot record the measured memory");

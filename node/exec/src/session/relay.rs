@@ -27,6 +27,8 @@ const DRAIN_TIME: Duration = Duration::from_secs(1);
 const DRAIN_BYTES: usize = 1 << 20;
 /// The capacity of the pipes of a compressed stream. It must not exceed [`DRAIN_BYTES`].
 const BULK_BYTES: usize = DRAIN_BYTES;
+/// It runs beside a database, and one thread at the default level would limit the speed of a base backup.
+const COMPRESSION_LEVEL: i32 = 1;
 
 /// Returns a pipe whose content is copied to `stdin`. Closing either one closes the other.
 pub(super) fn input(stdin: OwnedFd) -> io::Result<OwnedFd> {
@@ -70,7 +72,7 @@ pub(super) fn output(source: OwnedFd, pidfd: OwnedFd, compresses: bool) -> io::R
     if compresses {
         enlarge(&source);
         enlarge(&writer);
-        let mut encoder = zstd::Encoder::new(writer, zstd::DEFAULT_COMPRESSION_LEVEL)?;
+        let mut encoder = zstd::Encoder::new(writer, COMPRESSION_LEVEL)?;
         thread::Builder::new().spawn(move || {
             copy_output(&source, &pidfd, &mut encoder)?;
             encoder.finish().map(drop)

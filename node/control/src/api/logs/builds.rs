@@ -23,7 +23,7 @@ pub(super) fn releases_with_builds<'a>(
     state: &'a State,
     key: &'a EnvironmentKey,
 ) -> impl Iterator<Item = (&'a Release, &'a Build)> {
-    let releases = state.releases.values().filter(|r| r.environment == *key);
+    let releases = state.releases_of(key);
     releases.filter_map(|release| Some((release, state.builds.get(release.build.as_ref()?)?)))
 }
 

@@ -62,5 +62,10 @@ fn instructions(program: &str, arguments: &[String]) -> Result<u64> {
         anyhow::Ok(digits.replace(',', "").parse::<u64>()?)
     };
     // A run without rounds measures the setup.
-    Ok(count(ROUNDS)?.saturating_sub(count(0)?) / u64::from(ROUNDS))
+    let (all, setup) = std::thread::scope(|scope| {
+        let setup = scope.spawn(|| count(0));
+        (count(ROUNDS), setup.join())
+    });
+    let setup = setup.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    Ok(all?.saturating_sub(setup?) / u64::from(ROUNDS))
 }

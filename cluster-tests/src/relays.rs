@@ -34,19 +34,24 @@ pub(crate) fn start(dir: &Path, ports: &PortBlock, receiver: u16) -> Result<[Kil
         dir.join("both.pem"),
         certificates_to_pem([certificate.der()]) + &key,
     )?;
-    let start = |file: &str, from: &str, to: &str| {
-        std::fs::write(
-            dir.join(file),
-            format!("{HAPROXY}    bind {from}\n    server next {to}\n"),
-        )?;
-        let mut haproxy = Command::new(installed("haproxy").context("haproxy is not installed")?);
-        anyhow::Ok(KillOnDrop(
-            haproxy.args(["-db", "-f", file]).current_dir(dir).spawn()?,
-        ))
-    };
     let between = format!("{} {MUTUAL_TLS}", ports.https());
     Ok([
-        start("server.cfg", &between, &format!("127.0.0.1:{receiver}"))?,
-        start("client.cfg", &ports.http().to_string(), &between)?,
+        relay(
+            dir,
+            "server.cfg",
+            &between,
+            &format!("127.0.0.1:{receiver}"),
+        )?,
+        relay(dir, "client.cfg", &ports.http().to_string(), &between)?,
     ])
+}
+
+/// Starts one haproxy, whose settings are written to `file`.
+pub(crate) fn relay(dir: &Path, file: &str, from: &str, to: &str) -> Result<KillOnDrop> {
+    let settings = format!("{HAPROXY}    bind {from}\n    server next {to}\n");
+    std::fs::write(dir.join(file), settings)?;
+    let mut haproxy = Command::new(installed("haproxy").context("haproxy is not installed")?);
+    Ok(KillOnDrop(
+        haproxy.args(["-db", "-f", file]).current_dir(dir).spawn()?,
+    ))
 }

@@ -407,3 +407,26 @@ fn the_remembered_losses_of_nodes_follow_a_change_at_once() {
     it.pass(10);
     assert!(stops(&it));
 }
+
+#[test]
+fn a_large_cluster_is_found_unprotected_within_a_minute_and_protected_at_once() {
+    let mut it = Watched {
+        fleet: Fleet::latest(51, &[("web", count(2, |_| {}))]),
+        ..Watched::new()
+    };
+    it.fleet.checked.state.cluster.is_protected = true;
+    let stops = |it: &Watched| {
+        let problem = it.listed(Kind::Unprotected);
+        problem.is_some_and(|it| it.detail.contains("web stops and cannot be replaced"))
+    };
+    it.pass(10);
+    assert!(!stops(&it));
+    for number in 2..=51 {
+        it.fleet.commit(drain(it.fleet.node(number), true));
+    }
+    it.fleet.settle();
+    it.pass(60);
+    assert!(stops(&it), "{:?}", it.listed(Kind::Unprotected));
+    it.fleet.commit(drain(it.fleet.node(2), false));
+    assert!(!stops(&it));
+}

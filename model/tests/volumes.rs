@@ -10,7 +10,10 @@ use fleet_model::{
         Code, EnvironmentOptions, JobCommand, KeptCommand, NodeChange, Setting, SnapshotCommand,
         VolumeCommand,
     },
-    data::volume::{NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY, SHARED_DIRECTORY, Volume},
+    data::mirror::MIRROR_CAPABILITY,
+    data::volume::{
+        COPY_CAPABILITY, NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY, SHARED_DIRECTORY, Volume,
+    },
     manifest::{Manifest, Run, Service, ServiceMount, Storage},
     plan::plan,
     process::assignment::{MountSource, PRIVILEGED_CAPABILITY, VOLUMES_CAPABILITY},
@@ -470,4 +473,32 @@ fn a_config_that_is_set_overrides_the_manifest() {
         let file = MountSource::File(expected.as_bytes().into());
         assert_eq!(sources(&fleet, &fleet.healthy("web")[0]), [file]);
     }
+}
+
+#[test]
+fn many_mirrors_take_turns_to_leave_an_unsuitable_node() {
+    let mut fleet = cluster();
+    for number in 1..=3 {
+        set_capabilities(&mut fleet, number, &[COPY_CAPABILITY, MIRROR_CAPABILITY]);
+    }
+    let names = Vec::from_iter((0..24).map(|it| format!("s{it}")));
+    let services = names.iter().map(|it| (it.as_str(), with_volumes(1, &[it])));
+    deploy(&mut fleet, "bbbb222", &Vec::from_iter(services));
+    // The command would need the private network.
+    fleet.checked.state.cluster.is_protected = true;
+    fleet.settle();
+    assert_eq!(fleet.checked.state.mirrors.len(), names.len());
+
+    let on_third = |fleet: &Fleet| {
+        let state = &fleet.checked.state;
+        let mirrors = state.volumes.keys().filter_map(|it| state.mirror_of(*it));
+        mirrors
+            .filter(|it| it.node(state).unwrap().id == fleet.node(3))
+            .count()
+    };
+    assert!(on_third(&fleet) > 1);
+    set_capabilities(&mut fleet, 3, &[COPY_CAPABILITY]);
+    // Each replacement changes the order of the mirrors, and so their turns.
+    fleet.advance(20);
+    assert_eq!(on_third(&fleet), 0);
 }

@@ -41,6 +41,8 @@ pub async fn measure(print: impl Fn(&str)) -> Result<()> {
     let mut rows = vec![("without fleet".to_owned(), Client::Process(plain.url(0)))];
     let ports = PortBlock::reserve()?;
     let _relays = relays::start(cluster.path(), &ports, plain.port(0))?;
+    let (single, server) = (ports.spare(), format!("127.0.0.1:{}", plain.port(0)));
+    let _relay = relays::relay(cluster.path(), "single.cfg", &single.to_string(), &server)?;
     for (title, index) in [
         ("the primary's", roles.primary),
         ("a third", 3 - roles.primary - roles.standby),
@@ -59,14 +61,14 @@ pub async fn measure(print: impl Fn(&str)) -> Result<()> {
             Client::Process(url),
         ));
     }
-    let url = format!(
-        "postgres://postgres@{}/postgres?sslmode=disable",
-        ports.http()
-    );
-    rows.push((
-        "without fleet, two haproxy relays".to_owned(),
-        Client::Process(url),
-    ));
+    // With one relay, the server does the work of the second one: a design with one gateway could not be faster.
+    for (title, address, tls) in [
+        ("two haproxy relays", ports.http(), "disable"),
+        ("one haproxy relay", single, "require"),
+    ] {
+        let url = format!("postgres://postgres@{address}/postgres?sslmode={tls}");
+        rows.push((format!("without fleet, {title}"), Client::Process(url)));
+    }
     for (_, client) in &rows[..2] {
         client.pgbench(&database, "--initialize --scale=10").await?;
     }

@@ -486,7 +486,11 @@ fn many_mirrors_take_turns_to_leave_an_unsuitable_node() {
     deploy(&mut fleet, "bbbb222", &Vec::from_iter(services));
     // The command would need the private network.
     fleet.checked.state.cluster.is_protected = true;
-    fleet.settle();
+    // A plan begins one mirror.
+    for _ in &names {
+        let planned = plan(&fleet.checked.state, &fleet.observations, fleet.now);
+        planned.commands.into_iter().for_each(|it| fleet.commit(it));
+    }
     assert_eq!(fleet.checked.state.mirrors.len(), names.len());
 
     let on_third = |fleet: &Fleet| {

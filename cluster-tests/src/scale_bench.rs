@@ -146,7 +146,7 @@ async fn deploys(large: &LargeCluster) -> Result<String> {
     all.sort_by_key(|it| it.time);
     let it = all[DEPLOYS / 2];
     Ok(format!(
-        "{:.0?}; bytes to workers {}, ingresses {} in {} messages, gateways {}",
+        "{:.2?}; bytes to workers {}, ingresses {} in {} messages, gateways {}",
         it.time,
         it.orders.bytes + it.log_settings.bytes,
         it.routes.bytes,

@@ -429,6 +429,16 @@ impl<'a> Placer<'a> {
         }
     }
 
+    /// Leaves a node out, also from the refusals.
+    fn without(mut self, node: NodeId) -> Self {
+        if let Some(position) = self.position(node) {
+            self.nodes.remove(position);
+            self.loads.remove(position);
+            self.zones.take();
+        }
+        self
+    }
+
     fn position(&self, node: NodeId) -> Option<usize> {
         self.loads.binary_search_by_key(&node, |it| it.node).ok()
     }

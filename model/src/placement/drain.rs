@@ -215,7 +215,7 @@ fn wait_reason(state: &State, frontend: &Frontend) -> WaitReason {
     }
     let mut placer = Placer::of(state, state.now);
     if !placement::must_leave(state, frontend) {
-        placer.nodes.retain(|node| node.id != frontend.node);
+        placer = placer.without(frontend.node);
     }
     let Err(refusals) = placer.place(&frontend.loaded, &frontend.service) else {
         return WaitReason::Waiting;

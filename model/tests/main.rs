@@ -33,6 +33,7 @@ mod git;
 mod guards;
 mod jobs;
 mod liveness;
+mod mirrors;
 mod nodes;
 mod notes;
 mod planned_exits;

@@ -10,10 +10,7 @@ use fleet_model::{
         Code, EnvironmentOptions, JobCommand, KeptCommand, NodeChange, Setting, SnapshotCommand,
         VolumeCommand,
     },
-    data::mirror::MIRROR_CAPABILITY,
-    data::volume::{
-        COPY_CAPABILITY, NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY, SHARED_DIRECTORY, Volume,
-    },
+    data::volume::{NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY, SHARED_DIRECTORY, Volume},
     manifest::{Manifest, Run, Service, ServiceMount, Storage},
     plan::plan,
     process::assignment::{MountSource, PRIVILEGED_CAPABILITY, VOLUMES_CAPABILITY},
@@ -36,7 +33,7 @@ pub fn cluster() -> Fleet {
 }
 
 /// Gives the node with this number (from 1) these capabilities, plus those for volumes and jobs.
-fn set_capabilities(fleet: &mut Fleet, number: usize, capabilities: &[&str]) {
+pub fn set_capabilities(fleet: &mut Fleet, number: usize, capabilities: &[&str]) {
     let capability = |name: &&str| Capability {
         name: (*name).to_owned(),
         enforced: true,
@@ -62,7 +59,7 @@ pub fn with_mounts(mut service: Service, storage: &[Storage]) -> Service {
     service
 }
 
-fn with_volumes(frontends: u32, volumes: &[&str]) -> Service {
+pub fn with_volumes(frontends: u32, volumes: &[&str]) -> Service {
     let volumes = volumes.iter().map(|name| Storage::Volume((*name).into()));
     with_mounts(count(frontends, |_| {}), &volumes.collect::<Vec<_>>())
 }
@@ -71,7 +68,7 @@ fn with_shared_volume(frontends: u32) -> Service {
     with_mounts(count(frontends, |_| {}), &[Storage::Shared("media".into())])
 }
 
-fn deploy(fleet: &mut Fleet, name: &str, services: &[(&str, Service)]) {
+pub fn deploy(fleet: &mut Fleet, name: &str, services: &[(&str, Service)]) {
     fleet.promote(name, services);
     finish(fleet);
     assert_eq!(fleet.active(), name);
@@ -473,36 +470,4 @@ fn a_config_that_is_set_overrides_the_manifest() {
         let file = MountSource::File(expected.as_bytes().into());
         assert_eq!(sources(&fleet, &fleet.healthy("web")[0]), [file]);
     }
-}
-
-#[test]
-fn many_mirrors_take_turns_to_leave_an_unsuitable_node() {
-    let mut fleet = cluster();
-    for number in 1..=3 {
-        set_capabilities(&mut fleet, number, &[COPY_CAPABILITY, MIRROR_CAPABILITY]);
-    }
-    let names = Vec::from_iter((0..24).map(|it| format!("s{it}")));
-    let services = names.iter().map(|it| (it.as_str(), with_volumes(1, &[it])));
-    deploy(&mut fleet, "bbbb222", &Vec::from_iter(services));
-    // The command would need the private network.
-    fleet.checked.state.cluster.is_protected = true;
-    // A plan begins one mirror.
-    for _ in &names {
-        let planned = plan(&fleet.checked.state, &fleet.observations, fleet.now);
-        planned.commands.into_iter().for_each(|it| fleet.commit(it));
-    }
-    assert_eq!(fleet.checked.state.mirrors.len(), names.len());
-
-    let on_third = |fleet: &Fleet| {
-        let state = &fleet.checked.state;
-        let mirrors = state.volumes.keys().filter_map(|it| state.mirror_of(*it));
-        mirrors
-            .filter(|it| it.node(state).unwrap().id == fleet.node(3))
-            .count()
-    };
-    assert!(on_third(&fleet) > 1);
-    set_capabilities(&mut fleet, 3, &[COPY_CAPABILITY]);
-    // Each replacement changes the order of the mirrors, and so their turns.
-    fleet.advance(20);
-    assert_eq!(on_third(&fleet), 0);
 }

@@ -40,7 +40,6 @@ pub(crate) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
             _ => Instant::now(),
         };
         leader_since = Some((term, since));
-        let nodes = state.borrow().nodes.clone();
         let pending = step(&context, since).await;
         let pause = if pending {
             PENDING_INTERVAL
@@ -50,7 +49,7 @@ pub(crate) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
         tokio::select! {
             _ = stopped.changed() => return,
             _ = leadership.changed() => {}
-            changed = state.wait_for(|it| !it.nodes.ptr_eq(&nodes)) => if changed.is_err() { return },
+            changed = state.changed() => if changed.is_err() { return },
             () = tokio::time::sleep(pause) => {}
         }
     }

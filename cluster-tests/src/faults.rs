@@ -10,7 +10,7 @@ use crate::node::Node;
 use crate::process::{self, Process, Role};
 use crate::wait;
 
-/// Prints the time to recovery, for the table in docs/benchmarks.md. No test asserts it.
+/// Prints the time to recovery. No test asserts it.
 #[allow(clippy::print_stderr, reason = "part of a test's output")]
 pub fn print_recovery(fault: &str, since: Instant) {
     eprintln!("recovery: {fault}: {:.1} s", since.elapsed().as_secs_f64());

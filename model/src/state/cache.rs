@@ -1,7 +1,8 @@
 //! Answers to queries that would otherwise read all environments, frontends or volumes.
 //!
 //! The cache is not replicated, and changes no result. It keeps the maps from which it was derived, and
-//! a query uses it only while the state has those very maps. Otherwise the query reads everything.
+//! a query uses it only while the state has those very maps. Otherwise the query reads everything, or
+//! for the releases of an environment, the differences.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -8,24 +8,19 @@ mod frontends;
 pub(crate) mod jobs;
 pub(crate) mod mirrors;
 pub(crate) mod moves;
+mod placer;
 mod ranks;
 pub(crate) mod resources;
 mod sizes;
 mod spare;
 pub(crate) mod volumes;
 
-use std::{
-    cell::OnceCell,
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-};
-
-use fleet_storage::Disk;
+use std::cmp::Reverse;
 
 pub(crate) use self::frontends::Effort;
+pub use self::placer::Placer;
 use self::{
     capacity::{Fit, Requested},
-    sizes::Space,
     volumes::VolumeNeeds,
 };
 use crate::{
@@ -42,38 +37,6 @@ use crate::{
     process::frontend::Frontend,
     rules::report::Refusal,
 };
-
-/// Counts what runs on each node, including the placements that this `Placer` has made.
-#[derive(Debug)]
-pub struct Placer<'a> {
-    state: &'a State,
-    now: Time,
-    /// In id order.
-    nodes: Vec<&'a Node>,
-    /// One for each of `nodes`.
-    loads: Vec<Load>,
-    /// The positions in `nodes` of the nodes of each zone.
-    zones: OnceCell<BTreeMap<Option<&'a str>, Vec<usize>>>,
-    full_disks: BTreeSet<NodeId>,
-    /// The nodes whose room is promised to a frontend of a higher rank.
-    excluded: BTreeSet<NodeId>,
-    space: Space,
-    /// The placements that this `Placer` has made.
-    placed: BTreeMap<(LoadedKey, ServiceName), Vec<NodeId>>,
-    may_overcommit: bool,
-    /// Whether the frontends of other environments count as absent.
-    counts_only_production: bool,
-}
-
-/// What a node runs.
-#[derive(Debug)]
-struct Load {
-    node: NodeId,
-    /// Frontends, jobs and resources.
-    processes: u32,
-    /// Computed when the node is first considered for a process with requests.
-    requested: OnceCell<Requested>,
-}
 
 /// A possible node for a new frontend.
 struct Candidate<'a> {
@@ -399,105 +362,6 @@ fn images<'a>(state: &'a State, loaded: &LoadedKey, service: &ServiceName) -> Ve
         .into_iter()
         .flat_map(|build| build.images_of(service))
         .collect()
-}
-
-impl<'a> Placer<'a> {
-    #[must_use]
-    pub fn of(state: &'a State, now: Time) -> Self {
-        let mut counts = state.frontends_per_node();
-        let of_jobs = state.jobs.active().filter_map(|job| job.node);
-        for node in of_jobs.chain(state.resource_processes().map(|(_, it)| it.node)) {
-            *counts.entry(node).or_default() += 1;
-        }
-        let load = |&node: &NodeId| Load {
-            node,
-            processes: counts.get(&node).copied().unwrap_or(0),
-            requested: OnceCell::new(),
-        };
-        Self {
-            state,
-            now,
-            nodes: state.nodes.values().collect(),
-            loads: state.nodes.keys().map(load).collect(),
-            zones: OnceCell::new(),
-            full_disks: BTreeSet::new(),
-            excluded: BTreeSet::new(),
-            space: Space::default(),
-            placed: BTreeMap::new(),
-            may_overcommit: false,
-            counts_only_production: false,
-        }
-    }
-
-    /// Leaves a node out, also from the refusals.
-    fn without(mut self, node: NodeId) -> Self {
-        if let Some(position) = self.position(node) {
-            self.nodes.remove(position);
-            self.loads.remove(position);
-            self.zones.take();
-        }
-        self
-    }
-
-    fn position(&self, node: NodeId) -> Option<usize> {
-        self.loads.binary_search_by_key(&node, |it| it.node).ok()
-    }
-
-    /// Lets a service that [`is_down`] start on the node with its data. Checks and predictions do
-    /// not count on that.
-    pub(crate) fn overcommitting(mut self) -> Self {
-        self.may_overcommit = true;
-        self
-    }
-
-    /// For predictions about production, which can take the room of the other environments.
-    pub(crate) fn for_production(mut self) -> Self {
-        self.counts_only_production = true;
-        self
-    }
-
-    /// Places nothing more on a node.
-    pub(crate) fn exclude(&mut self, node: NodeId) {
-        self.excluded.insert(node);
-    }
-
-    /// Makes these nodes the last choice.
-    pub(crate) fn avoiding(mut self, full_disks: &BTreeSet<NodeId>) -> Self {
-        self.full_disks.clone_from(full_disks);
-        self
-    }
-
-    /// Prefers nodes that can reserve the size of a new volume.
-    pub(crate) fn with_disks(mut self, disks: &BTreeMap<NodeId, Disk>) -> Self {
-        self.space = Space::of(self.state, disks);
-        self
-    }
-
-    fn fits(&self, node: &Node, request: Compute) -> Fit {
-        if request == Compute::default() {
-            return Fit::ALL;
-        }
-        self.requested_on(node.id).has_capacity(node, request)
-    }
-
-    fn requested_on(&self, node: NodeId) -> Requested {
-        let is_production = |it: &Frontend| self.state.is_production(&it.loaded.environment);
-        let sum = || {
-            let mut sum = match self.counts_only_production {
-                true => Requested::counting(self.state, node, is_production),
-                false => Requested::on(self.state, node),
-            };
-            // Frontends without data are replaced first, but only they can run elsewhere.
-            for group in mirrors::arriving(self.state, node) {
-                group
-                    .desired_requests()
-                    .for_each(|(request, bytes)| sum.add_sized(request, bytes));
-            }
-            sum
-        };
-        self.position(node)
-            .map_or_else(sum, |it| *self.loads[it].requested.get_or_init(sum))
-    }
 }
 
 /// Returns the sum of the weights of the matching affinity labels. Higher sums sort first.

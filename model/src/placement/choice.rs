@@ -75,7 +75,7 @@ impl Placer<'_> {
     ) -> Result<NodeId, Vec<Refusal>> {
         let refusal = |node: &Node| refusal(node, self.fits(node, demand.compute));
         let rank = |node: &Node| (self.disk_rank(node, demand), rank(self, node));
-        let node = choose(self.nodes.iter().copied(), refusal, rank)?.id;
+        let node = choose(self.nodes(), refusal, rank)?.id;
         self.reserve(node, demand);
         Ok(node)
     }

@@ -49,7 +49,7 @@ struct Score {
     total: u32,
     /// The node would have to download the artefact.
     must_download: bool,
-    /// The position in [`Placer::nodes`], which is in id order.
+    /// The position in [`Placer::loads`], which is in id order.
     node: usize,
 }
 
@@ -114,7 +114,7 @@ impl<'a> Placer<'a> {
         while chosen.len() < count
             && let Some((zone, score)) = take_best(&mut zones)
         {
-            let node = self.nodes[score.node];
+            let node = self.loads[score.node].node;
             // Check the volumes first, so that the other reasons count only nodes that can mount them.
             if let Some(why) = needs.refusal(node) {
                 refusals.push(why);
@@ -184,8 +184,7 @@ impl<'a> Placer<'a> {
         refusals.iter().find(|it| it.why == super::NO_MEMORY)?;
         let needed_bytes = capacity::expected_bytes(self.state, key, service)?;
         let ready = self
-            .nodes
-            .iter()
+            .nodes()
             .filter(|it| it.lease == Lease::Ready && !it.draining);
         let lacks = ready.map(|it| self.requested_on(it.id).shortage(it, needed_bytes));
         Some(Shortage {
@@ -215,7 +214,7 @@ impl<'a> Placer<'a> {
         let release = state.loaded.get(loaded);
         let build = release.and_then(|it| state.builds.get(&it.build));
         // For each node: the frontends of the service, and whether it has the artefact.
-        let mut present = vec![(0, false); self.nodes.len()];
+        let mut present = vec![(0, false); self.loads.len()];
         let replicas = build.into_iter().flat_map(|it| &it.replicas);
         let frontends = state.frontends_of(loaded).map(|it| {
             let counts = it.service == *service && it.desired != Desired::Stop;
@@ -231,7 +230,8 @@ impl<'a> Placer<'a> {
             }
         }
         let score = |&position: &usize| {
-            let (node, (on_node, has_artefact)) = (self.nodes[position], present[position]);
+            let (load, (on_node, has_artefact)) = (&self.loads[position], present[position]);
+            let node = load.node;
             Reverse(Score {
                 lacks_data: !needs.is_tied_to(node),
                 shortage: 0,
@@ -240,7 +240,7 @@ impl<'a> Placer<'a> {
                 affinity: affinity(spec, node),
                 in_zone: 0,
                 on_node,
-                total: self.loads[position].processes,
+                total: load.processes,
                 must_download: !has_artefact,
                 node: position,
             })
@@ -258,7 +258,7 @@ impl<'a> Placer<'a> {
     fn zones(&self) -> &BTreeMap<Option<&'a str>, Vec<usize>> {
         self.zones.get_or_init(|| {
             let mut zones = BTreeMap::<_, Vec<_>>::new();
-            for (position, &node) in self.nodes.iter().enumerate() {
+            for (position, node) in self.nodes().enumerate() {
                 zones.entry(node.zone()).or_default().push(position);
             }
             zones

@@ -41,7 +41,7 @@ impl Placer<'_> {
                 })
         };
         left == 0
-            || self.nodes.iter().filter(|it| accepts_all(it)).any(|node| {
+            || self.nodes().filter(|it| accepts_all(it)).any(|node| {
                 let mut sum = self.requested_on(node.id);
                 while left > 0
                     && sum.has_capacity(node, request) == Fit::ALL

@@ -33,7 +33,7 @@ use crate::{
 #[derive(Clone, Default)]
 pub(crate) struct Cache {
     releases: Arc<Releases>,
-    history: Arc<History>,
+    release_index: Arc<ReleaseIndex>,
     volumes: Arc<Volumes>,
 }
 
@@ -75,7 +75,7 @@ pub(crate) type Sizes = [u128; 4];
 
 /// All releases, loaded or not. Commands change them and then query them, so a query adds the differences.
 #[derive(Clone, Default)]
-struct History {
+struct ReleaseIndex {
     releases: OrdMap<ReleaseId, Release>,
     by_environment: OrdMap<EnvironmentKey, BTreeSet<ReleaseId>>,
 }
@@ -98,8 +98,8 @@ impl State {
         if self.cached_releases().is_none() {
             self.cache.releases = Arc::new(self.cache.releases.updated(self));
         }
-        if !self.cache.history.releases.ptr_eq(&self.releases) {
-            Arc::make_mut(&mut self.cache.history).update(&self.releases);
+        if !self.cache.release_index.releases.ptr_eq(&self.releases) {
+            Arc::make_mut(&mut self.cache.release_index).update(&self.releases);
         }
         if self.cached_volumes().is_none() {
             self.cache.volumes = Arc::new(Volumes::of(self));
@@ -108,9 +108,10 @@ impl State {
 
     /// Whether the updates have led to what the state itself implies.
     pub(crate) fn is_cache_correct(&self) -> bool {
-        let is_found = |it: &Release| self.releases_of(&it.environment).any(|own| own.id == it.id);
+        let (kept, mut derived) = (&*self.cache.release_index, ReleaseIndex::default());
+        derived.update(&kept.releases);
         (self.cached_releases()).is_none_or(|it| *it == Releases::default().updated(self))
-            && self.releases.values().all(is_found)
+            && kept.by_environment == derived.by_environment
     }
 
     /// Returns at least the environments in which the planner may have to act or to wait, in order. In a
@@ -143,20 +144,14 @@ impl State {
     /// Returns at least the loaded releases whose manifest has `allow`, in order.
     pub(crate) fn releases_with_allow_lists(&self) -> impl Iterator<Item = (&LoadedKey, &Loaded)> {
         let keys = self.cached_releases().map(|it| &it.with_allow_lists);
-        let all = keys.is_none().then(|| self.loaded.iter());
-        let listed = (keys.into_iter().flatten()).filter_map(|key| self.loaded.get_key_value(key));
-        all.into_iter().flatten().chain(listed)
+        entries_among(&self.loaded, keys)
     }
 
     /// Returns the releases of an environment, in the order of their ids.
     pub fn releases_of(&self, environment: &EnvironmentKey) -> std::vec::IntoIter<&Release> {
-        let history = &*self.cache.history;
-        let known = history
-            .by_environment
-            .get(environment)
-            .into_iter()
-            .flatten();
-        let changed = changes(&history.releases, &self.releases).map(|it| it.0);
+        let index = &*self.cache.release_index;
+        let known = index.by_environment.get(environment).into_iter().flatten();
+        let changed = changes(&index.releases, &self.releases).map(|it| it.0);
         let ids = BTreeSet::from_iter(known.chain(changed));
         let all = ids.into_iter().filter_map(|id| self.releases.get(id));
         Vec::from_iter(all.filter(|it| it.environment == *environment)).into_iter()
@@ -325,7 +320,7 @@ impl Releases {
     }
 }
 
-impl History {
+impl ReleaseIndex {
     fn update(&mut self, releases: &OrdMap<ReleaseId, Release>) {
         let old = std::mem::replace(&mut self.releases, releases.clone());
         for (id, both) in changes(&old, releases) {
@@ -394,6 +389,13 @@ fn among<'a, K: Ord, V>(
     map: &'a OrdMap<K, V>,
     keys: Option<impl IntoIterator<Item = &'a K>>,
 ) -> impl Iterator<Item = &'a V> {
-    let all = keys.is_none().then(|| map.values()).into_iter().flatten();
-    all.chain(keys.into_iter().flatten().filter_map(|key| map.get(key)))
+    entries_among(map, keys).map(|it| it.1)
+}
+
+fn entries_among<'a, K: Ord, V>(
+    map: &'a OrdMap<K, V>,
+    keys: Option<impl IntoIterator<Item = &'a K>>,
+) -> impl Iterator<Item = (&'a K, &'a V)> {
+    let all = keys.is_none().then(|| map.iter()).into_iter().flatten();
+    all.chain((keys.into_iter().flatten()).filter_map(|key| map.get_key_value(key)))
 }

@@ -32,16 +32,25 @@ async fn two_voters_change_addresses_under_load_then_all_while_off() -> Result<(
         faults::power_off(node).await?;
         node.move_api(3);
     }
-    for node in &mut cluster.nodes {
+    for node in &mut cluster.nodes[..2] {
         node.start().await?;
     }
     cluster.update_cli_addresses();
     let began = Instant::now();
     let [second, third] = [1, 2].map(|index| cluster.nodes[index].api().to_string());
-    cluster
-        .cli_on(&cluster.nodes[0])
-        .retry(&["node", "reconnect", &second, &third])
-        .await?;
+    let local = cluster.cli_on(&cluster.nodes[0]);
+    wait::until("a hint for the node that is off", async || {
+        let hint = format!("`fleet node reconnect {third}`");
+        let arguments = ["node", "reconnect", &second, &third];
+        local
+            .expect_failure(UNREACHABLE, &[&hint], &arguments)
+            .await
+    })
+    .await?;
+    // Two nodes that have a quorum no longer search for the third.
+    cluster.cli_to(&[0, 1]).retry(&["apps"]).await?;
+    cluster.nodes[2].start().await?;
+    local.retry(&["node", "reconnect", &third]).await?;
     wait_for_recorded_addresses(&cluster).await?;
     cluster.wait_until_ready().await?;
     print_recovery("all addresses changed, node reconnect", began);

@@ -97,7 +97,8 @@ async fn idle(large: &LargeCluster, processes: &[Process], print: &impl Fn(&str)
             "  of the leader's share, the list of problems takes {share:.2}"
         ));
     }
-    // The remaining steps count the frontends that start.
+    // The remaining steps count the frontends that start. A deploy can leave the nodes uneven, and
+    // rebalancing would then start one more.
     let moved = large.stop_rebalancing().await?;
     print(&format!(
         "  rebalancing has moved {moved} frontends, and is off from here on"

@@ -7,17 +7,11 @@ use std::{
 
 use fleet_storage::Disk;
 
-use super::{
-    capacity::{Fit, Requested},
-    mirrors,
-    sizes::Space,
-};
+use super::{capacity::Requested, sizes::Space};
 use crate::{
     State, Time,
     cluster::node::Node,
     ids::{LoadedKey, NodeId, ServiceName},
-    manifest::Compute,
-    process::frontend::Frontend,
 };
 
 /// Counts what runs on each node, including the placements that this `Placer` has made.
@@ -37,7 +31,7 @@ pub struct Placer<'a> {
     pub(super) placed: BTreeMap<(LoadedKey, ServiceName), Vec<NodeId>>,
     pub(super) may_overcommit: bool,
     /// Whether the frontends of other environments count as absent.
-    counts_only_production: bool,
+    pub(super) counts_only_production: bool,
 }
 
 /// What a node runs.
@@ -125,31 +119,5 @@ impl<'a> Placer<'a> {
     pub(crate) fn with_disks(mut self, disks: &BTreeMap<NodeId, Disk>) -> Self {
         self.space = Space::of(self.state, disks);
         self
-    }
-
-    pub(super) fn fits(&self, node: &Node, request: Compute) -> Fit {
-        if request == Compute::default() {
-            return Fit::ALL;
-        }
-        self.requested_on(node.id).has_capacity(node, request)
-    }
-
-    pub(super) fn requested_on(&self, node: NodeId) -> Requested {
-        let is_production = |it: &Frontend| self.state.is_production(&it.loaded.environment);
-        let sum = || {
-            let mut sum = match self.counts_only_production {
-                true => Requested::counting(self.state, node, is_production),
-                false => Requested::on(self.state, node),
-            };
-            // Frontends without data are replaced first, but only they can run elsewhere.
-            for group in mirrors::arriving(self.state, node) {
-                group
-                    .desired_requests()
-                    .for_each(|(request, bytes)| sum.add_sized(request, bytes));
-            }
-            sum
-        };
-        self.position(node)
-            .map_or_else(sum, |it| *self.loads[it].requested.get_or_init(sum))
     }
 }

@@ -1,23 +1,50 @@
-//! Shows that frontends would fit, without placing them.
-//!
-//! A placement ranks all nodes. A cluster with spare room needs only a few of them for the answer.
+//! Computes the spare room of nodes.
 
 use super::{
     Placer, admits_with,
-    capacity::{self, Fit},
+    capacity::{self, Fit, Requested},
+    mirrors,
 };
 use crate::{
     cluster::node::Node,
-    ids::{LoadedKey, ServiceName},
+    ids::{LoadedKey, NodeId, ServiceName},
     manifest::Compute,
+    process::frontend::Frontend,
 };
 
 /// A service, and the number of frontends that it lacks.
 pub(crate) type Missing<'a> = ((&'a LoadedKey, &'a ServiceName), usize);
 
 impl Placer<'_> {
+    pub(super) fn fits(&self, node: &Node, request: Compute) -> Fit {
+        if request == Compute::default() {
+            return Fit::ALL;
+        }
+        self.requested_on(node.id).has_capacity(node, request)
+    }
+
+    pub(super) fn requested_on(&self, node: NodeId) -> Requested {
+        let is_production = |it: &Frontend| self.state.is_production(&it.loaded.environment);
+        let sum = || {
+            let mut sum = match self.counts_only_production {
+                true => Requested::counting(self.state, node, is_production),
+                false => Requested::on(self.state, node),
+            };
+            // Frontends without data are replaced first, but only they can run elsewhere.
+            for group in mirrors::arriving(self.state, node) {
+                group
+                    .desired_requests()
+                    .for_each(|(request, bytes)| sum.add_sized(request, bytes));
+            }
+            sum
+        };
+        self.position(node)
+            .map_or_else(sum, |it| *self.loads[it].requested.get_or_init(sum))
+    }
+
     /// Whether [`Self::place`] would succeed for all these frontends, in any order. `false` decides nothing.
     ///
+    /// A placement ranks all nodes, but a cluster with spare room needs only a few of them for this answer.
     /// It counts the places for the largest frontend on the nodes that accept every service. Wherever a
     /// frontend goes, it takes at most one of those places.
     pub(crate) fn has_spare_room(&self, missing: &[Missing<'_>]) -> bool {

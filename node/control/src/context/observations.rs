@@ -8,6 +8,7 @@ mod workers;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -25,13 +26,20 @@ use fleet_model::{
     time::Millis,
 };
 use fleet_proto::internal::{VolumeStatus, WorkerMemory};
-use tokio::sync::{Notify, watch};
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, sleep_until},
+};
 
 pub(crate) use self::workers::{DuplicateNode, Incarnation};
 use crate::{
     context::build_output::{Output, Outputs},
     context::route_failures::{IngressSupport, RouteFailures},
 };
+
+/// The shortest interval between autoscaler runs. Agents and ingresses report once per second, but each at another
+/// moment, so every step of a deploy would otherwise evaluate most services of the cluster again.
+const AUTOSCALE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(crate) struct ObservationStore {
@@ -48,6 +56,8 @@ pub(crate) struct ObservationStore {
 #[derive(Default)]
 struct Reports {
     data: Observations,
+    /// Until then, plans get no service to evaluate.
+    next_autoscale: Option<Instant>,
     /// The open worker sessions.
     workers: BTreeMap<NodeId, Incarnation>,
     /// Rejected duplicates of a node, so that each is reported once.
@@ -98,10 +108,14 @@ impl ObservationStore {
         self.lock().data.clone()
     }
 
-    /// Returns the observations for a planner run at `now`. Unlike `snapshot`, this marks the new
-    /// measurements as used.
+    /// Returns the observations for a planner run at `now`. Unlike `snapshot`, this hands over
+    /// the new measurements, at most once per [`AUTOSCALE_INTERVAL`].
     pub(crate) fn take_for_plan(&self, now: Time) -> Observations {
         let mut reports = self.lock();
+        if reports.next_autoscale > Some(Instant::now()) {
+            return reports.data.clone();
+        }
+        reports.next_autoscale = Some(Instant::now() + AUTOSCALE_INTERVAL);
         let signals = reports.data.signals.snapshot(now);
         Observations {
             signals,
@@ -114,8 +128,12 @@ impl ObservationStore {
         self.changed.notified().await;
     }
 
-    /// Completes when there is a measurement that no plan has used.
+    /// Completes when there is a new measurement that `take_for_plan` would hand over.
     pub(crate) async fn wait_for_measurement(&self) {
+        let next = self.lock().next_autoscale;
+        if let Some(next) = next.filter(|it| *it > Instant::now()) {
+            sleep_until(next).await;
+        }
         while !self.lock().data.signals.has_updates() {
             self.measured.notified().await;
         }

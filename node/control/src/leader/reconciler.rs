@@ -17,9 +17,6 @@ use crate::{cluster::cluster_time, context::Context, errors::CommandError};
 /// the Raft state machine does not cause a busy loop.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// The shortest interval between autoscaler runs. Agents and ingresses report once per second.
-const AUTOSCALE_INTERVAL: Duration = Duration::from_secs(1);
-
 /// How often the measurements of deleted frontends and services are dropped.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -121,8 +118,6 @@ async fn plan_continuously(context: &Context) {
 /// future when the state changes, because `state` is not read again.
 async fn autoscale(context: &Context, state: &State) -> Vec<Command> {
     loop {
-        // Sleeps first, because the previous plan has just used the measurements.
-        tokio::time::sleep(AUTOSCALE_INTERVAL).await;
         context.observations.wait_for_measurement().await;
         let now = context.now();
         let commands = plan::rescale(state, &context.observations.take_for_plan(now), now);

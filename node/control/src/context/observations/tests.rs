@@ -169,8 +169,8 @@ fn enable_autoscaling(state: &mut State) {
     state.loaded.insert(key, loaded);
 }
 
-#[test]
-fn only_measurements_of_autoscaled_services_wake_the_planner() {
+#[tokio::test]
+async fn only_measurements_of_autoscaled_services_wake_the_planner_and_only_when_due() {
     let observations = ObservationStore::default();
     observations.reset(Time(0), Millis(0));
     let reading = |at: u64| FrontendUsage {
@@ -205,7 +205,20 @@ fn only_measurements_of_autoscaled_services_wake_the_planner() {
         services_to_evaluate_count(&observations.take_for_plan(Time(2_000))),
         1
     );
+    assert!(observations.lock().next_autoscale.take().is_some());
     assert!(!wakes(), "the measurement was consumed");
+
+    let evaluated = || services_to_evaluate_count(&observations.take_for_plan(Time(2_000)));
+    observations.lock().next_autoscale = Some(Instant::now() + Duration::from_secs(3_600));
+    observations
+        .measure(|signals| signals.record_usage(&state, NodeId(1), Time(2_500), &[reading(2_500)]));
+    assert_eq!((wakes(), evaluated()), (false, 0), "it is not due");
+    observations.lock().next_autoscale = Some(Instant::now());
+    assert_eq!(
+        (wakes(), evaluated()),
+        (true, 1),
+        "the measurement was kept"
+    );
 
     observations.reset(Time(3_000), Millis(0));
     assert!(

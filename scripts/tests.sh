@@ -195,18 +195,28 @@ long_costs() {
     fi
 }
 
-# Each benchmark at its smallest size. `costs` has its own part.
-readonly SMALLEST_BENCHMARKS=(autoscale cache "commits 256" dashboard "data --scale 0.001" "failover 1" idle images
-    "ingress h2" "logs 10000" "mirrors files 100" overload planning queries releases "restores 0.001" "scale 30"
-    "scheduler 30" team)
+# Each benchmark at its smallest size. `costs` has its own part. Their figures do not count here, so those that mostly
+# wait run beside the others.
+readonly BUSY_BENCHMARKS=(autoscale cache "commits 256" dashboard images "ingress h2" planning queries "scheduler 30" team)
+readonly WAITING_BENCHMARKS=(overload "data --scale 0.001" "failover 1" idle "logs 10000" "mirrors files 100" releases
+    "restores 0.001" "scale 30")
 
 long_benchmarks() {
-    local line words
+    local line
     is_root || { skip "benchmarks" "they need root" && return; }
     step "release build" build_release --package fleet-simnodes && step "programs that plan" link_planning_programs || return 0
-    for line in "${SMALLEST_BENCHMARKS[@]}"; do
+    for line in "${BUSY_BENCHMARKS[@]}" "${WAITING_BENCHMARKS[@]}"; do ensure_tools_of "${line%% *}"; done
+    start_job waiting_benchmarks
+    benchmarks "${BUSY_BENCHMARKS[@]}"
+    finish_job waiting_benchmarks
+}
+
+waiting_benchmarks() { benchmarks "${WAITING_BENCHMARKS[@]}"; }
+
+benchmarks() {
+    local line words
+    for line in "$@"; do
         read -ra words <<<"$line"
-        ensure_tools_of "${words[0]}"
         FLEET_BIN_DIR=$(release_dir) step "bench $line" "$(bin_dir)/fleet-bench" "${words[@]}" || true
     done
 }

@@ -137,7 +137,6 @@ ensure_ingress_peers() {
 ensure_proxies() {
     ensure_program nginx nginx
     ensure_program haproxy haproxy
-    haproxy -v >/dev/null 2>&1 || install_libraries_of haproxy
 }
 
 ensure_valgrind() { command -v valgrind >/dev/null || install_packages valgrind; }
@@ -148,7 +147,6 @@ ensure_name_servers() {
     ensure_program knotd knot
     ensure_program knotc knot
     ensure_program unbound unbound
-    { knotd -V && knotc -V && unbound -V; } >/dev/null 2>&1 || install_libraries_of knot unbound
 }
 
 ensure_app_servers() {
@@ -159,7 +157,6 @@ ensure_app_servers() {
     local version
     version=$(LC_ALL=C apt-cache depends php-fpm | grep -oP 'Depends: php\K[0-9.]+')
     ensure_program "php-fpm$version" "php$version-fpm"
-    install_libraries_of "php$version-fpm"
     ln -sf "$(command -v "php-fpm$version")" "$CACHE/tools/bin/php-fpm"
 }
 
@@ -284,9 +281,13 @@ ensure_tutorial_tools() {
 }
 
 # ensure_program PROGRAM PACKAGE...: uses the first package that this release of Debian has. Installing it would start
-# a server, so only the program is extracted.
+# a server, so only the program is extracted. The cache may outlive the machine, and so the program its libraries.
 ensure_program() {
-    command -v "$1" >/dev/null && return
+    command -v "$1" >/dev/null || extract_program "$@"
+    [[ $(ldd "$(command -v "$1")" 2>/dev/null) != *"=> not found"* ]] || install_libraries_of "${@:2}"
+}
+
+extract_program() {
     local work package
     for package in "${@:2}" ""; do
         [ -n "$package" ] || { skip "installing $1" "apt does not know the package $2" && return; }

@@ -9,6 +9,7 @@
 
 mod hierarchy;
 mod memory;
+mod thrashing;
 mod usage;
 
 use std::{
@@ -24,6 +25,7 @@ use rustix::process::Signal;
 pub(super) use self::{
     hierarchy::{CgroupError, Hierarchy},
     memory::OomCause,
+    thrashing::Detector,
     usage::UsageSample,
 };
 use super::{disk::ignore_absent, identity, spec::Limits};

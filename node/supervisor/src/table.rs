@@ -16,6 +16,7 @@ mod replace;
 mod resources;
 mod start;
 mod stop;
+mod thrashing;
 
 use std::{
     collections::BTreeMap,
@@ -26,7 +27,7 @@ use std::{
 
 use super::{
     capabilities::Capabilities,
-    cgroup::{Hierarchy, UsageSample},
+    cgroup::{Detector, Hierarchy, UsageSample},
     clock::Now,
     disk::ignore_absent,
     fifos::Fifos,
@@ -83,6 +84,8 @@ pub(super) struct Table {
     lease: Lease,
     /// Set while processes are paused so that their files can be copied.
     freeze: Option<freeze::Freeze>,
+    thrashing: Detector,
+    next_memory_check: Instant,
     /// Set during shutdown, with the callers that wait for its completion.
     shutting_down: Option<Vec<Caller>>,
 }
@@ -113,6 +116,8 @@ impl Table {
             boot_id,
             lease,
             freeze: None,
+            thrashing: Detector::default(),
+            next_memory_check: Now::read().mono,
             shutting_down: None,
         })
     }
@@ -236,6 +241,7 @@ impl Table {
         processes
             .chain(self.logs.next_deadline())
             .chain(freeze)
+            .chain([self.next_memory_check])
             .min()
     }
 
@@ -253,6 +259,7 @@ impl Table {
             self.tick_restart(&id, now);
             self.tick_output(&id, now);
         }
+        self.tick_thrashing(now);
         self.logs.tick(&mut self.poll, now);
     }
 

@@ -15,8 +15,8 @@ use fleet_supervisor::{ExitStatus, Phase};
 use fleet_worker::{ContainerSettings, Launch, Runtime, Step, UIDS};
 
 use super::harness::{
-    Supervisor, eventually, exited, id, is_alive, kill, poll_delay, run, sh, skip, state,
-    wait_for_output, zombies_of,
+    Supervisor, cgroups_of, eventually, exited, id, info, is_alive, kill, poll_delay, run, sh,
+    skip, state, wait_for_output, zombies_of,
 };
 
 #[tokio::test]
@@ -192,6 +192,37 @@ async fn a_tree_over_its_memory_limit_is_reported_as_such() {
         (exit.status(), exit.out_of_memory),
         (ExitStatus::Signal(9), false)
     );
+    supervisor.finish().await;
+}
+
+/// Leaves 10 MiB of 400 for a file of 64 MiB that it keeps reading, so the kernel can always reclaim a page.
+const THRASH: &str = r#"exec python3 -c '
+import mmap, os, re, tempfile
+file = tempfile.TemporaryFile(dir="/var/tmp")
+file.write(b"x" * (64 << 20)); file.flush(); os.fsync(file.fileno())
+pages = mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ); pages.madvise(mmap.MADV_RANDOM)
+used = int(re.search(r"RssAnon:\s*(\d+)", open("/proc/self/status").read())[1]) << 10
+leaked = b"x" * ((390 << 20) - used)
+while True: pages[::4096]'"#;
+
+#[tokio::test]
+async fn a_leak_is_killed_when_the_node_thrashes() {
+    let supervisor = Supervisor::start().await;
+    if !supervisor.capabilities.memory_limit || rustix::system::sysinfo().totalswap > 0 {
+        skip("thrashing needs the memory controller, and a machine without swap");
+        return supervisor.finish().await;
+    }
+    let mut files = (cgroups_of(supervisor.dir.path()).into_iter())
+        .flat_map(|dir| ["memory.max", "memory.limit_in_bytes"].map(|it| dir.join(it)));
+    std::fs::write(files.find(|it| it.exists()).unwrap(), "400M").unwrap();
+    // Its score is higher, but not by as much as the leak's share of the memory.
+    let mut bystander = sh("f-1", "exec sleep 1000");
+    bystander.limits.oom_score = 600;
+    supervisor.client.start(bystander).await.unwrap();
+    let exit = run(&supervisor, sh("f-2", THRASH)).await.exit.unwrap();
+    assert!(exit.node_out_of_memory, "{exit:?}");
+    assert!(exit.output.concat().contains("fleet: killed"), "{exit:?}");
+    assert_eq!(info(&supervisor, "f-1").await.phase, Phase::Running);
     supervisor.finish().await;
 }
 

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{Cgroup, Kind, members, memory, write};
+use super::{Cgroup, Kind, members, memory, thrashing::Headroom, write};
 
 pub(in super::super) struct Hierarchy {
     /// The v2 directory first, then one for each usable v1 controller unless `unified` is set.
@@ -76,8 +76,16 @@ impl Hierarchy {
 
     /// Returns the limit of all processes together, if their memory is accounted.
     pub(in super::super) fn memory_limit(&self) -> Option<u64> {
+        self.with_memory()?.memory_limit()
+    }
+
+    pub(in super::super) fn headroom(&self) -> Option<Headroom> {
+        Headroom::read(&self.with_memory()?)
+    }
+
+    fn with_memory(&self) -> Option<Cgroup> {
         let dirs = self.has(Kind::Memory).then(|| self.roots.clone())?;
-        Cgroup { dirs }.memory_limit()
+        Some(Cgroup { dirs })
     }
 
     /// Returns the names of all existing process cgroups.

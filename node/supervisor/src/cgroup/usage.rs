@@ -67,7 +67,7 @@ pub(super) fn field(path: &Path, name: &str) -> u64 {
     fields(path, [name])[0]
 }
 
-fn fields<const N: usize>(path: &Path, names: [&str; N]) -> [u64; N] {
+pub(super) fn fields<const N: usize>(path: &Path, names: [&str; N]) -> [u64; N] {
     let text = fs::read_to_string(path).unwrap_or_default();
     names.map(|name| {
         let mut values = text.lines().filter_map(|line| line.split_once(' '));

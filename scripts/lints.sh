@@ -18,12 +18,14 @@ quick_lints() {
         cluster-tests/fixtures/{api/openapi,busy/busy,cloudflare_api,diary/diary,diary/load,mail_server,pages/pages,peer,routes/server,versions/versions}.py)
     local orders=(examples/orders/*.py cluster-tests/tests/scenarios/pairs/*.py) # apart, because both have an api.py
     local format_4=(cluster-tests/compat/{fixture,v4/stored}.py) # and format 3 has a stored.py
+    local month=(cluster-tests/month/*.py cluster-tests/month/apps/cms/*.py)
     if has_python_module pyflakes mypy; then
         step "pyflakes" /usr/bin/python3 -m pyflakes cluster-tests/{fixtures/compose,frameworks/django} \
-            "${typed[@]}" "${orders[@]}" "${format_4[@]}" || true
+            "${typed[@]}" "${orders[@]}" "${format_4[@]}" "${month[@]}" || true
         step "mypy" /usr/bin/python3 -m mypy --cache-dir=/dev/null "${typed[@]}" || true
         step "mypy: orders" /usr/bin/python3 -m mypy --cache-dir=/dev/null "${orders[@]}" || true
         step "mypy: format 4" /usr/bin/python3 -m mypy --cache-dir=/dev/null "${format_4[@]}" || true
+        step "mypy: month" /usr/bin/python3 -m mypy --cache-dir=/dev/null --strict "${month[@]}" || true
     else
         skip "pyflakes and mypy" "they are not installed"
     fi

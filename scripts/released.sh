@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Builds the `fleetd` of earlier releases, for the scenarios that upgrade a running cluster (docs/formats.md).
+# Builds the programs of earlier releases, for the tests that upgrade a running cluster (docs/formats.md).
 
 declare -rA RELEASES=(
     [0.2.0]=eb8a6d2c1d21087edcfd1caec86b022a2282e082
@@ -9,20 +9,23 @@ declare -rA RELEASES=(
 
 ensure_releases() {
     local version
-    for version in "${!RELEASES[@]}"; do
-        [ ! -x "$CACHE/released/$version/fleetd" ] || continue
-        if git cat-file -e "${RELEASES[$version]}" 2>/dev/null; then
-            step "build of fleet $version (once)" compile_release_of "$version" || true
-        else
-            skip "build of fleet $version" "this clone does not have commit ${RELEASES[$version]}"
-        fi
-    done
+    for version in "${!RELEASES[@]}"; do ensure_release "$version" fleetd || true; done
+}
+
+# ensure_release VERSION PROGRAM...
+ensure_release() {
+    ! (cd "$CACHE/released/$1" && ls "${@:2}") >/dev/null 2>&1 || return 0
+    if ! git cat-file -e "${RELEASES[$1]}" 2>/dev/null; then
+        skip "build of fleet $1" "this clone does not have commit ${RELEASES[$1]}"
+        return 1
+    fi
+    step "build of fleet $1 (once)" compile_release_of "$@"
 }
 
 # Uses today's profile and a copy of the compiled dependencies, which saves most of the time. In the shared target
 # directory, the build would replace the current programs.
 compile_release_of() (
-    local directory="$CACHE/released/$1" manifest=$PWD/Cargo.toml
+    local directory="$CACHE/released/$1" manifest=$PWD/Cargo.toml programs=("${@:2}")
     use_rocksdb build-rocksdb || exit # as in the packages
     rm -rf -- "$directory" && mkdir -p "$directory/source/target" || exit
     git archive "${RELEASES[$1]}" | tar -x -C "$directory/source" && cd "$directory/source" || exit
@@ -31,6 +34,6 @@ compile_release_of() (
     sed -i '/^\[profile\./,$d' Cargo.toml && sed -n '/^\[profile\./,$p' "$manifest" >>Cargo.toml
     rm -f rust-toolchain.toml # rustup would download a compiler
     unset FLEET_BUILD_VERSION
-    CARGO_INCREMENTAL=0 quiet_cargo build --locked --target-dir target --workspace --bin fleetd &&
-        mv target/debug/fleetd "$directory/" && rm -rf -- "$directory/source"
+    CARGO_INCREMENTAL=0 quiet_cargo build --locked --target-dir target --workspace "${programs[@]/#/--bin=}" &&
+        mv "${programs[@]/#/target/debug/}" "$directory/" && rm -rf -- "$directory/source"
 )

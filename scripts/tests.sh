@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # `./dev test`. Compiling overlaps with the downloads of a new machine.
 
-readonly LONG_PARTS=(unit macos processes containers apps pairs upgrades packages costs benchmarks)
+readonly LONG_PARTS=(unit macos processes containers apps pairs upgrades packages month costs benchmarks)
 readonly ALL_TESTS=(--workspace --lib --bins --test '*') # `--tests` would omit the scenarios
 readonly SCENARIOS='binary(scenarios)' UPGRADES='test(/^(images::)?upgrade::/)'
 readonly DEFAULT_IMAGES=(busybox nginx postgres python redis)
@@ -74,6 +74,7 @@ other_tests() { without_clusters "integration tests" "not ($QUICK_UNIT_TESTS)"; 
 # without_clusters NAME FILTER
 without_clusters() {
     nextest "$1" "${ALL_TESTS[@]}" -E "($2) - $SCENARIOS"
+    step "rules of the month" quietly python3 -B -m unittest discover cluster-tests/month || true
     step "examples in comments" quietly cargo test --workspace --doc || true
 }
 
@@ -184,6 +185,21 @@ long_packages() {
     else
         skip "virtual machine" "it needs root and Debian on x86-64"
     fi
+}
+
+long_month() {
+    local seed=${FLEET_MONTH_SEED:-$RANDOM} first=$FLEET_BIN_DIR events
+    read -ra events <<<"${FLEET_MONTH_EVENTS:-}"
+    ensure_tutorial_tools
+    if ! is_root || ! hash knotd pebble 2>/dev/null || [ ! -x "$CACHE/tools/rclone/bin/rclone" ]; then
+        skip "month" "it needs root, knot, pebble and rclone"
+        return
+    fi
+    if [[ ${FLEET_MONTH_EVENTS:-upgrade} == *upgrade* ]]; then
+        first=$CACHE/released/0.4.0
+        ensure_release 0.4.0 fleet fleetd || return 0
+    fi
+    step "month with seed $seed" cluster-tests/month/run.sh "$REPORTS/month" "$first" "$FLEET_BIN_DIR" "$seed" "${events[@]}" || true
 }
 
 long_costs() {

@@ -25,7 +25,7 @@ image_pythonapps() {
     local version
     version=$(readlink "$ROOT/usr/bin/python3")
     python3 -m pip install --quiet --no-compile --python-version "${version#python}" --only-binary :all: \
-        --target "$ROOT/opt/python" gunicorn 'radicale==3.*' 'wagtail==7.0.*'
+        --target "$ROOT/opt/python" gunicorn psycopg2-binary 'radicale==3.*' 'wagtail==7.0.*'
     find "$ROOT/opt/python" -name '*.po' -delete -o -name '*.mo' ! -path '*/en/*' -delete
     configure --env PYTHONPATH=/opt/python
 }

@@ -9,6 +9,8 @@
 #
 # nginx also publishes the packages as a release. With SYSTEM=debian-13, the machines have that release instead of this
 # machine's, and uutils and sudo-rs instead of GNU's coreutils and sudo, like Ubuntu 26.04.
+#
+# cluster-tests/month sources this file.
 set -euo pipefail
 umask 022
 
@@ -19,8 +21,9 @@ readonly GATEWAY=$PUBLIC.254
 readonly ACME=acme-v02.api.letsencrypt.org HUB=registry-1.docker.io S3=s3.example.org SLACK=hooks.slack.com
 readonly RELEASES=releases.example.org
 
-main() {
-    WORK=$1
+# isolate FUNCTION WORK ARGUMENT...
+isolate() {
+    WORK=$2
     ROOT=$(system_root)
     CGROUP=$(findmnt --noheadings --first-only --types cgroup2 --output TARGET)/${WORK##*/}
     export WORK ROOT CGROUP
@@ -28,32 +31,20 @@ main() {
     trap 'find "$CGROUP" -depth -type d -delete' EXIT
     # All processes, mounts and devices end with the first process of these namespaces. /proc remains that of the
     # caller, so that the machines can find the pids that the caller sees.
-    unshare --net --mount --pid --fork --kill-child "$0" --call run_all "${@:2}"
+    unshare --net --mount --pid --fork --kill-child "$0" --call "$1" "${@:3}"
 }
 
 system_root() {
     if [ "${SYSTEM:-}" = debian-13 ]; then
-        SUITE=trixie "${0%/*}/debian-root.sh" rust-coreutils sudo-rs
+        SUITE=trixie cluster-tests/tutorial/debian-root.sh rust-coreutils sudo-rs
     else
-        "${0%/*}/debian-root.sh"
+        cluster-tests/tutorial/debian-root.sh
     fi
 }
 
 run_all() {
     local number
-    mount -t tmpfs tmpfs /run
-    # Syncing and deleting the many files of the machines would take minutes on a busy disk.
-    truncate --size 30G "$WORK/disk.img"
-    mkfs.ext4 -q -O ^has_journal "$WORK/disk.img"
-    mount --mkdir -o loop,nobarrier,noinit_itable "$WORK/disk.img" "$WORK/disk"
-    ip link set lo up
-    ip link add switch type bridge
-    ip address add "$GATEWAY/24" dev switch
-    ip link set switch up
-    ssh-keygen -q -t ed25519 -N '' -f "$WORK/ssh-key"
-    write_hosts
-    mount --bind "$WORK/hosts" /etc/hosts # for pebble
-    start_services "$@" >&2
+    start_network "$@"
     for number in "${!MACHINES[@]}"; do
         if [ "${MACHINES[number]}" = "$BEHIND_NAT" ]; then
             connect_behind_nat "${MACHINES[number]}" $((number + 1))
@@ -69,6 +60,23 @@ run_all() {
     done
     echo ready
     cat >/dev/null
+}
+
+# start_network IMAGE=DIRECTORY...
+start_network() {
+    mount -t tmpfs tmpfs /run
+    # Syncing and deleting the many files of the machines would take minutes on a busy disk.
+    truncate --size 30G "$WORK/disk.img"
+    mkfs.ext4 -q -O ^has_journal "$WORK/disk.img"
+    mount --mkdir -o loop,nobarrier,noinit_itable "$WORK/disk.img" "$WORK/disk"
+    ip link set lo up
+    ip link add switch type bridge
+    ip address add "$GATEWAY/24" dev switch
+    ip link set switch up
+    ssh-keygen -q -t ed25519 -N '' -f "$WORK/ssh-key"
+    write_hosts
+    mount --bind "$WORK/hosts" /etc/hosts # for pebble
+    start_services "$@" >&2
 }
 
 # retry COMMAND...: repeats a command for up to a minute, until it succeeds.
@@ -172,11 +180,8 @@ RULES
 
 # install_system NAME
 install_system() {
-    local disk=$WORK/disk/$1 root=$WORK/disk/$1/root home=root
-    mkdir -p "$disk"/{root,upper,work,data}
-    mount -t overlay overlay -o "lowerdir=$ROOT,upperdir=$disk/upper,workdir=$disk/work" "$root"
-    # Containers need idmapped mounts and overlays of their own, which an overlay does not support.
-    mount --bind --mkdir "$disk/data" "$root/var/lib/fleet"
+    local root=$WORK/disk/$1/root home=root
+    mount_system "$1"
     cp "$WORK/hosts" "$root/etc/"
     cat "$WORK"/{ca,issuer}.pem >"$root/etc/ssl/certs/ca-certificates.crt"
     echo "$1" >"$root/etc/hostname"
@@ -194,6 +199,15 @@ install_system() {
     cp "$WORK"/dist/* "$root/root/dist/"
 }
 
+# mount_system NAME
+mount_system() {
+    local disk=$WORK/disk/$1 root=$WORK/disk/$1/root
+    mkdir -p "$disk"/{root,upper,work,data}
+    mount -t overlay overlay -o "lowerdir=$ROOT,upperdir=$disk/upper,workdir=$disk/work" "$root"
+    # Containers need idmapped mounts and overlays of their own, which an overlay does not support.
+    mount --bind --mkdir "$disk/data" "$root/var/lib/fleet"
+}
+
 # use_rust_programs ROOT
 use_rust_programs() {
     local program
@@ -207,7 +221,7 @@ boot() {
     local pid device
     read -r pid _ </proc/self/stat
     echo "$pid" >"$WORK/$1.pid"
-    mkdir "$CGROUP/$1"
+    mkdir -p "$CGROUP/$1"
     echo 0 >"$CGROUP/$1/cgroup.procs"
     cd "$WORK/disk/$1/root"
     mount -t tmpfs -o mode=755 tmpfs dev
@@ -229,4 +243,5 @@ boot() {
         sh -c 'mount -t cgroup2 cgroup2 /sys/fs/cgroup && export container=tutorial && exec /sbin/init'
 }
 
-if [ "$1" = --call ]; then "${@:2}"; else main "$@"; fi
+[ "${BASH_SOURCE[0]}" = "$0" ] || return 0
+if [ "$1" = --call ]; then "${@:2}"; else isolate run_all "$@"; fi

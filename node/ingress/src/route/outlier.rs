@@ -62,8 +62,35 @@ impl Outlier {
             it.outcomes.load(Relaxed).count_ones() * 4 <= outcomes.count_ones()
                 && it.succeeded_ms.load(Relaxed) > self.failing_since_ms.load(Relaxed)
         };
+        self.eject(others, works, now_ms)
+    }
+
+    /// Like [`Self::record_failure`], for a request that has got no response. If the upstream has been
+    /// silent since, it hangs. A quiet site would take minutes to prove that with more requests.
+    pub(super) fn record_ignored<'a>(
+        &self,
+        others: impl Iterator<Item = Option<&'a Self>>,
+        sent_ms: u64,
+        now_ms: u64,
+    ) -> bool {
+        let works = |it: &Self| it.succeeded_ms.load(Relaxed) >= sent_ms;
+        if self.is_ejected(now_ms) || works(self) {
+            return false;
+        }
+        if self.succeeded_ms.load(Relaxed) > self.failing_since_ms.load(Relaxed) {
+            self.ejections.store(0, Relaxed);
+        }
+        self.eject(others, works, now_ms)
+    }
+
+    fn eject<'a>(
+        &self,
+        others: impl Iterator<Item = Option<&'a Self>>,
+        works: impl Fn(&Self) -> bool,
+        now_ms: u64,
+    ) -> bool {
         let (all, working) = others.fold((1, 0), |(all, working), it| {
-            (all + 1, working + usize::from(it.is_some_and(works)))
+            (all + 1, working + usize::from(it.is_some_and(&works)))
         });
         let until_ms =
             now_ms + STEP_MS * u64::from((self.ejections.load(Relaxed) + 1).min(MAX_STEPS));
@@ -125,5 +152,33 @@ mod tests {
             [false; 3],
             "one cannot take all requests"
         );
+    }
+
+    /// In each of two minutes, the first of two upstreams ignores a request from second 10 to 20, and
+    /// each answers another at its second, if any. Returns whether it was ejected, and keeps failing.
+    fn ignore_twice(answers: [Option<u64>; 2]) -> [(bool, bool); 2] {
+        let all: [Outlier; 2] = Default::default();
+        [0, 60_000].map(|minute| {
+            for (it, second) in all.iter().zip(answers) {
+                second.inspect(|second| it.record_success(minute + second * 1_000));
+            }
+            let (sent, now) = (minute + 10_000, minute + 20_000);
+            let is_ejected = all[0].record_ignored([all.get(1)].into_iter(), sent, now);
+            (is_ejected, all[0].keeps_failing(now))
+        })
+    }
+
+    #[test]
+    fn silence_beside_a_working_upstream_ejects_at_once() {
+        let (spared, ejected) = ((false, false), (true, false));
+        assert_eq!(ignore_twice([None, Some(15)]), [ejected, (true, true)]);
+        let cases = [
+            ([Some(5), Some(15)], ejected, "it recovers in between"),
+            ([Some(15), Some(15)], spared, "it works off a queue"),
+            ([Some(5), Some(5)], spared, "the database hangs"),
+        ];
+        for (answers, want, why) in cases {
+            assert_eq!(ignore_twice(answers), [want; 2], "{why}");
+        }
     }
 }

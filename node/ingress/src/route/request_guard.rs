@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 
 use super::environment::{Environment, Pool};
 use super::load_balancing::{self, Availability};
+use super::outlier::Outlier;
 use super::table::{Route, Table};
 use super::upstream::{Connections, Upstream, UpstreamId};
 use crate::cache::store::Store;
@@ -227,20 +228,37 @@ impl<C: Connections> RequestGuard<C> {
 
     /// Compares a failed request with those of the other upstreams of the release.
     pub(crate) fn blame(&self, now_ms: u64) {
+        if (self.upstream.outlier).record_failure(self.others(now_ms), now_ms) {
+            self.report_ejection();
+        }
+    }
+
+    /// Counts a request that the upstream has ignored.
+    pub(crate) fn blame_for_ignoring(&self, sent_ms: u64, now_ms: u64) {
+        // It counts twice, because it has cost a visitor much more than an error.
+        (0..2).for_each(|_| self.blame(now_ms));
+        if (self.upstream.outlier).record_ignored(self.others(now_ms), sent_ms, now_ms) {
+            self.report_ejection();
+        }
+    }
+
+    fn others(&self, now_ms: u64) -> impl Iterator<Item = Option<&Outlier>> {
         let own = &self.upstream;
         let others = self.environment.pools[self.pool]
             .upstreams
             .iter()
             .filter(|it| it.id != own.id && Arc::ptr_eq(&it.stats, &own.stats));
-        let others = others
-            .map(|it| (it.gate.waiting() == 0 && !it.is_ejected(now_ms)).then_some(&it.outlier));
-        if own.outlier.record_failure(others, now_ms) {
-            own.stats.count_ejection();
-            tracing::warn!(
-                frontend = own.id,
-                "ejected a frontend that fails while others work"
-            );
-        }
+        others.map(move |it| {
+            (it.gate.waiting() == 0 && !it.is_ejected(now_ms)).then_some(&it.outlier)
+        })
+    }
+
+    fn report_ejection(&self) {
+        self.upstream.stats.count_ejection();
+        tracing::warn!(
+            frontend = self.upstream.id,
+            "ejected a frontend that fails while others work"
+        );
     }
 
     /// Returns the `Set-Cookie` value that keeps a new client on its release during a canary.

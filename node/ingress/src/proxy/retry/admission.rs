@@ -169,8 +169,7 @@ impl Pending<'_> {
             is_overdue && it.window.ignored(ticket, now)
         });
         if is_ignored && self.is_connected {
-            // It counts twice, because it has cost a visitor much more than an error.
-            (0..2).for_each(|_| self.guard.blame(now));
+            self.guard.blame_for_ignoring(ticket.at, now);
         }
     }
 }

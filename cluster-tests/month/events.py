@@ -66,8 +66,16 @@ def leak(site: Site, team: Team, _: Random) -> None:
 
 
 def hang(team: Team, _: Random) -> None:
+    def is_replaced() -> None:
+        if replacements() == before:
+            raise Failure("it still has its slot")
+
+    def replacements() -> int:
+        return laptop(f"fleet events {CMS.flags} --limit 1000", is_logged=False).count("its requests fail while others work")
+
+    before = replacements()
     trigger(CMS, "hang", team)
-    time.sleep(70)
+    until("the replacement of the hung frontend", 240, is_replaced, pause=5)
 
 
 def full_disk(team: Team, _: Random) -> None:
@@ -141,21 +149,21 @@ def causes(words: str) -> frozenset[str]:
 
 
 LOST_NODE = causes("AGENT_LOST")
-UPGRADE = Event("upgrade", Nature.PLANNED, upgrade)
+UPGRADE = Event("upgrade", Nature.HARMLESS, upgrade)
 EVENTS = (
-    *(Event(f"deploy {it.name}", Nature.PLANNED, partial(deploy, it), uses=it.app) for it in 2 * (BLOG, CMS, CALENDAR) + (STAGING,)),
-    *(Event(f"deploy that {it}", Nature.PLANNED, partial(bad_deploy, it), uses=CMS.app) for it in ("crashes", "fails")),
-    *(Event(f"rollback {it.name}", Nature.PLANNED, partial(rollback, it), uses=it.app) for it in (BLOG, CALENDAR)),
+    *(Event(f"deploy {it.name}", Nature.HARMLESS, partial(deploy, it), uses=it.app) for it in 2 * (BLOG, CMS, CALENDAR) + (STAGING,)),
+    *(Event(f"deploy that {it}", Nature.HARMLESS, partial(bad_deploy, it), uses=CMS.app) for it in ("crashes", "fails")),
+    *(Event(f"rollback {it.name}", Nature.HARMLESS, partial(rollback, it), uses=it.app) for it in (BLOG, CALENDAR)),
     *(Event(f"spike {it.name}", Nature.SPIKE, partial(spike, it), causes("OVERLOADED")) for it in (BLOG, CMS)),
-    Event("night", Nature.PLANNED, night),
+    Event("night", Nature.HARMLESS, night),
     *(Event(f"leak {it.name}", Nature.FAULT, partial(leak, it), uses=CMS.app) for it in (CMS, STAGING)),
     *2 * [Event("hung frontend", Nature.FAULT, hang, uses=CMS.app)],
     Event("full disk", Nature.FAULT, full_disk, causes("DISK_FULL")),
-    *3 * [Event("reboot", Nature.PLANNED, reboot)],
+    *3 * [Event("reboot", Nature.HARMLESS, reboot)],
     Event("power cut", Nature.SUDDEN, power_cut, LOST_NODE),
     *3 * [Event("network failure", Nature.SUDDEN, network_failure)],
     Event("slow server", Nature.FAULT, slow_server),
-    Event("unreachable bucket", Nature.FAULT, unreachable_bucket, uses="bucket"),
+    Event("unreachable bucket", Nature.HARMLESS, unreachable_bucket, uses="bucket"),
     Event("dead server", Nature.SUDDEN, dead_server, LOST_NODE),
 )
 

@@ -51,15 +51,15 @@ def attempt(machine: str, command: str, is_logged: bool = True) -> subprocess.Co
     return result
 
 
-def run(machine: str, command: str) -> str:
-    result = attempt(machine, command)
+def run(machine: str, command: str, is_logged: bool = True) -> str:
+    result = attempt(machine, command, is_logged)
     if result.returncode != 0:
         raise Failure(f"{machine}$ {command}: status {result.returncode}: {result.stdout[-1500:]}")
     return result.stdout
 
 
-def laptop(command: str) -> str:
-    return run("laptop", command)
+def laptop(command: str, is_logged: bool = True) -> str:
+    return run("laptop", command, is_logged)
 
 
 def ssh_address(server: str) -> str:

@@ -117,9 +117,9 @@ def last_day(team: Team, results: Path) -> None:
 
 def save_logs(team: Team, results: Path) -> None:
     for server in team.servers:
-        logs = attempt(server, "journalctl -u fleetd -o cat; tail -n +1 /var/lib/fleet/logs/*.log", is_logged=False)
+        logs = attempt(server, "journalctl -u fleetd -o cat; tail -n +1 /var/lib/fleet/logs/{control,ingress,gateway}*/*", is_logged=False)
         (results / f"{server}.log").write_text(logs.stdout)
-    (results / "events.log").write_text(attempt("laptop", "fleet events --all --limit 10000", is_logged=False).stdout)
+    (results / "events.log").write_text(attempt("laptop", "fleet events --limit 10000", is_logged=False).stdout)
 
 
 def report(record: Record, results: Path) -> bool:

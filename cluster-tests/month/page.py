@@ -42,12 +42,12 @@ class Page:
         yield text(10, self._down(20), f"Seed {self._record.seed}. {legend}")
 
     def _events(self) -> Iterator[str]:
-        top = self._down(100)
-        ended = 0.0
+        top = self._down(125)
+        ended = label = 0.0
         for span in sorted(self._record.spans, key=lambda it: it.began):
-            x, colour = self._x(span.began), GREY if span.nature == Nature.PLANNED else AMBER
+            x, colour = self._x(span.began), GREY if span.nature == Nature.HARMLESS else AMBER
             yield bar(x, top + 7 * (span.began < ended), self._x(span.ended) - x, 6, colour)
-            label = x + 4 + 12 * (span.began < ended)
+            label = max(x + 4, label + 14)
             yield f'<g transform="translate({label} {top - 4}) rotate(-60)">{text(0, 0, span.name, colour)}</g>'
             ended = max(ended, span.ended)
         self._down(14)

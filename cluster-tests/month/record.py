@@ -5,7 +5,8 @@ from enum import Enum
 
 
 class Nature(Enum):
-    PLANNED = "planned"
+    # A planned event, or a fault that visitors must not notice.
+    HARMLESS = "harmless"
     FAULT = "fault"
     # A fault that takes a server away without warning, so that a mirror may take over.
     SUDDEN = "sudden"
@@ -63,7 +64,7 @@ class Record:
     spans: list[Span] = field(default_factory=list)
     alerts: list[Alert] = field(default_factory=list)
     usage: list[Usage] = field(default_factory=list)
-    # The words that each site has at the end, and after a restore from the bucket.
+    # The words that each site has at the end, and after a restore from the bucket. A site that cannot be read is an error.
     stored: dict[str, set[str]] = field(default_factory=dict)
     restored: dict[str, set[str]] = field(default_factory=dict)
     backed_up: float = 0

@@ -13,6 +13,8 @@ ARCHIVE_WINDOW = 120  # "about a minute" in docs/guides/high-availability.md
 ALERT_DELAY = 60  # a problem opens after up to 45 s, and the leader checks every 5 s
 # Failed visits belong to one outage unless the site has served everybody for this long between them.
 CALM = 15
+# The right causes of an outage that no event of a server explains.
+SYMPTOMS = {"DOWN", "ERRORS", "OVERLOADED"}
 GROWTH, NOISE = 1.25, 16 << 20
 
 
@@ -54,7 +56,7 @@ def spans_of(record: Record, outage: Outage) -> list[Span]:
 
 
 def faults_of(record: Record, outage: Outage) -> list[Span]:
-    return [it for it in spans_of(record, outage) if it.nature != Nature.PLANNED]
+    return [it for it in spans_of(record, outage) if it.nature != Nature.HARMLESS]
 
 
 def named(spans: list[Span]) -> str:
@@ -71,11 +73,9 @@ def writes_are_kept(record: Record) -> Iterator[str]:
         sudden = (it for it in record.spans if it.nature == Nature.SUDDEN)
         return visit.site == "calendar" and any(it.began - MIRROR_WINDOW <= visit.ended <= it.began + CALM for it in sudden)
 
-    lost = [it for it in acknowledged(record) if it.word not in record.stored.get(it.site, ()) and not is_in_window(it)]
-    for (site, events), visits in groupby(
-        sorted(lost, key=lambda it: (it.site, it.due)), lambda it: (it.site, named(during(record, it.due, it.ended + MIRROR_WINDOW)))
-    ):
-        yield f"{events}: {site} lost {len(list(visits))} writes"
+    for site, words in record.stored.items():
+        if lost := [it for it in acknowledged(record) if it.site == site and it.word not in words and not is_in_window(it)]:
+            yield f"{named(during(record, lost[0].due, lost[0].ended + MIRROR_WINDOW))}: {site} lost {len(lost)} writes"
 
 
 def planned_events_fail_nothing(record: Record) -> Iterator[str]:
@@ -108,16 +108,20 @@ def long_outages_cause_one_alert(record: Record) -> Iterator[str]:
             continue
         spans = spans_of(record, outage)
         began = min((it.began for it in spans), default=outage.began)
-        alerts = [it for it in record.alerts if it.is_critical and began <= it.at <= outage.ended + ALERT_DELAY]
-        is_right = all(any(alert.cause in it.causes for it in spans) for alert in alerts)
-        if not is_right or not 1 <= len(alerts) <= len(spans):
-            yield f"{named(spans)}: {outage.site} had an outage with the alerts {[it.title for it in alerts]}"
+        causes = {cause for it in spans for cause in it.causes} or SYMPTOMS
+        # The next rule finds those with another cause.
+        alerts = [it.title for it in record.alerts if it.cause in causes and began <= it.at <= outage.ended + ALERT_DELAY]
+        if not 1 <= len(alerts) <= len(faults_of(record, outage)):
+            yield f"{named(spans)}: an outage of {outage.site} caused {len(alerts)} alerts with its cause: {alerts}"
 
 
 def other_events_wake_nobody(record: Record) -> Iterator[str]:
+    """Two faults at once may need the operator, if production suffers from them."""
+    severe = [it for it in outages(record) if len(faults_of(record, it)) > 1]
     for alert in record.alerts:
         spans = during(record, alert.at - ALERT_DELAY, alert.at)
-        if alert.is_critical and not any(alert.cause in it.causes for it in spans):
+        is_symptom = alert.cause in SYMPTOMS and any(it.began <= alert.at <= it.ended + ALERT_DELAY for it in severe)
+        if alert.is_critical and not is_symptom and not any(alert.cause in it.causes for it in spans):
             yield f"{named(spans)}: {alert.title}"
 
 

@@ -19,7 +19,7 @@ def good_month() -> Record:
         record.stored[site] = {f"word{it}" for it in range(END)}
         record.restored[site] = set(record.stored[site])
     record.spans = [
-        Span("deploy cms", Nature.PLANNED, frozenset(), DEPLOY, DEPLOY + 100),
+        Span("deploy cms", Nature.HARMLESS, frozenset(), DEPLOY, DEPLOY + 100),
         Span("power cut", Nature.SUDDEN, frozenset({"AGENT_LOST"}), POWER_CUT, POWER_CUT + 100),
         Span("spike cms", Nature.SPIKE, frozenset({"OVERLOADED"}), SPIKE, SPIKE + 100),
     ]
@@ -91,6 +91,13 @@ class Rules(unittest.TestCase):
     def test_a_critical_alert_in_a_deploy(self) -> None:
         self.record.alerts.append(Alert(DEPLOY + 20, "DOWN", True, "web is down"))
         self.expect(rules.other_events_wake_nobody)
+
+    def test_two_faults_may_cause_an_outage_but_not_in_silence(self) -> None:
+        self.record.spans += [Span(it, Nature.FAULT, frozenset(), 1000, 1100) for it in ("hung frontend", "slow server")]
+        fail(self.record, "cms", 1010, 1090)
+        self.expect(rules.long_outages_cause_one_alert)
+        self.record.alerts.append(Alert(1040, "ERRORS", True, "Most requests fail"))
+        self.expect()
 
     def test_a_failed_command(self) -> None:
         self.record.spans[0].error = "status 1"

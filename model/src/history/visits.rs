@@ -18,7 +18,7 @@ pub const KEPT: Millis = Millis::seconds(60);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     pub requests: u64,
-    /// The answers with a status from 500 to 599, of frontends and of the ingress.
+    /// The answers with a status from 500 to 599, and the requests that a frontend has ignored.
     pub errors: u64,
     /// The requests that have waited in vain for an overloaded frontend.
     pub refused: u64,

@@ -308,8 +308,9 @@ impl Attempts<'_> {
             }
             Err(error) => error,
         };
-        if !matches!(error, SendError::TimedOut) {
-            pending.failed(now);
+        match error {
+            SendError::TimedOut => pending.timed_out(),
+            _ => pending.failed(now),
         }
         let (failed, upstream_at_fault) = match error {
             SendError::NotSent(body) if connection.reused => return Attempt::NotSent(body),

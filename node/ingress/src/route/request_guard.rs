@@ -242,6 +242,10 @@ impl<C: Connections> RequestGuard<C> {
         }
     }
 
+    pub(crate) fn count_unanswered(&self) {
+        self.environment.count_unanswered(self.pool);
+    }
+
     fn others(&self, now_ms: u64) -> impl Iterator<Item = Option<&Outlier>> {
         let own = &self.upstream;
         let others = self.environment.pools[self.pool]

@@ -100,6 +100,32 @@ async fn a_request_that_no_upstream_answers_is_reported_for_its_service() {
     );
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_quick_page_that_hangs_until_its_visitor_leaves_is_unanswered() {
+    let upstream = MockUpstream::start(1).await;
+    let (control, ingress) = start_ingress(table(1, &[&upstream])).await;
+    upstream.unblock();
+    for _ in 0..10 {
+        assert_eq!(ingress.get(HOST, "/blocked").await.0, 200);
+    }
+    upstream.block();
+    let mut clients = Vec::new();
+    for path in ["/blocked", "/blocked?long-poll"] {
+        let mut client = ingress.connect().await;
+        client.get(HOST, path).await;
+        clients.push(client);
+    }
+    upstream.wait_for_requests(12).await;
+    let overdue = Instant::now() + Duration::from_secs(4);
+    control.next_status(|_| Instant::now() > overdue).await;
+    drop(clients);
+    control.next_status(|it| upstream_load(it).is_none()).await;
+    control.next_status(|_| true).await;
+    let statuses = control.statuses_since(0);
+    let reported = statuses.iter().flat_map(|it| &it.unanswered);
+    assert_eq!(reported.map(|it| it.count).sum::<u64>(), 1);
+}
+
 fn upstream_load(status: &wire::IngressStatus) -> Option<&wire::FrontendLoad> {
     status.load.iter().find(|load| load.frontend_id == 1)
 }

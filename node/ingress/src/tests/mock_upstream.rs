@@ -133,6 +133,10 @@ impl MockUpstream {
         self.inner.unblocked.send_replace(true);
     }
 
+    pub(super) fn block(&self) {
+        self.inner.unblocked.send_replace(false);
+    }
+
     /// Closes all connections, and keeps listening.
     pub(super) fn disconnect(&self) {
         self.inner.disconnected.notify_waiters();

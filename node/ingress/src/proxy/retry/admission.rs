@@ -101,7 +101,7 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// A request that was admitted. If it is dropped, its visitor has left or its time is over.
+/// A request that was admitted. If it is dropped, its visitor has left.
 pub(super) struct Pending<'a> {
     pub(super) guard: &'a RequestGuard,
     pub(super) request: &'a UpstreamRequest<'a>,
@@ -152,6 +152,12 @@ impl Pending<'_> {
         }
     }
 
+    pub(super) fn timed_out(mut self) {
+        if let Some(ticket) = self.ticket.take() {
+            self.unanswered(ticket);
+        }
+    }
+
     fn url(&self) -> &str {
         self.request
             .path
@@ -159,8 +165,9 @@ impl Pending<'_> {
             .map_or("", |it| it.as_str())
     }
 
+    /// Returns whether the upstream has ignored it.
     #[cold]
-    fn unanswered(&self, ticket: Ticket) {
+    fn unanswered(&self, ticket: Ticket) -> bool {
         let (now, gate) = (now_ms(self.started), &self.guard.upstream.gate);
         let is_overdue =
             now >= ticket.at + OVERDUE_MS && self.guard.environment.quick_urls.contains(self.url());
@@ -171,13 +178,15 @@ impl Pending<'_> {
         if is_ignored && self.is_connected {
             self.guard.blame_for_ignoring(ticket.at, now);
         }
+        is_ignored
     }
 }
 
 impl Drop for Pending<'_> {
     fn drop(&mut self) {
-        if let Some(ticket) = self.ticket {
-            self.unanswered(ticket);
+        // Visitors leave before the response timeout, so an app that hangs would have no errors.
+        if self.ticket.is_some_and(|it| self.unanswered(it)) {
+            self.guard.count_unanswered();
         }
     }
 }

@@ -123,7 +123,9 @@ def save_logs(team: Team, results: Path) -> None:
 
 
 def report(record: Record, results: Path) -> bool:
-    verdict = judge(record)
+    verdict, epoch = judge(record), time.time() - time.monotonic()
+    failed = (f"{time.strftime('%T', time.localtime(epoch + it.due))} {it.site} {it.error}\n" for it in record.visits if it.error)
+    (results / "visits.log").write_text("".join(sorted(failed)))
     (results / "month.svg").write_text(Page(record).draw(verdict))
     for title, violations in verdict.items():
         print("FAIL " if violations else "ok   ", title, *(f"\n        {it}" for it in violations))

@@ -24,7 +24,9 @@ run() {
     mount -t proc proc /proc # the command must see the pids that it can signal
     echo "nameserver $GATEWAY" >"$WORK/resolv.conf"
     mount --bind "$WORK/resolv.conf" /etc/resolv.conf
-    start_network "${images[@]}" 2>"$WORK/services.log" || { cat "$WORK/services.log" >&2 && false; }
+    trap 'cat "$WORK/services.log"' EXIT # `||` would turn off `set -e` in the function
+    start_network "${images[@]}" 2>"$WORK/services.log"
+    trap - EXIT
     start_name_server
     "$@"
 }

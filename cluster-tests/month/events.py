@@ -78,18 +78,11 @@ def hang(team: Team, _: Random) -> None:
     until("the replacement of the hung frontend", 240, is_replaced, pause=5)
 
 
-def full_disk(team: Team, _: Random) -> None:
-    """The next deploy fixes the bug."""
-
-    def is_reported() -> None:
-        if not any(it.cause == "DISK_FULL" for it in team.record.alerts):
-            raise Failure("there is none")
-
+def endless_log(team: Team, _: Random) -> None:
+    """It writes more than a disk holds. The next deploy fixes the bug."""
     trigger(CMS, "log", team)
-    try:
-        until("an alert about the disk", 240, is_reported)
-    finally:
-        team.deploy(CMS)
+    time.sleep(100)
+    team.deploy(CMS)
 
 
 def reboot(team: Team, random: Random) -> None:
@@ -158,7 +151,7 @@ EVENTS = (
     Event("night", Nature.HARMLESS, night),
     *(Event(f"leak {it.name}", Nature.FAULT, partial(leak, it), uses=CMS.app) for it in (CMS, STAGING)),
     *2 * [Event("hung frontend", Nature.FAULT, hang, uses=CMS.app)],
-    Event("full disk", Nature.FAULT, full_disk, causes("DISK_FULL")),
+    Event("log that fills the disk", Nature.HARMLESS, endless_log, uses=CMS.app),
     *3 * [Event("reboot", Nature.HARMLESS, reboot)],
     Event("power cut", Nature.SUDDEN, power_cut, LOST_NODE),
     *3 * [Event("network failure", Nature.SUDDEN, network_failure)],
@@ -183,5 +176,4 @@ def order(seed: int, names: list[str]) -> list[list[Event]]:
 
 
 def may_join(group: list[Event], event: Event) -> bool:
-    # A full disk is also a matter of the app, and ends with its deploy.
-    return len(group) == 1 and group[0].uses != event.uses and full_disk not in (group[0].happen, event.happen)
+    return len(group) == 1 and group[0].uses != event.uses

@@ -4,6 +4,7 @@
 //! A layer has a label beside it. When its container has ended, both move to `written/<id>` among
 //! the volumes. The leader then records it as kept data, and orders the worker to take it over.
 
+mod logs;
 mod report;
 mod scan;
 
@@ -196,6 +197,15 @@ impl WritableLayers {
         mounts
             .iter()
             .try_for_each(|(path, volume)| stage(files, path, volume))
+    }
+
+    fn empty_large_logs(&self) {
+        if let Ok(disk) = fleet_images::space::measure(&self.root) {
+            logs::make_room(
+                self.containers().map(|it| self.keeper(it).join("upper")),
+                disk,
+            );
+        }
     }
 
     /// Returns the layer of a container with its directory, if it has data.

@@ -38,6 +38,7 @@ pub(crate) async fn report(layers: Arc<WritableLayers>, report: watch::Sender<Wo
         (running, ended, scanned, next_scan) = blocking(move || {
             if next_scan <= Instant::now() {
                 let start = cpu_time();
+                own.empty_large_logs();
                 scanned = own
                     .containers()
                     .filter_map(|id| Some((id, own.scan(id)?.0)))

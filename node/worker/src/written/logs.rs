@@ -1,0 +1,125 @@
+//! Empties the log files of containers before they fill the disk, which the data of other apps needs.
+//!
+//! They would end with their container anyway. Replacing it would not help, because the next one logs as much.
+
+use std::{
+    cmp::Reverse,
+    fs::File,
+    io::{self, Write as _},
+    os::unix::fs::{FileExt as _, MetadataExt as _},
+    path::{Path, PathBuf},
+};
+
+use fleet_images::tree::{self, Node};
+use fleet_model::status::Disk;
+
+const NOTICE: &[u8] = b"fleet: emptied this log, because it was filling the disk of the node\n";
+const SAMPLE: usize = 4_096;
+
+struct Log {
+    path: PathBuf,
+    bytes: u64,
+    file: File,
+}
+
+/// Empties the largest logs in these layers, until twice the reserve is free. Blocks.
+pub(super) fn make_room(layers: impl Iterator<Item = PathBuf>, disk: Disk) {
+    let mut needed = (2 * disk.reserve()).saturating_sub(disk.free_bytes);
+    if needed == 0 {
+        return;
+    }
+    let mut logs = Vec::from_iter(layers.flat_map(|it| logs_in(&it, disk.reserve() / 64)));
+    // Otherwise something else fills the disk, and the logs may show what.
+    if logs.iter().map(|it| it.bytes).sum::<u64>() < disk.reserve() {
+        return;
+    }
+    logs.sort_by_key(|it| Reverse(it.bytes));
+    let mut logs = logs.into_iter();
+    while needed > 0
+        && let Some(Log { path, bytes, file }) = logs.next()
+    {
+        let result = file.set_len(0).and_then(|()| (&file).write_all(NOTICE));
+        tracing::warn!(?path, bytes, ?result, "emptying a log that fills the disk");
+        needed = needed.saturating_sub(bytes);
+    }
+}
+
+/// Parts that cannot be read are left out.
+fn logs_in(layer: &Path, min_bytes: u64) -> Vec<Log> {
+    let mut logs = Vec::new();
+    let _ = tree::walk(layer, |node| {
+        let (path, bytes) = (node.path, node.metadata.blocks() * 512);
+        if node.metadata.is_file()
+            && bytes >= min_bytes
+            && is_named_as_log(path)
+            && let Ok(Some(file)) = open_text(node)
+        {
+            let path = layer.join(path);
+            logs.push(Log { path, bytes, file });
+        }
+        Ok(())
+    });
+    logs
+}
+
+fn is_named_as_log(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    name.ends_with(".log")
+        || name.contains(".log.")
+        || path.iter().any(|it| it == "log" || it == "logs")
+        || name == "nohup.out"
+}
+
+/// Databases also call files logs, but those are binary. Reads the end, because a writer without
+/// `O_APPEND` leaves a hole at the start of a file that was emptied.
+fn open_text(node: &Node<'_>) -> io::Result<Option<File>> {
+    let file = (File::options().read(true).append(true)).open(node.stable_path())?;
+    let mut end = [0; SAMPLE];
+    file.read_exact_at(&mut end, node.metadata.len().saturating_sub(SAMPLE as u64))?;
+    Ok((end.contains(&b'\n') && !end.contains(&0)).then_some(file))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    /// Returns which of these files, each with its size in KiB, are emptied on a disk with a reserve of 1,000 KiB.
+    fn emptied(free_kib: u64, files: &[(&'static str, usize)]) -> Vec<&'static str> {
+        let root = tempfile::tempdir().unwrap();
+        let layer = root.path().join("upper");
+        for (name, kib) in files {
+            let line = if name.starts_with("db") {
+                "\0\n"
+            } else {
+                "x\n"
+            };
+            fs::create_dir_all(layer.join(name).parent().unwrap()).unwrap();
+            fs::write(layer.join(name), line.repeat(kib * 512)).unwrap();
+        }
+        std::os::unix::fs::symlink(root.path(), layer.join("logs")).unwrap();
+        let disk = Disk {
+            total_bytes: 10_000 << 10,
+            free_bytes: free_kib << 10,
+        };
+        make_room([layer.clone()].into_iter(), disk);
+        let names = files.iter().map(|it| it.0);
+        Vec::from_iter(names.filter(|it| fs::read(layer.join(it)).unwrap() == NOTICE))
+    }
+
+    #[test]
+    fn the_largest_logs_go_if_they_fill_the_disk() {
+        let files = [("a.log", 100), ("b.log.1", 600), ("var/log/c", 900)];
+        assert!(emptied(2_000, &files).is_empty());
+        assert_eq!(emptied(1_500, &files), ["var/log/c"]);
+        assert_eq!(emptied(600, &files), ["b.log.1", "var/log/c"]);
+        assert!(emptied(0, &files[..2]).is_empty());
+    }
+
+    #[test]
+    fn data_and_files_behind_a_link_stay() {
+        let files = [("db/1.log", 2_000), ("a.csv", 2_000), ("../b.log", 2_000)];
+        assert!(emptied(0, &files).is_empty());
+    }
+}

@@ -108,6 +108,9 @@ class Webhook(BaseHTTPRequestHandler):
             return
         problem = data.get("problem") or {}
         results = [attempt("laptop", it) for it in re.findall(r": (fleet .*)", data["text"])]
+        if problem.get("kind") == "NEWER_DATA":  # "After a failover" in docs/guides/high-availability.md
+            purges = re.findall(r"fleet kept purge \d+", "".join(it.stdout for it in results))
+            results += [attempt("laptop", f"{it} --no-confirm") for it in purges]
         # 1 is the status of a check that has found something.
         error = "".join(it.stdout for it in results if it.returncode > 1)
         cause = problem.get("kind", notification["type"])

@@ -69,18 +69,20 @@ impl Outlier {
     /// silent since, it hangs. A quiet site would take minutes to prove that with more requests.
     pub(super) fn record_ignored<'a>(
         &self,
-        others: impl Iterator<Item = Option<&'a Self>>,
+        others: impl Iterator<Item = Option<&'a Self>> + Clone,
         sent_ms: u64,
         now_ms: u64,
     ) -> bool {
-        let works = |it: &Self| it.succeeded_ms.load(Relaxed) >= sent_ms;
-        if self.is_ejected(now_ms) || works(self) {
+        let has_answered = |it: &Self| it.succeeded_ms.load(Relaxed) >= sent_ms;
+        // One is enough, because most upstreams of a quiet site get no request in that time.
+        let hangs = others.clone().flatten().any(has_answered) && !has_answered(self);
+        if self.is_ejected(now_ms) || !hangs {
             return false;
         }
         if self.succeeded_ms.load(Relaxed) > self.failing_since_ms.load(Relaxed) {
             self.ejections.store(0, Relaxed);
         }
-        self.eject(others, works, now_ms)
+        self.eject(others, |it| it.outcomes.load(Relaxed) & 1 == 0, now_ms)
     }
 
     fn eject<'a>(
@@ -154,16 +156,16 @@ mod tests {
         );
     }
 
-    /// In each of two minutes, the first of two upstreams ignores a request from second 10 to 20, and
-    /// each answers another at its second, if any. Returns whether it was ejected, and keeps failing.
+    /// In each of two minutes, the first of five upstreams ignores a request from second 10 to 20, and
+    /// the first two answer another at their second, if any. Returns whether it was ejected, and keeps failing.
     fn ignore_twice(answers: [Option<u64>; 2]) -> [(bool, bool); 2] {
-        let all: [Outlier; 2] = Default::default();
+        let all: [Outlier; 5] = Default::default();
         [0, 60_000].map(|minute| {
             for (it, second) in all.iter().zip(answers) {
                 second.inspect(|second| it.record_success(minute + second * 1_000));
             }
             let (sent, now) = (minute + 10_000, minute + 20_000);
-            let is_ejected = all[0].record_ignored([all.get(1)].into_iter(), sent, now);
+            let is_ejected = all[0].record_ignored(all[1..].iter().map(Some), sent, now);
             (is_ejected, all[0].keeps_failing(now))
         })
     }

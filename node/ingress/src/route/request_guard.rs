@@ -246,7 +246,7 @@ impl<C: Connections> RequestGuard<C> {
         self.environment.count_unanswered(self.pool);
     }
 
-    fn others(&self, now_ms: u64) -> impl Iterator<Item = Option<&Outlier>> {
+    fn others(&self, now_ms: u64) -> impl Iterator<Item = Option<&Outlier>> + Clone {
         let own = &self.upstream;
         let others = self.environment.pools[self.pool]
             .upstreams

@@ -57,7 +57,8 @@ def night(team: Team, _: Random) -> None:
 
 
 def trigger(site: Site, bug: str, team: Team) -> None:
-    team.visitors[site].tab().ask("POST", f"/bugs/{bug}", 202)
+    """Another event can fail the request. It expires, so that a late one does not trigger the bug a second time."""
+    until(f"the {bug}", 150, lambda: team.visitors[site].tab().ask("POST", f"/bugs/{bug}?{time.time() + 5}", 202))
 
 
 def leak(site: Site, team: Team, _: Random) -> None:

@@ -1,4 +1,4 @@
-"""Wagtail with the bugs of its team. POST /bugs/NAME triggers one in the frontend that gets the request."""
+"""Wagtail with the bugs of its team. POST /bugs/NAME?EXPIRY triggers one in the frontend that gets the request."""
 
 import contextlib
 import os
@@ -42,7 +42,7 @@ BUGS = {f"/bugs/{it.__name__}": it for it in (leak, hang, log)}
 def application(environ: dict[str, Any], start_response: Callable[..., object]) -> Iterable[bytes]:
     if "fails" in VERSION:
         raise KeyError("API_KEY")
-    if bug := BUGS.get(environ["PATH_INFO"]):
+    if (bug := BUGS.get(environ["PATH_INFO"])) and time.time() < float(environ["QUERY_STRING"]):
         threading.Thread(target=bug, daemon=True).start()
         start_response("202 Accepted", [])
         return []

@@ -139,6 +139,8 @@ pub struct IngressObservation {
     pub holding: BTreeSet<EnvironmentKey>,
     /// The frontends that keep failing requests while the others of their release work.
     pub failing: BTreeSet<FrontendId>,
+    /// The frontends that have stopped answering, while others of their release work.
+    pub silent: BTreeSet<FrontendId>,
 }
 
 /// The commands to commit, the reasons why work is waiting, and the time by which the planner must

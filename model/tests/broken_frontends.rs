@@ -67,3 +67,15 @@ fn a_frontend_whose_requests_fail_is_replaced_unless_all_do_or_a_user_has_declin
         assert_eq!(fleet.healthy("web").len(), 3);
     }
 }
+
+#[test]
+fn a_frontend_that_hangs_twice_is_replaced_at_once_even_after_another() {
+    for (witnesses, keeps_failing, replaced) in [(1, false, 0), (1, true, 1), (2, false, 1)] {
+        let (mut fleet, ids) = three();
+        fleet.failing.insert(ids[0]);
+        assert_eq!(replaced_after(10, &mut fleet, &ids), 1);
+        fleet.failing.extend(keeps_failing.then_some(ids[1]));
+        fleet.hung = Some((ids[1], witnesses));
+        assert_eq!(replaced_after(10, &mut fleet, &ids[1..]), replaced);
+    }
+}

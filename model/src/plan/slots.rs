@@ -35,7 +35,7 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
     let now = draft.now;
     let failing = healing::failing(observations, now);
     let with_failing = failing
-        .iter()
+        .keys()
         .filter_map(|id| Some(&state.frontends.get(id)?.loaded));
     let affected = with_failing.chain(on_draining_nodes.keys().copied());
     for (key, loaded) in steady::other_releases(state, affected.collect()) {

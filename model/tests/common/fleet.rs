@@ -33,6 +33,8 @@ pub struct Fleet {
     pub holding: BTreeSet<EnvironmentKey>,
     /// The frontends that the ingresses keep ejecting.
     pub failing: BTreeSet<FrontendId>,
+    /// A frontend that has stopped answering, and how many ingresses report that.
+    pub hung: Option<(FrontendId, usize)>,
     builds: u64,
 }
 
@@ -48,6 +50,7 @@ impl Fleet {
             slow_stops: false,
             holding: BTreeSet::new(),
             failing: BTreeSet::new(),
+            hung: None,
             builds: 0,
         };
         for number in 1..=nodes {
@@ -217,13 +220,16 @@ impl Fleet {
 
     fn send_heartbeats(&mut self) {
         let state = &self.checked.state;
-        for node in state.nodes.keys().filter(|n| !self.silent.contains(n)) {
+        let nodes = state.nodes.keys().filter(|n| !self.silent.contains(n));
+        for (index, node) in nodes.enumerate() {
+            let hung = self.hung.filter(|(_, witnesses)| index < *witnesses);
             self.observations.workers.insert(*node, self.now);
             let ingress = IngressObservation {
                 last_seen: self.now,
                 applied_route_version: state.route_version,
                 holding: self.holding.clone(),
                 failing: self.failing.clone(),
+                silent: hung.map(|(id, _)| id).into_iter().collect(),
                 ..IngressObservation::default()
             };
             self.observations

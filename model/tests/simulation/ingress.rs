@@ -88,18 +88,16 @@ impl Ingress {
                 *oldest = request.version.min(*oldest);
             }
         }
+        let broken = self.requests.iter().filter(|it| it.fails);
+        let broken = broken.map(|it| it.frontend);
         IngressObservation {
             last_seen: Time::default(),
             applied_route_version: self.table.route_version,
             busy_frontends: BTreeSet::from_iter(self.requests.iter().map(|it| it.frontend)),
             oldest_in_flight_versions,
             holding: self.held.keys().cloned().collect(),
-            failing: self
-                .requests
-                .iter()
-                .filter(|it| it.fails)
-                .map(|it| it.frontend)
-                .collect(),
+            failing: broken.clone().filter(|it| it.0.is_multiple_of(2)).collect(),
+            silent: broken.filter(|it| !it.0.is_multiple_of(2)).collect(),
         }
     }
 }
@@ -110,6 +108,7 @@ pub fn is_news(before: &IngressObservation, now: &IngressObservation) -> bool {
         || before.oldest_in_flight_versions != now.oldest_in_flight_versions
         || before.holding != now.holding
         || before.failing != now.failing
+        || before.silent != now.silent
 }
 
 impl World {

@@ -2,7 +2,7 @@
 //!
 //! If all fail, the cause is elsewhere, and a replacement might not even start.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Draft, Observations, Reconciler, restart::refusals_without, shut_down};
 use crate::{
@@ -20,17 +20,33 @@ use crate::{
 /// How long a frontend may fail its check while another passes it.
 const UNHEALTHY_FOR: Millis = Millis::seconds(30);
 
-/// Returns the frontends that an ingress has ejected repeatedly.
-pub(super) fn failing(observations: &Observations, now: Time) -> BTreeSet<FrontendId> {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fault {
+    /// An ingress has ejected it repeatedly.
+    Fails,
+    /// It has worked, and then ignored requests twice. On a quiet site, one ingress would take long
+    /// to see both.
+    Hangs,
+}
+
+pub(super) fn failing(observations: &Observations, now: Time) -> BTreeMap<FrontendId, Fault> {
     let reports = observations.ingresses.values().flat_map(|it| it.values());
     let fresh = reports.filter(|it| now.since(it.last_seen) <= MAX_SAMPLE_AGE);
-    fresh.flat_map(|it| &it.failing).copied().collect()
+    let ejected = fresh.clone().flat_map(|it| &it.failing);
+    let mut faults = BTreeMap::from_iter(ejected.map(|id| (*id, Fault::Fails)));
+    let mut silent_once = BTreeSet::new();
+    for id in fresh.flat_map(|it| &it.silent) {
+        if faults.contains_key(id) || !silent_once.insert(id) {
+            faults.insert(*id, Fault::Hangs);
+        }
+    }
+    faults
 }
 
 pub(super) fn plan(
     reconciler: &Reconciler<'_>,
     service: &ServiceName,
-    failing: &BTreeSet<FrontendId>,
+    failing: &BTreeMap<FrontendId, Fault>,
     draft: &mut Draft,
 ) -> Option<()> {
     let Reconciler {
@@ -42,15 +58,16 @@ pub(super) fn plan(
     } = *reconciler;
     let group = state.group(key, service)?;
     let is_unhealthy = |it: &Frontend| it.observed.phase == Phase::Unhealthy;
+    let hangs = |it: &Frontend| failing.get(&it.id) == Some(&Fault::Hangs);
     let suspects = group
         .not_healthy()
-        .chain(failing.iter().copied())
+        .chain(failing.keys().copied())
         .filter_map(|id| state.frontends.get(&id));
     let broken = suspects
         .filter(|it| {
             (&it.loaded, &it.service) == (key, service) && (is_unhealthy(it) || it.healthy())
         })
-        .min_by_key(|it| it.observed.since)?;
+        .min_by_key(|it| (!hangs(it), it.observed.since))?;
     let all = || {
         state
             .frontends_of(key)
@@ -68,7 +85,7 @@ pub(super) fn plan(
         })
         && group.live() >= reconciler.desired_count(service))
     .then_some(())?;
-    let working = all().filter(|it| it.healthy() && !failing.contains(&it.id));
+    let working = all().filter(|it| it.healthy() && !failing.contains_key(&it.id));
     let works_since = working.map(|it| it.observed.since).min()?;
     let (due, why) = match is_unhealthy(broken) {
         true => (
@@ -77,11 +94,13 @@ pub(super) fn plan(
         ),
         false => (Time(0), "its requests fail while others work"),
     };
-    let last_replacement = all()
+    // The pause lets a new frontend warm up, and slows replacements that do not help. One that hangs
+    // gets none, because each visitor who reaches it waits in vain.
+    let last_start = all()
         .map(|it| it.placed_at)
-        .filter(|it| *it > loaded.since)
+        .filter(|it| *it > loaded.since && !hangs(broken))
         .max();
-    let due = last_replacement.map_or(due, |it| due.max(it.plus(STABLE_AFTER)));
+    let due = last_start.map_or(due, |it| due.max(it.plus(STABLE_AFTER)));
     (draft.has_come(due) && refusals_without(reconciler, service, &[broken], draft.now).is_empty())
         .then(|| shut_down(broken, why, draft))
 }

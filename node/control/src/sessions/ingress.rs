@@ -148,13 +148,13 @@ async fn receive_reports(
             observations.record_ingress_support(node, support);
         }
         let state = context.local_state();
+        let frontends = |is_listed: fn(&FrontendLoad) -> bool| {
+            let listed = status.load.iter().filter(|it| is_listed(it));
+            listed.map(|it| FrontendId(it.frontend_id)).collect()
+        };
         let observation = IngressObservation {
-            failing: status
-                .load
-                .iter()
-                .filter(|it| it.keeps_failing)
-                .map(|it| FrontendId(it.frontend_id))
-                .collect(),
+            failing: frontends(|it| it.keeps_failing),
+            silent: frontends(|it| it.is_silent),
             holding: status
                 .holding
                 .iter()
@@ -249,6 +249,7 @@ fn observe(
         last_seen: context.now(),
         holding: Default::default(),
         failing: Default::default(),
+        silent: Default::default(),
         applied_route_version,
         busy_frontends: busy.iter().copied().map(FrontendId).collect(),
         oldest_in_flight_versions: oldest_in_flight_versions(outdated),

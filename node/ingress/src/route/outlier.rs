@@ -11,6 +11,8 @@ const MANY: u32 = 12;
 /// The first ejection. Each further one adds as much, up to [`MAX_STEPS`] times.
 const STEP_MS: u64 = 10_000;
 const MAX_STEPS: u32 = 3;
+/// A slow page can occupy the only worker of an app for a few seconds.
+const SILENCE_MS: u64 = 8_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Outlier {
@@ -22,6 +24,8 @@ pub(crate) struct Outlier {
     /// The ejections since it last had no failures.
     ejections: AtomicU32,
     until_ms: AtomicU64,
+    /// When it had last ignored a request for [`SILENCE_MS`].
+    silent_ms: AtomicU64,
 }
 
 impl Outlier {
@@ -32,6 +36,13 @@ impl Outlier {
     /// Whether it has failed again after an ejection.
     pub(super) fn keeps_failing(&self, now_ms: u64) -> bool {
         self.is_ejected(now_ms) && self.ejections.load(Relaxed) > 1
+    }
+
+    /// Whether it has lately stopped answering. One that has never answered may be warming up.
+    pub(super) fn is_silent(&self, now_ms: u64) -> bool {
+        let silent_ms = self.silent_ms.load(Relaxed);
+        (1..silent_ms).contains(&self.succeeded_ms.load(Relaxed))
+            && now_ms < silent_ms + STEP_MS * u64::from(MAX_STEPS)
     }
 
     pub(crate) fn record_success(&self, now_ms: u64) {
@@ -76,13 +87,18 @@ impl Outlier {
         let has_answered = |it: &Self| it.succeeded_ms.load(Relaxed) >= sent_ms;
         // One is enough, because most upstreams of a quiet site get no request in that time.
         let hangs = others.clone().flatten().any(has_answered) && !has_answered(self);
-        if self.is_ejected(now_ms) || !hangs {
+        if !hangs {
             return false;
         }
         if self.succeeded_ms.load(Relaxed) > self.failing_since_ms.load(Relaxed) {
             self.ejections.store(0, Relaxed);
         }
-        self.eject(others, |it| it.outcomes.load(Relaxed) & 1 == 0, now_ms)
+        let works = |it: &Self| it.outcomes.load(Relaxed) & 1 == 0;
+        let ejects = !self.is_ejected(now_ms) && self.eject(others, works, now_ms);
+        if self.is_ejected(now_ms) && now_ms >= sent_ms + SILENCE_MS {
+            self.silent_ms.store(now_ms, Relaxed);
+        }
+        ejects
     }
 
     fn eject<'a>(
@@ -181,6 +197,20 @@ mod tests {
         ];
         for (answers, want, why) in cases {
             assert_eq!(ignore_twice(answers), [want; 2], "{why}");
+        }
+    }
+
+    #[test]
+    fn only_a_long_silence_after_an_answer_is_reported() {
+        for (has_answered, waited, want) in [(true, 9, true), (true, 4, false), (false, 9, false)] {
+            let [own, other]: [Outlier; 2] = Default::default();
+            has_answered.then(|| own.record_success(5_000));
+            other.record_success(11_000);
+            own.record_ignored([Some(&other)].into_iter(), 10_000, (10 + waited) * 1_000);
+            assert_eq!(own.is_silent(40_000), want);
+            assert!(!own.is_silent(50_000), "it is long ago");
+            own.record_success(35_000);
+            assert!(!own.is_silent(40_000), "it has answered again");
         }
     }
 }

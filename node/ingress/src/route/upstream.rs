@@ -102,12 +102,13 @@ impl<C: Connections> Upstream<C> {
             in_flight: self.in_flight(),
             ejected: self.is_ejected(now_ms),
             keeps_failing: self.outlier.keeps_failing(now_ms),
+            is_silent: self.outlier.is_silent(now_ms),
             waiting: self.gate.waiting() as u64,
             ..self.load.take()
         };
         let counted =
             load.sent > 0 || load.requests > 0 || load.connection_errors > 0 || load.refused > 0;
-        (counted || load.in_flight > 0 || load.ejected).then_some(load)
+        (counted || load.in_flight > 0 || load.ejected || load.is_silent).then_some(load)
     }
 
     pub(crate) fn in_flight(&self) -> u64 {

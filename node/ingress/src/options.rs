@@ -30,6 +30,7 @@ pub struct Options {
     pub node: Option<Node>,
     /// The path of the stored route table.
     pub table_path: PathBuf,
+    pub stop_lock: PathBuf,
     pub dialer: Arc<Dialer>,
     /// The options for public TCP and UDP ports.
     pub balancers: BalancerOptions,
@@ -68,6 +69,7 @@ impl Options {
             control: control_addresses.iter().map(ToString::to_string).collect(),
             node: Some(node.clone()),
             table_path: paths.route_table(),
+            stop_lock: paths.stop_lock(),
             dialer: Dialer::new(node.trust.clone(), node.paths(), host, KEEPALIVE),
             balancers: BalancerOptions::from(&node.settings),
             proxy_protocol_sources: node.settings.proxy_protocol_from.clone(),

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use fleet_local::inherited::{DuplicateFd, Inherited};
-use fleet_local::signals::{self, Command, wait_for_command};
+use fleet_local::signals::{self, Command, StopLock, wait_for_command};
 use fleet_proto::internal::DurableTable;
 use fleet_trust::WebAcceptor;
 use futures::future::BoxFuture;
@@ -27,7 +27,7 @@ use crate::descriptors;
 use crate::lifecycle::{Lifecycle, Phase, idle_grace_period, reached};
 use crate::limit;
 use crate::limit::quota::Quota;
-use crate::net::listener::{Listeners, prepare};
+use crate::net::listener::{self, Listeners, prepare};
 use crate::observe::{self, AccessLog, Observer};
 use crate::options::Options;
 use crate::proxy::Proxy;
@@ -111,6 +111,7 @@ pub async fn serve(
 ) -> io::Result<DrainOutcome> {
     let (mut drain, retire_timeout) = (options.drain_timeout, options.retire_timeout);
     let (first_table_timeout, https_port) = (options.first_table_timeout, options.https_port);
+    let stop_lock = options.stop_lock.clone();
     let log = AccessLog::start(options.access_log, options.access_log_file.clone());
     let ingress = Ingress::new(&options, log.clone());
     let _dns_task = options
@@ -129,9 +130,11 @@ pub async fn serve(
         () = wait_for_table(&mut control_status, had_table, first_table_timeout) => false,
         () = wait_for_command(&mut commands, Command::Retire) => true,
     };
-    let mut balancers = None;
+    let (mut balancers, mut sockets) = (None, Vec::new());
     if !stopped_early {
-        ingress.accept(listeners.into(), https_port)?;
+        let listeners = listeners.into();
+        sockets = listeners.duplicate()?;
+        ingress.accept(listeners, https_port)?;
         balancers = Some(ingress.balancers.start().await);
         tracing::info!(had_table, control_status = ?*control_status.borrow(), "ingress is accepting connections");
         ready();
@@ -148,6 +151,11 @@ pub async fn serve(
         tokio::time::sleep(delay).await;
         drain -= delay;
     }
+    // Otherwise the next process gets the connections that wait.
+    if !ingress.proxy.lifecycle.is_replaced() && StopLock::open(&stop_lock).is_held() {
+        listener::close(&sockets, || ingress.proxy.lifecycle.enter(Phase::Draining)).await;
+    }
+    drop(sockets);
     if let Some(task) = balancers {
         ingress.balancers.stop(task).await;
     }

@@ -1,6 +1,8 @@
 //! Translates signals into commands.
 
+use std::fs::{File, TryLockError};
 use std::io;
+use std::path::Path;
 
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -45,4 +47,25 @@ pub fn watch_signals() -> io::Result<(watch::Receiver<Command>, AbortOnDropHandl
 /// Waits for `command` or a later one. A dropped sender counts as [`Command::Stop`].
 pub async fn wait_for_command(commands: &mut watch::Receiver<Command>, command: Command) {
     let _ = commands.wait_for(|last| *last >= command).await;
+}
+
+/// Shows whether the whole node stops. `fleetd stop` holds the lock, so one that is interrupted
+/// leaves nothing to undo.
+#[derive(Debug)]
+pub struct StopLock(Option<File>);
+
+impl StopLock {
+    #[must_use]
+    pub fn open(path: &Path) -> Self {
+        Self(File::open(path).ok())
+    }
+
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.0.as_ref().is_some_and(|lock| {
+            let attempt = lock.try_lock_shared();
+            drop(lock.unlock());
+            matches!(attempt, Err(TryLockError::WouldBlock))
+        })
+    }
 }

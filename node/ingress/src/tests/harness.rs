@@ -117,7 +117,10 @@ impl Setup {
 
     /// Starts an ingress. It may not accept connections yet when this returns.
     pub(super) fn start(&self) -> Ingress {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        self.start_on(std::net::TcpListener::bind("127.0.0.1:0").unwrap())
+    }
+
+    pub(super) fn start_on(&self, listener: std::net::TcpListener) -> Ingress {
         let address = listener.local_addr().unwrap();
         let https_listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let https = https_listener.local_addr().unwrap();
@@ -129,6 +132,7 @@ impl Setup {
             trust: self.authority.node(1, &["ingress"]),
             control: self.control.clone(),
             table_path: table.clone(),
+            stop_lock: self.directory.path().join("stop.lock"),
             dialer: fleet_network::Dialer::new(
                 self.authority.node(1, &["ingress"]),
                 self.paths(),

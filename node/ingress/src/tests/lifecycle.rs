@@ -3,8 +3,12 @@
 //! A mock upstream responds with its id; for `/blocked`, only after `unblock`. The status reports
 //! of the ingress list an upstream as `busy` while it has requests in flight.
 
+use std::fs::File;
+use std::net::TcpListener;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+
+use tokio::net::TcpStream;
 
 use super::control::MockControl;
 use super::harness::{HOST, Setup, TIMEOUT, table};
@@ -94,9 +98,7 @@ async fn a_stop_lets_requests_in_flight_finish() {
     );
     idle.wait_for_close().await;
     assert!(
-        tokio::net::TcpStream::connect(ingress.address)
-            .await
-            .is_err(),
+        TcpStream::connect(ingress.address).await.is_err(),
         "still accepts"
     );
 
@@ -111,6 +113,36 @@ async fn a_stop_lets_requests_in_flight_finish() {
     control
         .status(|it| it.stopping && it.connections == 0 && it.busy.is_empty())
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_port_refuses_connections_only_if_the_whole_node_stops() {
+    let upstream = MockUpstream::start(1).await;
+    let control = MockControl::start().await;
+    control.send_table(table(1, &[&upstream]));
+    let setup = Setup::new(&[&control]);
+    // The socket of the supervisor. A port that the kernel has chosen would change after a shutdown.
+    let address = TcpListener::bind("127.0.80.1:0").unwrap().local_addr();
+    let socket = TcpListener::bind(address.unwrap()).unwrap();
+    for node_stops in [true, false] {
+        let lock = File::create(setup.directory.path().join("stop.lock")).unwrap();
+        node_stops.then(|| lock.lock().unwrap());
+        let ingress = setup.start_on(socket.try_clone().unwrap());
+        while !ingress.ready.load(Ordering::SeqCst) {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(ingress.get(HOST, "/").await.0, 200);
+        let address = ingress.address;
+        ingress.stop();
+        // Each visitor is served or refused, and none is reset.
+        while node_stops && let Ok(stream) = TcpStream::connect(address).await {
+            let mut visitor = RawConnection::new(stream);
+            visitor.get(HOST, "/").await;
+            assert_eq!(visitor.response().await.status, 200);
+        }
+        ingress.wait_until_stopped().await;
+        assert_eq!(TcpStream::connect(address).await.is_err(), node_stops);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -36,12 +36,14 @@ impl RawResponse {
 }
 
 impl RawConnection {
+    pub(super) fn new(stream: TcpStream) -> Self {
+        let read = Vec::new();
+        Self { stream, read }
+    }
+
     pub(super) async fn connect(address: SocketAddr) -> Self {
         let stream = tokio::time::timeout(TIMEOUT, TcpStream::connect(address)).await;
-        Self {
-            stream: stream.expect("connects").unwrap(),
-            read: Vec::new(),
-        }
+        Self::new(stream.expect("connects").unwrap())
     }
 
     /// Accepts a connection, so that a test can act as the server.

@@ -2,7 +2,6 @@
 //! orders, and the worker sends reports. The reconciler starts and stops frontends to match the
 //! orders, and publishes their statuses as a `View`.
 
-use std::fs::{File, TryLockError};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -26,6 +25,7 @@ use crate::report;
 use fleet_local::clock::BootTime;
 use fleet_local::config::{Endpoint, Peers};
 use fleet_local::leader::{self, Backoff};
+use fleet_local::signals::StopLock;
 
 /// The interval of heartbeats. The leader declares a node lost after 15 seconds without a report.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
@@ -183,13 +183,8 @@ async fn receive_orders(
     }
 }
 
-/// `fleetd stop` holds `stop_lock`. So a stop that is interrupted leaves nothing to undo.
-fn next_heartbeat(heartbeats: &Mutex<Heartbeats>, stop_lock: Option<&File>) -> Report {
-    let is_shutting_down = stop_lock.is_some_and(|lock| {
-        let attempt = lock.try_lock_shared();
-        drop(lock.unlock());
-        matches!(attempt, Err(TryLockError::WouldBlock))
-    });
+fn next_heartbeat(heartbeats: &Mutex<Heartbeats>, stop_lock: &StopLock) -> Report {
+    let is_shutting_down = stop_lock.is_held();
     let sequence = locked(heartbeats).next(BootTime::now());
     Report::Heartbeat(wire::WorkerHeartbeat {
         sequence,
@@ -220,7 +215,7 @@ async fn send_reports(
     if !databases.borrow().is_empty() {
         databases.mark_changed();
     }
-    let stop_lock = File::open(session.paths.stop_lock()).ok();
+    let stop_lock = StopLock::open(&session.paths.stop_lock());
     let mut heartbeat = interval(HEARTBEAT_INTERVAL);
     // After a pause of the process, send one heartbeat instead of a burst.
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -247,7 +242,7 @@ async fn send_reports(
                 }
                 // The heartbeat shares the packet of the sample, and so one wake-up of the leader.
                 heartbeat.reset_after(HEARTBEAT_INTERVAL + SAMPLE_JITTER);
-                next_heartbeat(heartbeats, stop_lock.as_ref())
+                next_heartbeat(heartbeats, &stop_lock)
             }
             Ok(()) = capabilities.changed() => {
                 let capabilities = capabilities.borrow_and_update().clone();
@@ -259,7 +254,7 @@ async fn send_reports(
                 let reports = all.values().map(|it| it.encode().into()).collect();
                 Report::Databases(wire::WorkerDatabases { reports })
             }
-            _ = heartbeat.tick() => next_heartbeat(heartbeats, stop_lock.as_ref()),
+            _ = heartbeat.tick() => next_heartbeat(heartbeats, &stop_lock),
         };
         if let Err(reason) = report::send(&reports, next).await {
             return reason;

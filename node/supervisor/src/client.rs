@@ -249,6 +249,11 @@ impl Client {
         )
     }
 
+    /// Tells the readers of a process's output what fleet has done to it.
+    pub async fn note(&self, id: ProcessId, words: String) -> Result<(), Error> {
+        expect_done(self.call(Request::Note { id, words }, TIMEOUT).await?)
+    }
+
     /// Stops every process with `grace`, and then the supervisor. Returns when all processes are
     /// gone.
     pub async fn shutdown_all(&self, grace: Duration) -> Result<(), Error> {

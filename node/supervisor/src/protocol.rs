@@ -141,6 +141,13 @@ pub(crate) enum Request {
         #[wire(1)]
         processes: Vec<(ProcessId, Priority)>,
     },
+    #[wire(6002)]
+    Note {
+        #[wire(1)]
+        id: ProcessId,
+        #[wire(2)]
+        words: String,
+    },
 }
 
 /// A message from the supervisor.

@@ -101,7 +101,7 @@ pub enum InventoryState {
 }
 
 pub struct Runtime {
-    supervisor: Client,
+    pub(crate) supervisor: Client,
     launcher: Launcher,
     capabilities: Capabilities,
     directories: Directories,

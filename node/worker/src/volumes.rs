@@ -81,6 +81,7 @@ impl Volumes {
         tokio::spawn(kept::release(runtime.clone(), releases, report.clone()));
         tokio::spawn(crate::written::report(
             runtime.layers.clone(),
+            runtime.supervisor.clone(),
             report.clone(),
         ));
         tokio::spawn(delete(runtime, deletions.subscribe(), report.clone()));

@@ -199,13 +199,10 @@ impl WritableLayers {
             .try_for_each(|(path, volume)| stage(files, path, volume))
     }
 
-    fn empty_large_logs(&self) {
-        if let Ok(disk) = fleet_images::space::measure(&self.root) {
-            logs::make_room(
-                self.containers().map(|it| self.keeper(it).join("upper")),
-                disk,
-            );
-        }
+    fn empty_large_logs(&self) -> Vec<logs::Log> {
+        let layers = (self.containers()).map(|it| (it, self.keeper(it).join("upper")));
+        fleet_images::space::measure(&self.root)
+            .map_or_else(|_| Vec::new(), |disk| logs::make_room(layers, disk))
     }
 
     /// Returns the layer of a container with its directory, if it has data.

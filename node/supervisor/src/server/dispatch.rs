@@ -101,6 +101,10 @@ fn execute(
                 .for_each(|(id, it)| table.set_priority(id, *it));
             Some(Response::Done)
         }
+        Request::Note { id, words } => {
+            table.note(&id, &words, now);
+            Some(Response::Done)
+        }
         Request::Renew {
             until_boot_ms,
             fenced,

@@ -7,7 +7,6 @@ use super::{
         cgroup::{Detector, Hierarchy, OomCause},
         clock::Now,
         identity,
-        logs::Stream,
         spec::Restart,
     },
     Table,
@@ -36,7 +35,11 @@ impl Table {
         identity::send_signal(pid, Signal::KILL);
         process.oom_cause = Some(OomCause::Node);
         // The tree may go on without this member, and then no exit tells of the kill.
-        let line = b"fleet: killed a process, because the node ran out of memory\n";
-        (process.log).append(Stream::Err, line, now, &mut self.logs.queue);
+        let id = process.spec.id.clone();
+        self.note(
+            &id,
+            "killed a process, because the node ran out of memory",
+            now,
+        );
     }
 }

@@ -11,41 +11,48 @@ use std::{
 };
 
 use fleet_images::tree::{self, Node};
-use fleet_model::status::Disk;
+use fleet_model::{ids::FrontendId, status::Disk};
 
 const NOTICE: &[u8] = b"fleet: emptied this log, because it was filling the disk of the node\n";
 const SAMPLE: usize = 4_096;
 
-struct Log {
-    path: PathBuf,
-    bytes: u64,
+pub(super) struct Log {
+    pub(super) frontend: FrontendId,
+    /// In the container.
+    pub(super) path: PathBuf,
+    pub(super) bytes: u64,
     file: File,
 }
 
-/// Empties the largest logs in these layers, until twice the reserve is free. Blocks.
-pub(super) fn make_room(layers: impl Iterator<Item = PathBuf>, disk: Disk) {
+/// Empties the largest logs in these layers until twice the reserve is free, and returns them. Blocks.
+pub(super) fn make_room(
+    layers: impl Iterator<Item = (FrontendId, PathBuf)>,
+    disk: Disk,
+) -> Vec<Log> {
     let mut needed = (2 * disk.reserve()).saturating_sub(disk.free_bytes);
     if needed == 0 {
-        return;
+        return Vec::new();
     }
-    let mut logs = Vec::from_iter(layers.flat_map(|it| logs_in(&it, disk.reserve() / 64)));
+    let mut logs =
+        Vec::from_iter(layers.flat_map(|(id, it)| logs_in(id, &it, disk.reserve() / 64)));
     // Otherwise something else fills the disk, and the logs may show what.
     if logs.iter().map(|it| it.bytes).sum::<u64>() < disk.reserve() {
-        return;
+        return Vec::new();
     }
     logs.sort_by_key(|it| Reverse(it.bytes));
-    let mut logs = logs.into_iter();
-    while needed > 0
-        && let Some(Log { path, bytes, file }) = logs.next()
-    {
-        let result = file.set_len(0).and_then(|()| (&file).write_all(NOTICE));
-        tracing::warn!(?path, bytes, ?result, "emptying a log that fills the disk");
-        needed = needed.saturating_sub(bytes);
-    }
+    logs.retain(|it| {
+        let is_emptied = needed > 0 && it.file.set_len(0).is_ok();
+        if is_emptied {
+            let _ = (&it.file).write_all(NOTICE);
+            needed = needed.saturating_sub(it.bytes);
+        }
+        is_emptied
+    });
+    logs
 }
 
 /// Parts that cannot be read are left out.
-fn logs_in(layer: &Path, min_bytes: u64) -> Vec<Log> {
+fn logs_in(frontend: FrontendId, layer: &Path, min_bytes: u64) -> Vec<Log> {
     let mut logs = Vec::new();
     let _ = tree::walk(layer, |node| {
         let (path, bytes) = (node.path, node.metadata.blocks() * 512);
@@ -54,20 +61,27 @@ fn logs_in(layer: &Path, min_bytes: u64) -> Vec<Log> {
             && is_named_as_log(path)
             && let Ok(Some(file)) = open_text(node)
         {
-            let path = layer.join(path);
-            logs.push(Log { path, bytes, file });
+            let path = Path::new("/").join(path);
+            logs.push(Log {
+                frontend,
+                path,
+                bytes,
+                file,
+            });
         }
         Ok(())
     });
     logs
 }
 
-fn is_named_as_log(path: &Path) -> bool {
+/// Whether a file, or a directory above it, has the name of a log.
+pub(super) fn is_named_as_log(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let mut directories = path.parent().into_iter().flatten();
     name.ends_with(".log")
         || name.contains(".log.")
-        || path.iter().any(|it| it == "log" || it == "logs")
         || name == "nohup.out"
+        || directories.any(|it| it == "log" || it == "logs")
 }
 
 /// Databases also call files logs, but those are binary. Reads the end, because a writer without
@@ -103,9 +117,13 @@ mod tests {
             total_bytes: 10_000 << 10,
             free_bytes: free_kib << 10,
         };
-        make_room([layer.clone()].into_iter(), disk);
+        let reported = make_room([(FrontendId(1), layer.clone())].into_iter(), disk);
         let names = files.iter().map(|it| it.0);
-        Vec::from_iter(names.filter(|it| fs::read(layer.join(it)).unwrap() == NOTICE))
+        let emptied =
+            Vec::from_iter(names.filter(|it| fs::read(layer.join(it)).unwrap() == NOTICE));
+        let reported = reported.iter().rev().map(|it| it.path.clone());
+        assert!(reported.eq(emptied.iter().map(|it| Path::new("/").join(it))));
+        emptied
     }
 
     #[test]

@@ -11,6 +11,7 @@ use std::{
 use bytes::Bytes;
 use fleet_model::{data::kept::KEPT_FOR, ids::FrontendId, written::Layer};
 use fleet_proto::internal::WorkerVolumes;
+use fleet_supervisor::Client;
 use fleet_wire::Wire as _;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::{
@@ -18,8 +19,8 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{LABEL, WritableLayers, ended_in};
-use crate::error::blocking;
+use super::{LABEL, WritableLayers, ended_in, logs::Log};
+use crate::{error::blocking, runtime::process_id};
 
 /// The shortest pause between two scans.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -30,15 +31,20 @@ const MAX_BYTES: usize = 128 << 10;
 /// On a full disk, the leader has this long to record a layer.
 const RECORDED_WITHIN: Duration = Duration::from_secs(60);
 
-pub(crate) async fn report(layers: Arc<WritableLayers>, report: watch::Sender<WorkerVolumes>) {
+pub(crate) async fn report(
+    layers: Arc<WritableLayers>,
+    supervisor: Client,
+    report: watch::Sender<WorkerVolumes>,
+) {
     let (mut scanned, mut next_scan) = (BTreeMap::new(), Instant::now());
     while Arc::strong_count(&layers) > 1 {
         let own = layers.clone();
-        let (running, ended);
-        (running, ended, scanned, next_scan) = blocking(move || {
+        let (running, ended, emptied);
+        (running, ended, emptied, scanned, next_scan) = blocking(move || {
+            let mut emptied = Vec::new();
             if next_scan <= Instant::now() {
                 let start = cpu_time();
-                own.empty_large_logs();
+                emptied = own.empty_large_logs();
                 scanned = own
                     .containers()
                     .filter_map(|id| Some((id, own.scan(id)?.0)))
@@ -50,7 +56,13 @@ pub(crate) async fn report(layers: Arc<WritableLayers>, report: watch::Sender<Wo
             scanned.retain(|id, _| own.keeper(*id).join("upper").exists());
             let ended = own.unrecorded();
             scanned.retain(|_, layer: &mut Layer| ended.iter().all(|it| it.id != layer.id));
-            (encode(largest(&scanned)), encode(ended), scanned, next_scan)
+            (
+                encode(largest(&scanned)),
+                encode(ended),
+                emptied,
+                scanned,
+                next_scan,
+            )
         })
         .await;
         report.send_if_modified(|it| {
@@ -58,6 +70,20 @@ pub(crate) async fn report(layers: Arc<WritableLayers>, report: watch::Sender<Wo
             (it.running_layers, it.ended_layers) = (running, ended);
             is_new
         });
+        for Log {
+            frontend,
+            path,
+            bytes,
+            ..
+        } in emptied
+        {
+            tracing::warn!(%frontend, ?path, bytes, "emptied a log that was filling the disk");
+            let words = format!(
+                "emptied {path:?} ({} MiB), because it was filling the disk of the node",
+                bytes >> 20
+            );
+            let _ = supervisor.note(process_id(frontend), words).await;
+        }
         let _ = timeout(INTERVAL, layers.kept.notified()).await;
     }
 }

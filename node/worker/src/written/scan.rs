@@ -12,6 +12,8 @@ use std::{
 
 use fleet_images::tree;
 
+use super::logs::is_named_as_log;
+
 /// The number of directory entries in memory.
 const BATCH: usize = 1_024;
 const MAX_PATHS: usize = 16;
@@ -27,7 +29,7 @@ const TEMPORARY_NAMES: &str =
 const TEMPORARY_PATHS: &str =
     "dev run usr/bin usr/lib usr/sbin var/lib/apt var/lib/dpkg var/lib/nginx var/lock var/run";
 const TEMPORARY_ENDINGS: &str =
-    ".cache .lesshst .lock .log .pid .pyc .tmp .viminfo _history celerybeat-schedule nohup.out";
+    ".cache .lesshst .lock .pid .pyc .tmp .viminfo _history celerybeat-schedule";
 /// What a start writes in these directories, the next start writes again.
 const GENERATED_NAMES: &str =
     "assets build dist etc node_modules public site-packages static staticfiles vendor";
@@ -91,12 +93,12 @@ impl Scan {
         let mut names = Vec::new();
         for entry in files.drain(..) {
             let name = entry.file_name().to_string_lossy().into_owned();
-            let is_log =
-                name.contains(".log.") || TEMPORARY_ENDINGS.split(' ').any(|it| name.ends_with(it));
+            let is_temporary = is_named_as_log(name.as_ref())
+                || TEMPORARY_ENDINGS.split(' ').any(|it| name.ends_with(it));
             let Some(file) = entry
                 .metadata()
                 .ok()
-                .filter(|it| it.is_file() && it.len() > 0 && !is_log)
+                .filter(|it| it.is_file() && it.len() > 0 && !is_temporary)
             else {
                 continue;
             };

@@ -188,7 +188,8 @@ long_packages() {
 }
 
 long_month() {
-    local seed=${FLEET_MONTH_SEED:-$RANDOM} first=$FLEET_BIN_DIR events
+    local first=$FLEET_BIN_DIR seed seeds events pids=()
+    read -ra seeds <<<"${FLEET_MONTH_SEED:-$RANDOM}"
     read -ra events <<<"${FLEET_MONTH_EVENTS:-}"
     ensure_tutorial_tools
     if ! is_root || ! hash knotd pebble 2>/dev/null || [ ! -x "$CACHE/tools/rclone/bin/rclone" ]; then
@@ -199,7 +200,12 @@ long_month() {
         first=$CACHE/released/0.4.0
         ensure_release 0.4.0 fleet fleetd || return 0
     fi
-    step "month with seed $seed" cluster-tests/month/run.sh "$REPORTS/month" "$first" "$FLEET_BIN_DIR" "$seed" "${events[@]}" || true
+    for seed in "${seeds[@]}"; do
+        # Without `exec` in a subshell, Ctrl-C would not reach a command in the background.
+        (exec cluster-tests/month/run.sh "$REPORTS/month/$seed" "$first" "$FLEET_BIN_DIR" "$seed" "${events[@]}") &
+        pids[seed]=$!
+    done
+    for seed in "${seeds[@]}"; do step "month with seed $seed" wait "${pids[seed]}" || true; done
 }
 
 long_costs() {

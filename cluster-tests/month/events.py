@@ -156,7 +156,7 @@ EVENTS = (
     *3 * [Event("reboot", Nature.HARMLESS, reboot)],
     Event("power cut", Nature.SUDDEN, power_cut, LOST_NODE),
     *3 * [Event("network failure", Nature.SUDDEN, network_failure)],
-    Event("slow server", Nature.FAULT, slow_server),
+    Event("slow server", Nature.SLOW, slow_server),
     Event("unreachable bucket", Nature.HARMLESS, unreachable_bucket, uses="bucket"),
     Event("dead server", Nature.SUDDEN, dead_server, LOST_NODE),
 )

@@ -6,13 +6,17 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-WORK = Path(os.environ["WORK"])
+WORK, SEED = Path(os.environ["WORK"]), int(os.environ["SEED"])
 GATEWAY = "203.0.113.254"
 COMMAND_TIMEOUT = 900
 
 
 class Failure(Exception):
     """A command or a wait has not ended as it should."""
+
+
+def say(words: str) -> None:
+    print(f"{time.strftime('%T')} seed {SEED}: {words}", flush=True)
 
 
 def until(what: str, seconds: float, attempt: Callable[[], object], pause: float = 3) -> None:

@@ -1,4 +1,4 @@
-"""usage: month.py RESULTS SEED [EVENT...]
+"""usage: SEED=NUMBER month.py RESULTS [EVENT...]
 
 Takes a cluster through the events of a month, or through those whose names begin with an EVENT. Writes the page and
 the logs to the directory RESULTS, and fails unless all rules hold. It runs in the network of servers.sh. If the packages
@@ -6,6 +6,7 @@ in WORK/dist are not those in WORK/new, the month begins with an upgrade.
 """
 
 import contextlib
+import fcntl
 import os
 import shutil
 import sys
@@ -18,9 +19,10 @@ from pathlib import Path
 from random import Random
 
 from events import UPGRADE, Event, order
-from machines import WORK, Failure, attempt, call, laptop, own_disk, own_memory, until
+from figures import figures
+from machines import SEED, WORK, Failure, attempt, call, laptop, own_disk, own_memory, say, until
 from page import Page
-from record import Record, Span, Usage
+from record import Nature, Record, Span, Usage
 from rules import judge
 from sites import SITES, Site
 from team import Team
@@ -29,10 +31,8 @@ from team import Team
 PAUSE = 15
 # UNSTABLE ends after 10 minutes without a failure.
 PROBLEMS_END = 11 * 60
-
-
-def say(words: str) -> None:
-    print(time.strftime("%T"), words, flush=True)
+# A spike takes all cores of a small host, so months that run at once take turns.
+SPIKE_LOCK = Path(os.environ["FLEET_CACHE_DIR"], "spike.lock")
 
 
 def first_day(team: Team) -> None:
@@ -72,8 +72,11 @@ def live(team: Team, groups: list[list[Event]]) -> None:
             for group in groups:
                 time.sleep(PAUSE)
                 delays = (0, random.uniform(0, 20))
-                spans = [pool.submit(happen, team, it, Random(random.random()), delay) for it, delay in zip(group, delays)]
-                team.record.spans.extend(it.result() for it in spans)
+                with SPIKE_LOCK.open("w") as lock:
+                    if any(it.nature == Nature.SPIKE for it in group):
+                        fcntl.flock(lock, fcntl.LOCK_EX)
+                    spans = [pool.submit(happen, team, it, Random(random.random()), delay) for it, delay in zip(group, delays)]
+                    team.record.spans.extend(it.result() for it in spans)
             time.sleep(PAUSE)
         finally:
             stop.set()
@@ -127,19 +130,20 @@ def report(record: Record, results: Path) -> bool:
     failed = (f"{time.strftime('%T', time.localtime(epoch + it.due))} {it.site} {it.error}\n" for it in record.visits if it.error)
     (results / "visits.log").write_text("".join(sorted(failed)))
     (results / "month.svg").write_text(Page(record).draw(verdict))
+    say(f"the result is in {results}")
     for title, violations in verdict.items():
         print("FAIL " if violations else "ok   ", title, *(f"\n        {it}" for it in violations))
-    print(f"seed {record.seed}: {sum(bool(it.error) for it in record.visits)} of {len(record.visits)} visits failed; see {results}")
+    print(figures(record))
     return not any(verdict.values())
 
 
 def main() -> None:
-    results, record = Path(sys.argv[1]), Record(int(sys.argv[2]))
-    groups = order(record.seed, sys.argv[3:])
+    results, record = Path(sys.argv[1]), Record(SEED)
+    groups = order(record.seed, sys.argv[2:])
     if set(os.listdir(WORK / "dist")) != set(os.listdir(WORK / "new")):
         groups.insert(0, [UPGRADE])
     if not groups:
-        sys.exit(f"no event begins with {' or '.join(sys.argv[3:])}")
+        sys.exit(f"no event begins with {' or '.join(sys.argv[2:])}")
     team = Team(record)
     try:
         first_day(team)

@@ -11,6 +11,7 @@ class Nature(Enum):
     # A fault that takes a server away without warning, so that a mirror may take over.
     SUDDEN = "sudden"
     SPIKE = "spike"
+    SLOW = "slow"
 
 
 @dataclass(frozen=True)

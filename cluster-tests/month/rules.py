@@ -98,7 +98,9 @@ def production_recovers(record: Record) -> Iterator[str]:
                     yield f"{faults[0].name}: {outage.site} served fewer than 10 visits in 10 s"
                     break
             began = faults[0].ended
-        if outage.ended - began > RECOVERY:
+        # README.md, "Guarantees": a slow node keeps its databases and its share of the visitors.
+        grace = faults[0].ended - began if faults[0].nature == Nature.SLOW else 0
+        if outage.ended - began > max(RECOVERY, grace):
             yield f"{faults[0].name}: {outage}"
 
 
@@ -116,8 +118,12 @@ def long_outages_cause_one_alert(record: Record) -> Iterator[str]:
 
 
 def other_events_wake_nobody(record: Record) -> Iterator[str]:
-    """Two faults at once may need the operator, if production suffers from them."""
-    severe = [it for it in outages(record) if len(faults_of(record, it)) > 1]
+    """A slow server or two faults at once may need the operator, if production suffers from them."""
+
+    def needs_operator(faults: list[Span]) -> bool:
+        return len(faults) > 1 or any(it.nature == Nature.SLOW for it in faults)
+
+    severe = [it for it in outages(record) if needs_operator(faults_of(record, it))]
     for alert in record.alerts:
         spans = during(record, alert.at - ALERT_DELAY, alert.at)
         is_symptom = alert.cause in SYMPTOMS and any(it.began <= alert.at <= it.ended + ALERT_DELAY for it in severe)
@@ -157,7 +163,7 @@ def bucket_restores_all(record: Record) -> Iterator[str]:
 RULES: dict[str, Callable[[Record], Iterator[str]]] = {
     "No acknowledged write is lost, except by a mirror in a sudden failure": writes_are_kept,
     "Planned events fail no request": planned_events_fail_nothing,
-    f"After a single fault, production serves again within {RECOVERY} s": production_recovers,
+    f"After a single fault, production serves again within {RECOVERY} s, or when a slow server recovers": production_recovers,
     "An outage of over a minute causes one alert, with the right cause": long_outages_cause_one_alert,
     "Events that need no action cause no critical alert": other_events_wake_nobody,
     "Commands do what the team meant": commands_work,

@@ -14,5 +14,5 @@ export DPKG_DEB_COMPRESSOR_TYPE=none GZIP=-1 # compression would take minutes
 scripts/package "$3" "$work/new"
 if [ "$2" = "$3" ]; then cp -rl "$work/new" "$work/dist"; else scripts/package "$2" "$work/dist"; fi
 unset GZIP
-RCLONE="${FLEET_CACHE_DIR:?}/tools/rclone/bin/rclone" cluster-tests/month/servers.sh "$work" \
-    python3 -B cluster-tests/month/month.py "$results" "${@:4}"
+SEED=$4 RCLONE="${FLEET_CACHE_DIR:?}/tools/rclone/bin/rclone" cluster-tests/month/servers.sh "$work" \
+    python3 -B cluster-tests/month/month.py "$results" "${@:5}"

@@ -119,8 +119,8 @@ start_server() {
     boot "$1"
 }
 
-# The file is the disk, so a write is durable when it is in this machine's page cache.
-mount_disk() { mount --mkdir -o loop,nobarrier,noinit_itable "$WORK/$1.img" "$WORK/disk/$1"; }
+# The file is the disk, so a write is durable when it is in this machine's page cache. `discard` keeps it small.
+mount_disk() { mount --mkdir -o loop,nobarrier,discard,noinit_itable "$WORK/$1.img" "$WORK/disk/$1"; }
 
 is_unmounted() { [ -z "$(losetup --associated "$WORK/$1.img")" ]; }
 

@@ -9,7 +9,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import count
 from pathlib import Path
 
-from machines import GATEWAY, WORK, Failure, attempt, call, laptop, root_of, run, ssh_address, until
+from machines import GATEWAY, WORK, Failure, attempt, call, laptop, root_of, run, say, ssh_address, until
 from record import Alert, Record
 from sites import SITES, Site
 from visitors import Visitors
@@ -103,7 +103,7 @@ class Webhook(BaseHTTPRequestHandler):
         self.send_response(204)
         self.end_headers()
         data = notification["data"]
-        print(f"{time.strftime('%T')}   notification: {data['title']}", flush=True)
+        say(f"  notification: {data['title']}")
         if data["resolved"] or notification["type"] == "notification.test":
             return
         problem = data.get("problem") or {}

@@ -6,6 +6,7 @@ from dataclasses import replace
 from xml.etree import ElementTree
 
 import rules
+from figures import figures
 from page import Page
 from record import Alert, Nature, Record, Span, Usage, Visit
 
@@ -99,6 +100,15 @@ class Rules(unittest.TestCase):
         self.record.alerts.append(Alert(1040, "ERRORS", True, "Most requests fail"))
         self.expect()
 
+    def test_an_outage_must_end_when_a_slow_server_recovers(self) -> None:
+        self.record.spans.append(Span("slow server", Nature.SLOW, frozenset(), 1000, 1055))
+        self.record.alerts.append(Alert(1040, "ERRORS", True, "Most requests fail"))
+        self.expect(rules.other_events_wake_nobody)
+        fail(self.record, "cms", 1001, 1055)
+        self.expect()
+        fail(self.record, "cms", 1056, 1056)
+        self.expect(rules.production_recovers)
+
     def test_a_failed_command(self) -> None:
         self.record.spans[0].error = "status 1"
         self.expect(rules.commands_work)
@@ -114,6 +124,10 @@ class Rules(unittest.TestCase):
     def test_an_old_archive(self) -> None:
         self.record.restored["cms"].remove(f"word{END - 130}")
         self.expect(rules.bucket_restores_all)
+
+    def test_the_figures(self) -> None:
+        expected = "| 1 | 20 | 3,685 | 141 | 41 | 40 s | 1 | 2 | 100, 100 ms | 600, 100 MiB |"
+        self.assertEqual(figures(self.record).splitlines()[-1], expected)
 
     def test_the_page_keeps_text_as_text(self) -> None:
         page = ElementTree.fromstring(Page(self.record).draw({"A rule": ["500 <html>"]}))

@@ -56,9 +56,9 @@ def night(team: Team, _: Random) -> None:
         visitors.are_asleep = False
 
 
-def trigger(site: Site, bug: str, team: Team) -> None:
-    """Another event can fail the request. It expires, so that a late one does not trigger the bug a second time."""
-    until(f"the {bug}", 150, lambda: team.visitors[site].tab().ask("POST", f"/bugs/{bug}?{time.time() + 5}", 202))
+def trigger(site: Site, bug: str, team: Team) -> str:
+    """Returns the frontend. Another event can fail the request. It expires, so that a late one does not trigger the bug again."""
+    return until(f"the {bug}", 150, lambda: team.visitors[site].tab().ask("POST", f"/bugs/{bug}?{time.time() + 5}", 202)).text
 
 
 def leak(site: Site, team: Team, _: Random) -> None:
@@ -67,16 +67,12 @@ def leak(site: Site, team: Team, _: Random) -> None:
 
 
 def hang(team: Team, _: Random) -> None:
-    def is_replaced() -> None:
-        if replacements() == before:
-            raise Failure("it still has its slot")
+    def is_withdrawn() -> None:
+        if f"{frontend} no longer gets requests" not in laptop(f"fleet events {CMS.flags} --limit 1000", is_logged=False):
+            raise Failure("it is still routed")
 
-    def replacements() -> int:
-        return laptop(f"fleet events {CMS.flags} --limit 1000", is_logged=False).count("its requests fail while others work")
-
-    before = replacements()
-    trigger(CMS, "hang", team)
-    until("the replacement of the hung frontend", 240, is_replaced, pause=5)
+    frontend = trigger(CMS, "hang", team)
+    until(f"the replacement of {frontend}", 240, is_withdrawn, pause=5)
 
 
 def endless_log(team: Team, _: Random) -> None:

@@ -5,10 +5,12 @@ import subprocess
 import time
 from collections.abc import Callable
 from pathlib import Path
+from typing import TypeVar
 
 WORK, SEED = Path(os.environ["WORK"]), int(os.environ["SEED"])
 GATEWAY = "203.0.113.254"
 COMMAND_TIMEOUT = 900
+T = TypeVar("T")
 
 
 class Failure(Exception):
@@ -19,13 +21,12 @@ def say(words: str) -> None:
     print(f"{time.strftime('%T')} seed {SEED}: {words}", flush=True)
 
 
-def until(what: str, seconds: float, attempt: Callable[[], object], pause: float = 3) -> None:
+def until(what: str, seconds: float, attempt: Callable[[], T], pause: float = 3) -> T:
     """Repeats `attempt` until it raises no Failure."""
     deadline = time.monotonic() + seconds
     while True:
         try:
-            attempt()
-            return
+            return attempt()
         except Failure as failure:
             if time.monotonic() > deadline:
                 raise Failure(f"waited {seconds} s for {what}: {failure}") from failure

@@ -23,7 +23,7 @@ from figures import figures
 from machines import SEED, WORK, Failure, attempt, call, laptop, own_disk, own_memory, say, until
 from page import Page
 from record import Nature, Record, Span, Usage
-from rules import judge
+from rules import judge, outages
 from sites import SITES, Site
 from team import Team
 
@@ -77,6 +77,9 @@ def live(team: Team, groups: list[list[Event]]) -> None:
                         fcntl.flock(lock, fcntl.LOCK_EX)
                     spans = [pool.submit(happen, team, it, Random(random.random()), delay) for it, delay in zip(group, delays)]
                     team.record.spans.extend(it.result() for it in spans)
+                for outage in outages(team.record):
+                    if outage.ended >= team.record.spans[-len(group)].began - PAUSE:
+                        say(f"  {outage}")
             time.sleep(PAUSE)
         finally:
             stop.set()
@@ -110,6 +113,7 @@ def last_day(team: Team, results: Path) -> None:
     read_all(team, record.stored)
     save_logs(team, results)
     say("restoring from the bucket")
+    record.alerts = record.alerts.copy()  # without those of the restored cluster, which the laptop does not know
     record.servers_destroyed = time.monotonic()
     for server in team.servers:
         call("power_off", server)

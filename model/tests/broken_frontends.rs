@@ -69,13 +69,17 @@ fn a_frontend_whose_requests_fail_is_replaced_unless_all_do_or_a_user_has_declin
 }
 
 #[test]
-fn a_frontend_that_hangs_twice_is_replaced_at_once_even_after_another() {
-    for (witnesses, keeps_failing, replaced) in [(1, false, 0), (1, true, 1), (2, false, 1)] {
+fn a_frontend_that_hangs_twice_is_withdrawn_even_while_another_is_replaced() {
+    for (witnesses, keeps_failing, stays) in [(1, false, true), (1, true, false), (2, false, false)]
+    {
         let (mut fleet, ids) = three();
+        fleet.slow_stops = true;
         fleet.failing.insert(ids[0]);
-        assert_eq!(replaced_after(10, &mut fleet, &ids), 1);
+        assert_eq!(replaced_after(10, &mut fleet, &ids), 0, "it is stopping");
+        assert!(!routed(&fleet).contains(&ids[0]));
         fleet.failing.extend(keeps_failing.then_some(ids[1]));
         fleet.hung = Some((ids[1], witnesses));
-        assert_eq!(replaced_after(10, &mut fleet, &ids[1..]), replaced);
+        fleet.advance(1);
+        assert_eq!(routed(&fleet).contains(&ids[1]), stays);
     }
 }

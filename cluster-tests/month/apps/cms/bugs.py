@@ -1,8 +1,9 @@
-"""Wagtail with the bugs of its team. POST /bugs/NAME?EXPIRY triggers one in the frontend that gets the request."""
+"""Wagtail with the bugs of its team. POST /bugs/NAME?EXPIRY triggers one in the frontend that gets the request, and returns its name."""
 
 import contextlib
 import os
 import signal
+import socket
 import threading
 import time
 from collections.abc import Callable, Iterable
@@ -45,6 +46,6 @@ def application(environ: dict[str, Any], start_response: Callable[..., object]) 
     if (bug := BUGS.get(environ["PATH_INFO"])) and time.time() < float(environ["QUERY_STRING"]):
         threading.Thread(target=bug, daemon=True).start()
         start_response("202 Accepted", [])
-        return []
+        return [socket.gethostname().encode()]
     response: Iterable[bytes] = wagtail(environ, start_response)
     return response

@@ -65,7 +65,9 @@ pub(super) fn plan(
         .filter_map(|id| state.frontends.get(&id));
     let broken = suspects
         .filter(|it| {
-            (&it.loaded, &it.service) == (key, service) && (is_unhealthy(it) || it.healthy())
+            (&it.loaded, &it.service) == (key, service)
+                && it.holds_slot()
+                && (is_unhealthy(it) || it.healthy())
         })
         .min_by_key(|it| (!hangs(it), it.observed.since))?;
     let all = || {
@@ -78,15 +80,12 @@ pub(super) fn plan(
         && !environment.settings.keeps_broken
         && !state.is_rolling(&key.environment)
         && state.accepts_connections(key, service) == Some(true)
-        && all().all(|it| {
-            it.holds_slot()
-                && it.observed.phase >= Phase::Healthy
-                && !draft.steps.contains_key(&it.id)
-        })
-        && group.live() >= reconciler.desired_count(service))
+        && !draft.steps.contains_key(&broken.id))
     .then_some(())?;
-    let working = all().filter(|it| it.healthy() && !failing.contains_key(&it.id));
-    let works_since = working.map(|it| it.observed.since).min()?;
+    let desired = reconciler.desired_count(service);
+    let stays = |it: &Frontend| it.holds_slot() && !draft.steps.contains_key(&it.id);
+    let working = || all().filter(|it| stays(it) && it.healthy() && !failing.contains_key(&it.id));
+    let works_since = working().map(|it| it.observed.since).min()?;
     let (due, why) = match is_unhealthy(broken) {
         true => (
             works_since.max(broken.observed.since).plus(UNHEALTHY_FOR),
@@ -94,13 +93,16 @@ pub(super) fn plan(
         ),
         false => (Time(0), "its requests fail while others work"),
     };
-    // The pause lets a new frontend warm up, and slows replacements that do not help. One that hangs
-    // gets none, because each visitor who reaches it waits in vain.
-    let last_start = all()
-        .map(|it| it.placed_at)
-        .filter(|it| *it > loaded.since && !hangs(broken))
-        .max();
-    let due = last_start.map_or(due, |it| due.max(it.plus(STABLE_AFTER)));
+    let due = if hangs(broken) && working().count() * 2 >= desired as usize {
+        // Each visitor who reaches it waits in vain.
+        due
+    } else {
+        let is_settled = all().all(|it| stays(it) && it.observed.phase >= Phase::Healthy);
+        (is_settled && group.live() >= desired).then_some(())?;
+        // The pause lets a new frontend warm up, and slows replacements that do not help.
+        let starts = all().map(|it| it.placed_at).filter(|it| *it > loaded.since);
+        starts.fold(due, |due, it| due.max(it.plus(STABLE_AFTER)))
+    };
     (draft.has_come(due) && refusals_without(reconciler, service, &[broken], draft.now).is_empty())
         .then(|| shut_down(broken, why, draft))
 }

@@ -40,9 +40,8 @@ impl Outlier {
 
     /// Whether it has lately stopped answering. One that has never answered may be warming up.
     pub(super) fn is_silent(&self, now_ms: u64) -> bool {
-        let silent_ms = self.silent_ms.load(Relaxed);
-        (1..silent_ms).contains(&self.succeeded_ms.load(Relaxed))
-            && now_ms < silent_ms + STEP_MS * u64::from(MAX_STEPS)
+        self.is_ejected(now_ms)
+            && (1..self.silent_ms.load(Relaxed)).contains(&self.succeeded_ms.load(Relaxed))
     }
 
     pub(crate) fn record_success(&self, now_ms: u64) {
@@ -97,6 +96,7 @@ impl Outlier {
         let ejects = !self.is_ejected(now_ms) && self.eject(others, works, now_ms);
         if self.is_ejected(now_ms) && now_ms >= sent_ms + SILENCE_MS {
             self.silent_ms.store(now_ms, Relaxed);
+            (self.until_ms).store(now_ms + STEP_MS * u64::from(MAX_STEPS), Relaxed);
         }
         ejects
     }
@@ -208,6 +208,7 @@ mod tests {
             other.record_success(11_000);
             own.record_ignored([Some(&other)].into_iter(), 10_000, (10 + waited) * 1_000);
             assert_eq!(own.is_silent(40_000), want);
+            assert_eq!(own.is_ejected(40_000), waited > 8);
             assert!(!own.is_silent(50_000), "it is long ago");
             own.record_success(35_000);
             assert!(!own.is_silent(40_000), "it has answered again");

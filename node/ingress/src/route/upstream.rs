@@ -108,7 +108,7 @@ impl<C: Connections> Upstream<C> {
         };
         let counted =
             load.sent > 0 || load.requests > 0 || load.connection_errors > 0 || load.refused > 0;
-        (counted || load.in_flight > 0 || load.ejected || load.is_silent).then_some(load)
+        (counted || load.in_flight > 0 || load.ejected).then_some(load)
     }
 
     pub(crate) fn in_flight(&self) -> u64 {

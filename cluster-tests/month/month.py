@@ -31,8 +31,14 @@ from team import Team
 PAUSE = 15
 # UNSTABLE ends after 10 minutes without a failure.
 PROBLEMS_END = 11 * 60
-# A spike takes all cores of a small host, so months that run at once take turns.
-SPIKE_LOCK = Path(os.environ["FLEET_CACHE_DIR"], "spike.lock")
+
+
+@contextlib.contextmanager
+def taking_turns() -> Iterator[None]:
+    """A first day or a spike takes most of a small host, so months that run at once take turns with them."""
+    with Path(os.environ["FLEET_CACHE_DIR"], "month.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
 
 
 def first_day(team: Team) -> None:
@@ -72,9 +78,7 @@ def live(team: Team, groups: list[list[Event]]) -> None:
             for group in groups:
                 time.sleep(PAUSE)
                 delays = (0, random.uniform(0, 20))
-                with SPIKE_LOCK.open("w") as lock:
-                    if any(it.nature == Nature.SPIKE for it in group):
-                        fcntl.flock(lock, fcntl.LOCK_EX)
+                with taking_turns() if any(it.nature == Nature.SPIKE for it in group) else contextlib.nullcontext():
                     spans = [pool.submit(happen, team, it, Random(random.random()), delay) for it, delay in zip(group, delays)]
                     team.record.spans.extend(it.result() for it in spans)
                 for outage in outages(team.record):
@@ -150,7 +154,8 @@ def main() -> None:
         sys.exit(f"no event begins with {' or '.join(sys.argv[2:])}")
     team = Team(record)
     try:
-        first_day(team)
+        with taking_turns():
+            first_day(team)
         live(team, groups)
         last_day(team, results)
     finally:

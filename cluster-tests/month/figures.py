@@ -13,7 +13,7 @@ def figures(record: Record) -> str:
     latency = statistics.quantiles((1000 * (it.ended - it.due) for it in visits if not it.error), n=100)
     columns = {
         "Seed": record.seed,
-        "Minutes": round((max(it.due for it in visits) - record.backed_up) / 60),
+        "Minutes": round((max(it.due for it in visits) - min(it.due for it in visits)) / 60),
         "Visits": f"{len(visits):,}",
         "Failed": f"{sum(bool(it.error) for it in visits):,}",
         "Outside spikes": sum(len(it.visits) for it in faults),

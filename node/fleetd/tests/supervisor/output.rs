@@ -8,6 +8,18 @@ use fleet_supervisor::{ExitStatus, Phase};
 use super::harness::{Supervisor, TIMEOUT, id, run, sh, wait_for_output};
 
 #[tokio::test]
+async fn a_note_joins_the_output_of_its_process() {
+    let supervisor = Supervisor::start().await;
+    let process = sh("f-1", "exec sleep 1000");
+    supervisor.client.start(process).await.unwrap();
+    let note = supervisor.client.note(id("f-1"), "emptied a.log".into());
+    note.await.unwrap();
+    let words = wait_for_output(&supervisor, "f-1", "err fleet:").await;
+    assert_eq!(words, "emptied a.log");
+    supervisor.finish().await;
+}
+
+#[tokio::test]
 async fn stdout_and_stderr_are_logged_with_time_and_stream_name() {
     let supervisor = Supervisor::start().await;
     run(

@@ -143,7 +143,7 @@ impl<'a> Search<'a> {
             .keys()
             .map(|it| &it.environment)
             .chain(new.environments.keys());
-        let of_cluster = (old.cluster != new.cluster)
+        let of_cluster = (old.cluster != new.cluster || old.format != new.format)
             .then_some(of_cluster)
             .into_iter()
             .flatten();

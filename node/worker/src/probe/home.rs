@@ -56,13 +56,17 @@ pub(crate) async fn home_status(check: &HealthCheck, address: &str, host: &str) 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Home {
     pub(crate) status: Option<u16>,
-    /// The health checks since the end of the start.
-    pub(crate) checks: u32,
+    /// The health checks since the end of the start, or since an upgrade has asked for the page.
+    checks: u32,
     /// Set while a start waits for the end of a server error.
     pub(crate) failing_since: Option<Instant>,
 }
 
 impl Home {
+    pub(crate) fn count_check(&mut self, check: &HealthCheck) {
+        self.checks = self.checks.saturating_add(check.home_page.is_some().into());
+    }
+
     /// A page that fails is requested ever more rarely, and a page that works never again.
     pub(crate) fn is_due(&self, check: &HealthCheck, is_starting: bool) -> bool {
         let is_open = self.status.is_none_or(|it| it >= 500) && self.checks.is_power_of_two();

@@ -162,3 +162,12 @@ async fn a_proxy_that_cannot_reach_its_app_is_not_up() {
         assert_eq!(result.is_ok(), is_up, "{result:?}");
     }
 }
+
+#[test]
+fn the_home_page_of_an_old_frontend_is_requested_soon_after_an_upgrade() {
+    let (mut home, mut check) = (Home::default(), tcp());
+    (0..100).for_each(|_| home.count_check(&check));
+    check.home_page = Some(fleet_model::process::assignment::HomePage::Reported);
+    home.count_check(&check);
+    assert!(home.is_due(&check, false));
+}

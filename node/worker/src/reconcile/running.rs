@@ -152,7 +152,9 @@ impl Running {
         match kind {
             ProbeKind::Health => {
                 let was_starting = self.health.verdict() == Verdict::Starting;
-                self.home.checks = self.home.checks.saturating_add((!was_starting).into());
+                if !was_starting {
+                    self.home.count_check(&assignment.health);
+                }
                 self.health.observe(result, &assignment.health);
                 self.probe = match self.health.next_check_delay(&assignment.health) {
                     Some(pause) => ProbeState::DueAt(

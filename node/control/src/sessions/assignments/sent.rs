@@ -8,6 +8,7 @@ use std::{
 
 use fleet_model::{
     State,
+    cluster::format::FormatLevel,
     ids::{FrontendId, NodeId},
     process::{assignment::Assignment, frontend::LONG_GRACE, rank::Priority, replication::Duty},
     route::link::{self, Connections, LinkGroup},
@@ -27,6 +28,8 @@ pub(crate) struct SentAssignments(Option<BTreeMap<FrontendId, Changeable>>);
 /// The parts of an assignment that change while its process runs.
 #[derive(Debug, PartialEq, Eq)]
 struct Changeable {
+    /// A higher one adds the check of the home page, whose status the next deploy needs.
+    level: FormatLevel,
     instruction: Instruction,
     private: bool,
     has_fixed_count: bool,
@@ -82,6 +85,7 @@ impl Changeable {
             let duty = resource.duty(process);
             let destinations = Vec::from_iter(duty.map(|it| link::upstream(resource, it.member)));
             return (process.node == node).then(|| Self {
+                level: state.format_level(),
                 instruction: Instruction::for_resource(process),
                 // A resource that restarts must stay open to the processes that still have its address.
                 private: state.is_private() && !state.is_closing(&resource.key.environment),
@@ -98,6 +102,7 @@ impl Changeable {
         }
         let group = link_group(state, id).filter(|it| it.node == node)?;
         Some(Self {
+            level: state.format_level(),
             instruction: match state.frontends.get(&id) {
                 Some(frontend) => Instruction::for_frontend(frontend),
                 None => Instruction::for_job(state.jobs.get(id).filter(|it| it.end.is_none())?),

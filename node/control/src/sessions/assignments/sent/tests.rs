@@ -454,3 +454,13 @@ services: {web: {allow: [pay, pay/gone]}, stats: {agent: {ports: [8125/udp]}}}
         assert!(warning.contains(part), "{warning}");
     }
 }
+
+#[test]
+fn a_running_frontend_is_asked_for_its_home_page_when_the_format_level_rises() {
+    let (mut state, sent) = (state(), &mut Worker::default());
+    for (level, is_asked) in [(FormatLevel::V4, false), (FormatLevel::V5, true)] {
+        state.format = level;
+        let assignment = sent_again(sent, &state).unwrap();
+        assert_eq!(assignment.health.home_page.is_some(), is_asked);
+    }
+}

@@ -111,8 +111,9 @@ def long_outages_cause_one_alert(record: Record) -> Iterator[str]:
         spans = spans_of(record, outage)
         began = min((it.began for it in spans), default=outage.began)
         causes = {cause for it in spans for cause in it.causes} or SYMPTOMS
+        ended = min([outage.ended + ALERT_DELAY, *(it.began for it in record.spans if it.began > outage.ended)])
         # The next rule finds those with another cause.
-        alerts = [it.title for it in record.alerts if it.cause in causes and began <= it.at <= outage.ended + ALERT_DELAY]
+        alerts = [it.title for it in record.alerts if it.cause in causes and began <= it.at <= ended]
         if not 1 <= len(alerts) <= len(faults_of(record, outage)):
             yield f"{named(spans)}: an outage of {outage.site} caused {len(alerts)} alerts with its cause: {alerts}"
 

@@ -89,6 +89,11 @@ class Rules(unittest.TestCase):
         fail(self.record, "cms", POWER_CUT, POWER_CUT + 70)
         self.expect(rules.production_recovers, rules.long_outages_cause_one_alert)
 
+    def test_the_next_event_may_have_its_own_alert(self) -> None:
+        self.record.spans.append(replace(self.record.spans[-1], name="spike blog", began=SPIKE + 115, ended=SPIKE + 200))
+        self.record.alerts.append(replace(self.record.alerts[-1], at=SPIKE + 150))
+        self.expect()
+
     def test_a_critical_alert_in_a_deploy(self) -> None:
         self.record.alerts.append(Alert(DEPLOY + 20, "DOWN", True, "web is down"))
         self.expect(rules.other_events_wake_nobody)

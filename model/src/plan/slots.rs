@@ -33,11 +33,11 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
     draining::withdraw_for_shutdowns(state, draft);
     let on_draining_nodes = draining::frontends(state);
     let now = draft.now;
-    let failing = healing::failing(observations, now);
-    let with_failing = failing
+    let faults = healing::faults(observations, now);
+    let with_faults = faults
         .keys()
         .filter_map(|id| Some(&state.frontends.get(id)?.loaded));
-    let affected = with_failing.chain(on_draining_nodes.keys().copied());
+    let affected = with_faults.chain(on_draining_nodes.keys().copied());
     for (key, loaded) in steady::other_releases(state, affected.collect()) {
         let Some(environment) = state.environments.get(&key.environment) else {
             continue;
@@ -93,7 +93,7 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
                     || waits_for_wake_up(environment, loaded, service)
             };
             if missing.is_empty() && rollout.is_none() && !is_delayed() {
-                healing::plan(&reconciler, service, &failing, draft);
+                healing::plan(&reconciler, service, &faults, draft);
             }
             if missing.is_empty() && loaded.failures == 0 || is_delayed() {
                 continue;

@@ -23,21 +23,21 @@ const UNHEALTHY_FOR: Millis = Millis::seconds(30);
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {
     /// An ingress has ejected it repeatedly.
-    Fails,
+    Errors,
     /// It has worked, and then ignored requests twice. On a quiet site, one ingress would take long
     /// to see both.
-    Hangs,
+    Hang,
 }
 
-pub(super) fn failing(observations: &Observations, now: Time) -> BTreeMap<FrontendId, Fault> {
+pub(super) fn faults(observations: &Observations, now: Time) -> BTreeMap<FrontendId, Fault> {
     let reports = observations.ingresses.values().flat_map(|it| it.values());
     let fresh = reports.filter(|it| now.since(it.last_seen) <= MAX_SAMPLE_AGE);
     let ejected = fresh.clone().flat_map(|it| &it.failing);
-    let mut faults = BTreeMap::from_iter(ejected.map(|id| (*id, Fault::Fails)));
+    let mut faults = BTreeMap::from_iter(ejected.map(|id| (*id, Fault::Errors)));
     let mut silent_once = BTreeSet::new();
     for id in fresh.flat_map(|it| &it.silent) {
         if faults.contains_key(id) || !silent_once.insert(id) {
-            faults.insert(*id, Fault::Hangs);
+            faults.insert(*id, Fault::Hang);
         }
     }
     faults
@@ -46,7 +46,7 @@ pub(super) fn failing(observations: &Observations, now: Time) -> BTreeMap<Fronte
 pub(super) fn plan(
     reconciler: &Reconciler<'_>,
     service: &ServiceName,
-    failing: &BTreeMap<FrontendId, Fault>,
+    faults: &BTreeMap<FrontendId, Fault>,
     draft: &mut Draft,
 ) -> Option<()> {
     let Reconciler {
@@ -58,10 +58,10 @@ pub(super) fn plan(
     } = *reconciler;
     let group = state.group(key, service)?;
     let is_unhealthy = |it: &Frontend| it.observed.phase == Phase::Unhealthy;
-    let hangs = |it: &Frontend| failing.get(&it.id) == Some(&Fault::Hangs);
+    let hangs = |it: &Frontend| faults.get(&it.id) == Some(&Fault::Hang);
     let suspects = group
         .not_healthy()
-        .chain(failing.keys().copied())
+        .chain(faults.keys().copied())
         .filter_map(|id| state.frontends.get(&id));
     let broken = suspects
         .filter(|it| {
@@ -84,7 +84,7 @@ pub(super) fn plan(
     .then_some(())?;
     let desired = reconciler.desired_count(service);
     let stays = |it: &Frontend| it.holds_slot() && !draft.steps.contains_key(&it.id);
-    let working = || all().filter(|it| stays(it) && it.healthy() && !failing.contains_key(&it.id));
+    let working = || all().filter(|it| stays(it) && it.healthy() && !faults.contains_key(&it.id));
     let works_since = working().map(|it| it.observed.since).min()?;
     let (due, why) = match is_unhealthy(broken) {
         true => (
@@ -94,7 +94,7 @@ pub(super) fn plan(
         false => (Time(0), "its requests fail while others work"),
     };
     let due = if hangs(broken) && working().count() * 2 >= desired as usize {
-        // Each visitor who reaches it waits in vain.
+        // Each request that reaches it times out.
         due
     } else {
         let is_settled = all().all(|it| stays(it) && it.observed.phase >= Phase::Healthy);

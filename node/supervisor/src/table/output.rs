@@ -28,7 +28,7 @@ pub(super) const LOG_STORE_READ_SIZE: usize = 256 << 10;
 const MAX_NOTIFY_BYTES: usize = 4 << 10;
 
 impl Table {
-    pub(crate) fn note(&mut self, id: &ProcessId, words: &str, now: Now) {
+    pub(in super::super) fn note(&mut self, id: &ProcessId, words: &str, now: Now) {
         if let Some(process) = self.processes.get_mut(id) {
             let line = format!("fleet: {words}\n");
             (process.log).append(Stream::Err, line.as_bytes(), now, &mut self.logs.queue);

@@ -12,16 +12,42 @@ use std::{
 
 use fleet_images::tree::{self, Node};
 use fleet_model::{ids::FrontendId, status::Disk};
+use fleet_supervisor::Client;
+
+use crate::runtime::process_id;
 
 const NOTICE: &[u8] = b"fleet: emptied this log, because it was filling the disk of the node\n";
 const SAMPLE: usize = 4_096;
 
 pub(super) struct Log {
-    pub(super) frontend: FrontendId,
+    frontend: FrontendId,
     /// In the container.
-    pub(super) path: PathBuf,
-    pub(super) bytes: u64,
+    path: PathBuf,
+    bytes: u64,
     file: File,
+}
+
+impl Log {
+    fn empty(&self) -> bool {
+        let result = self.file.set_len(0);
+        tracing::warn!(frontend = %self.frontend, path = ?self.path, self.bytes, ?result, "emptying a log that fills the disk");
+        if result.is_ok() {
+            let _ = (&self.file).write_all(NOTICE);
+        }
+        result.is_ok()
+    }
+
+    /// Tells the owner of the app, in `fleet logs`.
+    pub(super) async fn announce(self, supervisor: &Client) {
+        let words = format!(
+            "emptied {:?} ({} MiB), because it was filling the disk of the node",
+            self.path,
+            self.bytes >> 20
+        );
+        if let Err(error) = supervisor.note(process_id(self.frontend), words).await {
+            tracing::warn!(frontend = %self.frontend, %error, "cannot announce an emptied log");
+        }
+    }
 }
 
 /// Empties the largest logs in these layers until twice the reserve is free, and returns them. Blocks.
@@ -41,9 +67,8 @@ pub(super) fn make_room(
     }
     logs.sort_by_key(|it| Reverse(it.bytes));
     logs.retain(|it| {
-        let is_emptied = needed > 0 && it.file.set_len(0).is_ok();
+        let is_emptied = needed > 0 && it.empty();
         if is_emptied {
-            let _ = (&it.file).write_all(NOTICE);
             needed = needed.saturating_sub(it.bytes);
         }
         is_emptied

@@ -19,8 +19,8 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{LABEL, WritableLayers, ended_in, logs::Log};
-use crate::{error::blocking, runtime::process_id};
+use super::{LABEL, WritableLayers, ended_in};
+use crate::error::blocking;
 
 /// The shortest pause between two scans.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -70,19 +70,8 @@ pub(crate) async fn report(
             (it.running_layers, it.ended_layers) = (running, ended);
             is_new
         });
-        for Log {
-            frontend,
-            path,
-            bytes,
-            ..
-        } in emptied
-        {
-            tracing::warn!(%frontend, ?path, bytes, "emptied a log that was filling the disk");
-            let words = format!(
-                "emptied {path:?} ({} MiB), because it was filling the disk of the node",
-                bytes >> 20
-            );
-            let _ = supervisor.note(process_id(frontend), words).await;
+        for log in emptied {
+            log.announce(&supervisor).await;
         }
         let _ = timeout(INTERVAL, layers.kept.notified()).await;
     }

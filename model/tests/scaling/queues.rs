@@ -79,6 +79,25 @@ fn frontends_that_do_not_help_are_removed_and_that_is_a_problem_until_it_ends() 
 }
 
 #[test]
+fn a_failed_trial_is_repeated_early_only_for_a_later_gain_outside_a_rollout() {
+    let limited_to = |database| Some(Waiting { rate: 90, database });
+    let mut cluster = waiting_app(30);
+    cluster.run_until(30, |it| it.count() > 2);
+    cluster.advance(10);
+    cluster.waiting = limited_to(15);
+    cluster.run_until(30, |it| it.count() == 2);
+    cluster.advance(10);
+    assert_eq!(cluster.count(), 2, "{:#?}", cluster.decision_lines());
+    cluster.build("cccc333", 3, web());
+    cluster.promote("cccc333");
+    cluster.waiting = limited_to(1_000);
+    cluster.advance(25);
+    assert!(cluster.checked.state.is_rolling(&prod()));
+    assert_eq!(cluster.count(), 2, "{:#?}", cluster.decision_lines());
+    cluster.run_until(30, |it| it.count() > 2);
+}
+
+#[test]
 fn slower_pages_cause_one_trial_and_no_problem() {
     // The earlier requests took 2 ms.
     let mut cluster = latest(web());

@@ -164,6 +164,10 @@ impl<'a> Service<'a> {
             && (input.ready < input.desired || is_within(input.last_ready, time))
     }
 
+    fn is_rolling(&self) -> bool {
+        self.input.blockers.shrink == Some(ScaleDownBlocker::Rollout)
+    }
+
     fn begin_trial(&self, usual: Decision, queue: Flow) -> Decision {
         let (input, from) = (self.input, self.input.desired);
         if from >= input.bounds.max {
@@ -235,7 +239,7 @@ impl<'a> Service<'a> {
             return self.enter(TrialStage::None, known, input.hold(hold, usual.readings));
         }
         // Cold frontends, and those that a rollout adds and stops, distort the throughput of each.
-        if is_overloaded && has_gained && input.blockers.shrink == Some(ScaleDownBlocker::Rollout) {
+        if is_overloaded && has_gained && self.is_rolling() {
             return self.enter(TrialStage::None, self.known, usual);
         }
         if is_overloaded && self.is_growing(Millis(flow.window.0 + WARM_UP.0)) {
@@ -304,7 +308,9 @@ impl<'a> Service<'a> {
     fn wait(&self, usual: Decision, count: u32, rate: u64) -> Decision {
         let (input, since) = (self.input, self.known.since);
         let remaining = since.plus(wait_after(self.known.failures)).since(input.now);
-        let recent = self.served_in(WINDOWS[1]);
+        // Frontends that start lower the throughput for a moment, as they do in a trial or a rollout.
+        let is_comparable = self.end.since(since) >= WINDOWS[1] && !self.is_rolling();
+        let recent = self.served_in(WINDOWS[1]).filter(|_| is_comparable);
         let has_moved = recent.is_some_and(|it| it.rate * 4 > rate * 5);
         let is_due = has_moved || remaining.0 == 0;
         match self.queue() {

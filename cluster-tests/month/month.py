@@ -34,10 +34,11 @@ PROBLEMS_END = 11 * 60
 
 
 @contextlib.contextmanager
-def taking_turns() -> Iterator[None]:
-    """A first day or a spike takes most of a small host, so months that run at once take turns with them."""
+def taking_turns(events: list[Event]) -> Iterator[None]:
+    """A spike or an upgrade takes all the CPU of a small host, so other months on it pause between two events."""
+    is_heavy = any(it.nature == Nature.SPIKE or it is UPGRADE for it in events)
     with Path(os.environ["FLEET_CACHE_DIR"], "month.lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+        fcntl.flock(lock, fcntl.LOCK_EX if is_heavy else fcntl.LOCK_SH)
         yield
 
 
@@ -78,7 +79,7 @@ def live(team: Team, groups: list[list[Event]]) -> None:
             for group in groups:
                 time.sleep(PAUSE)
                 delays = (0, random.uniform(0, 20))
-                with taking_turns() if any(it.nature == Nature.SPIKE for it in group) else contextlib.nullcontext():
+                with taking_turns(group):
                     spans = [pool.submit(happen, team, it, Random(random.random()), delay) for it, delay in zip(group, delays)]
                     team.record.spans.extend(it.result() for it in spans)
                 for outage in outages(team.record):
@@ -154,7 +155,7 @@ def main() -> None:
         sys.exit(f"no event begins with {' or '.join(sys.argv[2:])}")
     team = Team(record)
     try:
-        with taking_turns():
+        with taking_turns([]):
             first_day(team)
         live(team, groups)
         last_day(team, results)

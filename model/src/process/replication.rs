@@ -38,7 +38,7 @@ pub enum Mode {
     /// The standby has every acknowledged commit.
     #[wire(2)]
     InSync,
-    /// Like `InSync`, but without clients, so that the standby also gets the asynchronous commits.
+    /// Like `InSync`, but the clients leave or are dropped, so that the standby also gets the asynchronous commits.
     #[wire(3)]
     Switching,
     /// Like `Alone`, until the new primary accepts writes.

@@ -183,6 +183,7 @@ impl LinkGroup {
                     targets: self.targets(state, &pools, name),
                     open_ports: open_ports(state, &pools, name),
                     fails_over: false,
+                    leaving: None,
                 }
             }
         })
@@ -212,6 +213,7 @@ impl LinkGroup {
                     targets: self.targets(state, &[&sharing, &import.releases], name),
                     open_ports: open_ports(state, &[&import.releases], name),
                     fails_over: false,
+                    leaving: None,
                 }
             }
         })
@@ -274,16 +276,13 @@ fn open_ports(state: &State, pools: &[&[LoadedKey]], name: &ServiceName) -> Opti
 }
 
 fn of_resource(resource: &Resource, hosts: Vec<String>) -> Destination {
-    let has_started = resource
-        .primary
-        .process
-        .as_ref()
-        .is_some_and(|it| it.observed.phase > Phase::Starting);
-    of_primary(
-        resource,
-        hosts,
-        !resource.is_durable() || has_started && resource.replication.mode.serves(),
-    )
+    let (process, mode) = (resource.primary.process.as_ref(), resource.replication.mode);
+    let has_started = process.is_some_and(|it| it.observed.phase > Phase::Starting);
+    let is_open = !resource.is_durable() || has_started && mode.serves();
+    Destination {
+        leaving: process.filter(|_| mode == Mode::Switching).map(|it| it.id),
+        ..of_primary(resource, hosts, is_open)
+    }
 }
 
 /// Returns the destination from which a process of a durable resource replicates.
@@ -320,6 +319,7 @@ fn of_primary(resource: &Resource, hosts: Vec<String>, is_open: bool) -> Destina
         targets: Vec::from_iter(target.filter(|_| is_open)),
         fails_over: resource.is_durable(),
         open_ports: None,
+        leaving: None,
     }
 }
 

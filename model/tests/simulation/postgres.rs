@@ -3,6 +3,7 @@
 //! MariaDB differs in that it cannot rewind, and that the standby judges its own stream.
 
 use fleet_model::{
+    Time,
     ids::VolumeId,
     process::replication::{
         Duty, Settings, Stream,
@@ -34,6 +35,7 @@ pub struct Postgres {
     pub volume: VolumeId,
     pub duty: Duty,
     pub driver: Driver,
+    pub driver_since: Time,
     pub settings: Settings,
     /// Whether commits wait. The checkpointer derives this from the settings, with a delay.
     pub waits: bool,
@@ -53,12 +55,13 @@ pub struct Postgres {
 }
 
 impl Postgres {
-    pub fn start(volume: VolumeId, duty: Duty, files: &Files) -> Self {
+    pub fn start(volume: VolumeId, duty: Duty, files: &Files, now: Time) -> Self {
         let settings = duty.initial_settings();
         Self {
             volume,
             duty,
             driver: Driver::new(duty),
+            driver_since: now,
             waits: !settings.awaited.is_empty(),
             settings,
             waiting: Vec::new(),
@@ -148,6 +151,7 @@ impl Postgres {
     pub fn perform(&mut self, files: &mut Files, action: &Action, transaction: u64) -> u64 {
         match action {
             Action::Configure(settings) => self.settings = settings.clone(),
+            Action::AwaitClients => {}
             Action::DropClients => self.waiting.clear(),
             Action::Promote => (files.is_writable, files.timeline) = (true, files.timeline + 1),
             Action::Checkpoint => self.run_checkpointer(),

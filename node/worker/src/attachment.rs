@@ -90,6 +90,7 @@ impl Attachment {
                     fails_over: it.fails_over,
                 }
             });
+        let switching = destinations.iter().filter(|it| it.leaving.is_some());
         Some(LinkFile {
             links: links.collect(),
             closed: closed.collect(),
@@ -98,6 +99,7 @@ impl Attachment {
                 caller,
                 hosts: hosts.collect(),
                 neighbors: neighbors.collect(),
+                switching: switching.map(|it| it.name().to_owned()).collect(),
             }),
         })
     }

@@ -138,14 +138,16 @@ impl Server {
     /// Runs until an error.
     async fn follow(&self, database: &Database, idle: &mut Option<Session>) -> Result<(), Error> {
         let duty: &Duty = &database.duty;
-        let (mut driver, mut next_probe) = (Driver::new(*duty), Instant::now());
+        let (mut driver, began) = (Driver::new(*duty), Instant::now());
+        let mut next_probe = began;
         loop {
             let mut connection = match idle.take() {
                 Some(connection) => connection,
                 None => timeout(QUERY_TIMEOUT, Session::open(database, &self.keeper)).await??,
             };
             let server = timeout(QUERY_TIMEOUT, connection.observe(database)).await??;
-            let pause = if let Some(action) = driver.next(&server, self.has_lease()) {
+            let age = Millis(began.elapsed().as_millis() as u64);
+            let pause = if let Some(action) = driver.next(&server, self.has_lease(), age) {
                 tracing::debug!(process = %self.id, ?action, "changing a database server");
                 let work = connection.perform(database, &action);
                 let position = match action {

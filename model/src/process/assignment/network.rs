@@ -41,6 +41,9 @@ pub struct Destination {
     /// are refused, so that a program can wait for a port.
     #[wire(5, with = fleet_wire::with::wrapped)]
     pub open_ports: Option<BTreeSet<u16>>,
+    /// The primary during a switchover. It is no target, but its connections stay.
+    #[wire(6)]
+    pub leaving: Option<FrontendId>,
 }
 
 /// A process that serves a [`Destination`].
@@ -108,7 +111,9 @@ impl Destination {
     /// Whether the connections to a process must end, because it is no longer the primary.
     #[must_use]
     pub fn has_deposed(&self, process: FrontendId) -> bool {
-        self.fails_over && self.targets.iter().all(|it| it.frontend != process)
+        self.fails_over
+            && self.leaving != Some(process)
+            && self.targets.iter().all(|it| it.frontend != process)
     }
 
     #[must_use]

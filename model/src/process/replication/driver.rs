@@ -1,9 +1,14 @@
 //! Decides what a worker does next to make a server fulfil its [`Duty`].
 
 use super::{Condition, Duty, Mode, Settings, Stream};
+use crate::time::Millis;
 
 /// One segment of WAL.
 const NEAR_BYTES: u64 = 16 << 20;
+/// How long the clients of a switchover may finish their work. Many apps connect for each request.
+const MAX_GRACE: Millis = Millis::seconds(2);
+/// Until then, nodes that have not heard of the switchover still send new clients.
+const MIN_GRACE: Millis = Millis(300);
 
 /// What a worker reads from its server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -76,6 +81,7 @@ impl Replica {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     Configure(Settings),
+    AwaitClients,
     DropClients,
     /// Ends a paused standby, which then starts with the limits of the primary.
     Restart,
@@ -108,7 +114,8 @@ impl Driver {
     }
 
     /// `has_lease`: the leader has heard from this node so recently that it cannot have failed over.
-    pub fn next(&mut self, server: &Server, has_lease: bool) -> Option<Action> {
+    /// `age`: the time since [`Self::new`].
+    pub fn next(&mut self, server: &Server, has_lease: bool, age: Millis) -> Option<Action> {
         let leads = self.duty.leads();
         if server.flushed.is_none() {
             self.marker = None;
@@ -118,6 +125,14 @@ impl Driver {
         }
         if leads && !server.is_writable {
             return Some(Action::Promote);
+        }
+        let grace = if server.has_clients {
+            MAX_GRACE
+        } else {
+            MIN_GRACE
+        };
+        if leads && self.duty.mode == Mode::Switching && has_lease && age < grace {
+            return Some(Action::AwaitClients);
         }
         let settings = self.settings(server, has_lease);
         if settings != server.settings {
@@ -191,6 +206,41 @@ impl Driver {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{ids::VolumeId, process::replication::Member};
+
+    #[test]
+    fn a_switchover_lets_clients_finish_for_a_short_time() {
+        let duty = Duty {
+            member: Member::Primary,
+            mode: Mode::Switching,
+            epoch: 1,
+            standby: Some(VolumeId(1)),
+            is_sealed: false,
+        };
+        for (has_clients, has_lease, age, waits) in [
+            (false, true, 0, true),
+            (false, true, 300, false),
+            (true, true, 1_999, true),
+            (true, true, 2_000, false),
+            (true, false, 0, false),
+        ] {
+            let server = Server {
+                is_writable: true,
+                has_clients,
+                settings: Settings {
+                    admits: true,
+                    ..duty.initial_settings()
+                },
+                ..Server::default()
+            };
+            let expected = match waits {
+                true => Action::AwaitClients,
+                false => Action::Configure(duty.initial_settings()),
+            };
+            let action = Driver::new(duty).next(&server, has_lease, Millis(age));
+            assert_eq!(action, Some(expected), "{has_clients}, {has_lease}, {age}");
+        }
+    }
 
     #[test]
     fn a_standby_of_mariadb_may_take_over_only_while_it_applies_in_time() {

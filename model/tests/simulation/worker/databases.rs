@@ -54,7 +54,8 @@ impl World {
                 ..self.files(primary, source).clone()
             };
         }
-        let mut server = Postgres::start(volume, duty, self.files(machine, volume));
+        let now = self.now;
+        let mut server = Postgres::start(volume, duty, self.files(machine, volume), now);
         server.settings.admits |= self.flaw == Some(Flaw::AdmitsAtStart) && duty.leads();
         server.replica = is_mariadb.then(|| Replica {
             is_applying: true,
@@ -93,7 +94,7 @@ impl World {
         if let Some(duty) = duty {
             // The driver forgets its progress when the agent restarts.
             if std::mem::replace(&mut server.duty, duty) != duty || self.fails(200) {
-                server.driver = Driver::new(duty);
+                (server.driver, server.driver_since) = (Driver::new(duty), self.now);
             }
             report = self.drive(machine, id, server);
         }
@@ -127,7 +128,8 @@ impl World {
             server.waits = false;
         }
         let has_lease = self.has_lease(machine, Millis::seconds(5));
-        let Some(action) = server.driver.next(&seen, has_lease) else {
+        let age = self.now.since(server.driver_since);
+        let Some(action) = server.driver.next(&seen, has_lease, age) else {
             return Some(Report {
                 process,
                 condition: server.driver.condition(&seen),

@@ -45,6 +45,9 @@ pub struct GatewayLinks {
     pub hosts: Vec<(String, String)>,
     #[wire(4)]
     pub neighbors: Vec<Neighbor>,
+    /// The destinations in a switchover. Their connections stay, although no neighbor is listed.
+    #[wire(5)]
+    pub switching: Vec<String>,
 }
 
 /// A process on the same node that is the only target of a destination.

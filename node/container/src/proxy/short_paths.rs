@@ -60,7 +60,8 @@ impl ShortPaths {
                 continue;
             }
             open.ports.clear();
-            if *fails_over || names.iter().all(|(_, it)| it != destination) {
+            let is_switching = file.is_some_and(|it| it.switching.contains(destination));
+            if *fails_over && !is_switching || names.iter().all(|(_, it)| it != destination) {
                 revoked.insert(keeper.clone());
             }
         }

@@ -83,7 +83,11 @@ impl Container {
 }
 
 fn write_links(caller: &str, destination: &str, server: Option<&str>, fails_over: bool) {
-    let gateway = Some(GatewayLinks {
+    write(caller, links(destination, server, fails_over));
+}
+
+fn links(destination: &str, server: Option<&str>, fails_over: bool) -> GatewayLinks {
+    GatewayLinks {
         socket: "/run/gateway".into(),
         caller: FrontendId(1),
         hosts: vec![(destination.to_owned(), destination.to_owned())],
@@ -92,9 +96,13 @@ fn write_links(caller: &str, destination: &str, server: Option<&str>, fails_over
             keeper: Path::new("/run/ports").join(name),
             fails_over,
         })),
-    });
+        switching: Vec::new(),
+    }
+}
+
+fn write(caller: &str, links: GatewayLinks) {
     let file = LinkFile {
-        gateway,
+        gateway: Some(links),
         ..LinkFile::default()
     };
     file.write(&Path::new("/run").join(caller)).unwrap();
@@ -149,6 +157,26 @@ fn a_fail_over_and_a_withdrawn_permission_reset_both_ends() {
         wait_until("the path is removed", || db.paths() == 0);
         web.link_to(&db);
         web.call(&db);
+    });
+}
+
+#[test]
+fn a_connection_stays_until_the_end_of_a_switchover() {
+    isolated(|| {
+        let [db, web] = pair(true);
+        let ends = web.call(&db);
+        let switching = GatewayLinks {
+            switching: vec!["db".to_owned()],
+            ..links("db", None, true)
+        };
+        write("web", switching);
+        wait_until("new connections go to the gateway", || {
+            let rule = format!("dnat to {}\n", db.address);
+            !web.network.sh("nft list ruleset").contains(&rule)
+        });
+        assert_connected(&ends[0], &ends[1]);
+        write_links("web", "db", None, true);
+        wait_for_reset(&ends[0]);
     });
 }
 

@@ -144,6 +144,7 @@ fn a_process_reaches_its_destinations_until_they_are_withdrawn() {
         let destinations = vec![Destination {
             fails_over: false,
             open_ports: None,
+            leaving: None,
             hosts: vec!["api".into()],
             ports: [TransportPort::tcp(80)].into(),
             targets: vec![target(super::harness::CLOSED), target(&address.to_string())],
@@ -166,6 +167,44 @@ fn a_process_reaches_its_destinations_until_they_are_withdrawn() {
         for stream in &mut open {
             read_until_reset(stream).await;
         }
+    });
+}
+
+#[test]
+fn a_switchover_keeps_open_connections_and_holds_new_ones() {
+    run(async {
+        let cluster = Cluster::of_two_workers();
+        let (caller, (listener, address)) = (&cluster.nodes[0], cluster.nodes[1].listen().await);
+        let port = TransportPort::tcp(80);
+        let primary = Target {
+            node: NodeId(2),
+            frontend: FRONTEND,
+            addresses: [(port, address.to_string())].into(),
+        };
+        let set = |targets: &[Target], leaving| {
+            caller.set_frontend(Frontend {
+                destinations: vec![Destination {
+                    hosts: vec!["db".into()],
+                    ports: [port].into(),
+                    targets: targets.to_vec(),
+                    fails_over: true,
+                    open_ports: None,
+                    leaving,
+                }],
+                ..Frontend::default()
+            });
+        };
+        let primary = [primary];
+        set(&primary, None);
+        let mut old = (link(caller, "db").await, listener.accept().await.unwrap().0);
+        assert_connected(&mut old.0, &mut old.1).await;
+        set(&[], Some(FRONTEND));
+        let mut held = link(caller, "db").await;
+        assert_connected(&mut old.0, &mut old.1).await;
+        set(&[], None);
+        read_until_reset(&mut old.0).await;
+        set(&primary, None);
+        assert_connected(&mut held, &mut listener.accept().await.unwrap().0).await;
     });
 }
 

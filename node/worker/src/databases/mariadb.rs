@@ -160,7 +160,7 @@ impl Session {
                 end_sessions("information_schema.processlist WHERE :is_old")
             ),
             Action::Mark => return self.mark().await.map(Some),
-            Action::Restart | Action::Checkpoint => return Ok(None),
+            Action::AwaitClients | Action::Restart | Action::Checkpoint => return Ok(None),
         };
         self.connection.query(&expand(&sql, database)).await?;
         Ok(None)

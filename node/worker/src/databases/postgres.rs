@@ -98,6 +98,7 @@ pub(super) async fn perform(
             "COPY (SELECT WHERE false) TO PROGRAM 'sh ../control/set \"{awaited}\" {admits}'; \
              SELECT pg_reload_conf()"
         ),
+        Action::AwaitClients => return Ok(None),
         Action::DropClients => "SELECT pg_terminate_backend(pid) FROM :clients",
         Action::Restart => "SELECT pg_wal_replay_resume()",
         Action::Promote => "SELECT pg_promote(true, 1)",

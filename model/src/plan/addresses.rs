@@ -122,14 +122,16 @@ pub fn wanted(
     for is_ipv4 in [true, false] {
         let own = || standings.iter().filter(|(it, _)| it.is_ipv4() == is_ipv4);
         let with = |standing: Standing| own().filter(move |it| *it.1 == standing).map(|it| *it.0);
-        let stays = |(it, standing): (&IpAddr, &Standing)| {
-            values.contains(it) && *standing > Standing::Withdrawn
+        let working = |values: &BTreeSet<IpAddr>| {
+            let all = own().filter(|it| values.contains(it.0) && *it.1 > Standing::Withdrawn);
+            all.count()
         };
         wanted.extend(with(Standing::Stable));
-        if !own().any(stays) && with(Standing::Stable).next().is_none() {
+        // A cached answer with one address fails if that node is the next to reboot.
+        if working(&wanted) < 2 {
             wanted.extend(with(Standing::Responding));
         }
-        if own().any(|(it, standing)| wanted.contains(it) && *standing > Standing::Withdrawn) {
+        if working(&wanted) > 0 {
             wanted.retain(|it| !with(Standing::Withdrawn).any(|withdrawn| withdrawn == *it));
         }
     }
@@ -195,11 +197,25 @@ pub fn guards(state: &State, certificate: &Certificate) -> Vec<String> {
 mod tests {
     use super::{Standing::*, *};
 
+    fn set(text: &str) -> BTreeSet<IpAddr> {
+        BTreeSet::from_iter(text.split(' ').map(|it| it.parse().unwrap()))
+    }
+
+    #[test]
+    fn a_node_that_has_just_returned_waits_only_if_two_others_stay() {
+        for (first, expected) in [(Stable, "::1 ::2"), (Withdrawn, "::2 ::3")] {
+            let standings = set("::1 ::2 ::3")
+                .into_iter()
+                .zip([first, Stable, Responding]);
+            assert_eq!(
+                wanted(&set("::1 ::2"), &standings.collect()),
+                Some(set(expected))
+            );
+        }
+    }
+
     #[test]
     fn foreign_values_and_the_last_address_of_each_family_stay() {
-        let set = |text: &str| {
-            BTreeSet::from_iter(text.split(' ').map(|it| it.parse::<IpAddr>().unwrap()))
-        };
         for (standings, values, expected) in [
             (
                 [Withdrawn, Stable, Stable],
@@ -216,8 +232,6 @@ mod tests {
                 "10.0.0.1 ::2",
                 Some("10.0.0.1 10.0.0.2 ::2"),
             ),
-            // A node that has just returned waits, unless no other is left.
-            ([Stable, Responding, Unknown], "10.0.0.1", Some("10.0.0.1")),
             (
                 [Withdrawn, Responding, Unknown],
                 "10.0.0.1",

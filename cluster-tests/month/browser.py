@@ -1,7 +1,9 @@
 """A visitor's browser, which finds the servers in DNS and gives up after 10 s."""
 
 import contextlib
+import errno
 import random
+import selectors
 import socket
 import ssl
 import time
@@ -75,16 +77,22 @@ class Tab:
         return Response(response.headers.get("Location", ""), text)
 
     def _connect(self) -> socket.socket:
+        """As in RFC 8305, an attempt continues while the next address is tried."""
         addresses = self.host.addresses()
-        for address in addresses:
-            timeout = self._time_left() if address == addresses[-1] else min(NEXT_ADDRESS, self._time_left())
-            try:
-                stream = socket.create_connection((address, 443), timeout)
-            except OSError:
-                continue
-            with stream:
-                stream.settimeout(self._time_left())
-                return trust().wrap_socket(stream, server_hostname=self.host.name)
+        untried = addresses.copy()
+        with contextlib.ExitStack() as streams, selectors.DefaultSelector() as attempts:
+            while untried or attempts.get_map():
+                if untried:
+                    stream = streams.enter_context(socket.socket())
+                    stream.setblocking(False)
+                    if stream.connect_ex((untried.pop(0), 443)) != errno.EINPROGRESS:
+                        continue
+                    attempts.register(stream, selectors.EVENT_WRITE, stream)
+                for attempt, _ in attempts.select(min(NEXT_ADDRESS, self._time_left())):
+                    stream = attempts.unregister(attempt.fileobj).data
+                    if not stream.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+                        stream.settimeout(self._time_left())
+                        return trust().wrap_socket(stream, server_hostname=self.host.name)
         raise ConnectionError(f"none of {addresses} accepts a connection")
 
     def _time_left(self) -> float:

@@ -70,7 +70,7 @@ start_network() {
     mkfs.ext4 -q -O ^has_journal "$WORK/disk.img"
     mount --mkdir -o loop,nobarrier,noinit_itable "$WORK/disk.img" "$WORK/disk"
     ip link set lo up
-    ip link add switch type bridge
+    ip link add switch address 02:00:00:00:00:fe type bridge # otherwise it changes when a machine comes or goes
     ip address add "$GATEWAY/24" dev switch
     ip link set switch up
     ssh-keygen -q -t ed25519 -N '' -f "$WORK/ssh-key"

@@ -161,7 +161,8 @@ fn an_outdated_standby_takes_over_only_by_force() -> Result<()> {
         let database = Database::deploy(&cluster, DURABLE).await?;
         let cli = &database.app.cli;
         database.until_protected(&cluster).await?;
-        cli.line("resources switchover main").await?;
+        let output = cli.ok(&["resources", "switchover", "main"]).await?;
+        ensure!(output.stderr.contains("still open after 2 s are closed"));
         let roles = database.until_protected(&cluster).await?;
         ensure!(
             !cli.line("events").await?.contains("discards its standby"),

@@ -6,7 +6,7 @@ use crate::time::Millis;
 /// One segment of WAL.
 const NEAR_BYTES: u64 = 16 << 20;
 /// How long the clients of a switchover may finish their work. Many apps connect for each request.
-const MAX_GRACE: Millis = Millis::seconds(2);
+pub const MAX_GRACE: Millis = Millis::seconds(2);
 /// Until then, nodes that have not heard of the switchover still send new clients.
 const MIN_GRACE: Millis = Millis(300);
 

@@ -21,7 +21,7 @@ use fleet_model::{
     placement::Placer,
     process::{
         frontend::Phase,
-        replication::{Member, Mode},
+        replication::{Member, Mode, driver::MAX_GRACE},
     },
     rules::{major_upgrade, permission::Need, report::Reason},
     state::resource_status::Status as Condition,
@@ -137,10 +137,11 @@ impl Resources for Api {
         if let Some(wait) = &mut receipt.wait {
             wait.resource = request.name;
         }
-        receipt.notices.push(
+        receipt.notices.extend([
+            format!("connections that are still open after {MAX_GRACE} are closed"),
             "a change of the primary empties unlogged tables and loses logical replication slots"
                 .to_owned(),
-        );
+        ]);
         let forced = state
             .resources
             .get(&key)

@@ -155,7 +155,10 @@ impl Server {
                     _ => self.wait_for_disk(duty, work).await?,
                 };
                 driver.done(&action, position);
-                AFTER_ACTION
+                match action {
+                    Action::AwaitClients => SHORT_INTERVAL,
+                    _ => AFTER_ACTION,
+                }
             } else if next_probe <= Instant::now() {
                 self.wait_for_disk(duty, connection.probe(database)).await?;
                 next_probe = Instant::now() + PROBE_INTERVAL;

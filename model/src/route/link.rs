@@ -183,7 +183,7 @@ impl LinkGroup {
                     targets: self.targets(state, &pools, name),
                     open_ports: open_ports(state, &pools, name),
                     fails_over: false,
-                    leaving: None,
+                    switching_from: None,
                 }
             }
         })
@@ -213,7 +213,7 @@ impl LinkGroup {
                     targets: self.targets(state, &[&sharing, &import.releases], name),
                     open_ports: open_ports(state, &[&import.releases], name),
                     fails_over: false,
-                    leaving: None,
+                    switching_from: None,
                 }
             }
         })
@@ -280,7 +280,7 @@ fn of_resource(resource: &Resource, hosts: Vec<String>) -> Destination {
     let has_started = process.is_some_and(|it| it.observed.phase > Phase::Starting);
     let is_open = !resource.is_durable() || has_started && mode.serves();
     Destination {
-        leaving: process.filter(|_| mode == Mode::Switching).map(|it| it.id),
+        switching_from: process.filter(|_| mode == Mode::Switching).map(|it| it.id),
         ..of_primary(resource, hosts, is_open)
     }
 }
@@ -319,7 +319,7 @@ fn of_primary(resource: &Resource, hosts: Vec<String>, is_open: bool) -> Destina
         targets: Vec::from_iter(target.filter(|_| is_open)),
         fails_over: resource.is_durable(),
         open_ports: None,
-        leaving: None,
+        switching_from: None,
     }
 }
 

@@ -90,7 +90,7 @@ impl Attachment {
                     fails_over: it.fails_over,
                 }
             });
-        let switching = destinations.iter().filter(|it| it.leaving.is_some());
+        let switching = destinations.iter().filter(|it| it.switching_from.is_some());
         Some(LinkFile {
             links: links.collect(),
             closed: closed.collect(),

@@ -33,8 +33,8 @@ pub struct Destination {
     /// Used in turn for new connections. If there is none, connections are reset.
     #[wire(3)]
     pub targets: Vec<Target>,
-    /// It is a durable database. Connections end when their target is no longer listed, and new ones
-    /// wait for a target.
+    /// It is a durable database. Connections end when it [has deposed](Self::has_deposed) their
+    /// target, and new ones wait for a target.
     #[wire(4)]
     pub fails_over: bool,
     /// Set until its containers have started to listen. Connections to other TCP ports than these
@@ -43,7 +43,7 @@ pub struct Destination {
     pub open_ports: Option<BTreeSet<u16>>,
     /// The primary during a switchover. It is no target, but its connections stay.
     #[wire(6)]
-    pub leaving: Option<FrontendId>,
+    pub switching_from: Option<FrontendId>,
 }
 
 /// A process that serves a [`Destination`].
@@ -112,7 +112,7 @@ impl Destination {
     #[must_use]
     pub fn has_deposed(&self, process: FrontendId) -> bool {
         self.fails_over
-            && self.leaving != Some(process)
+            && self.switching_from != Some(process)
             && self.targets.iter().all(|it| it.frontend != process)
     }
 

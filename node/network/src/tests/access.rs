@@ -144,7 +144,7 @@ fn a_process_reaches_its_destinations_until_they_are_withdrawn() {
         let destinations = vec![Destination {
             fails_over: false,
             open_ports: None,
-            leaving: None,
+            switching_from: None,
             hosts: vec!["api".into()],
             ports: [TransportPort::tcp(80)].into(),
             targets: vec![target(super::harness::CLOSED), target(&address.to_string())],
@@ -181,7 +181,7 @@ fn a_switchover_keeps_open_connections_and_holds_new_ones() {
             frontend: FRONTEND,
             addresses: [(port, address.to_string())].into(),
         };
-        let set = |targets: &[Target], leaving| {
+        let set = |targets: &[Target], switching_from| {
             caller.set_frontend(Frontend {
                 destinations: vec![Destination {
                     hosts: vec!["db".into()],
@@ -189,7 +189,7 @@ fn a_switchover_keeps_open_connections_and_holds_new_ones() {
                     targets: targets.to_vec(),
                     fails_over: true,
                     open_ports: None,
-                    leaving,
+                    switching_from,
                 }],
                 ..Frontend::default()
             });

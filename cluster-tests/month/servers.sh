@@ -14,6 +14,7 @@ readonly IMAGES=(mariadb:11.4 postgres:17 phpapps pythonapps)
 main() {
     local controller
     export NAME=${1##*/}
+    cluster-tests/base-images "${IMAGES[@]%:*}" >/dev/null # the isolated network cannot reach Debian's packages
     trap 'for controller in cpu memory; do remove_cgroup "$(cgroup_of $controller)"; done' EXIT
     (isolate run "$@")
 }

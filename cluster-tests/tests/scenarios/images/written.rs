@@ -75,7 +75,7 @@ fn a_home_page_that_turns_into_an_error_fails_the_deploy() -> Result<()> {
             "COPY index.html /www/",
             "COPY --chmod=755 index.cgi /www/cgi-bin/",
         )?;
-        app.write("index.cgi", "#!/bin/sh\necho no database >&2\nprintf 'Status: %s X\\r\\n\\r\\nhome' ${STATUS:-500}\n")?;
+        app.write("index.cgi", "#!/bin/sh\nsleep ${DELAY:-0}\necho no database >&2\nprintf 'Status: %s X\\r\\n\\r\\nhome' ${STATUS:-500}\n")?;
         app.append("fleet.yml", "    environment: ['*']\n")?;
         app.cli.line("env guard prod 1").await?;
         let first = app.deploy().await?;
@@ -85,7 +85,8 @@ fn a_home_page_that_turns_into_an_error_fails_the_deploy() -> Result<()> {
         );
         let repaired = app.cli.line("env set STATUS=200 --promote").await?;
         ensure!(repaired.contains("GET / answers 200"), "{repaired}");
-        let broken = ["env", "set", "STATUS=500", "--promote"];
+        // Longer than `health.timeout`, as for an app that loads after its server has begun to listen.
+        let broken = ["env", "set", "STATUS=500", "DELAY=5", "--promote"];
         app.cli
             .expect_failure(1, &["unlike the previous release", "no database"], &broken)
             .await?;

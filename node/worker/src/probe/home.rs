@@ -39,17 +39,18 @@ pub(crate) async fn home_status(check: &HealthCheck, address: &str, host: &str) 
         }
         Some(())
     };
-    let is_awaited = check.awaits_app || check.home_page == Some(HomePage::Required);
-    let _ = timeout(
-        if is_awaited {
-            check.timeout
-        } else {
-            REPORT_TIMEOUT
-        },
-        follow,
-    )
-    .await;
+    let _ = timeout(check.timeout, follow).await;
     status
+}
+
+/// Returns how much longer a start of this `age` waits for a response. Servers such as gunicorn
+/// accept connections before they have loaded the app, which can still crash. The wait ends well
+/// before the deadline, so that a slow page does not fail the start.
+fn remaining_wait(check: &HealthCheck, age: Duration) -> Duration {
+    match check.home_page {
+        Some(HomePage::Required) => (check.start_deadline / 2).saturating_sub(age),
+        _ => Duration::ZERO,
+    }
 }
 
 /// What is known about the home page of one frontend.
@@ -67,19 +68,38 @@ impl Home {
         self.checks = self.checks.saturating_add(check.home_page.is_some().into());
     }
 
-    /// A page that fails is requested ever more rarely, and a page that works never again.
-    pub(crate) fn is_due(&self, check: &HealthCheck, is_starting: bool) -> bool {
+    /// Returns the timeout of a request, if one is due. A page that fails is requested ever more
+    /// rarely, and a page that works never again. Only a frontend that is starting has an `age`.
+    pub(crate) fn due(&self, check: &HealthCheck, age: Option<Duration>) -> Option<Duration> {
         let is_open = self.status.is_none_or(|it| it >= 500) && self.checks.is_power_of_two();
-        is_starting && check.awaits_app || check.home_page.is_some() && (is_starting || is_open)
+        let is_due = match age {
+            Some(_) => check.awaits_app || check.home_page.is_some(),
+            None => is_open && check.home_page.is_some(),
+        };
+        let timeout = if check.awaits_app || check.home_page == Some(HomePage::Required) {
+            check
+                .timeout
+                .max(age.map_or(Duration::ZERO, |it| remaining_wait(check, it)))
+        } else {
+            REPORT_TIMEOUT
+        };
+        is_due.then_some(timeout)
     }
 
     /// Decides whether a starting frontend with this status is ready.
     pub(crate) fn judge(
         &mut self,
-        status: u16,
+        status: Option<u16>,
         check: &HealthCheck,
+        age: Duration,
         now: Instant,
     ) -> Result<(), String> {
+        let Some(status) = status else {
+            return match remaining_wait(check, age) {
+                Duration::ZERO => Ok(()),
+                _ => Err("it does not answer GET / yet".to_owned()),
+            };
+        };
         let since = self.failing_since.take();
         match status {
             // A proxy in the frontend, such as Thruster or nginx, cannot reach the app yet.

@@ -1,9 +1,11 @@
 //! Runs health checks against real sockets.
 #![allow(clippy::unwrap_used)]
 
+use fleet_model::process::assignment::HomePage;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::*;
 
@@ -156,9 +158,7 @@ async fn a_proxy_that_cannot_reach_its_app_is_not_up() {
             ..tcp()
         };
         let status = home_status(&check, &address, "shop.example").await;
-        let result = status.map_or(Ok(()), |it| {
-            Home::default().judge(it, &check, tokio::time::Instant::now())
-        });
+        let result = Home::default().judge(status, &check, Duration::ZERO, Instant::now());
         assert_eq!(result.is_ok(), is_up, "{result:?}");
     }
 }
@@ -167,7 +167,40 @@ async fn a_proxy_that_cannot_reach_its_app_is_not_up() {
 fn the_home_page_of_an_old_frontend_is_requested_soon_after_an_upgrade() {
     let (mut home, mut check) = (Home::default(), tcp());
     (0..100).for_each(|_| home.count_check(&check));
-    check.home_page = Some(fleet_model::process::assignment::HomePage::Reported);
+    check.home_page = Some(HomePage::Reported);
     home.count_check(&check);
-    assert!(home.is_due(&check, false));
+    assert!(home.due(&check, None).is_some());
+}
+
+#[test]
+fn a_start_waits_for_the_home_page_if_the_previous_release_had_one() {
+    let seconds = Duration::from_secs;
+    // `awaits_app`, `home_page` and the age; then the timeout, and whether no response is enough.
+    let cases = [
+        (true, Some(HomePage::Required), 1, Some(29), false),
+        (false, Some(HomePage::Required), 1, Some(29), false),
+        (true, Some(HomePage::Required), 29, Some(4), false),
+        (true, Some(HomePage::Required), 30, Some(4), true),
+        (true, Some(HomePage::Reported), 1, Some(4), true),
+        (false, Some(HomePage::Reported), 1, Some(1), true),
+        (true, None, 1, Some(4), true),
+        (false, None, 1, None, true),
+    ];
+    for (awaits_app, home_page, age, timeout, is_ready) in cases {
+        let check = HealthCheck {
+            awaits_app,
+            home_page,
+            timeout: seconds(4),
+            start_deadline: seconds(60),
+            ..tcp()
+        };
+        let (mut home, age) = (Home::default(), seconds(age));
+        assert_eq!(
+            home.due(&check, Some(age)),
+            timeout.map(seconds),
+            "{check:?}"
+        );
+        let result = home.judge(None, &check, age, Instant::now());
+        assert_eq!(result.is_ok(), is_ready, "{check:?}");
+    }
 }

@@ -135,7 +135,7 @@ impl<E: Executor> EventLoop<E> {
                 };
                 let own = local_address(&self.config.host);
                 let mut status = frontend.status(&frontend.ports.binding.host(own));
-                let asks_home = frontend.is_home_page_due(&check);
+                let home_timeout = frontend.home_page_due(&check, Instant::now());
                 let address = match check.port.map(TransportPort::tcp) {
                     Some(port) => status.ports.remove(&port).unwrap_or_default(),
                     None => status.address,
@@ -151,10 +151,9 @@ impl<E: Executor> EventLoop<E> {
                     }
                     let outcome = if lists_ports {
                         Outcome::Passed(executor.listening_ports(&launch).await)
-                    } else if asks_home
-                        && let Some(status) = executor.home_status(&launch, &check, &address).await
-                    {
-                        Outcome::Answered(status)
+                    } else if let Some(timeout) = home_timeout {
+                        let check = HealthCheck { timeout, ..check };
+                        Outcome::Answered(executor.home_status(&launch, &check, &address).await)
                     } else {
                         Outcome::Probed(kind, result)
                     };

@@ -3,6 +3,8 @@
 //! The current state is a [`Stage`] of the worker's state machine. The control plane sees only the
 //! coarser [`Phase`].
 
+use std::time::Duration;
+
 use fleet_local::clock::Now;
 use fleet_model::{
     Cause,
@@ -201,9 +203,11 @@ impl Frontend {
         }
     }
 
-    pub(super) fn is_home_page_due(&self, check: &HealthCheck) -> bool {
-        let is_starting = self.phase() == Phase::Starting;
-        matches!(&self.stage, Stage::Running(it) if it.home.is_due(check, is_starting))
+    pub(super) fn home_page_due(&self, check: &HealthCheck, now: Instant) -> Option<Duration> {
+        match &self.stage {
+            Stage::Running(running) => running.home_page_due(check, now),
+            _ => None,
+        }
     }
 
     /// Returns the status to report. `host` is the node's advertised host.

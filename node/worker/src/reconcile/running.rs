@@ -176,14 +176,30 @@ impl Running {
         self
     }
 
-    /// The health check has passed, and `/` has this status.
-    pub(super) fn answered(mut self, status: u16, assignment: &Assignment, now: Now) -> Self {
-        let result = match self.health.verdict() {
-            Verdict::Starting => self.home.judge(status, &assignment.health, now.instant),
-            _ => Ok(()),
+    /// Returns the timeout of a request for `/`, if one follows the next health check.
+    pub(super) fn home_page_due(&self, check: &HealthCheck, now: Instant) -> Option<Duration> {
+        self.home.due(check, self.starting_for(now))
+    }
+
+    fn starting_for(&self, now: Instant) -> Option<Duration> {
+        (self.health.verdict() == Verdict::Starting).then(|| now - self.checks_since)
+    }
+
+    /// The health check has passed, and `/` has this status or has not responded.
+    pub(super) fn answered(
+        mut self,
+        status: Option<u16>,
+        assignment: &Assignment,
+        now: Now,
+    ) -> Self {
+        let result = match self.starting_for(now.instant) {
+            Some(age) => self
+                .home
+                .judge(status, &assignment.health, age, now.instant),
+            None => Ok(()),
         };
         match &result {
-            Ok(()) => self.home.status = Some(status),
+            Ok(()) => self.home.status = status.or(self.home.status),
             Err(reason) if self.home.has_failed(now.instant) => self.failure = Some(reason.clone()),
             Err(_) => {}
         }

@@ -107,8 +107,8 @@ pub(crate) enum Outcome {
     /// A starting container has passed its health check, and listens on these ports. One report must
     /// have both, or callers would be refused after its predecessor has been withdrawn.
     Passed(BTreeSet<u16>),
-    /// The health check has passed, and `/` has this HTTP status.
-    Answered(u16),
+    /// The health check has passed, and `/` has this HTTP status or has not responded.
+    Answered(Option<u16>),
     /// The process exited, for any reason.
     Exited(ProcessExit),
     /// A stop has completed.

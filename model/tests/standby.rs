@@ -6,6 +6,7 @@ use fleet_model::{
     cluster::node::Facts,
     ids::{FrontendId, NodeId, ReleaseId},
     manifest::Service,
+    process::{assignment::HomePage, frontend},
     rollout::comparison::ResponseCounts,
     route,
 };
@@ -375,6 +376,27 @@ fn equal_releases_of_ten_services_seldom_fail_the_guard_period() {
     let count = (0..1_000).filter(is_rolled_back).count();
     eprintln!("guard period, ten equal services: {count} of 1000 were rolled back");
     assert!(count <= 10);
+}
+
+#[test]
+fn a_later_frontend_awaits_a_working_home_page_only_while_others_serve() {
+    let mut fleet = Fleet::latest(2, &[("web", count(1, |_| ()))]);
+    let first = fleet.healthy("web").remove(0);
+    let mut later = first.clone();
+    later.observed.served = false;
+    let check = |fleet: &Fleet, frontend| fleet.checked.state.home_page_check(frontend);
+    assert_eq!(check(&fleet, &later), Some(HomePage::Reported));
+
+    let mut command = crate::common::report(&first, first.observed.phase);
+    if let Command::Observe { reports, .. } = &mut command {
+        reports[0].home_status = Some(200);
+    }
+    fleet.commit(command);
+    assert_eq!(check(&fleet, &later), Some(HomePage::Awaited));
+    assert_eq!(check(&fleet, &first), None);
+
+    fleet.commit(crate::common::report(&first, frontend::Phase::Unhealthy));
+    assert_eq!(check(&fleet, &later), None);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use crate::{
     app::rollout::Rollout,
     ids::EnvironmentKey,
     ids::{LoadedKey, ServiceName},
-    process::assignment::HomePage,
+    process::{assignment::HomePage, frontend::Frontend},
     time::Millis,
 };
 
@@ -33,20 +33,26 @@ impl State {
     /// Returns how a new frontend checks its home page. The page must work only if it did in the
     /// release that is being replaced, so that a broken site can still be deployed to.
     #[must_use]
-    pub fn home_page_check(&self, key: &LoadedKey, service: &ServiceName) -> Option<HomePage> {
+    pub fn home_page_check(&self, frontend: &Frontend) -> Option<HomePage> {
+        let (key, service) = (&frontend.loaded, &frontend.service);
         let works = |key: &LoadedKey| self.home_status(key, service).is_some_and(|it| it < 500);
+        if works(key) {
+            // Waiting helps only if others serve meanwhile, and the page may call its own service.
+            let serves = |it: &Frontend| it.service == *service && it.healthy();
+            let may_wait = !frontend.observed.served && self.frontends_of(key).any(serves);
+            return may_wait.then_some(HomePage::Awaited);
+        }
         let is_guarded = self.rollouts.get(&key.environment).is_some_and(|it| {
             it.is_advancing()
                 && it.incoming.as_ref() == Some(&key.release)
                 && self.guard_period(it) > Millis(0)
                 && it.outgoing_key().is_some_and(|it| works(&it))
         });
-        let check = if is_guarded {
+        Some(if is_guarded {
             HomePage::Required
         } else {
             HomePage::Reported
-        };
-        (!works(key)).then_some(check)
+        })
     }
 
     /// Returns the guard period of a promotion, in which a failure still causes a rollback. It is

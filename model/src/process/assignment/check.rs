@@ -51,9 +51,12 @@ pub struct HealthCheck {
 pub enum HomePage {
     #[wire(1)]
     Reported,
-    /// Also, the start fails at a lasting server error.
+    /// Also, the start waits for the response, and fails at a lasting server error.
     #[wire(2)]
     Required,
+    /// The status is known. With [`HealthCheck::awaits_app`], the start waits for the response.
+    #[wire(3)]
+    Awaited,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]

@@ -126,7 +126,7 @@ fn assignment(
     if state.format_level() >= FormatLevel::V5
         && manifest.services.get(service).is_some_and(serves_pages)
     {
-        base.health.home_page = state.home_page_check(key, service);
+        base.health.home_page = state.home_page_check(frontend);
     }
     if let Some(conversion) = state.sealing(frontend) {
         conversion.seal(&mut base);

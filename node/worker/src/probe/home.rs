@@ -48,7 +48,9 @@ pub(crate) async fn home_status(check: &HealthCheck, address: &str, host: &str) 
 /// before the deadline, so that a slow page does not fail the start.
 fn remaining_wait(check: &HealthCheck, age: Duration) -> Duration {
     match check.home_page {
-        Some(HomePage::Required) => (check.start_deadline / 2).saturating_sub(age),
+        Some(HomePage::Required | HomePage::Awaited) => {
+            (check.start_deadline / 2).saturating_sub(age)
+        }
         _ => Duration::ZERO,
     }
 }
@@ -72,9 +74,10 @@ impl Home {
     /// rarely, and a page that works never again. Only a frontend that is starting has an `age`.
     pub(crate) fn due(&self, check: &HealthCheck, age: Option<Duration>) -> Option<Duration> {
         let is_open = self.status.is_none_or(|it| it >= 500) && self.checks.is_power_of_two();
+        let is_unknown = check.home_page.is_some_and(|it| it != HomePage::Awaited);
         let is_due = match age {
-            Some(_) => check.awaits_app || check.home_page.is_some(),
-            None => is_open && check.home_page.is_some(),
+            Some(_) => is_unknown || check.awaits_app,
+            None => is_unknown && is_open,
         };
         let timeout = if check.awaits_app || check.home_page == Some(HomePage::Required) {
             check

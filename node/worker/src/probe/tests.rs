@@ -173,7 +173,7 @@ fn the_home_page_of_an_old_frontend_is_requested_soon_after_an_upgrade() {
 }
 
 #[test]
-fn a_start_waits_for_the_home_page_if_the_previous_release_had_one() {
+fn a_start_waits_for_a_home_page_that_has_worked() {
     let seconds = Duration::from_secs;
     // `awaits_app`, `home_page` and the age; then the timeout, and whether no response is enough.
     let cases = [
@@ -183,6 +183,7 @@ fn a_start_waits_for_the_home_page_if_the_previous_release_had_one() {
         (true, Some(HomePage::Required), 30, Some(4), true),
         (true, Some(HomePage::Reported), 1, Some(4), true),
         (false, Some(HomePage::Reported), 1, Some(1), true),
+        (true, Some(HomePage::Awaited), 1, Some(29), false),
         (true, None, 1, Some(4), true),
         (false, None, 1, None, true),
     ];
@@ -203,4 +204,9 @@ fn a_start_waits_for_the_home_page_if_the_previous_release_had_one() {
         let result = home.judge(None, &check, age, Instant::now());
         assert_eq!(result.is_ok(), is_ready, "{check:?}");
     }
+    let with_health = HealthCheck {
+        home_page: Some(HomePage::Awaited),
+        ..http("/up")
+    };
+    assert_eq!(Home::default().due(&with_health, Some(seconds(1))), None);
 }

@@ -13,6 +13,8 @@ const MAX_REDIRECTS: usize = 3;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The first requests of a good release can fail, while it connects to its database.
 const ERRORS_TOLERATED_FOR: Duration = Duration::from_secs(10);
+/// Half of a rollout's deadline, which a long `health.grace` does not extend.
+const MAX_WAIT: Duration = Duration::from_secs(300);
 
 /// Follows redirects within the site. Returns `None` without a response, because the manifest does
 /// not promise that `/` is HTTP, or fast.
@@ -49,7 +51,7 @@ pub(crate) async fn home_status(check: &HealthCheck, address: &str, host: &str) 
 fn remaining_wait(check: &HealthCheck, age: Duration) -> Duration {
     match check.home_page {
         Some(HomePage::Required | HomePage::Awaited) => {
-            (check.start_deadline / 2).saturating_sub(age)
+            MAX_WAIT.min(check.start_deadline / 2).saturating_sub(age)
         }
         _ => Duration::ZERO,
     }

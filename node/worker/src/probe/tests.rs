@@ -209,4 +209,11 @@ fn a_start_waits_for_a_home_page_that_has_worked() {
         ..http("/up")
     };
     assert_eq!(Home::default().due(&with_health, Some(seconds(1))), None);
+    let with_long_grace = HealthCheck {
+        home_page: Some(HomePage::Required),
+        start_deadline: seconds(3600),
+        ..http("/up")
+    };
+    let timeout = Home::default().due(&with_long_grace, Some(seconds(1)));
+    assert_eq!(timeout, Some(seconds(299)));
 }

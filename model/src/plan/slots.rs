@@ -31,7 +31,7 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
     let mut vacancies = Vec::<Vacancy<'_>>::new();
     draining::enforce_deadlines(state, draft);
     draining::withdraw_for_shutdowns(state, draft);
-    let on_draining_nodes = draining::frontends(state);
+    let on_draining_nodes = draining::frontends(state, draft);
     let now = draft.now;
     let faults = healing::faults(observations, now);
     let with_faults = faults

@@ -147,6 +147,19 @@ impl World {
         );
     }
 
+    fn scale_to(&mut self, service: &str, count: u32, memory_bytes: Option<u64>) {
+        self.submit(Command::Scale(Scale {
+            environment: prod(),
+            service: service.to_owned(),
+            count: Some(count),
+            min: Some(count),
+            max: Some(count),
+            cpu_millicores: None,
+            memory_bytes,
+        }));
+        self.run_for(Millis::seconds(100));
+    }
+
     fn mirror(&self) -> &Mirror {
         self.state().mirrors.values().next_back().unwrap()
     }
@@ -230,6 +243,30 @@ fn reboots_in_turn_hand_everything_over_and_copy_nothing_again() {
         (volumes, third)
     );
     assert!(world.state().nodes.values().all(|it| it.flap_count == 0));
+}
+
+#[test]
+fn replacements_wait_for_the_handover_of_a_volume_unless_it_is_stuck() {
+    for is_stuck in [false, true] {
+        let mut world = World::replicated();
+        world.scale_to("web", 3, None);
+        let [source, ..] = world.sides();
+        if is_stuck {
+            world.broken_mirror = Some(world.mirror().id);
+            world.elect();
+            world.expect(10, |it| it.mirror().is_unconfirmed);
+        }
+        let newest = |it: &World, service: &str| {
+            let all = it.state().frontends.values();
+            let all = all.filter(|it| it.service.as_str() == service);
+            all.max_by_key(|it| it.placed_at).cloned().unwrap()
+        };
+        let [web, files] = ["web", "files"].map(|service| newest(&world, service).id);
+        world.machines[source].stopping_since = Some(world.now);
+        world.expect(20, |it| newest(it, "web").id != web);
+        let restarted = newest(&world, "files");
+        assert_eq!(restarted.id != files && restarted.healthy(), !is_stuck);
+    }
 }
 
 #[test]
@@ -338,16 +375,7 @@ fn a_promised_survival_happens_on_full_machines() {
         for machine in 0..3 {
             let mut world = World::replicated();
             for (service, count, gib) in [("files", 1, files), ("web", count, web)] {
-                world.submit(Command::Scale(Scale {
-                    environment: prod(),
-                    service: service.to_owned(),
-                    count: Some(count),
-                    min: Some(count),
-                    max: Some(count),
-                    cpu_millicores: None,
-                    memory_bytes: Some(gib << 30),
-                }));
-                world.run_for(Millis::seconds(100));
+                world.scale_to(service, count, Some(gib << 30));
             }
             if world.is_protected() && world.outage().is_none() {
                 world.survive(machine);

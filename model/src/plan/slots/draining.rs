@@ -8,10 +8,13 @@ use std::collections::BTreeMap;
 use super::{Draft, Reconciler, shut_down};
 use crate::{
     State,
-    cluster::shutdown::HANDOVER_DEADLINE,
+    cluster::{node::Node, shutdown::HANDOVER_DEADLINE},
     ids::{LoadedKey, ServiceName},
     placement,
-    placement::drain::{self, WaitReason},
+    placement::{
+        drain::{self, WaitReason},
+        mirrors,
+    },
     process::frontend::{Desired, Frontend},
     rules::report::{Reason, Waiting},
     time::Millis,
@@ -20,18 +23,35 @@ use crate::{
 /// How long a shutdown waits for a replacement. The rest of its time is for requests in flight.
 const REPLACE_WITHIN: Millis = Millis(HANDOVER_DEADLINE.0 / 2);
 
-/// Returns the frontends on draining nodes, by release.
-pub(super) fn frontends(state: &State) -> BTreeMap<&LoadedKey, Vec<&Frontend>> {
+/// How long the replacements of a shutdown wait for the handover of its volumes.
+const VOLUMES_FIRST: Millis = Millis::seconds(15);
+
+/// Returns the frontends that are due to leave draining nodes, by release.
+pub(super) fn frontends<'a>(
+    state: &'a State,
+    draft: &mut Draft,
+) -> BTreeMap<&'a LoadedKey, Vec<&'a Frontend>> {
     let mut all = BTreeMap::<_, Vec<_>>::new();
     for frontend in state
         .nodes
         .values()
-        .filter(|node| node.draining)
+        .filter(|node| node.draining && !hands_over_volumes(state, node, draft))
         .flat_map(|node| state.frontends_on(node.id))
     {
         all.entry(&frontend.loaded).or_default().push(frontend);
     }
     all
+}
+
+/// Requests wait while a volume's service restarts on its mirror, and replacements that start at
+/// the same time would compete with it for CPU. The frontends that they replace still serve.
+fn hands_over_volumes(state: &State, node: &Node, draft: &mut Draft) -> bool {
+    node.handover_since().is_some_and(|since| {
+        let (mut moves, mut volumes) = (state.running_moves(), state.volumes_on(node.id));
+        let is_busy = moves.any(|it| it.from.node == node.id && it.mirror.is_some())
+            || volumes.any(|it| mirrors::awaits_handover(state, it));
+        is_busy && !draft.has_come(since.plus(VOLUMES_FIRST))
+    })
 }
 
 /// Stops the frontends that remain after the deadline of a drain, even without a replacement.

@@ -251,7 +251,9 @@ impl<C: Connections> RequestGuard<C> {
         let others = self.environment.pools[self.pool]
             .upstreams
             .iter()
-            .filter(|it| it.id != own.id && Arc::ptr_eq(&it.stats, &own.stats));
+            .filter(|it| it.id != own.id && Arc::ptr_eq(&it.stats, &own.stats))
+            // The pool is as old as the request. What has left it since takes none of the load.
+            .filter(|it| !it.is_withdrawn());
         others.map(move |it| {
             (it.gate.waiting() == 0 && !it.is_ejected(now_ms)).then_some(&it.outlier)
         })

@@ -122,6 +122,22 @@ fn an_upstream_that_is_added_again_keeps_its_state() {
 }
 
 #[test]
+fn an_upstream_is_not_ejected_for_being_slower_than_withdrawn_ones() {
+    for (remaining, is_ejected) in [(&[1, 2, 3][..], true), (&[1], false)] {
+        let router = Router::<()>::new();
+        apply(&router, 1, &[1, 2, 3]);
+        let all = Vec::from_iter((0..9).map(|entropy| acquire(&router, entropy)));
+        let (slow, others): (Vec<_>, Vec<_>) = all.iter().partition(|it| it.upstream.id == 1);
+        for other in others {
+            other.upstream.outlier.record_success(2_000);
+        }
+        apply(&router, 2, remaining);
+        slow[0].blame_for_ignoring(1_000, 11_000);
+        assert_eq!(slow[0].upstream.is_ejected(11_000), is_ejected);
+    }
+}
+
+#[test]
 fn unchanged_routes_keep_their_revision() {
     let router = Router::<()>::new();
     apply(&router, 1, &[1]);

@@ -74,12 +74,16 @@ def measure(team: Team, stop: threading.Event) -> None:
 def live(team: Team, groups: list[list[Event]]) -> None:
     random, stop = Random(team.record.seed), threading.Event()
     with ThreadPoolExecutor(max_workers=len(SITES) + 3) as pool:
-        background = [pool.submit(measure, team, stop), *(pool.submit(it.come, stop) for it in team.visitors.values())]
+        background = [pool.submit(measure, team, stop)]
         try:
             for group in groups:
                 time.sleep(PAUSE)
                 delays = (0, random.uniform(0, 20))
                 with taking_turns(group):
+                    # 0.4.0 sheds no load, so visitors would pile up while another month's upgrade has the CPU.
+                    if group is groups[0]:
+                        background.extend(pool.submit(it.come, stop) for it in team.visitors.values())
+                        time.sleep(PAUSE)
                     spans = [pool.submit(happen, team, it, Random(random.random()), delay) for it, delay in zip(group, delays)]
                     team.record.spans.extend(it.result() for it in spans)
                 for outage in outages(team.record):

@@ -100,6 +100,8 @@ pub struct Observations {
     pub full_disks: BTreeSet<NodeId>,
     /// The disk of each node whose agent reports.
     pub disks: BTreeMap<NodeId, Disk>,
+    /// The CPU use of each whole machine in the last seconds.
+    pub used_millicores: BTreeMap<NodeId, u64>,
     /// The last report of each worker about the sizes of its volumes.
     pub volume_sizes: BTreeMap<NodeId, Arc<[size::Report]>>,
     /// The space that the files of each volume take.

@@ -46,6 +46,15 @@ pub struct NodeLoad {
     pub memory_kib: u64,
 }
 
+impl NodeLoad {
+    /// Returns the mean CPU use since an earlier measurement; `None` after a reboot.
+    pub(crate) fn microcores_since(self, before: Self) -> Option<u64> {
+        let busy = self.busy.saturating_sub(before.busy);
+        busy.saturating_mul(1_000_000)
+            .checked_div(self.uptime.saturating_sub(before.uptime))
+    }
+}
+
 pub type Machine = (NodeId, Option<NodeLoad>, Option<Disk>);
 
 #[derive(Debug, Default)]
@@ -286,13 +295,9 @@ impl Collector {
             }
             let Some(load) = load else { continue };
             record.add(Metric::MemoryKib, load.memory_kib);
-            let microcores = before.get(node).and_then(|(before, _)| {
-                let busy = load
-                    .busy
-                    .saturating_sub(before.busy)
-                    .saturating_mul(1_000_000);
-                busy.checked_div(load.uptime.saturating_sub(before.uptime))
-            });
+            let microcores = before
+                .get(node)
+                .and_then(|(before, _)| load.microcores_since(*before));
             microcores
                 .into_iter()
                 .for_each(|it| record.add(Metric::Microcores, it));

@@ -37,6 +37,8 @@ pub struct DecisionInput<'a> {
     /// How complete the traffic reports of the ingresses are.
     pub ingresses: Coverage,
     pub blockers: Blockers,
+    /// Whether any node has CPU left for further frontends.
+    pub has_spare_cpu: bool,
     pub now: Time,
 }
 

@@ -38,6 +38,7 @@ impl Input {
         decide(&DecisionInput {
             policy: self.policy,
             mode: Default::default(),
+            has_spare_cpu: true,
             last_ready: None,
             bounds: self.bounds,
             size: self.size,

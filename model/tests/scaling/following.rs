@@ -395,7 +395,7 @@ fn the_count_stops_at_the_memory_that_the_nodes_have() {
 }
 
 /// Returns the command that records the CPU capacity of a node.
-fn facts(node: u64, cpu_millicores: u64) -> fleet_model::Command {
+pub(super) fn facts(node: u64, cpu_millicores: u64) -> fleet_model::Command {
     fleet_model::Command::RecordFacts {
         node: fleet_model::ids::NodeId(node),
         facts: fleet_model::cluster::node::Facts {

@@ -3,6 +3,7 @@
 use fleet_model::{
     Command,
     command::Scale,
+    ids::NodeId,
     manifest::{self, Schedule, ScheduledMinimum, Service},
     time::Millis,
 };
@@ -10,8 +11,9 @@ use fleet_model::{
 use super::{
     cluster::{Cluster, Waiting, prod},
     external::{report, service},
+    following::facts,
 };
-use crate::common::web;
+use crate::common::{drain, web};
 
 fn latest(spec: Service) -> Cluster {
     let mut cluster = Cluster::new();
@@ -52,6 +54,25 @@ fn frontends_that_help_stay_through_a_deploy_and_an_election() {
         assert_eq!(cluster.count(), count, "{:#?}", cluster.decision_lines());
     }
     assert_eq!(problems(&cluster), "");
+}
+
+#[test]
+fn trials_take_small_steps_while_no_node_has_spare_cpu() {
+    for (used, is_drained, first) in [(1_900, false, 3), (500, false, 6), (500, true, 3)] {
+        let mut cluster = waiting_app(1_000);
+        for (node, used) in [(1, 2_000), (2, 1_900), (3, used)] {
+            cluster.commit(facts(node, 2_000));
+            let machines = &mut cluster.observations.used_millicores;
+            machines.insert(NodeId(node), used);
+        }
+        if is_drained {
+            cluster.commit(drain(NodeId(3), true));
+        }
+        cluster.run_until(30, |it| it.count() > 2);
+        assert_eq!(cluster.count(), first, "{:#?}", cluster.decision_lines());
+        // The CPU may go to work that yields, such as a build.
+        cluster.run_until(120, |it| it.count() >= 7);
+    }
 }
 
 #[test]

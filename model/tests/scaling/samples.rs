@@ -217,6 +217,7 @@ fn decision_with(
     decide(&DecisionInput {
         policy: Policy::Target(target),
         mode: Default::default(),
+        has_spare_cpu: true,
         last_ready: None,
         bounds: Limits { min: 1, max: 100 },
         size: Size {

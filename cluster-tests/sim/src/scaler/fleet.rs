@@ -167,6 +167,7 @@ impl Autoscaler for Fleet {
         let decision = decide(&DecisionInput {
             policy: self.policy,
             mode: self.mode,
+            has_spare_cpu: true,
             last_ready: view
                 .frontends
                 .iter()

@@ -8,6 +8,7 @@ use crate::{
     app::environment::{Loaded, LoadedStatus, Settings},
     app::rollout::Rollout,
     cluster::format::FormatLevel,
+    cluster::node::{Lease, Node, Role},
     ids::{LoadedKey, NodeId, ServiceName},
     plan::{Observations, ingress::Ingresses},
     scaling::{
@@ -20,6 +21,8 @@ use crate::{
 
 /// How long a loaded, inactive release is not scaled down, so that traffic can return to it.
 const KEEP_WARM: Millis = Millis::seconds(15 * 60);
+/// A node that uses this much of its CPU has none left.
+const BUSY_PERCENT: u64 = 90;
 
 /// An autoscaled service.
 ///
@@ -44,6 +47,7 @@ pub(crate) struct AutoscaledService<'a> {
     /// How complete the traffic reports of the ingresses are.
     pub ingresses: Coverage,
     blockers: Blockers,
+    has_spare_cpu: bool,
     now: Time,
 }
 
@@ -187,6 +191,7 @@ impl<'a> AutoscaledService<'a> {
             ingresses: traffic_coverage(observations, ingresses, now),
             signals,
             blockers: blockers(loaded, history, rollout, &policy, now),
+            has_spare_cpu: has_spare_cpu(state, observations),
             now,
         })
     }
@@ -205,6 +210,7 @@ impl<'a> AutoscaledService<'a> {
             frontends: self.frontends,
             ingresses: self.ingresses,
             blockers: self.blockers,
+            has_spare_cpu: self.has_spare_cpu,
             now: self.now,
         })
     }
@@ -274,6 +280,16 @@ fn blockers(
         (until > now).then_some(ScaleDownBlocker::Warm { until })
     };
     Blockers { shrink: blocker }
+}
+
+/// Whether a worker that can take frontends has CPU left, or has not reported its use.
+fn has_spare_cpu(state: &State, observations: &Observations) -> bool {
+    let is_open = |it: &&Node| it.has(Role::Worker) && it.lease == Lease::Ready && !it.draining;
+    state.nodes.values().filter(is_open).any(|node| {
+        let used = observations.used_millicores.get(&node.id);
+        used.zip(node.facts.as_ref())
+            .is_none_or(|(used, facts)| *used < facts.cpu_millicores * BUSY_PERCENT / 100)
+    })
 }
 
 /// Returns the coverage of the usage reports for the ready frontends.

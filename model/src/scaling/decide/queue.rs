@@ -184,8 +184,9 @@ impl<'a> Service<'a> {
         let needed = u32::try_from(needed).unwrap_or(u32::MAX);
         // The effect of a smaller step would be lost in the noise.
         let least = from + from.div_ceil(2);
+        // Without spare CPU, each further frontend slows the others, and gets a backlog of its own.
         let to = match self.known.failures {
-            0 => needed.clamp(least, from * 4),
+            0 if input.has_spare_cpu => needed.clamp(least, from * 4),
             _ => least,
         };
         let cause = Cause::Queued {

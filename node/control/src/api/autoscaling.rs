@@ -82,7 +82,10 @@ pub(super) async fn describe(
     let settings = &environment.settings;
     let view = View {
         state: &state,
-        observations: &api.observations().snapshot(),
+        observations: &Observations {
+            used_millicores: api.monitor().used_millicores(),
+            ..api.observations().snapshot()
+        },
         environment,
         now,
     };

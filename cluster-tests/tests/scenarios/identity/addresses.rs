@@ -51,6 +51,11 @@ async fn two_voters_change_addresses_under_load_then_all_while_off() -> Result<(
     cluster.cli_to(&[0, 1]).retry(&["apps"]).await?;
     cluster.nodes[2].start().await?;
     local.retry(&["node", "reconnect", &third]).await?;
+    // An agent restarts the control process soon after its own start if its settings have changed.
+    wait::until("a control process to kill", async || {
+        faults::kill(&cluster.nodes[2], Role::Control).await
+    })
+    .await?;
     wait_for_recorded_addresses(&cluster).await?;
     cluster.wait_until_ready().await?;
     print_recovery("all addresses changed, node reconnect", began);

@@ -75,6 +75,8 @@ pub(crate) async fn learn(context: &Context, hints: &MemberAddresses) {
             Presence::Absent => {
                 tracing::info!(node, old, new, "a member has changed its address");
                 context.consensus.override_address(node, new);
+                // Nobody repeats the hint if this process restarts before it has joined the others.
+                Peers::add(&context.node.paths(), new);
             }
             Presence::Unconfirmed => {}
             Presence::Confirmed => {

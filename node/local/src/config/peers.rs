@@ -47,11 +47,20 @@ impl Peers {
 
     /// Stores the addresses that the cluster reported, if they have changed.
     pub fn update(paths: &Paths, addresses: &[String]) {
-        let peers = Self::parse(addresses);
-        if peers.control.is_empty() || peers == Self::read(paths) {
+        Self::parse(addresses).store(paths);
+    }
+
+    /// Stores an address before the others.
+    pub fn add(paths: &Paths, address: &str) {
+        let peers = Self::read(paths).preferring(address.parse().ok());
+        peers.store(paths);
+    }
+
+    fn store(&self, paths: &Paths) {
+        if self.control.is_empty() || *self == Self::read(paths) {
             return;
         }
-        if let Err(error) = peers.write(paths) {
+        if let Err(error) = self.write(paths) {
             tracing::warn!(%error, "could not store the addresses of the control nodes");
         }
     }

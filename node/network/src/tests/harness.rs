@@ -21,7 +21,7 @@ use tokio::{
 
 use crate::{
     Address, Dialer, Stream,
-    files::{self, Frontend, Frontends},
+    files::{self, Frontend, Frontends, Nodes, Watched},
     gateway::{self, state::Gateway},
     sockets::KEEPALIVE,
 };
@@ -141,9 +141,13 @@ impl Node {
         }
     }
 
-    /// Starts another gateway with the same socket and files.
-    pub(super) fn successor(&self) -> Self {
+    /// Starts another gateway with the same socket and files, once the table of nodes is among them.
+    pub(super) async fn successor(&self) -> Self {
         let old = &self.gateway.dialer;
+        let stored = Watched::<Nodes>::new(old.paths.node_table());
+        while stored.get().table != old.nodes.get().table {
+            tokio::task::yield_now().await;
+        }
         let dialer = Dialer::new(old.trust.clone(), old.paths.clone(), "127.0.0.1", KEEPALIVE);
         Self::start(dialer, self.listener.clone(), self.directory.clone())
     }

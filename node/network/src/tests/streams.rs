@@ -90,7 +90,7 @@ fn a_replaced_gateway_exits_after_its_last_stream() {
         let frontend = cluster.nodes[1].listen().await;
         let (mut client, mut server) = cluster.nodes[0].connect(&frontend).await;
         drop(cluster.nodes[0].connect(&frontend).await);
-        let new = cluster.nodes[1].successor();
+        let new = cluster.nodes[1].successor().await;
         let mut old = std::mem::replace(&mut cluster.nodes[1], new);
         cluster.publish();
         old.commands.send_replace(Command::Retire);

@@ -75,7 +75,7 @@ pub(crate) async fn learn(context: &Context, hints: &MemberAddresses) {
             Presence::Absent => {
                 tracing::info!(node, old, new, "a member has changed its address");
                 context.consensus.override_address(node, new);
-                // Nobody repeats the hint if this process restarts before it has joined the others.
+                // No node sends the address again if this process restarts before it has connected.
                 Peers::add(&context.node.paths(), new);
             }
             Presence::Unconfirmed => {}

@@ -48,7 +48,8 @@ pub struct NodeLoad {
 
 impl NodeLoad {
     /// Returns the mean CPU use since an earlier measurement; `None` after a reboot.
-    pub(crate) fn microcores_since(self, before: Self) -> Option<u64> {
+    #[must_use]
+    pub fn microcores_since(self, before: Self) -> Option<u64> {
         let busy = self.busy.saturating_sub(before.busy);
         busy.saturating_mul(1_000_000)
             .checked_div(self.uptime.saturating_sub(before.uptime))

@@ -47,9 +47,9 @@ pub struct View {
 pub struct Monitor {
     /// The latest report of each process, with its time of arrival.
     reports: BTreeMap<(NodeId, Source), (Report, Millis)>,
-    /// The nodes whose agent has sent a report, with the microcores that they used between the last
-    /// two. Only these can be reported as silent, because version 0.1.0 sends no reports.
-    agents: BTreeMap<NodeId, Option<u64>>,
+    /// The nodes whose agent has sent a report. Only these can be reported as silent, because
+    /// version 0.1.0 sends no reports.
+    agents: BTreeSet<NodeId>,
     progress: Progress,
     /// The age of each condition, and when it was last seen.
     ages: BTreeMap<(Option<NodeId>, ProblemKind), (Millis, Millis)>,
@@ -58,9 +58,7 @@ pub struct Monitor {
 impl Monitor {
     pub fn receive(&mut self, node: NodeId, source: Source, report: Report, now: Millis) {
         if source == Source::Agent {
-            let before = self.reports.get(&(node, source)).and_then(|it| it.0.load);
-            let microcores = before.and_then(|before| report.load?.microcores_since(before));
-            self.agents.insert(node, microcores);
+            self.agents.insert(node);
         }
         self.reports.insert((node, source), (report, now));
     }
@@ -100,16 +98,6 @@ impl Monitor {
                     *source == Source::Agent && elapsed_between(*received, now) < REPORT_LIFETIME;
                 Some((*node, report.disk.filter(|_| is_current)?))
             })
-    }
-
-    /// Returns the CPU use of the machines in the last seconds.
-    #[must_use]
-    pub fn used_millicores(&self, now: Millis) -> BTreeMap<NodeId, u64> {
-        let current = |(node, microcores): (&NodeId, &Option<u64>)| {
-            let age = elapsed_between(self.received(*node, Source::Agent)?, now);
-            Some((*node, microcores.filter(|_| age < REPORT_LIFETIME)? / 1_000))
-        };
-        self.agents.iter().filter_map(current).collect()
     }
 
     /// Returns when the latest report of a process arrived.
@@ -239,7 +227,7 @@ impl Monitor {
             });
         }
         let silent = self.report(node.id, Source::Agent, now).is_none();
-        (silent && self.agents.contains_key(&node.id)).then(|| lost("its agent sends no reports"))
+        (silent && self.agents.contains(&node.id)).then(|| lost("its agent sends no reports"))
     }
 
     fn disk(&self, node: NodeId, now: Millis) -> Option<Problem> {

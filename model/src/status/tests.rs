@@ -281,27 +281,6 @@ fn a_report_expires_but_is_not_dropped_when_an_older_stream_ends() {
 }
 
 #[test]
-fn the_cpu_use_is_that_between_the_last_two_reports_of_one_boot() {
-    let (mut monitor, id) = (Monitor::default(), NodeId(1));
-    let loads = [(50, 1_000), (350, 1_200), (360, 1_400), (9, 10), (209, 210)];
-    let used = loads.map(|(busy, uptime)| {
-        let load = Some(crate::history::NodeLoad {
-            busy,
-            uptime,
-            memory_kib: 0,
-        });
-        let report = Report {
-            load,
-            ..Report::default()
-        };
-        monitor.receive(id, Source::Agent, report, Millis(0));
-        monitor.used_millicores(Millis(0)).remove(&id)
-    });
-    assert_eq!(used, [None, Some(1_500), Some(50), None, Some(1_000)]);
-    assert!(monitor.used_millicores(Millis(10_000)).is_empty());
-}
-
-#[test]
 fn a_cluster_above_the_supported_size_gets_a_note() {
     let mut cluster = Cluster::new(1_001);
     let notes = Vec::from_iter(supported::notes(&cluster.state));

@@ -58,7 +58,7 @@ fn frontends_that_help_stay_through_a_deploy_and_an_election() {
 
 #[test]
 fn trials_take_small_steps_while_no_node_has_spare_cpu() {
-    for (used, is_drained, first) in [(1_900, false, 3), (500, false, 6), (500, true, 3)] {
+    for (used, is_drained, first) in [(1_500, false, 3), (1_400, false, 6), (500, true, 3)] {
         let mut cluster = waiting_app(1_000);
         for (node, used) in [(1, 2_000), (2, 1_900), (3, used)] {
             cluster.commit(facts(node, 2_000));

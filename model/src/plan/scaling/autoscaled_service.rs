@@ -21,8 +21,9 @@ use crate::{
 
 /// How long a loaded, inactive release is not scaled down, so that traffic can return to it.
 const KEEP_WARM: Millis = Millis::seconds(15 * 60);
-/// A node that uses this much of its CPU has none left.
-const BUSY_PERCENT: u64 = 90;
+/// A node that uses this much of its CPU has none left. When a trial begins, the last measurement
+/// can still cover a second or two before the spike.
+const BUSY_PERCENT: u64 = 75;
 
 /// An autoscaled service.
 ///

@@ -82,10 +82,7 @@ pub(super) async fn describe(
     let settings = &environment.settings;
     let view = View {
         state: &state,
-        observations: &Observations {
-            used_millicores: api.monitor().used_millicores(),
-            ..api.observations().snapshot()
-        },
+        observations: &api.observations().snapshot(),
         environment,
         now,
     };

@@ -16,7 +16,7 @@ use fleet_model::{
     State, Time,
     cluster::node::LOST_AFTER,
     data::{resource::Resource, volume::size},
-    history::Collector,
+    history::{Collector, NodeLoad},
     ids::{BuildId, FrontendId, MoveId, NodeId, VolumeId},
     plan::{IngressObservation, Observations, memory},
     process::replication,
@@ -70,6 +70,8 @@ struct Reports {
     volumes: BTreeMap<NodeId, Vec<VolumeStatus>>,
     route_failures: RouteFailures,
     memory: memory::Reports,
+    /// The last measurement of each machine.
+    loads: BTreeMap<NodeId, NodeLoad>,
     /// When the last complete round of each mirror began, and for how long it paused the users.
     rounds: BTreeMap<VolumeId, (Time, Millis)>,
     leaves: BTreeMap<String, Time>,
@@ -161,6 +163,16 @@ impl ObservationStore {
         samples
             .iter()
             .for_each(|it| data.note_usage(state, it, now));
+    }
+
+    pub(crate) fn record_load(&self, node: NodeId, load: NodeLoad) {
+        let reports = &mut *self.lock();
+        let before = reports.loads.insert(node, load);
+        let used = &mut reports.data.used_millicores;
+        match before.and_then(|it| load.microcores_since(it)) {
+            Some(microcores) => used.insert(node, microcores / 1_000),
+            None => used.remove(&node),
+        };
     }
 
     pub(crate) fn record_memory(&self, node: NodeId, it: WorkerMemory) {

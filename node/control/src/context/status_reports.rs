@@ -60,10 +60,6 @@ impl Monitor {
             .collect()
     }
 
-    pub(crate) fn used_millicores(&self) -> BTreeMap<NodeId, u64> {
-        self.lock().used_millicores(now())
-    }
-
     /// Asks an agent to restart. The returned receiver completes when the request has been sent to
     /// the agent. Dropping the receiver before then cancels the request.
     pub(crate) fn request_restart(&self, node: NodeId) -> oneshot::Receiver<()> {

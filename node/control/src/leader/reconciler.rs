@@ -83,7 +83,6 @@ async fn plan_continuously(context: &Context) {
         let mut observations = context.observations.take_for_plan(now);
         observations.full_disks = context.monitor.full_disks(&snapshot);
         observations.disks = context.monitor.disks(&snapshot);
-        observations.used_millicores = context.monitor.used_millicores();
         let mut plan = plan::plan(&snapshot, &observations, now);
         plan.commands
             .extend(plan::resources::passwords(&snapshot, rand::random));

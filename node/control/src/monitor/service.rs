@@ -47,6 +47,9 @@ impl NodeReports for Service {
                 return Err(not_a_member(&self.0.local_state(), node));
             }
             let ((source, report), now) = (wire::decode(message), now());
+            if let Some(load) = report.load {
+                self.0.observations.record_load(node, load);
+            }
             monitor.lock().receive(node, source, report, now);
             guard.last = Some((source, now));
             if source == Source::Agent && monitor.take_restart(node) {

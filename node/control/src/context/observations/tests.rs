@@ -226,3 +226,22 @@ async fn only_measurements_of_autoscaled_services_wake_the_planner_and_only_when
         "a new leader starts without measurements"
     );
 }
+
+#[test]
+fn every_plan_gets_the_cpu_use_between_the_last_two_measurements() {
+    let (observations, node) = (ObservationStore::default(), NodeId(1));
+    let used_after = |busy, uptime| {
+        let load = NodeLoad {
+            busy,
+            uptime,
+            memory_kib: 0,
+        };
+        observations.record_load(node, load);
+        let mut plan = observations.take_for_plan(Time(0));
+        plan.used_millicores.remove(&node)
+    };
+    assert_eq!(used_after(1_000, 10_000), None);
+    assert_eq!(used_after(1_100, 10_400), Some(250));
+    assert_eq!(used_after(1_900, 10_800), Some(2_000));
+    assert_eq!(used_after(50, 100), None, "the machine has rebooted");
+}

@@ -1,5 +1,6 @@
 """What was observed from outside the cluster. Times are seconds of `time.monotonic`."""
 
+import math
 from dataclasses import dataclass, field
 from enum import Enum
 
@@ -39,7 +40,7 @@ class Span:
     error: str = ""
 
 
-@dataclass(frozen=True)
+@dataclass
 class Alert:
     at: float
     cause: str
@@ -47,6 +48,7 @@ class Alert:
     title: str
     # Why the command that it names has failed.
     error: str = ""
+    resolved: float = math.inf
 
 
 @dataclass(frozen=True)

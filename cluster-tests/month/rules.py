@@ -113,7 +113,9 @@ def long_outages_cause_one_alert(record: Record) -> Iterator[str]:
         causes = {cause for it in spans for cause in it.causes} or SYMPTOMS
         ended = min([outage.ended + ALERT_DELAY, *(it.began for it in record.spans if it.began > outage.ended)])
         # The next rule finds those with another cause.
-        alerts = [it.title for it in record.alerts if it.cause in causes and began <= it.at <= ended]
+        right = [it for it in record.alerts if it.cause in causes and it.at <= ended]
+        # A problem that an earlier event has opened, and that lasts through the outage, gets no second alert.
+        alerts = [it.title for it in right if began <= it.at] or [it.title for it in right if outage.ended <= it.resolved]
         if not 1 <= len(alerts) <= len(faults_of(record, outage)):
             yield f"{named(spans)}: an outage of {outage.site} caused {len(alerts)} alerts with its cause: {alerts}"
 

@@ -104,17 +104,21 @@ class Webhook(BaseHTTPRequestHandler):
         self.end_headers()
         data = notification["data"]
         say(f"  notification: {data['title']}")
+        if data["resolved"]:
+            for alert in self.server.alerts:
+                if data["title"] == f"Resolved: {alert.title}":
+                    alert.resolved = min(alert.resolved, at)
         if data["resolved"] or notification["type"] == "notification.test":
             return
         problem = data.get("problem") or {}
+        alert = Alert(at, problem.get("kind", notification["type"]), problem.get("severity") == "critical", data["title"])
+        self.server.alerts.append(alert)
         results = [attempt("laptop", it) for it in re.findall(r": (fleet .*)", data["text"])]
         if problem.get("kind") == "NEWER_DATA":  # "After a failover" in docs/guides/high-availability.md
             purges = re.findall(r"fleet kept purge \d+", "".join(it.stdout for it in results))
             results += [attempt("laptop", f"{it} --no-confirm") for it in purges]
         # 1 is the status of a check that has found something.
-        error = "".join(it.stdout for it in results if it.returncode > 1)
-        cause = problem.get("kind", notification["type"])
-        self.server.alerts.append(Alert(at, cause, problem.get("severity") == "critical", data["title"], error))
+        alert.error = "".join(it.stdout for it in results if it.returncode > 1)
 
     def log_message(self, *_: object) -> None:
         pass

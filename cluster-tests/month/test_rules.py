@@ -26,7 +26,7 @@ def good_month() -> Record:
     ]
     record.alerts = [
         Alert(POWER_CUT + 20, "AGENT_LOST", True, "Node <one> is lost"),
-        Alert(SPIKE + 30, "OVERLOADED", True, "web is overloaded"),
+        Alert(SPIKE + 30, "OVERLOADED", True, "web is overloaded", resolved=SPIKE + 130),
     ]
     record.usage = [Usage(it, min(it, 600) << 20, 100 << 20) for it in range(END)]
     fail(record, "calendar", POWER_CUT, POWER_CUT + 40)
@@ -93,6 +93,13 @@ class Rules(unittest.TestCase):
         self.record.spans.append(replace(self.record.spans[-1], name="spike blog", began=SPIKE + 115, ended=SPIKE + 200))
         self.record.alerts.append(replace(self.record.alerts[-1], at=SPIKE + 150))
         self.expect()
+
+    def test_an_earlier_alert_counts_only_while_it_stays_open(self) -> None:
+        self.record.spans.append(replace(self.record.spans[-1], began=SPIKE - 50, ended=SPIKE - 20))
+        self.record.alerts[-1] = replace(self.record.alerts[-1], at=SPIKE - 10)
+        self.expect()
+        self.record.alerts[-1].resolved = SPIKE + 50
+        self.expect(rules.long_outages_cause_one_alert)
 
     def test_a_critical_alert_in_a_deploy(self) -> None:
         self.record.alerts.append(Alert(DEPLOY + 20, "DOWN", True, "web is down"))

@@ -12,28 +12,33 @@ ensure_releases() {
     for version in "${!RELEASES[@]}"; do ensure_release "$version" fleetd || true; done
 }
 
-# ensure_release VERSION PROGRAM...
+# ensure_release NAME PROGRAM...: builds into $CACHE/released/NAME. NAME is a version, or VERSION-release for a release build.
 ensure_release() {
+    local commit=${RELEASES[${1%-release}]}
     ! (cd "$CACHE/released/$1" && ls "${@:2}") >/dev/null 2>&1 || return 0
-    if ! git cat-file -e "${RELEASES[$1]}" 2>/dev/null; then
-        skip "build of fleet $1" "this clone does not have commit ${RELEASES[$1]}"
+    if ! git cat-file -e "$commit" 2>/dev/null; then
+        skip "build of fleet $1" "this clone does not have commit $commit"
         return 1
     fi
-    step "build of fleet $1 (once)" compile_release_of "$@"
+    step "build of fleet $1 (once)" compile_release_of "$commit" "$@"
 }
 
-# Uses today's profile and a copy of the compiled dependencies, which saves most of the time. In the shared target
-# directory, the build would replace the current programs.
+# Uses today's profiles and, except for a release build, a copy of the compiled dependencies, which saves most of the
+# time. In the shared target directory, the build would replace the current programs.
 compile_release_of() (
-    local directory="$CACHE/released/$1" manifest=$PWD/Cargo.toml programs=("${@:2}")
+    local directory="$CACHE/released/$2" manifest=$PWD/Cargo.toml programs=("${@:3}") profile=dev output=debug
     use_rocksdb build-rocksdb || exit # as in the packages
     rm -rf -- "$directory" && mkdir -p "$directory/source/target" || exit
-    git archive "${RELEASES[$1]}" | tar -x -C "$directory/source" && cd "$directory/source" || exit
-    env --chdir="$CARGO_TARGET_DIR" find debug/{.fingerprint,build,deps} -mindepth 1 -maxdepth 1 \
-        ! -name 'fleet*' ! -name 'libfleet*' \( -type d -o -name '*.*' \) -exec cp -a --parents -t "$PWD/target" {} +
+    git archive "$1" | tar -x -C "$directory/source" && cd "$directory/source" || exit
+    if [[ $2 == *-release ]]; then
+        profile=release output=release
+    else
+        env --chdir="$CARGO_TARGET_DIR" find debug/{.fingerprint,build,deps} -mindepth 1 -maxdepth 1 \
+            ! -name 'fleet*' ! -name 'libfleet*' \( -type d -o -name '*.*' \) -exec cp -a --parents -t "$PWD/target" {} +
+    fi
     sed -i '/^\[profile\./,$d' Cargo.toml && sed -n '/^\[profile\./,$p' "$manifest" >>Cargo.toml
     rm -f rust-toolchain.toml # rustup would download a compiler
     unset FLEET_BUILD_VERSION
-    CARGO_INCREMENTAL=0 quiet_cargo build --locked --target-dir target --workspace "${programs[@]/#/--bin=}" &&
-        mv "${programs[@]/#/target/debug/}" "$directory/" && rm -rf -- "$directory/source"
+    CARGO_INCREMENTAL=0 quiet_cargo build --locked --profile "$profile" --target-dir target --workspace "${programs[@]/#/--bin=}" &&
+        mv "${programs[@]/#/target/$output/}" "$directory/" && rm -rf -- "$directory/source"
 )

@@ -188,7 +188,7 @@ long_packages() {
 }
 
 long_month() {
-    local first=$FLEET_BIN_DIR seed seeds events pids=()
+    local programs=$FLEET_BIN_DIR first seed seeds events pids=()
     read -ra seeds <<<"${FLEET_MONTH_SEED:-$RANDOM}"
     read -ra events <<<"${FLEET_MONTH_EVENTS:-}"
     ensure_tutorial_tools
@@ -196,13 +196,19 @@ long_month() {
         skip "month" "it needs root, knot, pebble and rclone"
         return
     fi
+    # Dev builds take CPU from the apps, and so does copying their large packages.
+    if [ "$programs" = "$(bin_dir)" ]; then
+        step "release build" build_release || return 0
+        programs=$(release_dir)
+    fi
+    first=$programs
     if [[ ${FLEET_MONTH_EVENTS:-upgrade} == *upgrade* ]]; then
-        first=$CACHE/released/0.4.0
-        ensure_release 0.4.0 fleet fleetd || return 0
+        first=$CACHE/released/0.4.0-release
+        ensure_release 0.4.0-release fleet fleetd || return 0
     fi
     for seed in "${seeds[@]}"; do
         # Without `exec` in a subshell, Ctrl-C would not reach a command in the background.
-        (exec cluster-tests/month/run.sh "$REPORTS/month/$seed" "$first" "$FLEET_BIN_DIR" "$seed" "${events[@]}") &
+        (exec cluster-tests/month/run.sh "$REPORTS/month/$seed" "$first" "$programs" "$seed" "${events[@]}") &
         pids[seed]=$!
     done
     for seed in "${seeds[@]}"; do step "month with seed $seed" wait "${pids[seed]}" || true; done

@@ -182,6 +182,17 @@ fn an_overloaded_frontend_works_for_visitors_who_are_still_there_and_recovers() 
     }
 }
 
+/// Three ingresses have as many limits for five frontends that share one core.
+#[test]
+fn many_limits_on_one_bottleneck_do_not_overload_it_with_probes() {
+    for seed in 0..6 {
+        let phases = [(2.0, 20), (17.0, 400)];
+        let visits = run(seed, 15, 1, &phases, &|_, _| (300.0, 10_000));
+        let share = useful_share(&visits, 1, 200..400);
+        assert!(share > 0.6, "seed {seed}: {share}");
+    }
+}
+
 #[test]
 fn a_frontend_without_a_queue_is_never_limited() {
     const PATIENT: u64 = 60_000;

@@ -73,8 +73,7 @@ impl Window {
             if backlog >= limit.size {
                 limit.full_at = now;
                 // Nobody may be waiting for the backlog any more, and only a response shows its end.
-                (now >= limit.admitted_at + (limit.target << limit.probes).min(KEPT_FOR))
-                    .then_some(())?;
+                (now >= limit.admitted_at + limit.probe_interval()).then_some(())?;
                 limit.probes = (limit.probes + 1).min(4);
             }
             limit.admitted_at = now;
@@ -164,6 +163,13 @@ impl Window {
 }
 
 impl Limit {
+    /// A probe waits until a response is overdue. Otherwise the probes alone overload frontends that
+    /// share a slow CPU or database, because each ingress sends its own to each of them.
+    fn probe_interval(&self) -> u64 {
+        let overdue = self.slow.map_or(self.target, |(_, latency)| latency * 2);
+        (overdue << self.probes).min(KEPT_FOR)
+    }
+
     fn adjust(&mut self, ticket: Ticket, latency: u64) {
         let rate = rate(ticket, latency);
         if latency <= self.target {

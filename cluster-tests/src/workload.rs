@@ -114,7 +114,18 @@ impl RunningLoad {
         history.since(moment)
     }
 
-    /// Waits until `count` more requests have finished.
+    /// Returns at least `count` finished requests that were scheduled after the call.
+    pub async fn next_requests(&self, count: usize) -> Result<History> {
+        let began = Instant::now();
+        wait::until(&format!("{count} new requests"), async || {
+            let finished = self.since(began);
+            ensure!(finished.sent() >= count, "{finished}");
+            Ok(finished)
+        })
+        .await
+    }
+
+    /// Waits until `count` more requests have finished. They may all be old ones from a queue.
     pub async fn wait_for_requests(&self, count: usize) -> Result<()> {
         self.wait_for_requests_within(count, wait::DEFAULT_DEADLINE)
             .await

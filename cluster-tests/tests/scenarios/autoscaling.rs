@@ -52,9 +52,9 @@ async fn the_count_follows_the_load() -> Result<()> {
     let took = load_raised_at.elapsed();
     // Retries, because the requests that queued before the scale-up are served first.
     let recovered_p95 = wait::until("low latency", async || {
-        let measured_from = Instant::now();
-        load.wait_for_requests(HIGH_RATE as usize).await?;
-        let p95 = load.since(measured_from).percentile(0.95);
+        let recent = load.next_requests(HIGH_RATE as usize).await?;
+        ensure!(recent.failed() == 0, "{recent}");
+        let p95 = recent.percentile(0.95);
         // The limit is 2.5 times the latency without queueing, with a margin for a busy machine.
         ensure!(
             p95 < baseline * 5 / 2 + Duration::from_millis(50),

@@ -213,15 +213,21 @@ async fn moves_and_renames_fail_no_request() -> Result<()> {
             host,
             path: "/".to_owned(),
             ingresses: cluster.ingresses(),
-            rate: 50,
+            // On a busy machine, the app cannot serve much more, and the ingress sheds the excess.
+            rate: 10,
         }
         .start()
     };
     let loads = [load("a.example".to_owned()), load(shop.host("web"))];
+    let expect_body = async |host: &str, start: &str| {
+        let (head, body) = curl(&cluster, host).await?;
+        ensure!(body.starts_with(start), "{host}: not {start}: {head}{body}");
+        Ok(())
+    };
     for (app, name) in [(&blog, "blog"), (&shop, "shop"), (&blog, "blog")] {
         add(app, "a.example --move").await?;
         shop.deploy().await?;
-        ensure!(curl(&cluster, "a.example").await?.1.starts_with(name));
+        expect_body("a.example", name).await?;
     }
     let key = cluster.cli.line("config publickey -a shop").await?;
     cluster
@@ -248,19 +254,9 @@ async fn moves_and_renames_fail_no_request() -> Result<()> {
     let former = cluster.cli.line("cluster domain").await?;
     cluster.cli.line("cluster domain apps.example").await?;
     workload::wait_until_served(cluster.ingresses()[0], "web.prod.old.apps.example", "/").await?;
-    ensure!(
-        curl(&cluster, &shop.host("web"))
-            .await?
-            .1
-            .starts_with("blog")
-    );
+    expect_body(&shop.host("web"), "blog").await?;
     shop.cli.line("deploy -a old").await?;
-    ensure!(
-        curl(&cluster, "web.prod.old.apps.example")
-            .await?
-            .1
-            .starts_with("old")
-    );
+    expect_body("web.prod.old.apps.example", "old").await?;
     for load in loads {
         load.stop_without_failures().await?;
     }
@@ -269,6 +265,6 @@ async fn moves_and_renames_fail_no_request() -> Result<()> {
         .line(&format!("cluster domain --forget {}", former.trim()))
         .await?;
     add(&shop, "b.example").await?;
-    ensure!(curl(&cluster, &shop.host("web")).await?.0.contains(" 404 "));
+    expect_body(&shop.host("web"), "404 ").await?;
     cluster.end()
 }

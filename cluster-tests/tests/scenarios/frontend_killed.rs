@@ -1,6 +1,8 @@
 //! A frontend is killed. Idempotent requests are retried on another frontend, and exactly one
 //! replacement starts.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
@@ -15,22 +17,25 @@ async fn the_frontend_is_replaced_once_and_no_request_fails() -> Result<()> {
     // does not retry such a request when only one healthy frontend is left.
     app::set_limits(&cluster.cli, 3, 3).await?;
     let api = cluster.api(0)?;
-    wait::until("a third frontend", async || {
-        let running = cluster.frontends().len();
-        // What the environment still waits for, such as a frontend that is not healthy yet.
-        let waiting = api.environment(app::APP, "prod").await?.waiting;
-        // Three frontends of `www` and one of `admin`.
-        ensure!(running == 4 && waiting.is_empty(), "{running}, {waiting:?}");
-        Ok(())
+    let load = app::traffic(cluster.ingresses(), 100).start();
+    // A healthy frontend is not yet in the routes of every ingress.
+    let pids = wait::until("each ingress to use three frontends", async || {
+        let recent = load.next_requests(100).await?;
+        let served = recent.exchanges.iter().filter_map(|it| {
+            let page: serde_json::Value = serde_json::from_str(it.body()?).ok()?;
+            Some((it.ingress, page["pid"].as_i64()?))
+        });
+        let served = BTreeSet::from_iter(served);
+        ensure!(served.len() == 3 * 3, "{served:?}");
+        Ok(BTreeSet::from_iter(served.into_iter().map(|(_, pid)| pid)))
     })
     .await?;
-    let load = app::traffic(cluster.ingresses(), 100).start();
-    load.wait_for_requests(100).await?;
 
     let mut tracker = ProcessTracker::default();
     let before = cluster.frontends();
     tracker.record(&before);
-    let victim = before.iter().next().context("no frontend runs")?.clone();
+    let victim = before.iter().find(|it| pids.contains(&it.pid.into()));
+    let victim = victim.context("no frontend of www runs")?.clone();
     victim.kill()?;
 
     wait::until("the replacement to be healthy", async || {

@@ -29,9 +29,7 @@ async fn the_activation_completes() -> Result<()> {
 
     cluster.wait_until_active(app::APP, "prod", &next).await?;
     let after = wait::until("responses from only the new release", async || {
-        let measured_from = std::time::Instant::now();
-        load.wait_for_requests(60).await?;
-        let recent = load.so_far().since(measured_from);
+        let recent = load.next_requests(60).await?;
         ensure!(app::responses_from(&recent, "one") == 0, "{recent}");
         Ok(recent)
     })

@@ -34,7 +34,7 @@ async fn a_rollback_starts_no_process_and_changes_the_routes_once() -> Result<()
     ensure!(started.is_empty(), "a rollback started {started:?}");
 
     let measured_from = std::time::Instant::now();
-    traffic.wait_for_requests(100).await?;
+    traffic.next_requests(100).await?;
     tracker.record(&frontends());
     ensure!(
         tracker.started().is_empty(),

@@ -120,13 +120,7 @@ async fn a_singleton_never_runs_twice() -> Result<()> {
 /// The ingress of the partitioned node still has its last route table, in which only the local
 /// frontends are reachable. Requests that were in flight when the partition began may have failed.
 async fn check_serves_alone(load: &RunningLoad) -> Result<()> {
-    let began = Instant::now();
-    let finished = wait::until("requests through the partitioned node", async || {
-        let finished = load.since(began);
-        ensure!(finished.sent() >= 5 * RATE as usize, "{finished}");
-        Ok(finished)
-    })
-    .await?;
+    let finished = load.next_requests(5 * RATE as usize).await?;
     ensure!(finished.failed() == 0, "during the partition: {finished}");
     Ok(())
 }

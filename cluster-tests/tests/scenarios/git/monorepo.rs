@@ -1,6 +1,6 @@
 //! An app in a subdirectory is deployed by the pushes that change it, and by no others.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Error, Result, ensure};
 use fleet_cluster_tests::ssh::SshClient;
 
 use super::{push, start};
@@ -20,14 +20,19 @@ async fn only_a_push_that_changes_the_app_deploys_it() -> Result<()> {
 
     let ada = SshClient::add(&cluster, "ada", &[]).await?;
     let script = push(&ada, "shop@node0: main 2>&1");
+    // The list itself also changes when a release is unloaded.
+    let count_builds = async || {
+        let list = cli.json(&["builds"]).await?;
+        Ok::<_, Error>(list.as_array().context("no builds")?.len())
+    };
     let mut change = async |paths: &[&str], is_deployed: bool| {
-        let before = cli.json(&["builds"]).await?;
+        let before = count_builds().await?;
         for path in paths {
             repository.write(path, &repository.commits.to_string())?;
             repository.commit(path)?;
         }
         let output = ada.ok(&script).await?;
-        let has_build = cli.json(&["builds"]).await? != before;
+        let has_build = count_builds().await? > before;
         ensure!(
             [
                 has_build,

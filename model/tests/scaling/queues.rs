@@ -119,6 +119,27 @@ fn a_failed_trial_is_repeated_early_only_for_a_later_gain_outside_a_rollout() {
 }
 
 #[test]
+fn a_stall_that_ends_during_a_trial_leaves_no_frontends_behind() {
+    let limited_to = |database| Some(Waiting { rate: 5, database });
+    let mut cluster = waiting_app(1_000);
+    cluster.waiting = limited_to(1_000);
+    cluster.elect_leader();
+    cluster.advance(60);
+    cluster.waiting = limited_to(2);
+    cluster.run_until(60, |it| it.count() > 2);
+    cluster.waiting = limited_to(1_000);
+    cluster.advance(600);
+    let lines = cluster.decision_lines();
+    assert!(lines.concat().contains("frontends helped"), "{lines:#?}");
+    // A new leader has no samples at first.
+    cluster.elect_leader();
+    for _ in 0..120 {
+        assert_eq!(cluster.count(), 2, "{:#?}", cluster.decision_lines());
+        cluster.tick();
+    }
+}
+
+#[test]
 fn slower_pages_cause_one_trial_and_no_problem() {
     // The earlier requests took 2 ms.
     let mut cluster = latest(web());

@@ -146,9 +146,20 @@ impl<'a> Service<'a> {
         let capacity = self.known.capacity.filter(|it| it.latency_usec > 0)?;
         let latency = self.served_in(WINDOWS[2]).map(|it| it.latency_usec);
         let faster = latency.filter(|it| it * 2 < capacity.latency_usec);
-        Some(faster.map_or(capacity.rate, |latency| {
+        let rate = faster.map_or(capacity.rate, |latency| {
             capacity.rate.saturating_mul(capacity.latency_usec) / latency.max(1)
-        }))
+        });
+        Some(rate.max(self.least_capacity().unwrap_or(0)))
+    }
+
+    /// A trial during a stall seems to help when the stall ends, and records far too little. But every
+    /// frontend can serve one request after another. Half of that leaves time for work after a response.
+    fn least_capacity(&self) -> Option<u64> {
+        let totals = self.input.signals.over(WINDOWS[2], self.end);
+        let until_head = totals.throughput(WINDOWS[2], 1)?.latency_usec;
+        // This includes streams, but comes from samples, which miss most short requests.
+        let until_end = totals.in_flight_ms.saturating_mul(1_000_000) / totals.responses;
+        500_000_000_u64.checked_div(until_head.max(until_end))
     }
 
     fn served_in(&self, window: Millis) -> Option<Throughput> {

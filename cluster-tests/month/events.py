@@ -140,6 +140,7 @@ def causes(words: str) -> frozenset[str]:
 
 LOST_NODE = causes("AGENT_LOST")
 UPGRADE = Event("upgrade", Nature.HARMLESS, upgrade)
+DEAD_SERVER = Event("dead server", Nature.SUDDEN, dead_server, LOST_NODE)
 EVENTS = (
     *(Event(f"deploy {it.name}", Nature.HARMLESS, partial(deploy, it), uses=it.app) for it in 2 * (BLOG, CMS, CALENDAR) + (STAGING,)),
     *(Event(f"deploy that {it}", Nature.HARMLESS, partial(bad_deploy, it), uses=CMS.app) for it in ("crashes", "fails")),
@@ -154,7 +155,7 @@ EVENTS = (
     *3 * [Event("network failure", Nature.SUDDEN, network_failure)],
     Event("slow server", Nature.SLOW, slow_server),
     Event("unreachable bucket", Nature.HARMLESS, unreachable_bucket, uses="bucket"),
-    Event("dead server", Nature.SUDDEN, dead_server, LOST_NODE),
+    DEAD_SERVER,
 )
 
 

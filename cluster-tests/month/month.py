@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 from random import Random
 
-from events import UPGRADE, Event, order
+from events import DEAD_SERVER, UPGRADE, Event, order
 from figures import figures
 from machines import SEED, WORK, Failure, attempt, call, laptop, own_disk, own_memory, say, until
 from page import Page
@@ -35,8 +35,8 @@ PROBLEMS_END = 11 * 60
 
 @contextlib.contextmanager
 def taking_turns(events: list[Event]) -> Iterator[None]:
-    """A spike or an upgrade takes all the CPU of a small host, so other months on it pause between two events."""
-    is_heavy = any(it.nature == Nature.SPIKE or it is UPGRADE for it in events)
+    """Some events take all the CPU of a small host, so other months on it pause between two events."""
+    is_heavy = any(it.nature == Nature.SPIKE or it in (UPGRADE, DEAD_SERVER) for it in events)
     with Path(os.environ["FLEET_CACHE_DIR"], "month.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX if is_heavy else fcntl.LOCK_SH)
         yield

@@ -139,6 +139,7 @@ impl Cluster {
                     limit_bytes: 128 << 30,
                     own_bytes: 1 << 30,
                     processes,
+                    ..memory::Report::default()
                 },
             );
         }

@@ -35,12 +35,20 @@ fn measure(fleet: &mut Fleet, reports: &mut Reports, limit: u64, each: u64) -> V
                 limit_bytes: limit * MIB,
                 own_bytes: 0,
                 processes,
+                ..Report::default()
             },
         );
     }
     let commands = reports.plan(&fleet.checked.state, fleet.now);
     commands.iter().for_each(|it| fleet.commit(it.clone()));
     commands
+}
+
+/// Returns the measured size of the service in MiB.
+fn size(fleet: &Fleet) -> u64 {
+    let releases = fleet.checked.state.loaded.values();
+    let sizes = releases.flat_map(|it| it.measured_bytes.values());
+    sizes.max().unwrap() / MIB
 }
 
 /// Each frontend uses 100 MiB, and counts as 108.
@@ -80,15 +88,35 @@ fn use_that_rises_and_falls_is_committed_once() {
         1
     );
     (0..500).for_each(|_| drop(measure(&mut fleet, &mut reports, 2_000, 100)));
-    let size = fleet
-        .checked
-        .state
-        .loaded
-        .values()
-        .flat_map(|it| it.measured_bytes.values())
-        .max()
-        .unwrap();
-    assert!((100..=125).contains(&(size / MIB)), "{size}");
+    assert!((100..=125).contains(&size(&fleet)), "{}", size(&fleet));
+}
+
+#[test]
+fn a_peak_that_ends_with_a_kill_is_forgotten() {
+    let mut fleet = Fleet::latest(1, &web(1));
+    fleet.advance(60);
+    let (mut reports, node) = (Reports::default(), fleet.nodes()[0]);
+    let id = fleet.checked.state.frontends_on(node).next().unwrap().id;
+    let mut size_after = |mib, kills: Option<u64>| {
+        let report = Report {
+            limit_bytes: 2_000 * MIB,
+            own_bytes: 0,
+            processes: [(id, mib * MIB)].into(),
+            oom_kills: kills.map(|it| (id, it)).into_iter().collect(),
+        };
+        reports.record(node, report);
+        for command in reports.plan(&fleet.checked.state, fleet.now) {
+            fleet.commit(command);
+        }
+        size(&fleet)
+    };
+    assert_eq!(size_after(1_600, None), 1_700);
+    // The memory of the killed process is not yet free.
+    assert_eq!(size_after(1_600, Some(1)), 1_700);
+    assert_eq!(size_after(100, Some(1)), 108);
+    // A later peak counts again.
+    assert_eq!(size_after(800, Some(1)), 852);
+    assert_eq!(size_after(100, Some(1)), 852);
 }
 
 #[test]

@@ -213,6 +213,7 @@ impl<'a> Worker<'a> {
                 .keys()
                 .map(|id| (id.0, FRONTEND_BYTES))
                 .collect(),
+            ..Default::default()
         });
         (of_all || !frontends.is_empty()).then(|| {
             Report::Usage(wire::WorkerUsage {

@@ -28,6 +28,8 @@ pub struct Report {
     pub limit_bytes: u64,
     pub own_bytes: u64,
     pub processes: BTreeMap<FrontendId, u64>,
+    /// How many members of each have been killed for lack of memory, if any.
+    pub oom_kills: BTreeMap<FrontendId, u64>,
 }
 
 /// The last report of each worker, and its peaks.
@@ -37,12 +39,17 @@ pub struct Reports(OrdMap<NodeId, Arc<(Report, Report)>>);
 impl Reports {
     pub fn record(&mut self, node: NodeId, report: Report) {
         let mut peaks = report.clone();
-        if let Some((_, before)) = self.0.get(&node).map(AsRef::as_ref) {
+        if let Some((last, before)) = self.0.get(&node).map(AsRef::as_ref) {
             let raise = |bytes: &mut u64, peak: u64| *bytes = (peak - peak / DECAY).max(*bytes);
             raise(&mut peaks.own_bytes, before.own_bytes);
             for (id, bytes) in &mut peaks.processes {
-                raise(bytes, before.processes.get(id).copied().unwrap_or(0));
+                // A peak that ends with a kill was a leak, and would take an hour to decay.
+                if report.oom_kills.get(id) == before.oom_kills.get(id) {
+                    raise(bytes, before.processes.get(id).copied().unwrap_or(0));
+                }
             }
+            // These lag by one report, because a kill is counted before its memory is free.
+            peaks.oom_kills.clone_from(&last.oom_kills);
         }
         self.0.insert(node, Arc::new((report, peaks)));
     }

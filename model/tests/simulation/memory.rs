@@ -112,6 +112,7 @@ impl World {
                     limit_bytes,
                     own_bytes: OWN_BYTES,
                     processes: self.usage(machine),
+                    ..Report::default()
                 };
                 self.leader.memory.record(it.node.unwrap(), report);
             }

@@ -73,6 +73,8 @@ pub(super) struct Process {
     pub(super) unread_status: Option<(OwnedFd, Instant)>,
     /// Set if the OOM killer has killed a process of the tree.
     pub(super) oom_cause: Option<OomCause>,
+    /// The members that the supervisor has killed in its place.
+    pub(super) thrashing_kills: u64,
     /// Why the latest exec failed.
     pub(super) exec_failure: Option<Refused>,
     /// When to send SIGKILL.
@@ -148,6 +150,7 @@ impl Process {
             main_exit_status: None,
             unread_status: None,
             oom_cause: None,
+            thrashing_kills: 0,
             exec_failure: None,
             kill_at: None,
             paused: None,

@@ -246,4 +246,7 @@ pub struct Memory {
     pub own_bytes: u64,
     #[wire(3)]
     pub processes: Vec<(ProcessId, u64)>,
+    /// How many members of each have been killed for lack of memory, if any.
+    #[wire(4)]
+    pub oom_kills: Vec<(ProcessId, u64)>,
 }

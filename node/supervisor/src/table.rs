@@ -157,13 +157,21 @@ impl Table {
             .processes
             .values()
             .filter(|it| it.spec.restart == Restart::Always);
+        let (processes, mut oom_kills): (_, Vec<_>) = ids
+            .iter()
+            .filter_map(|id| {
+                let process = self.processes.get(id)?;
+                let sample = process.cgroup.as_ref()?.read_usage();
+                let kills = sample.oom_kills + process.thrashing_kills;
+                Some(((id.clone(), sample.anonymous_bytes), (id.clone(), kills)))
+            })
+            .unzip();
+        oom_kills.retain(|(_, kills)| *kills > 0);
         Some(Memory {
             limit_bytes: self.hierarchy.as_ref()?.memory_limit()?,
             own_bytes: own.filter_map(bytes).sum(),
-            processes: ids
-                .iter()
-                .filter_map(|id| Some((id.clone(), bytes(self.processes.get(id)?)?)))
-                .collect(),
+            processes,
+            oom_kills,
         })
     }
 

@@ -335,14 +335,12 @@ impl Runtime {
             .supervisor
             .memory(ids.iter().copied().map(process_id).collect())
             .await?;
+        let by_id = |(id, value): (ProcessId, u64)| Some((frontend_id(&id)?.0, value));
         Ok(memory.map(|it| WorkerMemory {
             limit_bytes: it.limit_bytes,
             own_bytes: it.own_bytes,
-            processes: it
-                .processes
-                .iter()
-                .filter_map(|(id, bytes)| Some((frontend_id(id)?.0, *bytes)))
-                .collect(),
+            processes: it.processes.into_iter().filter_map(by_id).collect(),
+            oom_kills: it.oom_kills.into_iter().filter_map(by_id).collect(),
         }))
     }
 

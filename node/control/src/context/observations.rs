@@ -176,14 +176,12 @@ impl ObservationStore {
     }
 
     pub(crate) fn record_memory(&self, node: NodeId, it: WorkerMemory) {
+        let by_id = |(id, value)| (FrontendId(id), value);
         let report = memory::Report {
             limit_bytes: it.limit_bytes,
             own_bytes: it.own_bytes,
-            processes: it
-                .processes
-                .into_iter()
-                .map(|(id, bytes)| (FrontendId(id), bytes))
-                .collect(),
+            processes: it.processes.into_iter().map(by_id).collect(),
+            oom_kills: it.oom_kills.into_iter().map(by_id).collect(),
         };
         self.lock().memory.record(node, report);
     }

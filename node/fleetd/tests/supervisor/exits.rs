@@ -223,6 +223,17 @@ async fn a_leak_is_killed_when_the_node_thrashes() {
     assert!(exit.node_out_of_memory, "{exit:?}");
     assert!(exit.output.concat().contains("fleet: killed"), "{exit:?}");
     assert_eq!(info(&supervisor, "f-1").await.phase, Phase::Running);
+
+    // This tree survives a kill by the supervisor, and then one by the kernel.
+    let script = format!("({THRASH}); tail /dev/zero; echo survived; exec sleep 1000");
+    supervisor.client.start(sh("f-3", &script)).await.unwrap();
+    wait_for_output(&supervisor, "f-3", "survived").await;
+    let memory = supervisor.client.memory(vec![id("f-1"), id("f-3")]).await;
+    let kills = memory.unwrap().unwrap().oom_kills;
+    assert!(
+        matches!(&kills[..], [(tree, 2..)] if *tree == id("f-3")),
+        "{kills:?}"
+    );
     supervisor.finish().await;
 }
 

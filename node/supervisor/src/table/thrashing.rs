@@ -34,6 +34,7 @@ impl Table {
         tracing::warn!(id = %process.spec.id, pid, "killing a process, because the node thrashes");
         identity::send_signal(pid, Signal::KILL);
         process.oom_cause = Some(OomCause::Node);
+        process.thrashing_kills += 1;
         // The tree may go on without this member, and then no exit tells of the kill.
         let id = process.spec.id.clone();
         self.note(

@@ -17,6 +17,7 @@
 //!    ([`memory`]).
 
 mod app;
+mod bootstrap;
 mod campaign;
 mod checks;
 mod clocks;
@@ -125,11 +126,6 @@ fn a_release_is_not_activated_while_its_frontend_is_displaced() {
 #[test]
 fn a_frontend_that_was_lost_takes_its_slot_back_from_a_draining_node() {
     campaign::run_seeds([Topic::Memory.seed(1_798_937_683)]);
-}
-
-#[test]
-fn a_service_that_a_drain_keeps_down_at_level_3_is_reported() {
-    campaign::run_seeds([7_700_003_003]);
 }
 
 #[test]

@@ -53,11 +53,6 @@ impl World {
 
     /// Checks a command of the planner before it is proposed.
     pub fn check_decision(&self, command: &Command) {
-        let level = self.state().format_level();
-        assert!(
-            command.format_level() <= level,
-            "{command:?} is planned at level {level}"
-        );
         match command {
             Command::MarkNode {
                 node,

@@ -13,6 +13,8 @@ pub enum Actor {
     Node,
     /// The planner, and the tasks of the leader.
     Leader,
+    /// Only the logs of earlier releases contain the command, so the simulation does not send it.
+    Replay,
 }
 
 /// A command without subcommands, or a subcommand, with its actor.
@@ -62,12 +64,13 @@ pub fn kinds(command: &Command) -> Vec<Kind> {
 
 pub fn never_accepted(accepted: &BTreeSet<Kind>) -> Vec<Kind> {
     let all = Command::all().into_iter().chain(Action::all());
-    all.filter(|kind| !accepted.contains(kind)).collect()
+    all.filter(|kind| kind.0 != Actor::Replay && !accepted.contains(kind))
+        .collect()
 }
 
 catalogue! {
     Command {
-        User: InitCluster RestoreCluster RecoverCluster ResumeCluster RaiseFormatLevel MakePrivate
+        User: InitCluster RestoreCluster RecoverCluster ResumeCluster
             SetBackupSchedule RegisterNode SetRegistry RemoveRegistry Logs Audit CreateOwnApp
             CreateApp DeleteApp SetLocked SetDefaultEnvironment MoveBalancerPort CreateBuild
             DestroyBuild CreateEnvironment CloneEnvironment DestroyEnvironment SetLimits SetDesired
@@ -78,6 +81,7 @@ catalogue! {
         Leader: AdvancePendingData RecordBackup MarkNode PackAudit AssignBuild FailBuild
             AdvanceClone Sleep Wake Place Step RemoveEnvironment Move SetClock Recount Rescale
             RecordMemory;
+        Replay: RaiseFormatLevel MakePrivate;
         [nested
             Offsite.0: OffsiteCommand, ChangeNode.change: NodeChange, Trust.0: TrustChange,
             Certificate.0: CertificateChange, Access.0: AccessChange, Key.0: KeyChange,

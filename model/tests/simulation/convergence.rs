@@ -4,7 +4,7 @@
 use fleet_model::{
     Command, State,
     app::{environment::LoadedStatus, rollout::Phase},
-    cluster::{format::FormatLevel, node::Lease},
+    cluster::node::Lease,
     command::{
         CanaryStep, MoveCommand, NodeChange, Promotion, ResourceCommand, Setting, SnapshotCommand,
         VolumeCommand,
@@ -45,9 +45,8 @@ impl World {
         self.check_passwords();
         let (cluster, wall) = (self.clocks.cluster, self.clocks.wall);
         assert!(wall.since(cluster) <= TOLERANCE);
-        // At format level 1, cluster time cannot be set back.
-        assert!(cluster.since(wall) <= TOLERANCE || self.state().format_level() == FormatLevel::V1);
-        if self.state().format_level() >= FormatLevel::V3 && self.random.one_in(4) {
+        assert!(cluster.since(wall) <= TOLERANCE);
+        if self.random.one_in(4) {
             self.check_dry_run();
         }
         self.check_promised_survival();
@@ -60,18 +59,13 @@ impl World {
     /// The active release can log in to its converted database.
     fn check_passwords(&self) {
         let state = self.state();
-        if state.format_level() < FormatLevel::V5 {
-            return;
-        }
         for key in state.environments.keys() {
             let mut loaded = state.loaded_in(key).map(|(_, it)| it);
             let active = loaded.find(|it| it.status == LoadedStatus::Active);
             let Some((active, sql)) = active.zip(state.resource_for_service(key, "sql")) else {
                 continue;
             };
-            // A conversion from before level 5 follows only from the next change on.
-            let former = sql.definition.former_service.as_ref();
-            if former.is_some_and(|it| it.password.is_none()) {
+            if sql.definition.former_service.is_some() {
                 let wanted = active.variables.get("POSTGRES_PASSWORD");
                 let wanted = wanted.map_or(app::FIRST_PASSWORD, |it| &**it);
                 assert_eq!(sql.required_password(), wanted, "the password in {key}");

@@ -3,7 +3,6 @@
 use fleet_model::{
     Command, State, Time,
     app::rollout::Phase,
-    cluster::format::FormatLevel,
     command::{Code, NodeChange, ResourceCommand},
     data::{resource::Resource, volume::Kind},
     ids::NodeId,
@@ -33,8 +32,6 @@ impl World {
             topic: Topic::Database,
             machines,
             parts: vec![Part::Durable],
-            first_level: FormatLevel::LATEST,
-            highest_level: FormatLevel::LATEST,
             has_faults: true,
             has_late_plans: false,
         };

@@ -3,7 +3,6 @@
 use fleet_model::{
     Command, Time,
     app::{environment::LoadedStatus, rollout::DEADLINE},
-    cluster::format::FormatLevel,
     command::{ClusterRecovery, ClusterRestore, SnapshotCommand},
     data::snapshot::Filter,
     plan::transfers::MAX_CONCURRENT,
@@ -238,7 +237,7 @@ impl World {
         let log_epoch = self.state().cluster.log_epoch + 1;
         (0..self.machines.len()).for_each(|machine| self.reset(machine));
         self.checked = backup;
-        let from_bucket = self.state().format_level() >= FormatLevel::V3 && self.random.one_in(2);
+        let from_bucket = self.random.one_in(2);
         let restore = ClusterRestore {
             id: format!("c{log_epoch}"),
             log_epoch,
@@ -246,7 +245,7 @@ impl World {
             first_node: self.registration(0),
             artefacts: copies::referenced(self.state()),
             from_bucket,
-            with_archives: from_bucket && self.state().format_level() >= FormatLevel::V4,
+            with_archives: from_bucket,
         };
         self.begin_log(|world| world.become_first_node(0, Command::RestoreCluster(restore)));
     }

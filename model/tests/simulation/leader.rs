@@ -9,7 +9,6 @@ use std::{collections::BTreeMap, rc::Rc};
 
 use fleet_model::{
     Command, State, Time,
-    cluster::format::FormatLevel,
     data::found::Finding,
     ids::NodeId,
     plan::{IngressObservation, Observations, plan, resources},
@@ -42,8 +41,6 @@ pub struct Leader {
     pub late: Vec<(Time, Command)>,
     /// The log index at which the plan was last empty.
     pub planned_index: u64,
-    /// The directories that each worker has reported, and that the state does not account for.
-    undecided: BTreeMap<NodeId, Vec<Finding>>,
     needs_plan: bool,
     next_wake: Option<Time>,
     next_chores: Time,
@@ -73,7 +70,6 @@ impl Leader {
             waiting: Vec::new(),
             late: Vec::new(),
             planned_index: 0,
-            undecided: BTreeMap::new(),
             needs_plan: true,
             next_wake: None,
             next_chores: leads_from,
@@ -246,7 +242,6 @@ impl World {
                     leader.heartbeats.insert(node, self.now);
                     leader.needs_plan |= leader.observations.record_worker_message(node, now);
                     self.send(machine, Message::Lease(sent));
-                    self.commit_findings(node);
                 }
                 Message::Propose(command) => self.accept(node, *command),
                 Message::Databases(reports) => {
@@ -272,8 +267,9 @@ impl World {
 
     fn welcome(&mut self, node: NodeId, findings: Vec<Finding>) {
         let findings = found::undecided(self.state(), node, findings);
-        self.leader.undecided.insert(node, findings);
-        self.commit_findings(node);
+        if !findings.is_empty() {
+            self.commit(Actor::Node, Command::Found { node, findings });
+        }
         if self
             .state()
             .nodes
@@ -282,16 +278,6 @@ impl World {
         {
             let facts = super::nodes::facts();
             self.commit(Actor::Node, Command::RecordFacts { node, facts });
-        }
-    }
-
-    /// Findings wait for format level 3.
-    fn commit_findings(&mut self, node: NodeId) {
-        if self.state().format_level() >= FormatLevel::V3
-            && let Some(findings) = self.leader.undecided.remove(&node)
-            && !findings.is_empty()
-        {
-            self.commit(Actor::Node, Command::Found { node, findings });
         }
     }
 

@@ -3,18 +3,9 @@
 use fleet_model::{
     Command, Detail,
     build::image::CONTAINERS_CAPABILITY,
-    cluster::{
-        network::GATEWAY_CAPABILITY,
-        node::{Capability, Facts, Role},
-    },
+    cluster::node::{Capability, Facts, Role},
     command::{NewAuthority, NewToken, NodeChange, PresentedToken, Registration, TrustChange},
-    data::volume::{
-        COPY_CAPABILITY, NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY, size::SIZES_CAPABILITY,
-    },
-    process::{
-        assignment::{PORTS_CAPABILITY, VOLUMES_CAPABILITY},
-        job::JOBS_CAPABILITY,
-    },
+    data::volume::{NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY, size::SIZES_CAPABILITY},
     time::Millis,
 };
 
@@ -33,16 +24,11 @@ const CONTROL_NODES: usize = 3;
 pub fn facts() -> Facts {
     let names = [
         CONTAINERS_CAPABILITY,
-        COPY_CAPABILITY,
-        GATEWAY_CAPABILITY,
-        JOBS_CAPABILITY,
-        fleet_model::data::mirror::MIRROR_CAPABILITY,
         NFS_CLIENT_CAPABILITY,
         NFS_SERVER_CAPABILITY,
-        PORTS_CAPABILITY,
         SIZES_CAPABILITY,
-        VOLUMES_CAPABILITY,
     ];
+    let names = names.into_iter().chain(super::bootstrap::CAPABILITIES);
     let capability = |name: &str| Capability {
         name: name.to_owned(),
         enforced: true,
@@ -55,7 +41,7 @@ pub fn facts() -> Facts {
     };
     Facts {
         memory_bytes: 64 << 30,
-        capabilities: names.map(capability).into(),
+        capabilities: names.map(capability).collect(),
         ..Facts::default()
     }
 }
@@ -79,6 +65,7 @@ impl World {
             domain: "localhost".to_owned(),
         };
         self.submit(init).unwrap();
+        super::bootstrap::make_current(&mut self.checked);
         let first = Command::RegisterNode(registration(1, Some(1)));
         self.become_first_node(0, first);
         (1..self.machines.len()).for_each(|machine| self.join(machine));

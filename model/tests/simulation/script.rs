@@ -4,7 +4,7 @@
 //! action seldom goes deep into any (Groce et al.: Swarm Testing, 2012). Its topic keeps the actions
 //! and the parts of the app that belong together.
 
-use fleet_model::{Command, cluster::format::FormatLevel, time::Millis};
+use fleet_model::{Command, time::Millis};
 
 use super::{
     app::Part,
@@ -64,9 +64,6 @@ pub struct Setup {
     pub topic: Topic,
     pub machines: usize,
     pub parts: Vec<Part>,
-    pub first_level: FormatLevel,
-    /// Users send no command that needs a higher format level.
-    pub highest_level: FormatLevel,
     /// Without faults, only a release that never starts causes failures.
     pub has_faults: bool,
     pub has_late_plans: bool,
@@ -174,27 +171,12 @@ impl Setup {
             _ => Topic::MIXED[seed as usize % Topic::MIXED.len()],
         };
         let mut random = Random::new(!seed);
-        let level = match topic {
-            Topic::Releases => {
-                FormatLevel(1 + random.between(0, FormatLevel::LATEST.0.into()) as u32)
-            }
-            Topic::Protection | Topic::Memory => FormatLevel::LATEST,
-            Topic::Processes | Topic::Backups if random.one_in(5) => FormatLevel::V2,
-            _ if random.one_in(5) => FormatLevel::V3,
-            _ => FormatLevel::LATEST,
-        };
         let has_faults = matches!(topic, Topic::Database | Topic::Memory) || !random.one_in(3);
         Self {
             seed,
             topic,
             machines: random.between(3, 5) as usize,
-            parts: parts(topic, level, &mut random),
-            first_level: level,
-            highest_level: if random.one_in(2) {
-                level
-            } else {
-                FormatLevel::LATEST
-            },
+            parts: parts(topic, &mut random),
             has_faults,
             has_late_plans: has_faults && (topic == Topic::Database || random.one_in(2)),
         }
@@ -228,36 +210,26 @@ impl Setup {
 }
 
 /// Each part of the topic is in most of its seeds, and each other part in a few.
-fn parts(topic: Topic, level: FormatLevel, random: &mut Random) -> Vec<Part> {
+fn parts(topic: Topic, random: &mut Random) -> Vec<Part> {
     use Part::*;
-    let (v1, v2, v3) = (FormatLevel::V1, FormatLevel::V2, FormatLevel::V3);
-    let all: [(Part, FormatLevel, &[Topic]); 15] = [
-        (Sleep, v3, &[Topic::Sleep]),
-        (Counts, v1, &[Topic::Processes, Topic::Memory]),
-        (
-            QueueWorker,
-            v1,
-            &[Topic::Releases, Topic::Sleep, Topic::Memory],
-        ),
-        (Singleton, v1, &[Topic::Processes]),
-        (Agent, v1, &[]),
-        (Stateful, v3, &[Topic::Processes]),
-        (Volume, v2, &[Topic::Volumes, Topic::Backups]),
-        // Below level 4, its users keep running without it when its NFS server is removed.
-        (SharedVolume, FormatLevel::V4, &[Topic::Volumes]),
-        (
-            Postgres,
-            v2,
-            &[Topic::Volumes, Topic::Backups, Topic::Sources],
-        ),
-        (Durable, v3, &[]),
-        (Cache, v2, &[]),
-        (Timers, v2, &[Topic::Processes]),
-        (ReleaseCommand, v2, &[]),
-        (Balancer, v2, &[Topic::Administration]),
-        (BuildStep, v1, &[Topic::Sources]),
+    let all: [(Part, &[Topic]); 15] = [
+        (Sleep, &[Topic::Sleep]),
+        (Counts, &[Topic::Processes, Topic::Memory]),
+        (QueueWorker, &[Topic::Releases, Topic::Sleep, Topic::Memory]),
+        (Singleton, &[Topic::Processes]),
+        (Agent, &[]),
+        (Stateful, &[Topic::Processes]),
+        (Volume, &[Topic::Volumes, Topic::Backups]),
+        (SharedVolume, &[Topic::Volumes]),
+        (Postgres, &[Topic::Volumes, Topic::Backups, Topic::Sources]),
+        (Durable, &[]),
+        (Cache, &[]),
+        (Timers, &[Topic::Processes]),
+        (ReleaseCommand, &[]),
+        (Balancer, &[Topic::Administration]),
+        (BuildStep, &[Topic::Sources]),
     ];
-    let chosen = all.into_iter().filter(|(part, needed, topics)| {
+    let chosen = all.into_iter().filter(|(part, topics)| {
         let is_likely = topics.contains(&topic)
             || topic == Topic::Protection
                 && matches!(part, Stateful | Volume | Postgres | Cache | Timers);
@@ -266,10 +238,10 @@ fn parts(topic: Topic, level: FormatLevel, random: &mut Random) -> Vec<Part> {
         } else {
             random.one_in(8)
         };
-        *needed <= level && is_drawn || (*part, topic) == (Durable, Topic::Database)
+        is_drawn || (*part, topic) == (Durable, Topic::Database)
     });
-    let mut parts = Vec::from_iter(chosen.map(|(part, ..)| part));
-    if level >= FormatLevel::V4 && parts.contains(&Volume) && !parts.contains(&Postgres) {
+    let mut parts = Vec::from_iter(chosen.map(|(part, _)| part));
+    if parts.contains(&Volume) && !parts.contains(&Postgres) {
         parts.push(DatabaseService);
     }
     if topic == Topic::Protection {
@@ -307,13 +279,10 @@ impl World {
         let named = dice.key;
         self.submit(command);
         self.reset_removed();
-        // A raise of the format level is a command of its own, for the whole cluster.
-        if self.state().format_level() == before.format_level() {
-            checks::check_isolation(&before, self.state(), |key| match run {
-                Run::Environment(_) => *key == named,
-                Run::App(_) => key.app == named.app,
-                _ => true,
-            });
-        }
+        checks::check_isolation(&before, self.state(), |key| match run {
+            Run::Environment(_) => *key == named,
+            Run::App(_) => key.app == named.app,
+            _ => true,
+        });
     }
 }

@@ -3,7 +3,7 @@
 use fleet_model::{
     State, Time,
     app::environment::LoadedStatus,
-    cluster::{format::FormatLevel, shutdown::HANDOVER_DEADLINE},
+    cluster::shutdown::HANDOVER_DEADLINE,
     command::{Command, ProtectionChange, Scale},
     data::{
         mirror::{Mirror, Phase},
@@ -121,7 +121,6 @@ impl World {
         let setup = Setup {
             machines: 3,
             parts: vec![Part::Volume, Part::Durable, Part::Mariadb],
-            first_level: FormatLevel::LATEST,
             has_faults: true,
             has_late_plans: false,
             ..Setup::new(Topic::Protection.seed(0))

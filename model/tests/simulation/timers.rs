@@ -11,13 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_model::{
     Command, Entry, State, Time, check,
-    cluster::node::{Capability, Facts, SINGLETONS_KILLED_AFTER},
+    cluster::node::SINGLETONS_KILLED_AFTER,
     command::{Report, TimerCommand, system_actor},
     ids::{FrontendId, NodeId},
     manifest::{Concurrency, Timer},
     plan::{Observations, plan},
     process::frontend::{Exit, Phase},
-    process::job::{JOBS_CAPABILITY, Job},
+    process::job::Job,
     time::Millis,
 };
 
@@ -110,12 +110,7 @@ impl Simulation {
         let mut fleet = cluster(0, &timers);
         let mut workers = BTreeMap::new();
         for node in fleet.nodes() {
-            let mut facts = Facts::default();
-            facts.capabilities.push(Capability {
-                name: JOBS_CAPABILITY.to_owned(),
-                enforced: true,
-                detail: String::new(),
-            });
+            let facts = super::nodes::facts();
             fleet.commit(Command::RecordFacts { node, facts });
             workers.insert(node, Worker::default());
         }

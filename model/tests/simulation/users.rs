@@ -14,7 +14,6 @@ use fleet_model::{
         BuildStatus,
         git::{BranchName, Commit, Push},
     },
-    cluster::format::FormatLevel,
     command::{
         EnvironmentOptions, GitChange, Promotion, Scale, Setting, SnapshotCommand, VolumeCommand,
     },
@@ -52,9 +51,6 @@ impl World {
     /// Creates the cluster and the app `shop`, and promotes a build in one of its two environments.
     pub fn begin_first_deploy(&mut self) {
         self.create_cluster();
-        if self.setup.first_level > FormatLevel::V1 {
-            self.raise_format_level(self.setup.first_level);
-        }
         self.run_for(Millis::seconds(2));
         let name = "shop".to_owned();
         self.submit(Command::CreateApp { name }).unwrap();
@@ -64,11 +60,7 @@ impl World {
             options: EnvironmentOptions::default(),
         };
         self.submit(staging).unwrap();
-        let is_protected = self.setup.topic == Topic::Protection;
-        if self.setup.parts.contains(&Part::Durable) || is_protected {
-            self.submit(Command::MakePrivate).unwrap();
-        }
-        if is_protected && !self.random.one_in(4) {
+        if self.setup.topic == Topic::Protection && !self.random.one_in(4) {
             self.submit(fleet_model::command::ProtectionChange::Set { on: true }.into())
                 .unwrap();
         }
@@ -112,18 +104,8 @@ impl World {
         build: String,
         canary: Option<Vec<u32>>,
     ) -> Option<()> {
-        let reference = Some(build);
-        if self.state().format_level() < FormatLevel::V3 {
-            return self
-                .submit(Command::Promote {
-                    environment: key,
-                    reference,
-                    force: false,
-                })
-                .map(drop);
-        }
         let promotion = Promotion {
-            reference,
+            reference: Some(build),
             canary,
             ..Promotion::default()
         };

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use fleet_model::{
     Command, Detail, Outcome, State, Time,
-    cluster::format::FormatLevel,
     ids::{NodeId, VolumeId},
     time::Millis,
 };
@@ -209,21 +208,9 @@ impl World {
         }
     }
 
-    /// Sends a command of a user. Like the API, it first raises the format level if that is needed.
+    /// Sends a command of a user.
     pub fn submit(&mut self, command: Command) -> Option<Outcome> {
-        let level = command.format_level();
-        let is_raise = matches!(command, Command::RaiseFormatLevel { .. });
-        if level > self.setup.highest_level {
-            return None;
-        } else if level > self.state().format_level() && !is_raise {
-            self.raise_format_level(level);
-        }
         self.commit(Actor::User, command)
-    }
-
-    pub fn raise_format_level(&mut self, level: FormatLevel) {
-        let confirmed = self.state().nodes.keys().copied().collect();
-        self.commit(Actor::User, Command::RaiseFormatLevel { level, confirmed });
     }
 
     /// Applies a command with all checks. Returns `None` if it is rejected.
@@ -242,10 +229,6 @@ impl World {
             scrambler.command(&mut command);
         }
         let (before, now) = (self.state().clone(), self.clocks.cluster);
-        let is_raise = matches!(command, Command::RaiseFormatLevel { .. });
-        if command.format_level() > before.format_level() && !is_raise {
-            return None;
-        }
         assert_eq!(Command::decode(&command.encode()).as_ref(), Ok(&command));
         let is_noted = |it: &Journal| actor == Actor::User || it.is_complete;
         let is_noted = self.journal.as_ref().is_some_and(is_noted);
@@ -254,8 +237,8 @@ impl World {
         }
         let outcome = match actor {
             _ if keeps_counts => self.checked.commit_planned(now, command.clone()),
-            Actor::Leader | Actor::Node => self.checked.commit(now, command.clone()).ok(),
             Actor::User => self.request(&command, is_noted),
+            _ => self.checked.commit(now, command.clone()).ok(),
         }?;
         self.stats.commands += 1;
         self.changed_at = self.now;

@@ -7,7 +7,7 @@ use fleet_model::{
     Command,
     app::preview::{Head, Reported},
     build::git::{BranchName, Remote},
-    cluster::{format::FormatLevel, offsite::Upload, trust::Stage},
+    cluster::{offsite::Upload, trust::Stage},
     command::{
         AcmeChange, AcmeFailed, ArchiveStep, BackupResult, CertificateChange, ChannelChange,
         GitChange, NodeChange, OffsiteCommand, PlacedOrder, PreviewCommand, ProblemChange,
@@ -268,8 +268,10 @@ fn archive(dice: &mut Dice<'_>) -> Option<Command> {
 }
 
 fn inspect(dice: &mut Dice<'_>) -> Option<Command> {
-    let state =
-        Some(dice.state).filter(|it| it.format_level() >= FormatLevel::V4 && dice.roll(20) == 0)?;
+    if dice.roll(20) != 0 {
+        return None;
+    }
+    let state = dice.state;
     let resource = dice.any(state.resources.values())?;
     let damage = Damage {
         refuses_login: dice.flip(),

@@ -5,7 +5,6 @@
 
 use fleet_model::{
     Command, State, Time,
-    cluster::format::FormatLevel,
     command::{MoveCommand, MoveStep, SnapshotCommand, TransferStep},
     data::{
         moves::{Move, Phase},
@@ -172,9 +171,7 @@ impl World {
             Endpoint::Volume { node, volume } => (node, volume),
         };
         let step = match &task.direction {
-            Direction::Replay { replay, .. }
-                if replay.is_latest && self.state().format_level() >= FormatLevel::V4 =>
-            {
+            Direction::Replay { replay, .. } if replay.is_latest => {
                 TransferStep::Replayed(replay.time)
             }
             _ => TransferStep::Loaded,

@@ -1,17 +1,14 @@
 //! The leader's list of problems, with its two promises: a lasting outage has a problem, and a run
 //! without faults has no critical one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use fleet_model::{
-    State,
-    cluster::format::FormatLevel,
     history::visits::Visits,
-    ids::EnvironmentKey,
     ids::LoadedKey,
     scaling::ServiceKey,
     status::{
-        Problem, ProblemKind, Severity,
+        ProblemKind, Severity,
         problems::{Observed, Tracker},
     },
 };
@@ -26,25 +23,6 @@ pub(super) struct Watch {
     tracker: Tracker,
     /// For how many rounds each service that should run has had no healthy frontend.
     outages: BTreeMap<ServiceKey, u32>,
-    /// Below level 4, `apply` starts no service on the drained node of its volume, and released
-    /// behaviour cannot change. So these environments have a real outage without a fault.
-    stranded: BTreeSet<EnvironmentKey>,
-}
-
-impl Watch {
-    fn note_stranded(&mut self, state: &State) {
-        let drained = state
-            .nodes
-            .values()
-            .filter(|it| it.draining && state.format_level() < FormatLevel::V4);
-        let volumes = drained
-            .flat_map(|it| state.volumes_on(it.id))
-            .filter(|it| it.kind.is_of_services());
-        self.stranded
-            .extend(volumes.map(|it| it.environment.clone()));
-        self.stranded
-            .retain(|key| self.outages.keys().any(|it| it.0.environment == *key));
-    }
 }
 
 impl World {
@@ -87,7 +65,6 @@ impl World {
                 }
             }
         }
-        leader.watch.note_stranded(state);
         let lasting = Vec::from_iter(leader.watch.outages.iter().filter(|it| *it.1 > LASTING));
         if change.is_some() || !lasting.is_empty() {
             let all = leader.watch.tracker.list(state, observed, now);
@@ -101,17 +78,10 @@ impl World {
                     key.environment, leader.waiting
                 );
             }
-            let is_stranded = |it: &Problem| {
-                it.kind == ProblemKind::Down
-                    && it
-                        .environment
-                        .iter()
-                        .any(|key| leader.watch.stranded.contains(key))
-            };
             // The chores damage accounts also in a run without faults.
             let critical = all
                 .iter()
-                .filter(|it| it.kind != ProblemKind::LoginRefused && !is_stranded(it))
+                .filter(|it| it.kind != ProblemKind::LoginRefused)
                 .find(|it| it.environment.is_some() && it.severity == Severity::Critical);
             assert!(
                 self.setup.has_faults || critical.is_none(),

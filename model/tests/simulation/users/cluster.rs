@@ -106,13 +106,12 @@ pub fn setting(dice: &mut Dice<'_>) -> Option<Command> {
         digest: dice.digest(),
         sealed: [3].into(),
     };
-    Some(match dice.roll(9) {
-        0 => Command::MakePrivate,
-        1 => Command::ResumeCluster,
-        2 => Command::SetRebalanceRate {
+    Some(match dice.roll(8) {
+        0 => Command::ResumeCluster,
+        1 => Command::SetRebalanceRate {
             per_minute: dice.roll(3) * 6,
         },
-        3 => Command::SetRegistry(RegistryChange {
+        2 => Command::SetRegistry(RegistryChange {
             server,
             login: Some(Login {
                 username: "ada".to_owned(),
@@ -120,14 +119,14 @@ pub fn setting(dice: &mut Dice<'_>) -> Option<Command> {
             }),
             ..RegistryChange::default()
         }),
-        4 => Command::RemoveRegistry { server },
-        5 => trust(TrustChange::RevokeToken {
+        3 => Command::RemoveRegistry { server },
+        4 => trust(TrustChange::RevokeToken {
             id: dice.any(dice.state.trust.tokens.keys())?.clone(),
         }),
-        6 => trust(TrustChange::Rotate {
+        5 => trust(TrustChange::Rotate {
             authority: authority(),
         }),
-        7 => Rotation::OperatorToken(token, dice.seconds(&[0, 3_600])).into(),
+        6 => Rotation::OperatorToken(token, dice.seconds(&[0, 3_600])).into(),
         _ => Command::from(Rotation::ClusterKey {
             id: dice.state.index,
             stored_on: dice.state.nodes.keys().copied().collect(),

@@ -3,7 +3,6 @@
 use fleet_model::{
     Command,
     app::autoscaling::PolicyKind,
-    cluster::format::FormatLevel,
     command::{
         AutoscalingChange, EnvironmentOptions, LogChange, MoveBalancerPort, Setting,
         SnapshotCommand, SqlScriptChange, TargetsChange, VariableChange,
@@ -48,11 +47,7 @@ pub fn setting(dice: &mut Dice<'_>) -> Option<Command> {
         2 => Command::Set(Setting::Maintenance(environment, on)),
         3 => Command::Set(Setting::Guard(environment, dice.seconds(&[0, 10, 60]))),
         4 => Command::Set(Setting::Drain(environment, dice.seconds(&[5, 30]))),
-        // Below level 4, its users keep running without it when its server is removed.
-        5 => Command::Set(Setting::Nfs(
-            environment,
-            on && dice.state.format_level() >= FormatLevel::V4,
-        )),
+        5 => Command::Set(Setting::Nfs(environment, on)),
         6 => Command::Set(Setting::SleepAfter(environment, dice.seconds(&[60, 600]))),
         7 => Command::Set(Setting::SignIn(
             environment,

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use fleet_model::{
     Command, State, Time,
     build::Build,
-    cluster::format::FormatLevel,
     command::{BuildReport, BuildStepResult, KeptCommand, VolumeCommand},
     data::{
         found::{Finding, Label},
@@ -110,7 +109,7 @@ impl World {
             self.machines[machine].node.unwrap(),
             &self.machines[machine].worker.orders,
         );
-        if self.setup.seed % 16 != 13 || state.format_level() < FormatLevel::V5 {
+        if self.setup.seed % 16 != 13 {
             return;
         }
         let layer = |it: &Frontend| {

@@ -9,10 +9,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use fleet_model::{
     Command, Entry, State, Time,
     app::{autoscaling::Limits, environment::LoadedStatus},
-    cluster::{
-        format::FormatLevel,
-        node::{Lease, Role},
-    },
+    cluster::node::{Lease, Role},
     command::{NewBuild, Registration},
     ids::{
         AppName, Digest, EnvironmentKey, EnvironmentName, FrontendId, LoadedKey, NodeId,
@@ -105,8 +102,7 @@ impl Cluster {
                 }),
             );
         }
-        let (level, confirmed) = (FormatLevel::LATEST, state.nodes.keys().copied().collect());
-        commit(&mut state, Command::RaiseFormatLevel { level, confirmed });
+
         let mut cluster = Self {
             signals: Signals::new(state.now),
             nodes: state.nodes.keys().copied().collect(),

@@ -18,7 +18,6 @@ use crate::{
     Cause, CauseKind, Time,
     build::git::CommitId,
     build::image::{BuildImage, Dockerfile, Image, ImageSource},
-    cluster::format::FormatLevel,
     ids::{AppName, BuildId, Digest, EnvironmentKey, NodeId, ServiceName},
     manifest::{Manifest, ServiceVariable, Variables},
     time::Millis,
@@ -297,10 +296,7 @@ pub const STEP_ATTEMPTS: u32 = 3;
 
 /// The maximum number of concurrent build steps per worker. It is low because one step may use half
 /// of the worker's memory.
-#[must_use]
-pub fn steps_per_node(level: FormatLevel) -> usize {
-    if level >= FormatLevel::V3 { 2 } else { 1 }
-}
+pub const STEPS_PER_NODE: usize = 2;
 
 /// The variable in which build commands and frontends get the commit of the build, as in Convox.
 pub const COMMIT_VARIABLE: &str = "BUILD_GIT_SHA";

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     State,
     app::{environment::LoadedStatus, rollout::Phase, timer::KEPT_SKIPPED},
-    build::{BuildStatus, STEP_ATTEMPTS, git::MAX_BRANCHES, steps_per_node},
+    build::{BuildStatus, STEP_ATTEMPTS, STEPS_PER_NODE, git::MAX_BRANCHES},
     builtin::{ALLOW_ALL, SELF_SIGNED},
     ids::{FrontendId, LoadedKey, NodeId},
     process::{frontend::Desired, job},
@@ -247,8 +247,8 @@ fn build_steps_are_valid(state: &State, problems: &mut Vec<String>) {
             *steps.entry(node).or_default() += 1;
         }
     }
-    let limit = steps_per_node(state.format_level());
-    let too_many = steps.iter().filter(|(_, steps)| **steps > limit);
+
+    let too_many = steps.iter().filter(|(_, steps)| **steps > STEPS_PER_NODE);
     problems.extend(too_many.map(|(node, steps)| format!("node {node} runs {steps} build steps")));
 }
 

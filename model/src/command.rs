@@ -30,7 +30,7 @@ mod drill;
 mod entry;
 mod environment;
 mod fallback;
-pub mod format;
+
 mod found;
 mod frontend;
 mod git;
@@ -41,6 +41,7 @@ mod kept;
 mod load;
 mod logs;
 mod memory;
+pub mod migration;
 mod mounts;
 mod moves;
 mod node;

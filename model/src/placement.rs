@@ -30,10 +30,7 @@ use crate::{
     cluster::node::{Lease, Node, Role},
     ids::{LoadedKey, NodeId, ServiceName},
     manifest::{Compute, Service},
-    process::assignment::{
-        CONTAINER_OPTIONS_CAPABILITY, PORTS_CAPABILITY, PRIVILEGED_CAPABILITY,
-        TLS_CHECKS_CAPABILITY,
-    },
+    process::assignment::PRIVILEGED_CAPABILITY,
     process::frontend::Frontend,
     rules::report::Refusal,
 };
@@ -42,8 +39,7 @@ use crate::{
 struct Candidate<'a> {
     node: &'a Node,
     now: Time,
-    /// Whether the cluster is private.
-    private: bool,
+
     service: Option<&'a Service>,
     images: &'a [&'a Image],
     /// Whether the node has the requested CPU, memory and GPUs.
@@ -70,10 +66,6 @@ const FILTERS: &[Filter] = &[
     (
         |c| !c.node.draining || c.outlasts_drain,
         "are being drained",
-    ),
-    (
-        |c| !(c.private && c.node.lacks_gateway()),
-        "need a newer fleetd for the private network",
     ),
     (
         |c| {
@@ -104,39 +96,11 @@ const FILTERS: &[Filter] = &[
         "do not have the architecture of its image",
     ),
     (
-        // Workers of version 0.1.0 ignore `runtime.directory`. They do not report the containers
-        // capability at all, not even as missing.
-        |c| {
-            let directory = c.service.and_then(|s| s.runtime.directory.as_deref());
-            directory.is_none_or(str::is_empty)
-                || c.node.capability(CONTAINERS_CAPABILITY).is_some()
-        },
-        "need a newer fleetd to start it in a subdirectory",
-    ),
-    (
-        |c| {
-            c.node.supports(PORTS_CAPABILITY)
-                || c.service.is_none_or(|s| s.extra_ports().is_empty())
-        },
-        "need a newer fleetd for its extra ports",
-    ),
-    (
-        |c| {
-            c.service.is_none_or(|s| !s.has_container_options())
-                || c.node.supports(CONTAINER_OPTIONS_CAPABILITY)
-        },
-        "need a newer fleetd for its container options",
-    ),
-    (
         |c| {
             c.service
                 .is_none_or(|service| allows_privileges(c.node, service))
         },
         "do not have the setting allow_privileged",
-    ),
-    (
-        |c| c.service.is_none_or(|s| !s.runtime.tls) || c.node.supports(TLS_CHECKS_CAPABILITY),
-        "need a newer fleetd to check a port with TLS",
     ),
     (|c| c.fits.gpus, NO_GPUS),
     (|c| c.fits.cpu, NO_CPU),
@@ -185,9 +149,7 @@ pub(crate) fn awaited_count(
         let quarantined = node
             .quarantined_until()
             .is_some_and(|until| until > state.now);
-        matches!(node.lease, Lease::Ready | Lease::Suspect)
-            && !quarantined
-            && !(state.is_private() && node.lacks_gateway())
+        matches!(node.lease, Lease::Ready | Lease::Suspect) && !quarantined
     });
     desired.min(u32::try_from(available.count()).unwrap_or(u32::MAX))
 }
@@ -256,7 +218,7 @@ fn admits_with(
         outlasts_drain: needs.outlasts_drain(node, state.now),
         has_its_data: needs.is_tied_to(node),
         now: state.now,
-        private: state.is_private(),
+
         service: spec,
         images: &images(state, loaded, service),
         fits: fits(&needs),

@@ -8,7 +8,7 @@ mod certificates;
 mod conversions;
 pub mod dependencies;
 mod domains;
-mod format;
+
 mod former_names;
 mod frontends;
 mod git;
@@ -20,8 +20,9 @@ mod mariadb;
 mod mirrors;
 mod moves;
 mod pause;
-mod privacy;
+
 mod releases;
+pub(crate) mod replay;
 pub mod resource_status;
 mod resources;
 mod rollouts;
@@ -78,8 +79,9 @@ use crate::{
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
     pub cluster: Cluster,
+    /// Below the latest only until the [migration](crate::command::migration).
     pub format: FormatLevel,
-    /// Log index at which the format level was last raised; 0 at level 1.
+    /// Log index at which the format level was last raised.
     pub format_since: u64,
     pub backups: Backups,
     /// Log index of the last applied command.
@@ -230,7 +232,7 @@ pub struct CachedResponse {
     pub index: u64,
     #[wire(3)]
     pub result: Result<Outcome, Rejection>,
-    /// `None` at format level 1, and for requests that the cluster makes itself.
+    /// `None` for requests that the cluster makes itself.
     #[wire(4)]
     pub fingerprint: Option<RequestFingerprint>,
 }
@@ -259,7 +261,8 @@ impl fleet_wire::Value for RequestFingerprint {
 pub const MAX_CACHED_RESPONSES: usize = 10_000;
 
 impl State {
-    /// Returns the state before the first command, with the built-in whitelist and certificate.
+    /// Returns the state of a new cluster before it has a name, with the built-in whitelist and
+    /// certificate.
     #[must_use]
     pub fn genesis() -> Self {
         let mut state = Self {
@@ -280,7 +283,16 @@ impl State {
             managed: None,
         };
         state.certificates.insert(SELF_SIGNED.into(), self_signed);
+        state.cluster.private_from = Some(FrontendId(state.next_id));
         state
+    }
+
+    /// Whether an older release has created the cluster. Its clients may rely on defaults of that time.
+    #[must_use]
+    pub fn was_upgraded(&self) -> bool {
+        /// A new cluster has its format level after this many entries.
+        const BOOTSTRAP_ENTRIES: u64 = 5;
+        self.format_since > BOOTSTRAP_ENTRIES
     }
 
     /// Releases loaded into an environment, in id order.

@@ -5,7 +5,6 @@
 use fleet_model::{
     Command, Detail, Rejection,
     app::release::{Outcome, Status},
-    cluster::format::FormatLevel,
     command::{Code, VariableChange},
     ids::ReleaseId,
     rules::reference,
@@ -250,48 +249,15 @@ fn code_that_was_unloaded_destroyed_or_failed_to_load_is_not_the_base() {
 }
 
 #[test]
-fn a_release_that_failed_at_format_level_1_is_not_the_base_after_an_upgrade() {
-    let mut shop = Shop(Fleet::at_format_level_1(2, &[("web", web())]));
-    let bad = shop.deploy("bbbb222");
-    shop.fail_rollout();
-    assert_eq!(shop.status(&bad), Status::Inactive);
-    shop.0.checked.raise_format_level(shop.0.now);
-    assert_eq!(shop.status(&bad), Status::Ended(Outcome::Failed));
-    assert_eq!(shop.next_release_content(), "aaaa111 Z=1");
-}
-
-#[test]
-fn raising_the_level_from_2_records_no_outcome_and_keeps_the_hosts_of_checks() {
-    let mut shop = Shop(Fleet::at_format_level_1(2, &[("web", web())]));
-    shop.deploy("bbbb222");
-    shop.fail_rollout();
-    // Only the step from level 1 may record this failure.
-    shop.0.checked.state.format = FormatLevel::V2;
-    let outcomes = |shop: &Shop| {
-        let releases = shop.0.checked.state.releases.values();
-        Vec::from_iter(releases.map(|it| it.outcome))
-    };
-    let before = outcomes(&shop);
-    shop.0.checked.raise_format_level(shop.0.now);
-    assert_eq!(outcomes(&shop), before);
-    let mut releases = shop.0.checked.state.releases.values();
-    assert!(releases.all(|it| it.check_hosts.is_empty() == it.known_good_at.is_none()));
-}
-
-#[test]
-fn an_exact_build_name_wins_over_a_newer_prefix_match_except_at_format_level_1() {
+fn an_exact_build_name_wins_over_a_newer_prefix_match() {
     let services = [("web", web())];
-    for (mut fleet, expected) in [
-        (Fleet::latest(2, &services), "bbbb222"),
-        (Fleet::at_format_level_1(2, &services), "bbbb222f"),
-    ] {
-        fleet.build("bbbb222", &services);
-        fleet.advance(1);
-        fleet.build("bbbb222f", &services);
-        let app = app("shop");
-        let found = reference::build(&fleet.checked.state, &app, "bbbb222").unwrap();
-        assert_eq!(found.name, expected);
-    }
+    let mut fleet = Fleet::latest(2, &services);
+    fleet.build("bbbb222", &services);
+    fleet.advance(1);
+    fleet.build("bbbb222f", &services);
+    let app = app("shop");
+    let found = reference::build(&fleet.checked.state, &app, "bbbb222").unwrap();
+    assert_eq!(found.name, "bbbb222");
 }
 
 #[test]
@@ -322,13 +288,11 @@ fn a_git_name_of_several_releases_is_refused_unless_only_one_is_loaded() {
 }
 
 #[test]
-fn a_full_commit_hash_names_a_build_from_format_level_3() {
+fn a_full_commit_hash_names_a_build() {
     let hash = "bbbb222".to_owned() + &"0".repeat(33);
     let mut shop = Shop::new();
     shop.0.build("bbbb222", &[("web", web())]);
-    let mut old = shop.0.checked.state.clone();
-    old.format = FormatLevel::V2;
-    assert!(reference::build(&old, &app("shop"), &hash).is_err());
+
     let release = shop.start_promotion(Some(&hash));
     assert_eq!(shop.content(&release), "bbbb222");
 }

@@ -152,16 +152,13 @@ fn steps_are_spread_one_to_a_worker_and_the_rest_waits() {
 }
 
 #[test]
-fn a_worker_with_enough_memory_builds_two_different_apps_from_level_3() {
-    for (is_raised, gib, expected) in [
-        (true, 4, [true, false, true, false]),
-        (true, 2, [true, false, false, false]),
-        (false, 4, [true, false, false, false]),
+fn a_worker_with_enough_memory_builds_two_different_apps() {
+    for (gib, expected) in [
+        (4, [true, false, true, false]),
+        (2, [true, false, false, false]),
     ] {
         let mut shop = Shop::new();
-        if is_raised {
-            shop.checked.raise_format_level(shop.now);
-        }
+
         let facts = Facts {
             memory_bytes: gib << 30,
             ..Facts::default()
@@ -320,18 +317,21 @@ fn a_step_times_out() {
 }
 
 #[test]
-fn two_plans_do_not_give_one_worker_two_steps() {
+fn several_plans_do_not_give_one_worker_three_steps() {
     let mut shop = Shop::new();
     shop.commit(build_with_step("aaaa111", 1));
     shop.commit(build_with_step("bbbb222", 2));
+    shop.commit(build_with_step("cccc333", 3));
     let assign = |build: &Build| Command::AssignBuild {
         build: build.id.clone(),
         expected_revision: build.revision,
         node: NodeId(1),
     };
-    let (first, second) = (assign(shop.build("aaaa111")), assign(shop.build("bbbb222")));
+    let [first, second, third] =
+        ["aaaa111", "bbbb222", "cccc333"].map(|name| assign(shop.build(name)));
     shop.commit(first);
-    let rejection = shop.checked.commit(shop.now, second).unwrap_err();
+    shop.commit(second);
+    let rejection = shop.checked.commit(shop.now, third).unwrap_err();
     assert_eq!(rejection.code, Code::Stale);
     let unknown = Command::FailBuild {
         build: BuildId::from_index(9_999),

@@ -3,10 +3,10 @@
 
 use fleet_model::{
     Command, Time,
+    cluster::backup::Schedule,
     cluster::node::{Lease, Role},
-    cluster::{backup::Schedule, format::FormatLevel},
     command::{BackupResult, NewToken, TrustChange},
-    plan::clock::{Adjustment, TOLERANCE, adjustment, follower_time, needs_level_2},
+    plan::clock::{Adjustment, TOLERANCE, adjustment, follower_time},
     process::frontend::Phase,
     time::Millis,
 };
@@ -18,8 +18,8 @@ const HOUR: Millis = Millis::seconds(3_600);
 const STEP_SECONDS: [i64; 6] = [10, -10, 3_000, -3_000, 3_650 * DAY, -3_650 * DAY];
 
 fn cluster() -> Fleet {
-    let mut fleet = Fleet::at_format_level_1(3, &[("web", count(3, |_| {}))]);
-    fleet.checked.state.format = FormatLevel::V2;
+    let mut fleet = Fleet::latest(3, &[("web", count(3, |_| {}))]);
+
     step_clock(&mut fleet, 20_000 * DAY);
     fleet
 }
@@ -168,31 +168,19 @@ fn a_step_back_does_not_delay_backups() {
 #[test]
 fn the_leader_follows_the_log_first_and_then_its_wall_clock() {
     use Adjustment::{Advance, Step};
-    let mut fleet = cluster();
+    let fleet = cluster();
     let (now, early, late) = (fleet.now, fleet.now.minus(HOUR), fleet.now.plus(HOUR));
-    // The leader's cluster time, its wall clock, and the expected adjustment at each format level.
-    // `Step` is recorded in the log, and `Advance` is not.
-    for (time, wall, level_1, level_2) in [
-        (now, Some(now.plus(TOLERANCE)), None, None),
-        (now, None, None, None),
-        (early, Some(early), Some(Advance(now)), Some(Advance(now))),
-        (now, Some(early), None, Some(Step(early))),
-        (now, Some(late), Some(Advance(late)), Some(Step(late))),
+    // The leader's cluster time, its wall clock, and the expected adjustment. `Step` is recorded in
+    // the log, and `Advance` is not.
+    for (time, wall, expected) in [
+        (now, Some(now.plus(TOLERANCE)), None),
+        (now, None, None),
+        (early, Some(early), Some(Advance(now))),
+        (now, Some(early), Some(Step(early))),
+        (now, Some(late), Some(Step(late))),
     ] {
-        for (level, expected) in [(FormatLevel::V2, level_2), (FormatLevel::V1, level_1)] {
-            fleet.checked.state.format = level;
-            assert_eq!(adjustment(&fleet.checked.state, time, wall), expected);
-        }
+        assert_eq!(adjustment(&fleet.checked.state, time, wall), expected);
     }
-    for (wall, expected) in [(early, true), (now.minus(TOLERANCE), false), (late, false)] {
-        assert_eq!(needs_level_2(&fleet.checked.state, now, wall), expected);
-    }
-    promote(&mut fleet, "bbbb222");
-    let during_promotion = adjustment(&fleet.checked.state, now, Some(late));
-    assert_eq!(
-        during_promotion, None,
-        "at level 1, advancing would make the promotion miss its deadline"
-    );
 }
 
 #[test]

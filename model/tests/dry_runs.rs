@@ -6,13 +6,10 @@ use std::collections::BTreeMap;
 use fleet_model::{
     Command,
     app::rollout::Phase,
-    cluster::node::{Capability, Facts},
+    cluster::node::Facts,
     command::{Promotion, Report},
     manifest::{ReleaseCommand, Run, Service},
-    process::{
-        frontend::{self, Exit},
-        job::JOBS_CAPABILITY,
-    },
+    process::frontend::{self, Exit},
     status::{forecast, losses},
 };
 
@@ -52,11 +49,7 @@ fn cluster(random: &mut Random, nodes: u64) -> Fleet {
             node,
             facts: Facts {
                 memory_bytes: random.between(2, 9) << 30,
-                capabilities: vec![Capability {
-                    name: JOBS_CAPABILITY.into(),
-                    enforced: true,
-                    detail: String::new(),
-                }],
+
                 ..Default::default()
             },
         });

@@ -5,45 +5,43 @@ use std::collections::{BTreeMap, BTreeSet};
 use fleet_model::{
     Command, Time,
     cluster::event::{Event, TYPES},
-    cluster::format::FormatLevel,
     ids::AppName,
 };
 
 use crate::common::{CheckedState, Fleet, prod, web};
 
 #[test]
-fn events_record_their_app_from_format_level_2() {
+fn events_record_their_app() {
     let shop = AppName::parse("shop").unwrap();
-    for (level, expected) in [(FormatLevel::V1, None), (FormatLevel::V2, Some(&shop))] {
-        let mut cluster = CheckedState::new();
-        cluster.state.format = level;
-        let app = || shop.clone();
-        for command in [
-            Command::CreateApp {
-                name: "shop".into(),
-            },
-            Command::SetLocked {
-                app: app(),
-                on: true,
-            },
-            Command::SetLocked {
-                app: app(),
-                on: false,
-            },
-            Command::DeleteApp { app: app() },
-        ] {
-            cluster.commit(Time(1), command).unwrap();
-            let (_, event) = cluster.state.events.get_max().unwrap();
-            assert_eq!(event.app_name(), expected, "{event:?}");
-        }
+
+    let mut cluster = CheckedState::new();
+
+    let app = || shop.clone();
+    for command in [
+        Command::CreateApp {
+            name: "shop".into(),
+        },
+        Command::SetLocked {
+            app: app(),
+            on: true,
+        },
+        Command::SetLocked {
+            app: app(),
+            on: false,
+        },
+        Command::DeleteApp { app: app() },
+    ] {
+        cluster.commit(Time(1), command).unwrap();
+        let (_, event) = cluster.state.events.get_max().unwrap();
+        assert_eq!(event.app_name(), Some(&shop), "{event:?}");
     }
 }
 
 /// Returns the event of a deploy whose frontends do not start, and the ids of the two releases.
-fn failed_deploy(level: FormatLevel) -> (Event, [String; 2]) {
+fn failed_deploy() -> (Event, [String; 2]) {
     let services = [("web", web())];
-    let mut fleet = Fleet::at_format_level_1(2, &services);
-    fleet.checked.state.format = level;
+    let mut fleet = Fleet::latest(2, &services);
+
     fleet.promote("bbbb222", &services);
     fleet.fail_to_start();
     let state = &fleet.checked.state;
@@ -56,8 +54,8 @@ fn failed_deploy(level: FormatLevel) -> (Event, [String; 2]) {
 }
 
 #[test]
-fn events_have_a_type_and_fields_from_format_level_3() {
-    let (event, [new, old]) = failed_deploy(FormatLevel::V3);
+fn events_have_a_type_and_fields() {
+    let (event, [new, old]) = failed_deploy();
     assert_eq!(event.type_name, "deploy.rolled_back");
     assert_eq!(
         (&event.fields["release"], &event.fields["to"]),
@@ -68,10 +66,6 @@ fn events_have_a_type_and_fields_from_format_level_3() {
             .message
             .ends_with(&format!(": {}", event.fields["reason"]))
     );
-
-    // Fleet 0.2.0 would drop them, and then refuse a backup because of its hash.
-    let (event, _) = failed_deploy(FormatLevel::V2);
-    assert!(event.type_name.is_empty() && event.fields.is_empty());
 }
 
 #[test]

@@ -120,10 +120,9 @@ fn a_peak_that_ends_with_a_kill_is_forgotten() {
 }
 
 #[test]
-fn nothing_is_measured_before_the_upgrade_and_nothing_stops_after_it() {
-    let (mut fleet, mut reports) = (Fleet::at_format_level_1(1, &web(4)), Reports::default());
-    assert_eq!(measure(&mut fleet, &mut reports, 200, 100), []);
-    fleet.checked.raise_format_level(fleet.now);
+fn the_first_measurement_of_a_node_that_is_too_full_stops_nothing() {
+    let (mut fleet, mut reports) = (Fleet::latest(1, &web(4)), Reports::default());
+
     assert_ne!(measure(&mut fleet, &mut reports, 200, 100), []);
     assert_eq!(extremes(&mut fleet), (4, 4));
 }

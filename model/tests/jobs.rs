@@ -5,7 +5,7 @@
 
 use fleet_model::{
     Command, Detail, Rejection,
-    cluster::node::{Capability, Facts},
+    cluster::node::Facts,
     command::{
         ClusterRecovery, Code, EnvironmentOptions, JobCommand, KEPT_RELEASES, NodeChange, Report,
         VariableChange,
@@ -21,15 +21,11 @@ use crate::common::{Fleet, app, change, count, drain, environment, prod, removal
 
 /// Nodes with one core each, and a service `task` without frontends.
 fn cluster(nodes: u64) -> Fleet {
-    let mut fleet = Fleet::at_format_level_1(nodes, &[("task", count(0, |_| {}))]);
+    let mut fleet = Fleet::latest(nodes, &[("task", count(0, |_| {}))]);
     for node in fleet.nodes() {
         let facts = Facts {
             cpu_millicores: 1000,
-            capabilities: vec![Capability {
-                name: job::JOBS_CAPABILITY.into(),
-                enforced: true,
-                detail: String::new(),
-            }],
+
             ..Facts::default()
         };
         fleet.commit(Command::RecordFacts { node, facts });
@@ -131,15 +127,6 @@ fn jobs_wait_for_capacity_and_record_their_exit_status() {
     assert_eq!(status(&fleet, second), Status::Failed);
     assert_eq!(fleet.events_with("job task-2 exited with status 3"), 1);
     assert_eq!(fleet.events_with("s3cret"), 0);
-}
-
-#[test]
-fn a_worker_without_the_jobs_capability_gets_no_jobs() {
-    let mut fleet = Fleet::at_format_level_1(1, &[("task", count(0, |_| {}))]);
-    let id = submit(&mut fleet, "active", |_| {}).unwrap();
-    assert_eq!(find_job(&fleet, id).node, None);
-    jump_ahead(&mut fleet, job::START_DEADLINE);
-    assert_eq!(fleet.events_with("did not start within 15 min"), 1);
 }
 
 #[test]

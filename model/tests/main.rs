@@ -27,12 +27,13 @@ mod disks;
 mod dry_runs;
 mod events;
 mod fallbacks;
-mod format;
+
 mod full_clusters;
 mod git;
 mod guards;
 mod jobs;
 mod liveness;
+mod migration;
 mod mirrors;
 mod nodes;
 mod notes;

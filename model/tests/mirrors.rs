@@ -1,9 +1,6 @@
 //! The planning of many mirrors. The simulation covers the life of each one.
 
-use fleet_model::{
-    data::{mirror::MIRROR_CAPABILITY, volume::COPY_CAPABILITY},
-    plan::plan,
-};
+use fleet_model::{Command, command::ProtectionChange, data::volume::COPY_CAPABILITY, plan::plan};
 
 use crate::{
     common::Fleet,
@@ -14,13 +11,14 @@ use crate::{
 fn many_mirrors_take_turns_to_leave_an_unsuitable_node() {
     let mut fleet = cluster();
     for number in 1..=3 {
-        set_capabilities(&mut fleet, number, &[COPY_CAPABILITY, MIRROR_CAPABILITY]);
+        set_capabilities(&mut fleet, number, &[COPY_CAPABILITY]);
     }
     let names = Vec::from_iter((0..24).map(|it| format!("s{it}")));
     let services = names.iter().map(|it| (it.as_str(), with_volumes(1, &[it])));
     deploy(&mut fleet, "bbbb222", &Vec::from_iter(services));
-    // The command would need the private network.
-    fleet.checked.state.cluster.is_protected = true;
+    fleet.commit(Command::Protection(Box::new(ProtectionChange::Set {
+        on: true,
+    })));
     // A plan begins one mirror.
     for _ in &names {
         let planned = plan(&fleet.checked.state, &fleet.observations, fleet.now);
@@ -36,7 +34,7 @@ fn many_mirrors_take_turns_to_leave_an_unsuitable_node() {
             .count()
     };
     assert!(on_third(&fleet) > 1);
-    set_capabilities(&mut fleet, 3, &[COPY_CAPABILITY]);
+    set_capabilities(&mut fleet, 3, &[]);
     // Each replacement changes the order of the mirrors, and so their turns.
     fleet.advance(20);
     assert_eq!(on_third(&fleet), 0);

@@ -61,7 +61,6 @@ fn nodes() -> (CheckedState, Vec<NodeId>) {
 /// The apps `blog` and `shop`, each with a sign-in and a channel, and a join token.
 fn team() -> CheckedState {
     let (mut checked, _) = nodes();
-    checked.raise_format_level(NOW);
     for app in ["blog", "shop"] {
         commit(
             &mut checked,
@@ -254,11 +253,7 @@ fn keys_note(checked: &CheckedState) -> String {
 #[test]
 fn the_keys_of_a_removed_control_node_are_noted_until_all_are_replaced() {
     let (mut checked, ids) = nodes();
-    let mut released = checked.clone();
-    commit(&mut released, removal(ids[2]));
-    assert_eq!(released.state.trust.removed_with_keys, [].into());
 
-    checked.raise_format_level(NOW);
     let mut recovered = checked.clone();
     let (log_epoch, survivor) = (1, ids[0]);
     commit(

@@ -3,15 +3,9 @@
 //! Format level 1 does not store the fingerprint of a request.
 
 use fleet_model::{
-    Command, Entry, Outcome, Rejection, State, Time, cluster::format::FormatLevel, command::Code,
-    ids::RequestId, state::RequestFingerprint,
+    Command, Entry, Outcome, Rejection, State, Time, command::Code, ids::RequestId,
+    state::RequestFingerprint,
 };
-
-fn at_level(level: FormatLevel) -> State {
-    let mut state = State::genesis();
-    state.format = level;
-    state
-}
 
 fn create(state: &mut State, app: &str, fingerprint: Option<u64>) -> Result<Outcome, Rejection> {
     let entry = Entry {
@@ -32,7 +26,7 @@ fn create(state: &mut State, app: &str, fingerprint: Option<u64>) -> Result<Outc
 
 #[test]
 fn a_different_request_is_rejected_and_a_retry_still_gets_the_first_answer() {
-    let mut state = at_level(FormatLevel::V2);
+    let mut state = State::genesis();
     let first = create(&mut state, "shop", Some(1));
     let reused = create(&mut state, "blog", Some(2));
     assert_eq!(reused.unwrap_err().code, Code::RequestIdReused);
@@ -40,15 +34,4 @@ fn a_different_request_is_rejected_and_a_retry_still_gets_the_first_answer() {
     assert_eq!(create(&mut state, "blog", Some(1)), first);
     assert_eq!(create(&mut state, "shop", None), first);
     assert_eq!(state.apps.len(), 1);
-}
-
-#[test]
-fn level_1_ignores_fingerprints() {
-    let [mut with_fingerprint, mut without_fingerprint] = [FormatLevel::V1; 2].map(at_level);
-    let first = create(&mut without_fingerprint, "shop", None);
-    assert_eq!(create(&mut with_fingerprint, "shop", Some(1)), first);
-    assert_eq!(with_fingerprint, without_fingerprint);
-    assert_eq!(create(&mut with_fingerprint, "blog", Some(2)), first);
-    with_fingerprint.format = FormatLevel::V2;
-    assert_eq!(create(&mut with_fingerprint, "shop", Some(1)), first);
 }

@@ -20,9 +20,9 @@ use fleet_model::{
     ids::{FrontendId, NodeId},
     manifest::{Manifest, ResourceSpec, Run, Service},
     plan::plan,
-    process::assignment::{PORTS_CAPABILITY, ProcessVariables, VOLUMES_CAPABILITY},
+    process::assignment::{ProcessVariables, VOLUMES_CAPABILITY},
     process::frontend::{Exit, Phase},
-    process::job::{JOBS_CAPABILITY, JobOptions, JobSpec, Origin},
+    process::job::{JobOptions, JobSpec, Origin},
     rules::images::{self, BuildInput, BuildOptions, Selection, SourceTree},
     state::{dependencies::Dependencies, resource_status::Status},
 };
@@ -97,12 +97,7 @@ impl Shop {
 
     /// Makes a node report the features that resources need, and those in `more` (name, detail).
     fn set_capabilities(&mut self, node: NodeId, more: &[(&str, &str)]) {
-        let defaults = [
-            CONTAINERS_CAPABILITY,
-            JOBS_CAPABILITY,
-            PORTS_CAPABILITY,
-            VOLUMES_CAPABILITY,
-        ];
+        let defaults = [CONTAINERS_CAPABILITY, VOLUMES_CAPABILITY];
         let all = defaults.map(|name| (name, "")).into_iter();
         let all = all.chain(more.iter().copied());
         let capabilities = all.map(|(name, detail)| Capability {
@@ -375,7 +370,7 @@ fn a_release_fails_if_no_node_has_enough_memory_for_its_resource() {
 }
 
 #[test]
-fn containers_get_a_host_name_and_plain_processes_an_address() {
+fn containers_get_a_host_name_and_plain_processes_a_local_port() {
     let shop = Shop::with(1, postgres());
     let password = shop.main().password.as_str();
     assert_eq!(password.len(), 32);
@@ -390,7 +385,7 @@ fn containers_get_a_host_name_and_plain_processes_an_address() {
     ];
     let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
     assert_eq!(shop.variables(true), expected.into());
-    assert!(shop.variables(false)["MAIN_URL"].contains("@10.0.0.1:29000/"));
+    assert!(shop.variables(false)["MAIN_URL"].contains("@127.0.0.1:__fleet_port_resource-main__/"));
     assert!(!format!("{:?}", shop.fleet.checked.state).contains(password));
 }
 

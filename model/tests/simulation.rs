@@ -17,7 +17,7 @@
 //!    ([`memory`]).
 
 mod app;
-mod bootstrap;
+
 mod campaign;
 mod checks;
 mod clocks;

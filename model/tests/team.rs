@@ -22,9 +22,7 @@ use crate::common::{CheckedState, app};
 const DAY: u64 = 86_400_000;
 
 fn cluster() -> CheckedState {
-    let mut checked = crate::access::cluster();
-    checked.raise_format_level(Time(0));
-    checked
+    crate::access::cluster()
 }
 
 fn grant(text: &str) -> Grant {
@@ -221,8 +219,7 @@ fn segments_stay_for_400_days_unless_the_log_is_full() {
 #[test]
 fn repeats_are_merged_and_dropped_events_are_reported() {
     let mut state = cluster().state;
-    // At later levels, a failed backup is sent as a problem.
-    state.format = fleet_model::cluster::format::FormatLevel::V3;
+
     let channel = Channel {
         format: Format::Slack,
         target: String::new(),

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use fleet_model::{
     Command, Time,
-    cluster::format::FormatLevel,
     command::{ClusterRecovery, ClusterRestore, Code, TimerCommand},
     ids::TimerName,
     manifest::{Concurrency, Manifest, Parallelism, Run, Schedule, Timer},
@@ -42,11 +41,8 @@ fn with_timers(frontends: u32, timers: &[(&str, Timer)]) -> Arc<Manifest> {
 
 /// Three nodes, on which `timers` became active during minute 1.
 pub fn cluster(frontends: u32, timers: &[(&str, Timer)]) -> Fleet {
-    let mut fleet = Fleet::at_format_level_1(3, &[("web", count(frontends, |_| ()))]);
-    fleet.commit(Command::RaiseFormatLevel {
-        level: FormatLevel::V2,
-        confirmed: fleet.nodes().into_iter().collect(),
-    });
+    let mut fleet = Fleet::latest(3, &[("web", count(frontends, |_| ()))]);
+
     deploy(&mut fleet, "bbbb222", with_timers(frontends, timers));
     fleet.advance(40);
     fleet
@@ -269,7 +265,6 @@ fn a_cluster_recovery_skips_the_scheduled_times_before_it() {
 #[test]
 fn a_paused_cluster_runs_no_timer_and_makes_up_no_run() {
     let mut fleet = every_minute();
-    fleet.checked.raise_format_level(fleet.now);
     fleet.commit(Command::InitCluster {
         id: "c1".to_owned(),
         name: "demo".to_owned(),

@@ -40,20 +40,24 @@ fn apply(shop: &mut CheckedState, change: VariableChange) -> Result<(), Code> {
 }
 
 /// Returns a state in which `shop/prod` has `tenths` variables of size [`TENTH`].
-fn shop(level: FormatLevel, tenths: usize) -> CheckedState {
+fn shop(tenths: usize) -> CheckedState {
     let mut shop = CheckedState::new();
-    shop.state.format = level;
+    // Only fleet 0.1.0 has accepted more than the limit.
+    if tenths > 10 {
+        shop.state.format = FormatLevel::FIRST;
+    }
     let name = "shop".to_owned();
     shop.commit(Time(1), Command::CreateApp { name }).unwrap();
     for number in 0..tenths {
         apply(&mut shop, set(&format!("V{number}"), TENTH)).unwrap();
     }
+    shop.state.format = FormatLevel::LATEST;
     shop
 }
 
 #[test]
 fn the_limit_applies_to_the_resulting_release() {
-    let mut shop = shop(FormatLevel::V2, 10);
+    let mut shop = shop(10);
     let full = shop.state.environments[&environment("shop/prod")]
         .newest_release
         .clone();
@@ -76,17 +80,16 @@ fn the_limit_applies_to_the_resulting_release() {
 }
 
 #[test]
-fn level_1_checks_the_limit_only_before_the_proposal() {
-    let mut shop = shop(FormatLevel::V1, 10);
+fn the_limit_is_also_checked_before_the_proposal() {
+    let shop = shop(10);
     let checked = set("A", 1).check_size(&shop.state, &environment("shop/prod"));
     assert_eq!(checked.unwrap_err().code, Code::LimitReached);
-    assert_eq!(apply(&mut shop, set("A", 1)), Ok(()));
 }
 
 #[test]
 fn a_release_above_the_limit_can_shrink_but_not_grow() {
-    let mut shop = shop(FormatLevel::V1, 13);
-    shop.state.format = FormatLevel::V2;
+    let mut shop = shop(13);
+
     assert_eq!(apply(&mut shop, set("V0", TENTH)), Ok(()));
     assert_eq!(apply(&mut shop, unset("V0")), Ok(()));
     assert_eq!(apply(&mut shop, set("A", 1)), Err(Code::LimitReached));

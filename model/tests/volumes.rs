@@ -15,7 +15,7 @@ use fleet_model::{
     plan::plan,
     process::assignment::{MountSource, PRIVILEGED_CAPABILITY, VOLUMES_CAPABILITY},
     process::frontend::{Desired, Frontend},
-    process::job::{JOBS_CAPABILITY, JobOptions, JobSpec, Origin},
+    process::job::{JobOptions, JobSpec, Origin},
     rules::mounts,
     status::goal::{Goal, Progress},
     time::Millis,
@@ -40,7 +40,7 @@ pub fn set_capabilities(fleet: &mut Fleet, number: usize, capabilities: &[&str])
         detail: "/srv/volumes".to_owned(),
     };
     let all = capabilities.iter();
-    let all = all.chain(&[VOLUMES_CAPABILITY, JOBS_CAPABILITY]);
+    let all = all.chain(&[VOLUMES_CAPABILITY]);
     let facts = Facts {
         capabilities: all.map(capability).collect(),
         ..Facts::default()

@@ -112,6 +112,19 @@ fn cycles_between_subjects_are_reported() {
 }
 
 #[test]
+fn decisions_by_an_older_format_are_reported() {
+    let asks = "fn f() -> bool { state.replays(Old::NO_SLEEP) }";
+    expect(
+        style::old_rules,
+        &[("model/src/plan/a.rs", asks), ("model/src/route.rs", asks)],
+        &[
+            ("model/src/command/a.rs", asks),
+            ("model/src/plan/b.rs", ""),
+        ],
+    );
+}
+
+#[test]
 fn style_violations_are_reported() {
     expect(
         style::long_files,

@@ -68,6 +68,10 @@ const RULES: &[(Rule, &str)] = &[
         "todo!, unimplemented! and dbg! must not ship; implement the case or return a typed error",
     ),
     (
+        style::old_rules,
+        "older data is migrated before anything is planned, routed or shown (docs/formats.md)",
+    ),
+    (
         style::sleeps_in_tests,
         "a fixed sleep is too short on a busy machine and too long on an idle one; \
          poll for the condition with a deadline (fleet_cluster_tests::wait)",

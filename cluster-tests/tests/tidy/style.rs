@@ -39,6 +39,24 @@ fn lines_outside_tables(text: &str) -> usize {
     text.lines().filter(counts).count()
 }
 
+/// The folders of the model whose code only sees a current state.
+const AFTER_MIGRATION: [&str; 6] = ["check", "history", "plan", "route", "scaling", "status"];
+
+pub(crate) fn old_rules(workspace: &Workspace) -> Vec<Violation> {
+    let is_after_migration = |path: &str| {
+        let module = path
+            .strip_prefix("model/src/")
+            .and_then(|rest| rest.split(['/', '.']).next());
+        module.is_some_and(|module| AFTER_MIGRATION.contains(&module))
+    };
+    let files = workspace.files.iter();
+    files
+        .filter(|file| is_after_migration(&file.path))
+        .filter(|file| file.text.contains(".replays") || file.text.contains("FormatLevel"))
+        .map(|file| Violation::new(&file.path, "asks for an older format"))
+        .collect()
+}
+
 pub(crate) fn mod_rs_files(workspace: &Workspace) -> Vec<Violation> {
     let files = workspace.files.iter();
     files

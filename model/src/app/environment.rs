@@ -212,7 +212,7 @@ pub struct Settings {
     /// See [`Self::caches`].
     #[wire(5800)]
     pub cache: Option<bool>,
-    /// A user has turned `recycling` off, at format level 5. No frontend is then replaced while it runs.
+    /// A user has turned `recycling` off. No frontend is then replaced while it runs.
     #[wire(5801)]
     pub keeps_broken: bool,
 }

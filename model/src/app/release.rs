@@ -35,14 +35,14 @@ pub struct Release {
     pub description: String,
     #[wire(6)]
     pub created: Time,
-    /// The user who created it; empty at format level 1.
+    /// The user who created it; empty in data of fleet 0.1.0.
     #[wire(1160)]
     pub user: Arc<str>,
     /// When it last became active and stayed healthy. Only such a release is a default rollback
     /// target.
     #[wire(7)]
     pub known_good_at: Option<Time>,
-    /// When it last became active. This and the following fields are empty at format level 1.
+    /// When it last became active. This and the following fields are empty in data of fleet 0.1.0.
     #[wire(8)]
     pub activated: Option<Time>,
     /// When it stopped being active after that.
@@ -54,10 +54,10 @@ pub struct Release {
     #[wire(11)]
     pub rollback_of: Option<ReleaseId>,
     /// The `Host` with which each public service passed its health checks. The app may refuse others,
-    /// so a change of domains does not affect it. From format level 4, once it is known to be good.
+    /// so a change of domains does not affect it. Set once it is known to be good.
     #[wire(12)]
     pub check_hosts: imbl::OrdMap<ServiceName, String>,
-    /// The services that could have completed, but still ran when it was replaced. From format level 4.
+    /// The services that could have completed, but still ran when it was replaced.
     #[wire(13)]
     pub long_running: imbl::OrdSet<ServiceName>,
 }

@@ -36,7 +36,7 @@ pub struct Rollout {
     pub phase: Phase,
     #[wire(6)]
     pub started: Time,
-    /// The user who requested it; empty at format level 1.
+    /// The user who requested it; empty in data of fleet 0.1.0.
     #[wire(1160)]
     pub user: Arc<str>,
     /// When `phase` began.
@@ -106,7 +106,7 @@ pub struct RollingUpdate {
     #[wire(5)]
     pub tolerated_failures: u32,
     /// The services whose old frontends stay on standby, each with the number of new frontends that
-    /// take over its traffic. Empty at format level 1.
+    /// take over its traffic.
     #[wire(6)]
     pub standby: OrdMap<ServiceName, u32>,
     /// Set if `fleet rollback` returns to a release that has been active and healthy before. Such a

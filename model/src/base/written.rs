@@ -9,9 +9,6 @@ use crate::{
     ids::{EnvironmentKey, ServiceName},
 };
 
-/// The worker observes and keeps writable layers, and implements `keepFiles`.
-pub const WRITTEN_FILES_CAPABILITY: &str = "written files";
-
 /// The volume of a file of `keepFiles` is mounted at the file's path below this directory.
 pub const FILE_VOLUMES: &str = "/.fleet/files";
 

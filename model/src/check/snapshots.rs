@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::{
     State,
-    cluster::format::FormatLevel,
-    data::restore::{Purpose, Stage},
+    data::restore::Stage,
     data::snapshot::{FinalSnapshot, Status, Verification},
     data::volume::Kind,
 };
@@ -82,15 +81,9 @@ pub(super) fn restores_are_consistent(state: &State, problems: &mut Vec<String>)
                 restore.id
             ));
         }
-        // Below level 4, a part can be renamed while a clone waits for it. The clone then fails.
-        let was_guarded =
-            restore.purpose != Purpose::Clone || state.format_level() >= FormatLevel::V4;
+
         for item in &restore.items {
-            if restore.is_running()
-                && was_guarded
-                && item.snapshot().is_some()
-                && state.part_of(item).is_none()
-            {
+            if restore.is_running() && item.snapshot().is_some() && state.part_of(item).is_none() {
                 problems.push(format!("restore {} lacks its snapshot", restore.id));
             }
             match &item.stage {

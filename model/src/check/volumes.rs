@@ -2,10 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::{
-    State, cluster::format::FormatLevel, data::volume::Kind, process::frontend::Desired,
-    rules::mounts,
-};
+use crate::{State, data::volume::Kind, process::frontend::Desired, rules::mounts};
 
 /// Adds a description of each violated invariant to `problems`.
 pub(crate) fn violations(state: &State, problems: &mut Vec<String>) {
@@ -21,9 +18,6 @@ pub(crate) fn violations(state: &State, problems: &mut Vec<String>) {
             let enforced = size.enforced_bytes().unwrap_or(size.bytes);
             if enforced > size.bytes || size.growth().is_some() != (enforced < size.bytes) {
                 problems.push(format!("volume {id} has an inconsistent size"));
-            }
-            if state.format_level() < FormatLevel::V3 {
-                problems.push(format!("volume {id} has a size below format level 3"));
             }
         }
         // Services find their volumes by name, so these names must be unique in an environment.

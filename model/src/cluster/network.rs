@@ -5,23 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_wire::Wire;
 
-use crate::{
-    cluster::node::{Node, Role},
-    ids::NodeId,
-};
+use crate::{cluster::node::Role, ids::NodeId};
 
-/// A worker reports this capability if a gateway serves its frontends.
-pub const GATEWAY_CAPABILITY: &str = "gateway";
 /// A worker reports this capability if its firewall rules close the ports of plain processes.
 pub const PORT_FILTER_CAPABILITY: &str = "port filter";
-
-impl Node {
-    /// Whether its worker has reported its capabilities, and [`GATEWAY_CAPABILITY`] is not among them.
-    #[must_use]
-    pub fn lacks_gateway(&self) -> bool {
-        self.facts.is_some() && !self.supports(GATEWAY_CAPABILITY)
-    }
-}
 
 /// How far a cluster has changed over to the private network. It never returns to `Open`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Wire)]

@@ -70,10 +70,10 @@ pub struct Node {
     /// When it last returned from a shutdown in time.
     #[wire(6001)]
     pub rebooted_at: Option<Time>,
-    /// `None` until it is measured. From format level 5.
+    /// `None` until it is measured.
     #[wire(6002)]
     pub memory: Option<NodeMemory>,
-    /// The writable layers with data: the largest of each service and release. From format level 5.
+    /// The writable layers with data: the largest of each service and release.
     #[wire(6003)]
     pub layers: Vec<Layer>,
     /// The worker's version, capacity and capabilities; `None` until it first connects.

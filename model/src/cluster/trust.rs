@@ -44,7 +44,7 @@ pub struct Trust {
     #[wire(9)]
     pub keys: Option<KeyChoice>,
     /// The names of control nodes that were removed while their disks had the current operator token
-    /// and keys. Empty below format level 5.
+    /// and keys.
     #[wire(10)]
     pub removed_with_keys: BTreeSet<String>,
 }

@@ -5,10 +5,7 @@ use std::sync::Arc;
 
 use super::{
     Code, Detail, Rejection,
-    checks::{
-        find_app, invalid, refuse_if_deleting, refuse_if_rolling, refuse_if_used_by_jobs,
-        writable_environment,
-    },
+    checks::{find_app, invalid, refuse_if_deleting, refuse_if_rolling, writable_environment},
     environment::{self, new_environment},
     settings, system_actor,
 };
@@ -19,6 +16,7 @@ use crate::{
     cluster::event,
     ids::{AppName, EnvironmentKey, EnvironmentName},
     rules::reference::{self, unknown_app},
+    state::replay::Old,
     team::Role,
 };
 
@@ -78,20 +76,13 @@ pub(super) fn delete(
                     .hint(format!("fleet env protected {} off -a {name}", key.name)),
             );
         }
-        if state.has_format_level_2() {
+        if !state.replays(Old::NO_CASCADING_DELETE) {
             refuse_if_rolling(state, key)?;
-            continue;
-        }
-        refuse_if_used_by_jobs(state.jobs.active_in(key), "app")?;
-        if state.loaded_in(key).next().is_some() {
+        } else if !state.is_unused(key) {
             return Err(Rejection::new(
                 Code::InUse,
-                format!("releases are loaded in environment {key}"),
-            )
-            .hint(format!(
-                "destroy it first: fleet env destroy {} -a {name}",
-                key.name
-            )));
+                format!("environment {key} is in use"),
+            ));
         }
     }
     let keys: Vec<_> = state.environments_of(name).map(|e| e.key.clone()).collect();

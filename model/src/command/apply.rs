@@ -3,8 +3,8 @@
 use super::data_use::EmptyStart::Refuse;
 use super::{
     Code, Command, Detail, Entry, Outcome, Provenance, Rejection, access, app, backup, build,
-    build_step, certificate, clock, cluster, environment, frontend, load, node, promotion,
-    recovery, registry, release, rollout, scale, scaling, settings, trust, variables,
+    build_step, certificate, clock, cluster, environment, frontend, load, migration, node,
+    promotion, recovery, registry, release, rollout, scale, scaling, settings, trust, variables,
 };
 use crate::{
     State,
@@ -97,9 +97,9 @@ impl State {
             Command::ResumeCluster => Ok(super::pause::resume(self, actor)),
             Command::AdvancePendingData(volume) => super::pending_data::advance(self, volume),
             Command::RaiseFormatLevel { level, confirmed } => {
-                cluster::raise_format_level(self, level, &confirmed, actor)
+                migration::raise_format_level(self, level, &confirmed, actor)
             }
-            Command::MakePrivate => cluster::make_private(self, actor),
+            Command::MakePrivate => migration::make_private(self, actor),
             Command::SetBackupSchedule { schedule } => backup::schedule(self, schedule, actor),
             Command::RecordBackup { node, at, result } => backup::record(self, node, at, result),
             Command::Offsite(command) => super::offsite::apply(self, *command, actor),

@@ -8,8 +8,9 @@ use super::{Code, Detail, Rejection, checks::find_node, system_actor};
 use crate::{
     State, Time,
     cluster::backup::{Attempt, BackupFile, MAX_INTERVAL, MAX_KEPT, MIN_INTERVAL, Schedule},
-    cluster::{event, format::FormatLevel},
+    cluster::event,
     ids::NodeId,
+    state::replay::Old,
 };
 
 /// The result of a scheduled backup.
@@ -90,11 +91,11 @@ pub(super) fn record(
     result: BackupResult,
 ) -> Result<Detail, Rejection> {
     // The cluster's clock may have been set back while the backup was written, so `at` can be in
-    // the future. Format level 1 leaves it unchanged, so that nodes of that version compute the
-    // same state.
-    let at = match state.format_level() {
-        FormatLevel::V1 => at,
-        _ => at.min(state.now),
+    // the future.
+    let at = if state.replays(Old::BACKUPS_IN_THE_FUTURE) {
+        at
+    } else {
+        at.min(state.now)
     };
     let superseded = state
         .backups

@@ -2,8 +2,7 @@
 //! were not promoted yet (docs/reference/deploying.md).
 //!
 //! This base is stored as `Environment::variables` and the build of `Environment::newest_release`.
-//! At format level 1, the base is always the release that was created last, so nothing here has an
-//! effect.
+
 //!
 //! A release's `outcome` is set only if it failed or was reverted. Release and build ids have an
 //! `index` that increases with their creation time.
@@ -12,10 +11,9 @@ use crate::{
     State,
     app::environment::{Environment, Previous},
     app::release::{Outcome, Release, differing},
-    app::rollout::Phase,
-    cluster::format::FormatLevel,
     ids::{BuildId, EnvironmentKey, LoadedKey, ReleaseId},
     manifest::{Completion, Variables},
+    state::replay::Old,
 };
 
 /// Records that `incoming` is about to become active, and reapplies the pending changes on top of
@@ -25,7 +23,7 @@ pub(super) fn activate(state: &mut State, incoming: &ReleaseId) {
     let Some(new) = state
         .releases
         .get(incoming)
-        .filter(|_| state.has_format_level_2())
+        .filter(|_| !state.replays(Old::LINEAR_RELEASES))
     else {
         return;
     };
@@ -49,8 +47,8 @@ pub(super) fn activate(state: &mut State, incoming: &ReleaseId) {
 
 /// Records that the release is no longer active.
 pub(super) fn deactivate(state: &mut State, outgoing: &ReleaseId) {
-    let now = state.has_format_level_2().then_some(state.now);
-    let has_level_4 = state.format_level() >= FormatLevel::V4;
+    let now = (!state.replays(Old::LINEAR_RELEASES)).then_some(state.now);
+    let records_exits = !state.replays(Old::NO_PLANNED_EXITS);
     let Some(release) = state.releases.get_mut(outgoing) else {
         return;
     };
@@ -59,7 +57,7 @@ pub(super) fn deactivate(state: &mut State, outgoing: &ReleaseId) {
         environment: release.environment.clone(),
         release: outgoing.clone(),
     };
-    if let Some(loaded) = state.loaded.get(&key).filter(|_| has_level_4) {
+    if let Some(loaded) = state.loaded.get(&key).filter(|_| records_exits) {
         let services = loaded.manifest.services.iter().filter(|(name, it)| {
             it.runtime.lifetime.completion == Completion::Allowed
                 && !loaded.completed.contains(*name)
@@ -119,7 +117,7 @@ pub(super) fn discard(state: &mut State, id: &ReleaseId, outcome: Outcome) {
     let Some(discarded) = state
         .releases
         .get(id)
-        .filter(|_| state.has_format_level_2())
+        .filter(|_| !state.replays(Old::LINEAR_RELEASES))
         .cloned()
     else {
         return;
@@ -189,7 +187,7 @@ pub(super) fn remove_build(state: &mut State, key: &EnvironmentKey, build: &Buil
     let Some(environment) = state
         .environments
         .get(key)
-        .filter(|_| state.has_format_level_2())
+        .filter(|_| !state.replays(Old::LINEAR_RELEASES))
     else {
         return;
     };
@@ -200,19 +198,6 @@ pub(super) fn remove_build(state: &mut State, key: &EnvironmentKey, build: &Buil
     {
         let variables = environment.variables.clone();
         set_base(state, key, &good, variables);
-    }
-}
-
-/// Discards the releases that are still known to have failed. Called when the cluster leaves the
-/// data format of fleet 0.1.0.
-pub(super) fn discard_known_failures(state: &mut State) {
-    for rollout in state.rollouts.clone().values() {
-        if let (Phase::Failed { .. }, Some(release)) = (&rollout.phase, &rollout.incoming) {
-            discard(state, release, Outcome::Failed);
-        }
-    }
-    for build in state.builds.clone().values().filter(|b| b.step_failed()) {
-        discard_build(state, &build.id);
     }
 }
 
@@ -233,7 +218,7 @@ fn set_base(state: &mut State, key: &EnvironmentKey, build_source: &Release, var
 }
 
 fn set_outcome(state: &mut State, id: &ReleaseId, outcome: Outcome) {
-    let outcome = state.has_format_level_2().then_some(outcome);
+    let outcome = (!state.replays(Old::LINEAR_RELEASES)).then_some(outcome);
     if let Some(release) = state.releases.get_mut(id) {
         release.outcome = outcome;
     }

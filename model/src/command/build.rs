@@ -54,14 +54,6 @@ pub struct NewBuild {
     pub commit: Option<CommitId>,
 }
 
-impl NewBuild {
-    /// Whether it has the commit or the variables of build arguments, which need format level 3.
-    pub(super) fn records_origin(&self) -> bool {
-        let mut dockerfiles = self.images.iter().filter_map(BuildImage::dockerfile);
-        self.commit.is_some() || dockerfiles.any(|dockerfile| !dockerfile.variables.is_empty())
-    }
-}
-
 pub(super) fn create(
     state: &mut State,
     new: NewBuild,

@@ -10,11 +10,12 @@ use super::{
 use crate::{
     State,
     build::image::{BUILDER_CAPABILITY, BuildImage, Image},
-    build::{Blob, Build, BuildStep, STEP_ATTEMPTS, steps_per_node},
+    build::{Blob, Build, BuildStep, STEP_ATTEMPTS, STEPS_PER_NODE},
     cause::with_output,
     cluster::event,
     cluster::node::{Lease, Role},
     ids::{BuildId, Digest, NodeId},
+    state::replay::Old,
 };
 
 /// A worker's report of a build step that has ended.
@@ -84,7 +85,8 @@ pub(super) fn assign(
         .filter(|node| node.has(Role::Worker) && node.lease == Lease::Ready && !node.draining);
     let steps = state.builds.values().filter_map(Build::pending_step);
     let running = steps.filter(|step| step.node == Some(node)).count();
-    let busy = running >= steps_per_node(state.format_level());
+    let busy =
+        running >= STEPS_PER_NODE || running > 0 && state.replays(Old::ONE_BUILD_STEP_PER_NODE);
     let Some(worker) = worker.filter(|_| !busy) else {
         return Err(Rejection::stale(format_args!("node {node}")));
     };

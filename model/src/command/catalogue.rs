@@ -55,15 +55,16 @@ pub enum Command {
     /// From the planner: takes the next step for the pending data of this lost volume.
     #[wire(221)]
     AdvancePendingData(VolumeId),
+    /// The first step of the [migration](super::migration).
     #[wire(700)]
     RaiseFormatLevel {
         #[wire(1)]
         level: FormatLevel,
-        /// The control nodes that confirmed that they support this version of the stored format.
+        /// It must include every control node.
         #[wire(2)]
         confirmed: BTreeSet<NodeId>,
     },
-    /// Sends all traffic between nodes through their gateways. It cannot be undone.
+    /// The second step of the migration: all traffic between nodes goes through their gateways.
     #[wire(3300)]
     MakePrivate,
     /// `None` disables scheduled backups.

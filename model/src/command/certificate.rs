@@ -18,6 +18,7 @@ use crate::{
     ids::EnvironmentKey,
     route,
     rules::reference,
+    state::replay::Old,
     traffic::certificate::{
         Certificate, IssuedCertificate, MAX_CERTIFICATES, MAX_CHAIN_BYTES, TICKET_KEYS, TicketKey,
         days_until,
@@ -474,7 +475,10 @@ fn reroute_domains(state: &mut State, name: &str, new: Option<&IssuedCertificate
         .and_then(|it| it.issued.as_deref());
     let covers = |host: &String| old.iter().chain(&new).any(|it| it.covers(host));
     let covered = state.environments.values().filter(|it| {
-        let generated = route::certificates::generated_hosts(state, it);
+        let mut generated = route::certificates::generated_hosts(state, it);
+        if state.replays(Old::NO_GENERATED_CERTIFICATES) {
+            generated.clear();
+        }
         let mut hosts = it.domains.keys().map(|it| &it.host).chain(&generated);
         hosts.any(covers)
     });

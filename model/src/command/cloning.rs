@@ -16,7 +16,7 @@ use super::{
 use crate::{
     State,
     app::environment::Environment,
-    cluster::{event, format::FormatLevel},
+    cluster::event,
     data::{
         cloning::{ClonePhase, Cloning},
         restore::{Item, Purpose},
@@ -28,6 +28,7 @@ use crate::{
         cloning::{Inheritance, NewClone, Transition, transition},
         restores,
     },
+    state::replay::Old,
 };
 
 /// It bounds a chain of clones of clones.
@@ -76,7 +77,7 @@ fn inherit(
     let inheritance = Inheritance::of(state, source);
     let (mut copied, variables) = (inheritance.settings(&key.name), inheritance.variables());
     let build = inheritance.build.map(|build| build.id.clone());
-    if state.format_level() >= FormatLevel::V4 {
+    if !state.replays(Old::DETACHED_CLONES) {
         // The oldest ones stay, because other apps are most likely to have their names.
         let excess = copied.copied_from.len().saturating_sub(MAX_SOURCES - 1);
         copied

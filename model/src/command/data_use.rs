@@ -6,10 +6,10 @@ use super::{Code, Rejection};
 use crate::{
     State,
     app::environment::Loaded,
-    cluster::format::FormatLevel,
     data::snapshot::SourceName,
     ids::{EnvironmentKey, LoadedKey},
     rules::empty_start,
+    state::replay::Old,
 };
 
 /// What to do about an [empty start](empty_start).
@@ -39,7 +39,7 @@ pub(super) fn begin(
             key.flags()
         )));
     }
-    if state.format_level() >= FormatLevel::V3 && !is_running {
+    if !state.replays(Old::UNCHECKED_EMPTY_STARTS) && !is_running {
         free_former_names(state, key, &loaded.manifest.data_names(&loaded.variables))?;
         if empty == EmptyStart::Refuse {
             empty_start::check(state, key, loaded)?;

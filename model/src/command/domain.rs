@@ -4,10 +4,10 @@ use super::{Code, Rejection};
 use crate::{
     State,
     app::environment::Environment,
-    cluster::format::FormatLevel,
     ids::{EnvironmentKey, ServiceName},
     manifest::Manifest,
     rules::permission::is_protected,
+    state::replay::Old,
     team::Provider,
 };
 
@@ -83,7 +83,7 @@ fn refuse_if_protected_receives(
                 .keys()
                 .any(|it| it.host == domain && it.path.is_empty())
     };
-    if state.format_level() < FormatLevel::V4 || state.environments.get(key).is_some_and(has_it) {
+    if state.replays(Old::UNPROTECTED_DOMAINS) || state.environments.get(key).is_some_and(has_it) {
         return Ok(());
     }
     let mut receivers = state.receivers_of_host(domain).into_iter();

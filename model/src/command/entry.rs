@@ -26,7 +26,7 @@ pub struct Entry {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Provenance {
     pub fingerprint: Option<RequestFingerprint>,
-    /// It is appended to the audit log with the outcome of the command. Needs format level 3.
+    /// It is appended to the audit log with the outcome of the command.
     pub audit: Option<audit::Record>,
 }
 

@@ -5,11 +5,12 @@ use crate::{
     State,
     app::environment::{Fallback, Loaded, Scaling},
     cause,
-    cluster::{event, format::FormatLevel},
+    cluster::event,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     process::frontend::Frontend,
     process::health::START_ATTEMPTS,
     rules::mounts,
+    state::replay::Old,
 };
 
 /// Keeps the content of a config that is about to change, for the services that mount it.
@@ -57,7 +58,7 @@ fn begin<'a>(
     key: &LoadedKey,
     service: &ServiceName,
 ) -> Option<&'a mut Fallback> {
-    if state.format_level() < FormatLevel::V4 {
+    if state.replays(Old::NO_FALLBACKS) {
         return None;
     }
     remove_if_proved(state, key, service);

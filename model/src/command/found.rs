@@ -3,7 +3,7 @@
 use super::{Detail, Rejection, checks::find_node, checks::invalid, resource, volume};
 use crate::{
     State,
-    cluster::{event, format::FormatLevel, node::Node},
+    cluster::{event, node::Node},
     data::found::Finding,
     data::kept::{Doubt, KeptVolume, Reason},
     data::resource::{Definition, Password},
@@ -12,6 +12,7 @@ use crate::{
     ids::{AppName, EnvironmentKey, EnvironmentName, NodeId, VolumeId},
     process::replication::Mode,
     rules::found::{self, Verdict},
+    state::replay::Old,
 };
 
 /// The app for data without a label, if the cluster has several apps or none.
@@ -86,7 +87,7 @@ fn attach(state: &mut State, node: &Node, finding: &Finding, volume: Volume) {
         let is_only_copy = replication.mode == Mode::Alone && replication.standby.address.is_none();
         resource.archives.is_open = false;
         resource::stop(state, &owner, "its data was found");
-        if !is_only_copy || state.format_level() < FormatLevel::V5 {
+        if !is_only_copy || state.replays(Old::AWAITS_EMPTY_STANDBY) {
             resource::distrust(state, &owner);
         }
     }

@@ -84,7 +84,7 @@ pub struct Report {
     pub ports: NodePorts,
     #[wire(7)]
     pub listens: Option<crate::process::frontend::ListeningPorts>,
-    /// The HTTP status of `/`. From format level 5.
+    /// The HTTP status of `/`.
     #[wire(8)]
     pub home_status: Option<u16>,
 }
@@ -229,7 +229,7 @@ pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Reject
         };
         let was_applied = match action {
             Action::Withdraw { why } if current.desired == Desired::Run => {
-                if current.routing(state.format_level()).is_some() {
+                if state.versioned_routing(&current).is_some() {
                     rerouted.push(current.loaded.environment.clone());
                 }
                 withdrawn.push(frontend);
@@ -241,7 +241,7 @@ pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Reject
                 true
             }
             Action::Stop { why } if current.desired < Desired::Stop => {
-                if current.routing(state.format_level()).is_some() {
+                if state.versioned_routing(&current).is_some() {
                     rerouted.push(current.loaded.environment.clone());
                 }
                 let message = format!("{} is stopping ({why})", current.name());
@@ -337,7 +337,7 @@ pub(super) fn mark_lost(state: &mut State, id: FrontendId, node: &str) {
     else {
         return;
     };
-    let routing = frontend.routing(state.format_level());
+    let routing = state.versioned_routing(&frontend);
     let singleton = state.is_singleton(&frontend.loaded, &frontend.service);
     let (desired, desired_since) = match singleton {
         true if frontend.desired < Desired::Stop => (Desired::Stop, now),
@@ -362,7 +362,7 @@ pub(super) fn mark_lost(state: &mut State, id: FrontendId, node: &str) {
         revision: index,
         ..frontend
     };
-    if lost.routing(state.format_level()) != routing {
+    if state.versioned_routing(&lost) != routing {
         state.reroute(&lost.loaded.environment);
     }
     state.put_frontend(lost);

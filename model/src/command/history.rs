@@ -9,10 +9,9 @@ use crate::{
     builtin::system_actor,
     cause,
     cluster::event::{Description, Event, KEPT},
-    cluster::format::FormatLevel,
     command::{Code, Outcome, Rejection},
     ids::{AppName, EnvironmentKey, RequestId},
-    state::{CachedResponse, MAX_CACHED_RESPONSES, RequestFingerprint},
+    state::{CachedResponse, MAX_CACHED_RESPONSES, RequestFingerprint, replay::Old},
 };
 
 impl CachedResponse {
@@ -46,7 +45,7 @@ impl State {
         let cached = CachedResponse {
             index: self.index,
             result: response.clone(),
-            fingerprint: fingerprint.filter(|_| self.has_format_level_2()),
+            fingerprint: fingerprint.filter(|_| !self.replays(Old::NO_PROVENANCE)),
         };
         self.cached_responses.insert(request.clone(), cached.into());
         self.request_order.insert(self.index, request);
@@ -90,7 +89,7 @@ impl State {
             type_name: String::new(),
             fields: BTreeMap::new(),
         };
-        if self.format >= FormatLevel::V3 {
+        if !self.replays(Old::UNTYPED_EVENTS) {
             // The last output of a process stands only once, in the message.
             let field = |(name, value): &(&str, String)| {
                 (name.to_string(), cause::summary(value).to_owned())
@@ -112,19 +111,19 @@ impl State {
     ) {
         let sequence = self.next_event;
         self.record(actor, None, subject, event);
-        if self.has_format_level_2()
+        if !self.replays(Old::NO_PROVENANCE)
             && let Some(event) = self.events.get_mut(&sequence)
         {
             Arc::make_mut(event).app = Some(app.clone());
         }
     }
 
-    /// Returns the user to store in a release or rollout. Format level 1 has no such field.
+    /// Returns the user to store in a release or rollout.
     pub(super) fn stored_user(&self, actor: &Arc<str>) -> Arc<str> {
-        match self.has_format_level_2() {
-            true => actor.clone(),
-            false => Arc::default(),
+        if self.replays(Old::NO_PROVENANCE) {
+            return Arc::default();
         }
+        actor.clone()
     }
 
     /// Puts back the `earlier` events, which were taken out of the state while the current command

@@ -16,8 +16,8 @@ use crate::{
     app::environment::Settings,
     build::image::{Image, ImageSource},
     builtin::DEFAULT_ENVIRONMENT,
+    cluster::node::Node,
     cluster::node::Role,
-    cluster::{format::FormatLevel, node::Node},
     data::{
         cloning::{ClonePhase, Cloning},
         snapshot::{Content, Filter, Part, Snapshot, SourceName, Status, Transfer, Trigger},
@@ -26,6 +26,7 @@ use crate::{
     ids::{BuildId, Digest, EnvironmentKey, EnvironmentName, NodeId, SnapshotId},
     manifest::Variables,
     rules::{copies, restores},
+    state::replay::Old,
 };
 
 /// What an export has besides its blobs. The importing cluster sets `app`, `environment` and
@@ -91,7 +92,7 @@ pub(super) fn apply(
         new.environment = Some(key.name.clone());
         data = Some((key, imported.data)).filter(|(_, parts)| !parts.is_empty());
     }
-    if state.format_level() >= FormatLevel::V5 {
+    if !state.replays(Old::BUILDS_IGNORE_ENVIRONMENTS) {
         assign_to_target(&mut new);
     }
     let detail = build::create(state, new, actor)?;
@@ -125,7 +126,7 @@ fn check_image(state: &State, image: Option<&Image>, source: &str) -> Result<(),
         return Err(Rejection::new(Code::InvalidValue, message));
     };
     // A worker that has just joined has not reported its architecture yet.
-    let is_unknown = |it: &Node| it.facts.is_none() && state.format_level() >= FormatLevel::V5;
+    let is_unknown = |it: &Node| it.facts.is_none() && !state.replays(Old::IMPORTS_NEED_FACTS);
     if state
         .nodes_with(Role::Worker)
         .any(|it| image.runs_on(it) || is_unknown(it))

@@ -22,6 +22,7 @@ use crate::{
     cluster::event,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     rules::reference,
+    state::replay::Old,
 };
 
 /// The result of loading or unloading a release.
@@ -53,7 +54,10 @@ pub(super) fn load(
         release: release.clone(),
     };
     let mut loaded = match state.loaded.get(&loaded_key) {
-        Some(loaded) if loaded.status == LoadedStatus::Loading && state.has_format_level_2() => {
+        Some(loaded)
+            if loaded.status == LoadedStatus::Loading
+                && !state.replays(Old::NO_OVERLAPPING_CHANGES) =>
+        {
             let name = loaded.name.clone();
             return Ok(Detail::Loaded { release, name });
         }
@@ -86,7 +90,7 @@ pub(super) fn load(
     Ok(Detail::Loaded { release, name })
 }
 
-/// A release can be loaded again only if it failed or, from format level 2, is being unloaded.
+/// A release can be loaded again only if it failed or is being unloaded.
 fn reload(state: &State, loaded: &Loaded, key: &EnvironmentKey) -> Result<Loaded, Rejection> {
     let label = state.release_label(&loaded.release);
     let already_loaded = Rejection::new(
@@ -95,12 +99,10 @@ fn reload(state: &State, loaded: &Loaded, key: &EnvironmentKey) -> Result<Loaded
     );
     match loaded.status {
         LoadedStatus::Failed { .. } => Ok(loaded.clone()),
-        LoadedStatus::Unloading if state.has_format_level_2() => Ok(loaded.clone()),
-        LoadedStatus::Unloading => Err(Rejection::new(
-            Code::InUse,
-            format!("release {label} is just being unloaded from {}", key.name),
-        )
-        .hint("load it when it is gone: fleet env describe shows it")),
+        LoadedStatus::Unloading if state.replays(Old::NO_OVERLAPPING_CHANGES) => {
+            Err(Rejection::new(Code::InUse, "it is being unloaded"))
+        }
+        LoadedStatus::Unloading => Ok(loaded.clone()),
         LoadedStatus::Active => Err(already_loaded),
         _ => Err(already_loaded.hint(format!(
             "activate it: fleet env {} activate {} -a {}",

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use super::{Code, Rejection};
 use crate::{
     State,
-    cluster::format::FormatLevel,
     cluster::{event, node::Node},
     data::snapshot::SourceKind,
     data::volume::{Kind, MAX_VOLUMES, NFS_SERVER_CAPABILITY, SHARED_DIRECTORY, Volume},
@@ -14,6 +13,7 @@ use crate::{
     manifest::{Manifest, Service},
     placement::volumes::{nfs_server, ties_to_node},
     process::assignment::PRIVILEGED_CAPABILITY,
+    state::replay::Old,
     written::FirstFiles,
 };
 
@@ -114,7 +114,7 @@ pub(super) fn attach(
             Some(volume) => volume.id,
             None => {
                 let id = create(state, key, (name, kind), manifest.volume_size(name), node);
-                if state.format_level() >= FormatLevel::V5
+                if !state.replays(Old::NO_FIRST_FILES)
                     && let Some(volume) = state.volumes.get_mut(&id)
                 {
                     volume.first_files = Some(first_files);

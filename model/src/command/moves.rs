@@ -262,9 +262,8 @@ fn source_node<'a>(state: &'a State, group: &VolumeGroup<'_>) -> Result<&'a Node
         return Err(Rejection::new(Code::NoData, message));
     };
     if !node.supports(COPY_CAPABILITY) {
-        let message = format!("node {} needs a newer fleetd to send {group}", node.name);
-        return Err(Rejection::new(Code::Unsupported, message)
-            .hint("upgrade it as docs/guides/upgrading.md shows"));
+        let message = format!("node {} cannot send {group}", node.name);
+        return Err(Rejection::new(Code::Unsupported, message));
     }
     Ok(node)
 }

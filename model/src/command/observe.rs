@@ -15,10 +15,11 @@ use crate::manifest::Completion;
 use crate::{
     State,
     app::rollout,
-    cluster::{event, format::FormatLevel},
+    cluster::event,
     ids::{EnvironmentKey, NodeId},
     process::frontend::{Desired, Frontend, Observed, Phase},
     process::health::{Failure, START_ATTEMPTS},
+    state::replay::Old,
 };
 
 impl Report {
@@ -107,9 +108,9 @@ pub(super) fn observe(
             continue;
         };
         applied += 1;
-        let level = state.format_level();
-        if next.routing(level) != current.routing(level)
-            || next.routing(level).is_some()
+        let routing = state.versioned_routing(&next);
+        if routing != state.versioned_routing(&current)
+            || routing.is_some()
                 && (next.observed.address != current.observed.address
                     || next.observed.ports != current.observed.ports)
         {
@@ -139,7 +140,9 @@ fn observed(state: &State, current: &Frontend, report: Report) -> Option<Fronten
         return None;
     }
     let observed = Observed {
-        restarted_at: before.restart_time(report.pid, state.now, state.format_level()),
+        restarted_at: before
+            .restart_time(report.pid, state.now)
+            .filter(|_| !state.replays(Old::NO_RESTART_TIMES)),
         phase: report.phase,
         since: if same_phase { before.since } else { state.now },
         address: report.address.or_else(|| before.address.clone()),
@@ -188,7 +191,7 @@ fn record_phase_change(state: &mut State, before: &Frontend, after: &Frontend) {
         .exit
         .as_ref()
         .is_some_and(|it| it.signal == Some(9) && !it.out_of_memory);
-    let is_out_of_memory = state.format_level() >= FormatLevel::V5
+    let is_out_of_memory = !state.replays(Old::NO_CAUSES_OF_FAILURES)
         && after
             .observed
             .exit

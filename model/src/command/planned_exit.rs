@@ -2,12 +2,8 @@
 
 use super::frontend::record;
 use crate::{
-    State,
-    app::environment::Slot,
-    cluster::{event, format::FormatLevel},
-    manifest::Completion,
-    process::frontend::Frontend,
-    time::Millis,
+    State, app::environment::Slot, cluster::event, manifest::Completion,
+    process::frontend::Frontend, state::replay::Old, time::Millis,
 };
 
 /// A program that ends sooner after it became healthy has probably not worked.
@@ -16,7 +12,7 @@ const MIN_RUN_TIME: Millis = Millis::seconds(2);
 /// Whether the frontend has exited with 0, and its service is neither public nor able to complete.
 pub(super) fn may_be_planned(state: &State, frontend: &Frontend) -> bool {
     let spec = state.spec(&frontend.loaded, &frontend.service);
-    state.format_level() >= FormatLevel::V4
+    !state.replays(Old::NO_PLANNED_EXITS)
         && frontend.has_succeeded()
         && spec
             .is_some_and(|it| !it.public() && it.runtime.lifetime.completion == Completion::Never)

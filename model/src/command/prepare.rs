@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use super::{Code, Rejection, release};
-use crate::cluster::format::FormatLevel;
 use crate::{
     State,
     app::environment::{Environment, Loaded, LoadedStatus, Slot},
@@ -15,6 +14,7 @@ use crate::{
     placement,
     rules::reference::{self, Loadable},
     rules::{previews, sleep},
+    state::replay::Old,
 };
 
 type Slots = imbl::OrdMap<(ServiceName, u32), Slot>;
@@ -154,7 +154,7 @@ fn manifest_of(
     if let Some(message) = build.manifest.unsupported() {
         return Err(Rejection::new(Code::Unsupported, message));
     }
-    crate::route::link::check_links(state, build, &release.variables)?;
+    super::migration::replay_refused_links(state, build, &release.variables)?;
     let missing = build.manifest.missing_variables(&release.variables);
     if let Some(first) = missing.first() {
         let key = &release.environment;
@@ -175,14 +175,14 @@ fn manifest_of(
     let manifest = build.manifest.interpolate(&release.variables);
     let manifest = manifest.map_err(|message| Rejection::new(Code::InvalidValue, message))?;
 
-    if state.format_level() < FormatLevel::V3
+    if state.replays(Old::NO_TIME_ZONES)
         && manifest.timers.values().any(|it| it.schedule.has_zone())
     {
         let message = "a variable cannot add a time zone to a schedule; use the key timezone";
         return Err(Rejection::new(Code::InvalidValue, message));
     }
-    if manifest.scales_to_zero() {
-        crate::rules::sleep::check_format(state, Code::Unsupported)?;
+    if manifest.scales_to_zero() && state.replays(Old::NO_SLEEP) {
+        return Err(Rejection::new(Code::Unsupported, "the minimum is 0"));
     }
     match manifest.unsupported() {
         Some(message) => Err(Rejection::new(Code::Unsupported, message)),

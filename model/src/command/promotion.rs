@@ -36,6 +36,7 @@ use crate::{
     rollout::standby,
     rules::reference,
     rules::sleep,
+    state::replay::Old,
     time::Millis,
 };
 
@@ -197,7 +198,7 @@ fn start(
     let (mut loaded, previous_counts) = match before.map(|loaded| (&loaded.status, loaded)) {
         None => (prepare(state, environment, release)?, None),
         Some((LoadedStatus::Failed { .. }, loaded)) => (loaded.clone(), None),
-        Some((LoadedStatus::Unloading, loaded)) if state.has_format_level_2() => {
+        Some((LoadedStatus::Unloading, loaded)) if !state.replays(Old::NO_OVERLAPPING_CHANGES) => {
             (loaded.clone(), None)
         }
         Some((LoadedStatus::Running, loaded)) => (loaded.clone(), Some(loaded.desired.clone())),
@@ -238,7 +239,7 @@ fn start(
         previous: environment.previous.clone(),
         tolerated_failures: outgoing.map_or(0, |o| recent_failures(state, o, environment)),
         standby: outgoing
-            .filter(|_| state.has_format_level_2())
+            .filter(|_| !state.replays(Old::NO_STANDBY_FRONTENDS))
             .map(|outgoing| standby::services(state, key, outgoing, &targets))
             .unwrap_or_default(),
         known_good: is_known_good(state, release),

@@ -102,9 +102,8 @@ pub(super) fn apply(
 }
 
 fn set(state: &mut State, on: bool, actor: &Arc<str>) -> Result<(), Rejection> {
-    if on && !state.is_private() {
-        let message = "second copies need the private network of an upgraded cluster";
-        return Err(Rejection::new(Code::NotReady, message).hint("fleet cluster upgrade --finish"));
+    if on && state.replays_open_network() {
+        return Err(Rejection::new(Code::NotReady, "the network is open"));
     }
     let was_on = std::mem::replace(&mut state.cluster.is_protected, on);
     if was_on != on {

@@ -15,10 +15,11 @@ use super::{
 use crate::{
     CauseKind, State,
     build::BuildStatus,
-    cluster::{event, format::FormatLevel, node::Role, trust::Trust},
+    cluster::{event, node::Role, trust::Trust},
     ids::{Digest, NodeId},
     maps::update,
     state::Origin,
+    state::replay::Old,
 };
 
 /// A cluster restored from a backup.
@@ -147,7 +148,7 @@ pub(super) fn restore(state: &mut State, restored: ClusterRestore) -> Result<Det
 fn earlier_origins(state: &State) -> Vec<Origin> {
     const MAX_ORIGINS: usize = 16;
     let origins = state.cluster.origins().take(MAX_ORIGINS);
-    let origins = origins.filter(|_| state.format_level() >= FormatLevel::V3);
+    let origins = origins.filter(|_| !state.replays(Old::ONE_ORIGIN));
     let flat = |origin: &Origin| Origin {
         earlier: Vec::new(),
         ..origin.clone()

@@ -8,8 +8,8 @@ use super::{Code, Detail, Rejection};
 use crate::{
     State,
     cluster::event,
-    cluster::format::FormatLevel,
     cluster::registry::{self, Login, MAX_LOGIN_BYTES, MAX_MIRRORS, MAX_REGISTRIES, Registry},
+    state::replay::Old,
 };
 
 /// Adds or changes the registry `server`. Settings that are absent or empty stay as they are.
@@ -44,9 +44,10 @@ pub(super) fn set(
     if change.login.as_ref().map_or(0, length) > MAX_LOGIN_BYTES {
         return limit(format!("a login has at most {MAX_LOGIN_BYTES} bytes"));
     }
-    let mirror_name = match state.format_level() >= FormatLevel::V3 {
-        true => registry::mirror,
-        false => registry::server,
+    let mirror_name = if state.replays(Old::NO_MIRROR_PATHS) {
+        registry::server
+    } else {
+        registry::mirror
     };
     let mirrors = change.mirrors.iter().map(|mirror| mirror_name(mirror));
     let mirrors = mirrors.collect::<Result<Vec<_>, _>>()?;

@@ -7,11 +7,12 @@ use crate::{
     State,
     app::environment::{Environment, Previous},
     app::release::Release,
-    cluster::{event, format::FormatLevel},
+    cluster::event,
     ids::{BuildId, EnvironmentKey, LoadedKey, ReleaseId},
     manifest::Variables,
     route,
     rules::reference,
+    state::replay::Old,
 };
 
 /// The number of releases kept per environment, separately for those that are known good (see
@@ -96,7 +97,7 @@ pub(super) fn create_from(
     })
 }
 
-/// Returns the build of a release. From format level 3, the release can be in any environment of
+/// Returns the build of a release. The release can be in any environment of
 /// the app, and a build can be named directly.
 fn build_of(
     state: &State,
@@ -107,7 +108,7 @@ fn build_of(
         Ok(id) => return Ok(find_release(state, &id)?.build),
         Err(rejection) => rejection,
     };
-    if state.format_level() < FormatLevel::V3 {
+    if state.replays(Old::FEWER_NAMES_OF_BUILDS) {
         return Err(rejection);
     }
     let app = &environment.key.app;
@@ -131,9 +132,10 @@ pub(super) fn copy(
 ) -> Result<ReleaseId, Rejection> {
     let original = find_release(state, source)?;
     let label = state.release_label(source);
-    let description = match state.has_format_level_2() {
-        true => format!("rollback to {label}"),
-        false => original.description,
+    let description = if state.replays(Old::LINEAR_RELEASES) {
+        original.description
+    } else {
+        format!("rollback to {label}")
     };
     let copy = insert(
         state,
@@ -143,7 +145,7 @@ pub(super) fn copy(
         description,
         actor,
     );
-    if !state.has_format_level_2() {
+    if state.replays(Old::LINEAR_RELEASES) {
         set_base(state, key, &copy);
     } else if let Some(copy) = state.releases.get_mut(&copy) {
         // Later releases start from the copy only once it is active. Changes of the build or the
@@ -192,7 +194,7 @@ pub(super) fn keep_check_hosts(state: &mut State, key: &LoadedKey) {
             )
         })
         .collect();
-    if state.format_level() >= FormatLevel::V4
+    if !state.replays(Old::NO_CHECK_HOSTS)
         && let Some(release) = state.releases.get_mut(&key.release)
         && release.known_good_at.is_some()
         && release.check_hosts.is_empty()

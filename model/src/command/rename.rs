@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     State,
-    cluster::{event, format::FormatLevel},
+    cluster::event,
     data::cloning::ClonePhase,
     data::kept::Reason,
     data::resource::ResourceKey,
@@ -21,6 +21,7 @@ use crate::{
     data::volume::{Kind, SHARED_DIRECTORY},
     ids::{EnvironmentKey, ResourceName},
     maps::update,
+    state::replay::Old,
 };
 
 /// Above this number, an environment forgets the former names that no release or job is using.
@@ -155,7 +156,7 @@ fn refuse_if_copying(state: &State, key: &EnvironmentKey) -> Result<(), Rejectio
         let ClonePhase::Waiting { items, .. } = &it.cloning.as_ref()?.phase else {
             return None;
         };
-        (state.format_level() >= FormatLevel::V4 && reads_own(items)).then_some(&it.key)
+        (!state.replays(Old::DETACHED_CLONES) && reads_own(items)).then_some(&it.key)
     });
     let Some(EnvironmentKey { name, .. }) = restores.chain(waiting_clones).next() else {
         return Ok(());

@@ -28,7 +28,6 @@ use super::{
 use crate::{
     State,
     cluster::event::{self, Description},
-    cluster::format::FormatLevel,
     data::{
         kept::Reason,
         resource::{Damage, Definition, Instance, Password, Resource, ResourceKey},
@@ -37,6 +36,7 @@ use crate::{
     ids::{EnvironmentKey, FrontendId, NodeId, VolumeId},
     process::replication::Member,
     rules::write_only::Mask,
+    state::replay::Old,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -169,7 +169,7 @@ pub(super) fn create(
     // The definition can come from a snapshot.
     definition.durable &= state.preview(&key.environment).is_none();
     definition.durable &= definition.is_postgres() || state.protects(&key.environment);
-    if state.format_level() >= FormatLevel::V5 {
+    if !state.replays(Old::FIXED_PASSWORDS) {
         definition.forget_password();
     }
     let resource = Resource {
@@ -253,7 +253,7 @@ pub(super) fn adopt(
         return;
     }
     let old = std::mem::replace(&mut resource.password, password.clone());
-    if old != *password && state.keeps_deleted_data() {
+    if old != *password && !state.replays(Old::NO_KEPT_DATA) {
         // Their variables have the old password.
         process::restart_users(state, key, |_, _, _| true);
     }
@@ -262,7 +262,7 @@ pub(super) fn adopt(
 /// Whether `password` is a write-only value of another environment, which a copy must not get.
 fn is_foreign_secret(state: &State, key: &ResourceKey, password: &Password) -> bool {
     let mut all = state.environments_of(&key.environment.app);
-    state.format_level() >= FormatLevel::V5
+    !state.replays(Old::FIXED_PASSWORDS)
         && all.any(|it| {
             it.key != key.environment && Mask::of(state, &it.key).covers(password.as_str())
         })
@@ -389,11 +389,12 @@ fn destroy(
     let name = &key.name;
     match state.user_of_resource(key) {
         None => {
-            let message = match state.keeps_deleted_data() {
-                true => "is destroyed",
-                false => "is destroyed with its data",
-            };
-            record_as(state, &resource, actor, event::resource::destroyed(message));
+            record_as(
+                state,
+                &resource,
+                actor,
+                event::resource::destroyed("is destroyed"),
+            );
             remove(state, key, Reason::Destroyed);
         }
         Some(user) if resource.definition.former_service.is_some() => {

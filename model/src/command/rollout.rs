@@ -17,10 +17,10 @@ use crate::{
     app::release::Outcome,
     app::rollout::{DEADLINE, Phase, Rollout, Strategy},
     cluster::event,
-    cluster::format::FormatLevel,
     ids::{EnvironmentKey, LoadedKey, ReleaseId, RolloutId},
     rollout::warm_up,
     rules::reference,
+    state::replay::Old,
 };
 
 /// A step of a rollout.
@@ -123,7 +123,7 @@ fn join_or_replace(
     let earlier = state
         .rollouts
         .get(key)
-        .filter(|_| state.has_format_level_2());
+        .filter(|_| !state.replays(Old::NO_OVERLAPPING_CHANGES));
     let earlier =
         earlier.filter(|rollout| rollout.rolling_update().is_none() && !rollout.phase.has_ended());
     let (Some(earlier), Some(loaded)) = (earlier.cloned(), state.loaded.get(incoming)) else {
@@ -183,19 +183,16 @@ fn refuse_unless_ready(
         "fleet env {} load {} -a {}",
         key.name, loaded.release, key.app
     );
-    let describe = format!("fleet env describe {} -a {}", key.name, key.app);
     match &loaded.status {
-        LoadedStatus::Running | LoadedStatus::Deactivating => Ok(()),
-        LoadedStatus::Loading if state.has_format_level_2() => Ok(()),
+        LoadedStatus::Loading if state.replays(Old::NO_OVERLAPPING_CHANGES) => {
+            Err(Rejection::new(Code::NotReady, "it is still loading"))
+        }
+        LoadedStatus::Loading | LoadedStatus::Running | LoadedStatus::Deactivating => Ok(()),
         LoadedStatus::Active | LoadedStatus::Activating => Err(Rejection::new(
             Code::AlreadyActive,
             format!("release {name} is already active in {}", key.name),
         )),
-        LoadedStatus::Loading => Err(Rejection::new(
-            Code::NotReady,
-            format!("release {name} is still LOADING into {}", key.name),
-        )
-        .hint(format!("activate it when it is RUNNING: {describe}"))),
+
         LoadedStatus::Failed { reason } => Err(Rejection::new(
             Code::NotReady,
             format!("release {name} FAILED to load into {}: {reason}", key.name),
@@ -237,7 +234,7 @@ pub(super) fn begin(
     let loaded = state
         .loaded_in(key)
         .find(|(key, _)| Some(&key.release) == incoming.as_ref());
-    if let Some((_, loaded)) = loaded.filter(|_| state.format_level() >= FormatLevel::V3) {
+    if let Some((_, loaded)) = loaded.filter(|_| !state.replays(Old::FIXED_ROLLOUT_DEADLINE)) {
         deadline = deadline.plus(loaded.manifest.gpu_start_time());
     }
     let id = RolloutId(state.index);
@@ -396,7 +393,7 @@ pub(super) fn fail(
                 loaded.revision = state.index;
             }
             // The limits may have changed during the activation.
-            if state.format >= FormatLevel::V3 {
+            if !state.replays(Old::UNCLAMPED_COUNTS) {
                 super::settings::clamp_desired(state, &incoming);
             }
         }

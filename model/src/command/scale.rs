@@ -15,6 +15,7 @@ use crate::{
     cluster::event,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     rules::reference,
+    state::replay::Old,
 };
 
 /// The arguments of `scale`. Values that are `None` stay as they are.
@@ -60,8 +61,8 @@ pub(super) fn scale(
     let bounds = loaded.bounds(&service, &environment.settings);
     let scaling = new_scaling(&scale, before.unwrap_or_default(), bounds)?;
     let may_sleep = scale.min == Some(0) && scaling.max.unwrap_or(bounds.max) > 0;
-    if may_sleep {
-        crate::rules::sleep::check_format(state, Code::InvalidValue)?;
+    if may_sleep && state.replays(Old::NO_SLEEP) {
+        return Err(Rejection::new(Code::InvalidValue, "the minimum is 0"));
     }
     let resources_changed = before.map_or((None, None), |b| (b.cpu_millicores, b.memory_bytes))
         != (scaling.cpu_millicores, scaling.memory_bytes);

@@ -14,11 +14,11 @@ use crate::{
     app::environment::{Loaded, MAX_FRONTENDS, Settings},
     app::{autoscaling::Limits, rollout::Strategy},
     cluster::event::{self, Description},
-    cluster::format::FormatLevel,
     data::resource::Password,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     rules::reference,
     rules::sleep,
+    state::replay::Old,
     time::Millis,
     traffic::purge::Purge,
 };
@@ -55,20 +55,6 @@ pub enum Setting {
     Purge(#[wire(1)] EnvironmentKey, #[wire(2)] Vec<Purge>),
 }
 
-impl Setting {
-    /// Returns the lowest format level that has this setting.
-    pub(crate) fn format_level(&self) -> FormatLevel {
-        match self {
-            Self::Protected(..) | Self::Recycling(..) | Self::Maintenance(..) | Self::Guard(..) => {
-                FormatLevel::V1
-            }
-            Self::Drain(..) | Self::Nfs(..) => FormatLevel::V2,
-            Self::SleepAfter(..) | Self::SignIn(..) => FormatLevel::V3,
-            Self::Cache(..) | Self::Purge(..) => FormatLevel::V4,
-        }
-    }
-}
-
 pub(super) fn set(
     state: &mut State,
     setting: Setting,
@@ -80,7 +66,7 @@ pub(super) fn set(
             record_toggle(state, &key, "protection", on, actor)
         }
         Setting::Recycling(key, on) => {
-            let keeps_broken = !on && state.format_level() >= FormatLevel::V5;
+            let keeps_broken = !on && !state.replays(Old::NO_HEALING);
             change(state, &key, |it| {
                 (it.recycling, it.keeps_broken) = (on, keeps_broken)
             })?;
@@ -135,8 +121,8 @@ pub(super) fn limits(
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let Limits { min, max } = limits;
-    if min == 0 {
-        sleep::check_format(state, Code::InvalidValue)?;
+    if min == 0 && state.replays(Old::NO_SLEEP) {
+        return Err(Rejection::new(Code::InvalidValue, "the minimum is 0"));
     }
     if (min, max) == (0, 0) {
         return Err(

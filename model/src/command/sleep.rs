@@ -9,9 +9,10 @@ use crate::{
         environment::Sleep,
         rollout::{Phase, Strategy},
     },
-    cluster::{event, format::FormatLevel},
+    cluster::event,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     rules::sleep::{end_of_wake_up, sleepers},
+    state::replay::Old,
 };
 
 pub(super) fn sleep(
@@ -36,7 +37,7 @@ pub(super) fn sleep(
         environment: key.clone(),
         release,
     });
-    let active = active.filter(|_| state.format_level() >= FormatLevel::V4);
+    let active = active.filter(|_| !state.replays(Old::ONE_KIND_OF_SERVICE));
     let is_server = |name: &&ServiceName| {
         active
             .as_ref()

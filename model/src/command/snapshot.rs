@@ -30,6 +30,7 @@ use crate::{
         restores::{self, Selection},
         snapshots::{due, retention},
     },
+    state::replay::Old,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -277,7 +278,7 @@ fn set_schedule(
     };
     let event = event::environment::setting_changed("snapshots", message);
     settings::record(state, key, event, actor);
-    if state.keeps_deleted_data() {
+    if !state.replays(Old::NO_KEPT_DATA) {
         for id in retention::surplus(state, key) {
             lifecycle::destroy(state, id, actor);
         }

@@ -4,7 +4,7 @@ use imbl::OrdMap;
 
 use crate::{
     State,
-    cluster::{format::FormatLevel, node::Role},
+    cluster::node::Role,
     ids::{EnvironmentKey, NodeId},
     manifest::Manifest,
     process::{
@@ -12,6 +12,7 @@ use crate::{
         health::BadStart,
     },
     rules::timers::active_release,
+    state::replay::Old,
     time::Millis,
 };
 
@@ -22,7 +23,7 @@ const SLOW_FACTOR: u64 = 5;
 /// Handles a change of phase. Returns whether it is a bad start that repeats one on the same node,
 /// which was not known yet when this frontend was placed.
 pub(super) fn observe(state: &mut State, before: &Frontend, phase: Phase) -> bool {
-    if before.observed.phase >= Phase::Healthy || state.format_level() < FormatLevel::V5 {
+    if before.observed.phase >= Phase::Healthy || state.replays(Old::NO_CAUSES_OF_FAILURES) {
         return false;
     }
     let (now, node) = (state.now, before.node);

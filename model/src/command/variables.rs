@@ -16,6 +16,7 @@ use crate::{
     ids::{EnvironmentKey, ReleaseId},
     manifest::Variables,
     rules::reference,
+    state::replay::Old,
 };
 
 /// A change of an environment's variables.
@@ -59,9 +60,8 @@ pub(super) fn set(
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let diff = VariableDiff::new(state, key, change)?;
-    // Fleet 0.1.0 does not limit the total size. At format level 1, an entry must have the same
-    // result on old and new nodes.
-    if state.has_format_level_2() {
+
+    if !state.replays(Old::UNLIMITED_VARIABLES) {
         diff.check_size(key)?;
     }
     let VariableDiff {
@@ -121,9 +121,8 @@ impl VariableChange {
         skipped
     }
 
-    /// Checks the size limit before the change is proposed. The Raft state machine (`apply`) does
-    /// not check it while the cluster uses the format of fleet 0.1.0, and never sees a change that
-    /// is too large for a log entry. Other rejections are left to `apply`.
+    /// Checks the size limit before the change is proposed. `apply` never sees a change that is
+    /// too large for a log entry. Other rejections are left to `apply`.
     ///
     /// # Errors
     /// The new release would exceed the limit.

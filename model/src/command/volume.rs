@@ -9,7 +9,7 @@ use fleet_wire::Wire;
 use super::{Action, Code, Detail, Rejection, Step, checks::refuse_if_protected, frontend, job};
 use crate::{
     State,
-    cluster::{event, format::FormatLevel, node::Lease},
+    cluster::{event, node::Lease},
     data::kept::Reason,
     data::volume::{Kind, size::Report},
     ids::{EnvironmentKey, NodeId, ServiceName, VolumeId},
@@ -18,6 +18,7 @@ use crate::{
     process::job::{Job, Status},
     process::replication::Mode,
     rules::reference,
+    state::replay::Old,
     state::resource_status,
 };
 
@@ -293,7 +294,7 @@ pub(super) fn forget_nodes(state: &mut State, nodes: &BTreeSet<NodeId>) {
     }
     // Their users on other nodes would get assignments without the mount, and after a reboot write
     // to their containers instead.
-    if state.format_level() >= FormatLevel::V4 {
+    if !state.replays(Old::MOUNTS_OUTLIVE_NFS_SERVER) {
         let exported = all.values().filter(|it| it.nfs_directory.is_some());
         for volume in exported.filter(|it| it.node.is_some_and(|node| nodes.contains(&node))) {
             stop_users(

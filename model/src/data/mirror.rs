@@ -12,9 +12,6 @@ use fleet_wire::Wire;
 
 use crate::{Time, ids::NodeId, ids::VolumeId, time::Millis};
 
-/// The worker can be the source and the destination of a mirror.
-pub const MIRROR_CAPABILITY: &str = "mirrors";
-
 /// A mirror takes over by itself only if it lacks at most the writes of this time.
 pub const MAX_LOSS: Millis = Millis::seconds(60);
 

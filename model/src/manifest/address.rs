@@ -6,7 +6,6 @@ use fleet_wire::Wire;
 
 use crate::ids::ServiceName;
 
-/// They need format level 4.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Addresses {
     #[wire(1)]

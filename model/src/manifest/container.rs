@@ -6,7 +6,6 @@ use fleet_wire::Wire;
 
 use super::Run;
 
-/// They need format level 3.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct ContainerOptions {
     /// `dockerDefaults`: the program gets only the variables that the manifest gives it, its
@@ -49,7 +48,7 @@ pub struct ContainerOptions {
     pub max_processes: Option<u32>,
     #[wire(16)]
     pub max_open_files: Option<u32>,
-    /// `fillVolumes` is an empty list. From format level 5.
+    /// `fillVolumes` is an empty list.
     #[wire(17)]
     pub fills_no_volumes: bool,
 }

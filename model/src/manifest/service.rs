@@ -146,8 +146,7 @@ mod inline_command {
     }
 }
 
-/// Settings that format level 1 lacks, so they need level 2. Most apply only to containers, or only
-/// to plain processes.
+/// How its processes run. Most settings apply only to containers, or only to plain processes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct RuntimeOptions {
     /// Where in the artefact a plain process starts; `None` is the root. Set when the build is
@@ -179,7 +178,7 @@ pub struct RuntimeOptions {
     /// refused to load the release.
     #[wire(2250)]
     pub tls: bool,
-    /// Replaces ENTRYPOINT of the image; an empty list removes it. It needs format level 3.
+    /// Replaces ENTRYPOINT of the image; an empty list removes it.
     #[wire(3100)]
     pub entrypoint: Option<Run>,
     /// `volumeSizes`: bytes, by the name of the volume.
@@ -189,7 +188,7 @@ pub struct RuntimeOptions {
     pub lifetime: Lifetime,
     #[wire(3601, with = with::omit_default)]
     pub container: ContainerOptions,
-    /// The key `cache`. It needs format level 4.
+    /// The key `cache`.
     #[wire(5800)]
     pub cache: Option<bool>,
 }
@@ -417,11 +416,6 @@ impl Service {
         let it = &self.runtime.container;
         let is_listed = it.docker_defaults || it.fills_no_volumes || !it.filled_volumes.is_empty();
         !is_listed || it.filled_volumes.contains(path) || kept_file(path).is_some()
-    }
-
-    /// Whether it uses an option that only workers of format level 3 implement.
-    pub(crate) fn has_container_options(&self) -> bool {
-        self.runtime.container != ContainerOptions::default()
     }
 }
 

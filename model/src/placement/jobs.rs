@@ -11,13 +11,8 @@ use super::{
     volumes::VolumeNeeds,
 };
 use crate::{
-    State, Time,
-    build::image::Image,
-    cluster::node::Node,
-    ids::NodeId,
-    manifest::Service,
-    process::job::{JOBS_CAPABILITY, Job},
-    rules::report::Refusal,
+    State, Time, build::image::Image, cluster::node::Node, ids::NodeId, manifest::Service,
+    process::job::Job, rules::report::Refusal,
 };
 
 struct Requirements<'a> {
@@ -25,7 +20,6 @@ struct Requirements<'a> {
     service: Option<Service>,
     image: Option<&'a Image>,
     needs: VolumeNeeds<'a>,
-    private: bool,
 }
 
 impl<'a> Requirements<'a> {
@@ -43,7 +37,6 @@ impl<'a> Requirements<'a> {
             service,
             image,
             needs,
-            private: state.is_private(),
         }
     }
 
@@ -59,7 +52,7 @@ impl<'a> Requirements<'a> {
         let candidate = Candidate {
             node,
             now,
-            private: self.private,
+
             service: self.service.as_ref(),
             images: self.image.as_slice(),
             fits,
@@ -68,10 +61,7 @@ impl<'a> Requirements<'a> {
             outlasts_drain: self.needs.outlasts_drain(node, now),
             has_its_data: self.needs.is_tied_to(node),
         };
-        let is_too_old = !node.supports(JOBS_CAPABILITY);
-        candidate
-            .refusal()
-            .or(is_too_old.then_some("need a newer fleetd to run jobs"))
+        candidate.refusal()
     }
 }
 

@@ -4,28 +4,19 @@
 use super::moves::VolumeGroup;
 use crate::{
     State,
-    cluster::{
-        format::FormatLevel,
-        node::{Lease, Node},
-    },
+    cluster::node::{Lease, Node},
     data::{
         kept::KeptVolume,
-        mirror::{MIRROR_CAPABILITY, Mirror, Phase},
+        mirror::{Mirror, Phase},
         moves::Space,
         volume::Volume,
     },
     ids::NodeId,
     rules::report::Refusal,
+    state::replay::Old,
 };
 
 impl<'a> VolumeGroup<'a> {
-    /// Returns why a node could not continue with a mirror of the data.
-    pub(crate) fn mirror_refusal(&self, node: &Node, space: &Space) -> Option<super::choice::Why> {
-        self.refusal(node, space).or_else(|| {
-            (!node.supports(MIRROR_CAPABILITY)).then(|| "need a newer fleetd for mirrors".into())
-        })
-    }
-
     /// Returns a [base](bases) for each volume, if a node has them from one instant.
     pub(crate) fn bases_on(&self, state: &'a State, node: NodeId) -> Option<Vec<&'a KeptVolume>> {
         let is_ready = |it: &&KeptVolume| it.volume.node == Some(node) && it.released.is_some();
@@ -66,8 +57,7 @@ impl<'a> VolumeGroup<'a> {
         };
         // A base already takes the space that its copy needs.
         let unknown = Space::default();
-        let refusal =
-            |it: &Node| self.mirror_refusal(it, if has_base(it) { &unknown } else { space });
+        let refusal = |it: &Node| self.refusal(it, if has_base(it) { &unknown } else { space });
         super::choice::choose(others, refusal, rank)
     }
 }
@@ -78,7 +68,7 @@ pub(crate) fn bases<'a>(
     volume: &'a Volume,
 ) -> impl Iterator<Item = &'a KeptVolume> {
     state.outdated_copies(volume).filter(|it| {
-        state.format_level() >= FormatLevel::V5
+        !state.replays(Old::SIMPLE_MIRRORS)
             && it.volume.node != volume.node
             && it.volume.size.is_some() == volume.size.is_some()
     })
@@ -110,10 +100,7 @@ pub(crate) fn awaits_handover(state: &State, volume: &Volume) -> bool {
 
 /// Returns the data whose mirror is leaving a drained node, until its successor is current.
 pub(crate) fn leaving(state: &State, node: NodeId) -> impl Iterator<Item = &Volume> {
-    let all = state
-        .mirrors
-        .values()
-        .filter(|it| state.format_level() >= FormatLevel::V5 && it.can_copy(state));
+    let all = state.mirrors.values().filter(|it| it.can_copy(state));
     all.filter_map(move |it| {
         let source = state.volumes.get(&it.items.first()?.source)?;
         let has_other_node = || {
@@ -152,7 +139,7 @@ pub(super) fn arriving(state: &State, node: NodeId) -> impl Iterator<Item = Volu
 pub(crate) fn fits(state: &State, mirror: &Mirror) -> bool {
     let node = mirror.source_node(state).map(|it| it.id);
     let size = |volume: &Volume| volume.size.as_ref().map(|it| it.bytes);
-    let can_grow = state.format_level() >= FormatLevel::V5;
+    let can_grow = !state.replays(Old::SIMPLE_MIRRORS);
     mirror.items.iter().all(|item| {
         let pair = (state.volumes.get(&item.source)).zip(state.volumes.get(&item.copy));
         pair.is_some_and(|(source, copy)| {

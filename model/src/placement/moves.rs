@@ -157,7 +157,7 @@ impl<'a> VolumeGroup<'a> {
             let candidate = Candidate {
                 node,
                 now: state.now,
-                private: state.is_private(),
+
                 service,
                 images,
                 fits,
@@ -188,7 +188,7 @@ impl<'a> VolumeGroup<'a> {
         let is_exported = first.kind == Kind::Shared
             && !ties_to_node(state, self.environment, &first.name, first.kind);
         let why = if !node.supports(COPY_CAPABILITY) {
-            "need a newer fleetd to receive volumes"
+            "cannot receive volumes"
         } else if is_exported && !node.supports(NFS_SERVER_CAPABILITY) {
             "have no NFS server"
         } else if !self.has_room(node.id, space) {

@@ -17,10 +17,7 @@ use crate::{
         volume::Volume,
     },
     ids::NodeId,
-    process::{
-        assignment::{PORTS_CAPABILITY, VOLUMES_CAPABILITY},
-        replication::Member,
-    },
+    process::{assignment::VOLUMES_CAPABILITY, replication::Member},
     rules::report::Refusal,
 };
 
@@ -76,8 +73,6 @@ fn standby_refusal(state: &State, resource: &Resource, node: &Node) -> Option<&'
         .and_then(|id| state.nodes.get(&id))?;
     if primary.id == node.id {
         Some("run its primary")
-    } else if !state.is_private() {
-        Some("need the private network: fleet cluster upgrade --finish")
     } else if state
         .move_of(resource.primary.volume?)
         .is_some_and(|it| it.is_running())
@@ -100,7 +95,7 @@ fn software_refusal(
     let candidate = Candidate {
         node,
         now,
-        private: state.is_private(),
+
         service: None,
         images: image.as_slice(),
         fits: match resource.primary.node == Some(node.id) {
@@ -114,8 +109,8 @@ fn software_refusal(
     if let Some(why) = candidate.refusal() {
         return Some(why);
     }
-    if !node.supports(PORTS_CAPABILITY) || !node.supports(VOLUMES_CAPABILITY) {
-        return Some("need a newer fleetd to run resources");
+    if !node.supports(VOLUMES_CAPABILITY) {
+        return Some("cannot store volumes");
     }
     let definition = &resource.definition;
     // A known type of database without an image runs from the node's distribution packages.

@@ -5,15 +5,12 @@ use std::{borrow::Cow, collections::BTreeSet};
 
 use crate::{
     State, Time,
-    cluster::{
-        format::FormatLevel,
-        node::{Lease, Node, Role},
-    },
+    cluster::node::{Lease, Node, Role},
     data::volume::{Kind, NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY, SHARED_DIRECTORY, Volume},
     ids::{EnvironmentKey, ServiceName},
     manifest::{Manifest, Service},
     process::assignment::{PRIVILEGED_CAPABILITY, VOLUMES_CAPABILITY},
-    written::WRITTEN_FILES_CAPABILITY,
+    state::replay::Old,
 };
 
 /// What the mounts of a service require of a node.
@@ -22,7 +19,7 @@ pub(super) struct VolumeNeeds<'a> {
     has_mounts: bool,
     has_host_path: bool,
     is_agent: bool,
-    keeps_files: bool,
+
     /// The node with the files that the new volumes start with.
     first_files: Option<&'a Node>,
     /// The volumes that the node must have, or mount from another node.
@@ -46,7 +43,7 @@ impl<'a> VolumeNeeds<'a> {
             has_mounts: service.is_some_and(|service| !service.runtime.mounts.is_empty()),
             has_host_path: service.and_then(Service::host_path).is_some(),
             is_agent: service.is_some_and(|service| service.agent),
-            keeps_files: service.is_some_and(Service::keeps_files),
+
             first_files: None,
             required: Vec::new(),
             needs_nfs: false,
@@ -87,13 +84,13 @@ impl<'a> VolumeNeeds<'a> {
     pub(super) fn outlasts_drain(&self, node: &Node, now: Time) -> bool {
         node.draining
             && !(node.leaving || node.drain_is_forced(now) || self.is_agent)
-            && self.state.format_level() >= FormatLevel::V4
+            && !self.state.replays(Old::DRAINS_STRAND_VOLUMES)
             && self.has_volume_on(node)
     }
 
     /// Whether the service has no alternative to a node, so that preferences must not exclude it.
     pub(super) fn is_tied_to(&self, node: &Node) -> bool {
-        self.state.format_level() >= FormatLevel::V5 && self.has_volume_on(node)
+        !self.state.replays(Old::QUARANTINES_STRAND_VOLUMES) && self.has_volume_on(node)
     }
 
     fn has_volume_on(&self, node: &Node) -> bool {
@@ -121,9 +118,7 @@ impl<'a> VolumeNeeds<'a> {
         }
         let has_nfs = || node.supports(NFS_CLIENT_CAPABILITY) && nfs_server(self.state).is_some();
         let why = if !node.supports(VOLUMES_CAPABILITY) {
-            "need a newer fleetd to mount volumes"
-        } else if self.keeps_files && !node.supports(WRITTEN_FILES_CAPABILITY) {
-            "need a newer fleetd for keepFiles"
+            "cannot store volumes"
         } else if self.has_host_path && !node.supports(PRIVILEGED_CAPABILITY) {
             "do not allow its host paths"
         } else if self.needs_nfs && !has_nfs() {

@@ -10,7 +10,6 @@ use crate::{
     State, Time,
     app::environment::Environment,
     builtin::SELF_SIGNED,
-    cluster::format::FormatLevel,
     command::{AcmeChange, AcmeFailed, CertificateChange, Command},
     route::certificates,
     traffic::certificate::Certificate,
@@ -23,9 +22,7 @@ pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) 
     if state.is_paused() || state.acme_certificates().next().is_none() {
         return;
     }
-    if state.format_level() >= FormatLevel::V5
-        && (certificates::next_order(state).is_some() || !certificates::unused(state).is_empty())
-    {
+    if certificates::next_order(state).is_some() || !certificates::unused(state, true).is_empty() {
         let update = Box::new(CertificateChange::UpdateAutomatic);
         draft.commands.push(Command::Certificate(update));
     }

@@ -9,9 +9,8 @@ use super::Draft;
 use crate::{
     State,
     build::{
-        Build, BuildStep, STEP_ATTEMPTS, STEP_DEADLINE,
+        Build, BuildStep, STEP_ATTEMPTS, STEP_DEADLINE, STEPS_PER_NODE,
         image::{BUILDER_CAPABILITY, CONTAINERS_CAPABILITY},
-        steps_per_node,
     },
     cluster::node::{Lease, Node, Role},
     command::Command,
@@ -122,7 +121,7 @@ fn choose_worker(
         return Err(vec![Refusal { nodes: 1, why }]);
     }
     let steps = |node: &Node| running.get(&node.id).map_or(&[][..], Vec::as_slice);
-    let refusal = |node: &Node| refusal_reason(state, node, build, steps(node)).map(Cow::Borrowed);
+    let refusal = |node: &Node| refusal_reason(node, build, steps(node)).map(Cow::Borrowed);
     let score = |node: &Node| Score {
         disk_full: full_disks.contains(&node.id),
         memory_shortage: Requested::on(state, node.id).shortage(node, 2 * UNKNOWN_BYTES),
@@ -133,16 +132,9 @@ fn choose_worker(
     choice::choose(workers(), refusal, score).map(|node| node.id)
 }
 
-fn refusal_reason(
-    state: &State,
-    node: &Node,
-    build: &Build,
-    running: &[&AppName],
-) -> Option<&'static str> {
+fn refusal_reason(node: &Node, build: &Build, running: &[&AppName]) -> Option<&'static str> {
     let limit = match &node.facts {
-        Some(facts) if facts.memory_bytes >= MEMORY_FOR_SEVERAL_STEPS => {
-            steps_per_node(state.format_level())
-        }
+        Some(facts) if facts.memory_bytes >= MEMORY_FOR_SEVERAL_STEPS => STEPS_PER_NODE,
         _ => 1,
     };
     if node.lease != Lease::Ready {

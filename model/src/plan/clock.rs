@@ -3,14 +3,9 @@
 //! Cluster time is the time of log entries and of the leader's automatic decisions (plans). It
 //! advances with the monotonic clock, and jumps only when [`adjustment`] requires it. A step is a
 //! jump that is committed to the log, and also shifts pending deadlines.
-//!
-//! Format level 1 has no command to step the time.
 
 use super::Observations;
-use crate::{
-    State, Time, app::environment::LoadedStatus::Loading, cluster::format::FormatLevel,
-    process::frontend::Desired, scaling::Signals, time::Millis,
-};
+use crate::{State, Time, scaling::Signals, time::Millis};
 
 /// Cluster time is corrected only if it differs from the wall clock by more than this. The value is
 /// well above the error of NTP and the duration of a commit, and well below the heartbeat timeout
@@ -34,33 +29,8 @@ pub fn adjustment(state: &State, now: Time, wall: Option<Time>) -> Option<Adjust
         // timer would be late by the difference.
         return Some(Adjustment::Advance(state.now));
     }
-    let wall = wall.filter(|wall| wall.distance(now) > TOLERANCE)?;
-    if state.format_level() >= FormatLevel::V2 {
-        return Some(Adjustment::Step(wall));
-    }
-    // At level 1 the time cannot go back, and deadlines cannot be shifted, so advance only if no
-    // deadline is pending.
-    (wall > now && !has_deadline(state)).then_some(Adjustment::Advance(wall))
-}
-
-/// Whether cluster time is so far ahead of the wall clock that the format level must be raised to
-/// set it back. That rules out a downgrade, but version 0.1.0 would stall anyway for as long as the
-/// time in the log is ahead of the wall clock.
-#[must_use]
-pub fn needs_level_2(state: &State, now: Time, wall: Time) -> bool {
-    state.format_level() < FormatLevel::V2 && now.since(wall) > Millis::seconds(60)
-}
-
-/// Whether something would fail or be cut short if its timer expired early.
-fn has_deadline(state: &State) -> bool {
-    let mut leaving = state.leaving();
-    leaving.any(|frontend| frontend.desired != Desired::Stop)
-        || state
-            .rollouts
-            .values()
-            .any(|rollout| !rollout.phase.has_ended())
-        || state.loaded.values().any(|loaded| loaded.status == Loading)
-        || state.builds.values().any(|b| b.pending_step().is_some())
+    wall.filter(|wall| wall.distance(now) > TOLERANCE)
+        .map(Adjustment::Step)
 }
 
 /// The cluster time of a follower that has just applied an entry with the time `stamp`. The

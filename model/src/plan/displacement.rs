@@ -9,10 +9,7 @@ use std::{cmp::Reverse, fmt::Display};
 use super::{Draft, withdrawal::shut_down};
 use crate::{
     State,
-    cluster::{
-        format::FormatLevel,
-        node::{Lease, Node},
-    },
+    cluster::node::{Lease, Node},
     data::resource::Resource,
     ids::NodeId,
     manifest::Compute,
@@ -53,7 +50,6 @@ struct Eviction<'a> {
 }
 
 pub(super) fn make_room(state: &State, claim: &Claim<'_>, draft: &mut Draft) -> Option<Room> {
-    (state.format_level() >= FormatLevel::V5).then_some(())?;
     let nodes = state.nodes.values().filter(|it| it.lease == Lease::Ready);
     let options = nodes.filter_map(|it| Some((it.id, eviction(state, claim, it)?)));
     let (node, best) = options.min_by_key(|(node, it)| {

@@ -10,7 +10,7 @@ use imbl::OrdMap;
 use super::BATCH_SIZE;
 use crate::{
     Command, State, Time,
-    cluster::{format::FormatLevel, node::NodeMemory},
+    cluster::node::NodeMemory,
     command::Measurement,
     ids::{FrontendId, NodeId},
     process::health::STABLE_AFTER,
@@ -62,9 +62,6 @@ impl Reports {
     /// Returns the commands that update the stored sizes.
     #[must_use]
     pub fn plan(&self, state: &State, now: Time) -> Vec<Command> {
-        if state.format_level() < FormatLevel::V5 {
-            return Vec::new();
-        }
         let all = Vec::from_iter(
             self.of_nodes(state, now)
                 .chain(self.of_services(state, now)),

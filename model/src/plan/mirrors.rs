@@ -6,13 +6,10 @@ use std::{cell::LazyCell, collections::BTreeMap, ops::Range};
 use super::{Draft, Observations};
 use crate::{
     State, Time,
-    cluster::{
-        format::FormatLevel,
-        node::{Lease, Node},
-    },
+    cluster::node::{Lease, Node},
     command::{Command, MirrorStep, ProtectionChange},
     data::{
-        mirror::{MAX_AGE, MIRROR_CAPABILITY, Mirror, Phase, interval_after},
+        mirror::{MAX_AGE, Mirror, Phase, interval_after},
         moves::Space,
     },
     ids::{EnvironmentKey, VolumeId},
@@ -93,7 +90,7 @@ impl Rounds {
         let is_old = now.since(self.started) > MAX_AGE;
         // A silent node may have stopped writing when the mirror was still current.
         (it.source_node(state)?.lease == Lease::Ready).then_some(())?;
-        let is_v5 = state.format_level() >= FormatLevel::V5;
+
         let patience = Millis(BROKEN_AFTER.0 << (2 * it.former_nodes.len()));
         let reason = match (it.phase, &self.failure) {
             (Phase::Filling | Phase::Behind, None) if self.is_quick && !is_old => {
@@ -111,11 +108,11 @@ impl Rounds {
             (Phase::Current, _) if it.is_unconfirmed => {
                 return (self.completed > 0).then_some(MirrorStep::Copied);
             }
-            (Phase::Current, _) if is_v5 && self.completed == 0 => {
+            (Phase::Current, _) if self.completed == 0 => {
                 return (now.since(self.started) >= CONFIRM_WITHIN)
                     .then_some(MirrorStep::Unconfirmed);
             }
-            (Phase::Filling | Phase::Behind, Some((_, span))) if is_v5 && !it.is_broken => {
+            (Phase::Filling | Phase::Behind, Some((_, span))) if !it.is_broken => {
                 return (span.end.since(self.copy_fails_since?) >= patience)
                     .then_some(MirrorStep::Broken);
             }
@@ -175,11 +172,8 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
         let is_due = group.volumes.iter().all(|it| {
             !it.is_growing() && state.wants_mirror(it) && state.mirror_of(it.id).is_none()
         });
-        (is_due
-            && source.lease == Lease::Ready
-            && source.supports(MIRROR_CAPABILITY)
-            && !awaits_base(state, &group, draft))
-        .then_some(())?;
+        (is_due && source.lease == Lease::Ready && !awaits_base(state, &group, draft))
+            .then_some(())?;
         Some(ProtectionChange::BeginMirror {
             volume: volume.id,
             node: group.choose_mirror(state, None, &space).ok()?.id,
@@ -257,9 +251,7 @@ fn step(
         .filter_map(|it| state.volumes.get(&it.source))
         .filter(|it| state.wants_mirror(it))
         .peekable();
-    let can_retire = state.format_level() >= FormatLevel::V5
-        && fenced_since.is_none()
-        && wanted.peek().is_some();
+    let can_retire = fenced_since.is_none() && wanted.peek().is_some();
     let give_up = |successor| match can_retire {
         true => MirrorStep::Retire { successor },
         false => MirrorStep::Discard,
@@ -299,8 +291,7 @@ fn step(
         Lease::Lost => draft.has_come(node.lease_since.plus(REPLACE_LOST_AFTER)),
         Lease::Ready if node.quarantined_until() <= Some(draft.now) => {
             it.is_broken
-                || (has_turn || node.draining)
-                    && group.mirror_refusal(node, &Space::default()).is_some()
+                || (has_turn || node.draining) && group.refusal(node, &Space::default()).is_some()
         }
         _ => false,
     };

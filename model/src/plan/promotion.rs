@@ -13,7 +13,7 @@ use crate::{
     State, Time,
     app::environment::{Loaded, Slot},
     app::rollout::{Phase, Rollout},
-    cluster::{format::FormatLevel, node::Lease},
+    cluster::node::Lease,
     command::Advance,
     command::CanaryStep,
     ids::{LoadedKey, ServiceName},
@@ -185,11 +185,12 @@ fn on_bad_node(state: &State, loaded: &Loaded) -> Option<String> {
 
 /// Says what a release lacks if no step is possible, and nothing that could free room is under way.
 fn lasting_shortage(state: &State, key: &LoadedKey, draft: &mut Draft) -> Option<String> {
-    (state.format_level() >= FormatLevel::V5
-        && draft.cramped.contains(&key.environment)
-        && draft.placements.is_empty()
-        && draft.steps.is_empty())
-    .then_some(())?;
+    if !draft.cramped.contains(&key.environment)
+        || !draft.placements.is_empty()
+        || !draft.steps.is_empty()
+    {
+        return None;
+    }
     let mut own = draft
         .waiting
         .iter()

@@ -5,7 +5,6 @@ use super::{Draft, Observations};
 use crate::{
     State, Time,
     cluster::{
-        format::FormatLevel,
         node::{Lease, Node, Role, Vote},
         shutdown::Phase,
     },
@@ -32,7 +31,7 @@ impl Observations {
 /// Whether the cluster records the shutdown of a worker. A single worker has nowhere to hand over to.
 #[must_use]
 pub fn are_recorded(state: &State) -> bool {
-    state.format_level() >= FormatLevel::V5 && state.nodes_with(Role::Worker).nth(1).is_some()
+    state.nodes_with(Role::Worker).nth(1).is_some()
 }
 
 pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft) {

@@ -18,13 +18,11 @@ use std::{
 use fleet_wire::{Wire, with};
 
 pub use self::build::{BuildCommand, BuildOrder, ImageInput, ImageOrder, RegistryAccess};
-pub use self::check::{CheckKind, HealthCheck, HomePage, RepeatedCheck, TLS_CHECKS_CAPABILITY};
-pub use self::mount::{
-    CONTAINER_OPTIONS_CAPABILITY, Mount, MountSource, PRIVILEGED_CAPABILITY, VOLUMES_CAPABILITY,
-};
+pub use self::check::{CheckKind, HealthCheck, HomePage, RepeatedCheck};
+pub use self::mount::{Mount, MountSource, PRIVILEGED_CAPABILITY, VOLUMES_CAPABILITY};
 pub use self::network::{
-    Destination, FixedPort, Link, LocalVariable, MAX_DESTINATIONS, PORTS_CAPABILITY,
-    ProcessVariables, Target, neighbors,
+    Destination, FixedPort, Link, LocalVariable, MAX_DESTINATIONS, ProcessVariables, Target,
+    neighbors,
 };
 use crate::{
     Cause, Time,

@@ -9,7 +9,6 @@ use fleet_wire::Wire;
 
 use crate::{
     Cause, CauseKind, Time,
-    cluster::format::FormatLevel,
     ids::{FrontendId, LoadedKey, NodeId, ServiceName},
     manifest::Service,
     port::{NodePorts, TransportPort},
@@ -51,7 +50,7 @@ pub struct Frontend {
     /// Log index of the last change. A planner command that is based on an older one is rejected.
     #[wire(11)]
     pub revision: u64,
-    /// It stops only to save capacity, so it gets [`LONG_GRACE`]. From format level 4.
+    /// It stops only to save capacity, so it gets [`LONG_GRACE`].
     #[wire(12)]
     pub has_long_grace: bool,
 }
@@ -95,10 +94,10 @@ pub struct Observed {
     /// stopped until every ingress has confirmed that.
     #[wire(7)]
     pub served: bool,
-    /// When its worker last started it again in place, as after a reboot. From format level 3.
+    /// When its worker last started it again in place, as after a reboot.
     #[wire(8)]
     pub restarted_at: Option<Time>,
-    /// `None` unless it is a container in its own network. From format level 4.
+    /// `None` unless it is a container in its own network.
     #[wire(9)]
     pub listens: Option<ListeningPorts>,
 }
@@ -132,17 +131,9 @@ impl Observed {
     }
 
     /// Returns `restarted_at` after a report with `pid`. A new pid means a new process.
-    pub(crate) fn restart_time(
-        &self,
-        pid: Option<u32>,
-        now: Time,
-        level: FormatLevel,
-    ) -> Option<Time> {
+    pub(crate) fn restart_time(&self, pid: Option<u32>, now: Time) -> Option<Time> {
         let is_new = self.pid.zip(pid).is_some_and(|(old, new)| old != new);
-        match is_new && level >= FormatLevel::V3 {
-            true => Some(now),
-            false => self.restarted_at,
-        }
+        if is_new { Some(now) } else { self.restarted_at }
     }
 }
 
@@ -278,11 +269,9 @@ impl Frontend {
 
     /// Returns whether it can be in the route table at all, and if so, whether it is [`Self::routable`].
     /// An unhealthy one gets requests only if no other can.
-    pub(crate) fn routing(&self, level: FormatLevel) -> Option<bool> {
-        let is_last_resort = level >= FormatLevel::V5
-            && self.holds_slot()
-            && self.observed.phase == Phase::Unhealthy
-            && self.has_address();
+    pub(crate) fn routing(&self) -> Option<bool> {
+        let is_last_resort =
+            self.holds_slot() && self.observed.phase == Phase::Unhealthy && self.has_address();
         (self.routable() || is_last_resort).then_some(!is_last_resort)
     }
 

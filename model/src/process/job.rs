@@ -17,9 +17,6 @@ use crate::{
     time::Millis,
 };
 
-/// The capability of workers that can run jobs. Older workers would treat a job as a frontend.
-pub const JOBS_CAPABILITY: &str = "jobs";
-
 /// Limits on jobs that have not ended.
 pub const MAX_ACTIVE_PER_ENVIRONMENT: usize = 200;
 pub const MAX_ACTIVE: usize = 2_000;

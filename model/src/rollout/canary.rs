@@ -9,9 +9,9 @@ use crate::{
         environment::Loaded,
         rollout::{Canary, Phase, Rollout},
     },
-    cluster::format::FormatLevel,
     ids::{LoadedKey, ServiceName},
     placement,
+    state::replay::Old,
 };
 
 /// Returns the services that run in both releases: those with a port, and what they depend on.
@@ -92,7 +92,7 @@ pub(crate) fn step(state: &State, rollout: &Rollout) -> Option<Vec<Change>> {
                 .saturating_sub(old_count)
                 .clamp(needed(canary, target), target);
             let mut kept = maximum - new_count;
-            if state.format_level() >= FormatLevel::V5 {
+            if !state.replays(Old::ROLLOUTS_IGNORE_CAPACITY) {
                 // In a full cluster, the old release gives up the room for the share of the new one.
                 let running = |key| state.group(key, service).map_or(0, |it| it.live());
                 let missing = needed(canary, target).saturating_sub(running(&incoming));

@@ -29,12 +29,12 @@ use crate::{
     State, Time,
     app::environment::Loaded,
     app::rollout::{Phase, Rollout},
-    cluster::format::FormatLevel,
     ids::{LoadedKey, ServiceName},
     manifest::Deployment,
     placement,
     rollout::standby,
     state::Group,
+    state::replay::Old,
 };
 
 /// A new count for a service of one of the two releases.
@@ -272,7 +272,7 @@ impl<'a> Direction<'a> {
     /// Returns how many frontends do not count against the maximum. A user who has lowered that
     /// has a reason, such as a limit of database connections.
     fn slow_to_stop(&self, state: &State, service: &ServiceName) -> u32 {
-        if state.format_level() < FormatLevel::V4
+        if state.replays(Old::NO_SLOW_STOPS)
             || self.deployment(service).maximum < Deployment::default().maximum
         {
             return 0;
@@ -292,7 +292,7 @@ impl<'a> Direction<'a> {
         let is_worker = |key| state.accepts_connections(key, service) == Some(false);
         self.reverting
             && self.to.loaded.is_some()
-            && state.format_level() >= FormatLevel::V4
+            && !state.replays(Old::ONE_KIND_OF_SERVICE)
             && self.from.key.as_ref().is_some_and(is_worker)
     }
 

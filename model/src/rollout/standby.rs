@@ -11,10 +11,10 @@ use crate::{
     State,
     app::environment::Loaded,
     app::rollout::{Phase, RollingUpdate, Rollout},
-    cluster::format::FormatLevel,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     placement,
     state::Group,
+    state::replay::Old,
 };
 
 /// Returns [`RollingUpdate::standby`] for a new promotion: the services whose old frontends stay on
@@ -32,7 +32,7 @@ pub(crate) fn services(
     };
     // The old frontends of the public services need them after a rollback.
     let is_internal_server = |name| {
-        state.format_level() >= FormatLevel::V4
+        !state.replays(Old::ONE_KIND_OF_SERVICE)
             && !placement::stops_first(state, &key, name)
             && state.accepts_connections(&key, name) == Some(true)
     };

@@ -1,6 +1,6 @@
 //! Which certificate serves a generated host, and which hosts need one of their own.
 //!
-//! From format level 5, a generated host outside previews gets a certificate like an added domain.
+//! A generated host outside previews gets a certificate like an added domain.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -9,7 +9,6 @@ use crate::{
     State,
     app::environment::Environment,
     builtin::SELF_SIGNED,
-    cluster::format::FormatLevel,
     ids::{EnvironmentKey, ServiceName},
     manifest::{Service, check},
     time::Millis,
@@ -36,7 +35,7 @@ pub enum Status<'a> {
 pub fn status<'a>(state: &'a State, environment: &Environment, host: &str) -> Option<Status<'a>> {
     let (service, _) = host.split_once('.')?;
     let is_generated = endpoint(state, environment, &ServiceName::parse(service).ok()?) == host;
-    if !is_generated || !wants_https(state, environment) || check::domain(host).is_err() {
+    if !is_generated || !wants_https(environment) || check::domain(host).is_err() {
         return None;
     }
     if state.certificate_for_host(host).is_some() {
@@ -96,7 +95,7 @@ pub fn environments_of<'a>(
 /// Returns the generated hosts that can have a certificate of their own, also with the former names
 /// of the app and the cluster.
 pub(crate) fn generated_hosts(state: &State, environment: &Environment) -> BTreeSet<String> {
-    if !is_included(state, environment) {
+    if !is_included(environment) {
         return BTreeSet::new();
     }
     let suffixes = state.host_suffixes(&environment.key);
@@ -118,7 +117,7 @@ pub(crate) fn uncovered(state: &State) -> impl Iterator<Item = (&EnvironmentKey,
     let names = BTreeSet::from_iter(names);
     let environments = state.environments.values();
     let hosts = environments
-        .filter(|it| wants_https(state, it) && !it.destroying)
+        .filter(|it| wants_https(it) && !it.destroying)
         .flat_map(move |environment| {
             loaded_services(state, environment).filter_map(move |(name, service)| {
                 let host = endpoint(state, environment, name);
@@ -143,8 +142,7 @@ pub(crate) fn next_order(state: &State) -> Option<(String, &AcmeState)> {
 /// ingresses, so a private cluster gets no orders that can only fail.
 pub(crate) fn authority(state: &State) -> Option<&AcmeState> {
     let proven = state.acme_certificates().filter(|(it, managed)| {
-        state.format >= FormatLevel::V5
-            && it.issued_by_acme().is_some()
+        it.issued_by_acme().is_some()
             && managed.method != Method::Dns
             && !managed.is_trial()
             && (managed.domains.iter()).any(|it| state.is_under_cluster_domain(it))
@@ -162,13 +160,14 @@ fn has_room(state: &State, authority: &AcmeState) -> bool {
 }
 
 /// Returns the automatic certificates that no host needs, and whose renewals would fail.
-pub(crate) fn unused(state: &State) -> Vec<Arc<str>> {
+/// `has_generated` is whether generated hosts count.
+pub(crate) fn unused(state: &State, has_generated: bool) -> Vec<Arc<str>> {
     let automatic = Vec::from_iter(state.acme_certificates().filter(|(_, it)| it.automatic));
     if automatic.is_empty() {
         return Vec::new();
     }
     let added = state.added_domains().map(|(_, it, _)| it.host.clone());
-    let environments = state.environments.values();
+    let environments = state.environments.values().filter(|_| has_generated);
     let hosts = added.chain(environments.flat_map(|it| generated_hosts(state, it)));
     let needed = BTreeSet::from_iter(hosts.flat_map(|it| [wildcard_of(&it), it]));
     let unused = automatic.into_iter().filter(|(it, managed)| {
@@ -179,7 +178,7 @@ pub(crate) fn unused(state: &State) -> Vec<Arc<str>> {
             // It still counts towards the weekly limit, and a new environment of that name needs no order.
             Some(_) => {
                 is_needed
-                    || state.format >= FormatLevel::V5
+                    || has_generated
                         && age(state, it) < WEEK
                         && domains.any(|it| state.is_under_cluster_domain(it))
             }
@@ -201,12 +200,12 @@ pub(crate) fn has_upload(state: &State, host: &str) -> bool {
 }
 
 /// Previews are too many for the limits of an authority, and have a wildcard instead.
-fn is_included(state: &State, environment: &Environment) -> bool {
-    state.format >= FormatLevel::V5 && environment.preview.is_none()
+fn is_included(environment: &Environment) -> bool {
+    environment.preview.is_none()
 }
 
-fn wants_https(state: &State, environment: &Environment) -> bool {
-    is_included(state, environment) && environment.settings.redirect
+fn wants_https(environment: &Environment) -> bool {
+    is_included(environment) && environment.settings.redirect
 }
 
 /// It includes releases that are not active yet, so that an order runs during the first deploy.

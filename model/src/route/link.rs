@@ -9,7 +9,7 @@ use crate::{
     build::Build,
     data::resource::Resource,
     ids::{EnvironmentKey, LoadedKey, NodeId, ServiceName},
-    manifest::{Endpoint, MAX_RESOURCES, Service, Variables},
+    manifest::{Endpoint, Service},
     port::TransportPort,
     process::{
         assignment::{
@@ -18,15 +18,11 @@ use crate::{
         frontend::{Frontend, Phase},
         replication::{Member, Mode},
     },
-    rejection::{Code, Rejection},
     rollout::canary,
     rollout::standby,
     rules::allow::{self, Export, Import},
     state::dependencies::Dependencies,
 };
-
-/// The maximum number of links of one container. Each is a listening socket of its keeper.
-const MAX_LINKS: usize = MAX_DESTINATIONS + MAX_RESOURCES;
 
 /// The maximum number of frontends of a service to which the processes of one node connect. It
 /// bounds the size of an assignment, and the number of nodes that must be updated when one frontend
@@ -104,10 +100,7 @@ impl LinkGroup {
         {
             add_former_hosts(state, hosts);
         }
-        if !state.is_private() {
-            let links = result.destinations.iter().flat_map(Destination::links);
-            result.links.extend(links.take(MAX_LINKS));
-        }
+
         result
     }
 
@@ -323,8 +316,7 @@ fn of_primary(resource: &Resource, hosts: Vec<String>, is_open: bool) -> Destina
     }
 }
 
-/// Returns the host names of a service or resource in its own release. They must not change,
-/// because a running keeper of version 0.2.0 identifies a link by the whole list.
+/// Returns the host names of a service or resource in its own release.
 fn hosts(state: &State, environment: &EnvironmentKey, endpoint: &Endpoint) -> Vec<String> {
     let short = Some(endpoint.label()).filter(|host| host != "localhost");
     let qualified = allow::app_host(state, &environment.app, endpoint);
@@ -361,10 +353,10 @@ pub fn variables(
         let Some((scheme, port)) = services.get(name).and_then(Service::link_port) else {
             continue;
         };
-        // Outside containers, a default in the manifest also counts as set, as in `check_links`.
+        // Outside containers, a default in the manifest also counts as set.
         if by_name && !release.variables.contains_key(variable.as_str()) {
             all.set(variable, format!("{scheme}://{name}:{}", port.number));
-        } else if state.is_private() && !all.text.contains_key(&variable) {
+        } else if !all.text.contains_key(&variable) {
             let hosts = hosts(state, release.environment, &Endpoint::Service(name.clone()));
             if let Some(destination) = hosts.into_iter().next() {
                 let parts = vec![format!("{scheme}://127.0.0.1:"), String::new()];
@@ -380,40 +372,8 @@ pub fn variables(
         }
     }
     release.set_variables(state, service, by_name, &mut all);
-    derived::fill_in(state, build, service, release, &mut all);
+    derived::fill_in(build, service, release, &mut all);
     all
-}
-
-/// Until the cluster is private, rejects the manifest key `links` for a service that uses the node's
-/// network, unless `<SERVICE>_URL` is set explicitly for each linked service. The ports of frontends
-/// change, so there is no address that such a process could keep.
-pub(crate) fn check_links(
-    state: &State,
-    build: &Build,
-    release_variables: &Variables,
-) -> Result<(), Rejection> {
-    for (name, service) in &build.manifest.services {
-        if state.is_private() || service.links.is_empty() || build.has_own_network(name) {
-            continue;
-        }
-        let variables = build.manifest.variables_of(name, release_variables);
-        let mut links = service.link_variables();
-        if let Some((target, variable)) = links.find(|(_, v)| !variables.contains_key(v)) {
-            let kind = match service.agent {
-                true => "an agent",
-                false => "a plain process",
-            };
-            let message = format!(
-                "service {name} links to {target}, but {kind} uses the node's network, where \
-                 services have no names"
-            );
-            return Err(Rejection::new(Code::Unsupported, message).hint(format!(
-                "change over to the private network (fleet cluster upgrade --finish), or set the \
-                 public URL of {target} (fleet env set {variable}=URL)"
-            )));
-        }
-    }
-    Ok(())
 }
 
 fn aliases(release: Dependencies<'_>, service: &ServiceName) -> BTreeSet<String> {

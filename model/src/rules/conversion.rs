@@ -48,7 +48,7 @@ pub fn plan(state: &State, key: &ResourceKey) -> Result<Conversion, Rejection> {
     let (_, mut definition) = server.declaration(state, &key.name)?;
     definition.former_service = Some(Box::new(server.former_service(volume)?));
     definition.durable = definition.can_replicate()
-        && state.is_private()
+        && !state.replays_open_network()
         && state.nodes_with(Role::Worker).count() > 1;
 
     let resources = || state.visible_resources(environment);

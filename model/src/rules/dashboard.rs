@@ -1,9 +1,6 @@
 //! Where the dashboard is, and which clients reach it.
 
-use crate::{
-    State, builtin::SELF_SIGNED, cluster::format::FormatLevel, network::Network,
-    traffic::certificate::Certificate,
-};
+use crate::{State, builtin::SELF_SIGNED, network::Network, traffic::certificate::Certificate};
 
 #[must_use]
 pub fn host(domain: &str) -> String {
@@ -16,7 +13,7 @@ pub fn host(domain: &str) -> String {
 pub fn networks(state: &State) -> Vec<Network> {
     match &state.team.dashboard {
         Some(settings) => settings.networks.clone(),
-        None if state.format < FormatLevel::V3 || state.was_upgraded() => Vec::new(),
+        None if state.was_upgraded() => Vec::new(),
         None => ["0.0.0.0/0", "::/0"]
             .iter()
             .flat_map(|it| it.parse())

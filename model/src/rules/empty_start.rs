@@ -7,13 +7,13 @@ use crate::{
     Rejection, State,
     app::environment::Loaded,
     app::release::Release,
-    cluster::format::FormatLevel,
     data::resource::{Definition, Resource, engine::Engine},
     data::snapshot::SourceKind,
     data::volume::{Kind, SHARED_DIRECTORY},
     ids::{EnvironmentKey, ResourceName, ServiceName},
     manifest::{Manifest, Variables},
     rejection::Code,
+    state::replay::Old,
 };
 
 /// The maximum number of resources and volumes that one rejection names.
@@ -53,13 +53,13 @@ pub(crate) fn check(state: &State, key: &EnvironmentKey, loaded: &Loaded) -> Res
             chosen.push(candidate);
         }
     }
-    match chosen.is_empty() {
-        true if state.format_level() >= FormatLevel::V4 => {
-            across_kinds(state, key, &before, loaded)
-        }
-        true => Ok(()),
-        false => Err(rejection(key, loaded, &chosen)),
+    if !chosen.is_empty() {
+        return Err(rejection(key, loaded, &chosen));
     }
+    if state.replays(Old::EMPTY_STARTS_ACROSS_KINDS) {
+        return Ok(());
+    }
+    across_kinds(state, key, &before, loaded)
 }
 
 /// Returns the releases whose data counts as being in use: the active one, or else the one that was

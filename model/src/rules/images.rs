@@ -16,10 +16,9 @@ use crate::{
     build::image::{
         BUILDER_CAPABILITY, BuildImage, CONTAINERS_CAPABILITY, Dockerfile, Image, ImageSource,
     },
-    cluster::format::FormatLevel,
     cluster::node::{Node, Role},
     ids::{EnvironmentKey, ServiceName},
-    manifest::{Build, Manifest, RuntimeOptions, Service, interpolated, variable_names_in},
+    manifest::{Build, Manifest, Service, interpolated, variable_names_in},
     process::assignment::PRIVILEGED_CAPABILITY,
     rejection::Code,
 };
@@ -92,31 +91,7 @@ pub fn select(state: &State, input: &BuildInput<'_>) -> Selection {
     selector.check_images();
     selector.check_public_variables();
     selector.check_privileged();
-    let mut selection = selector.selection;
-    if state.format_level() == FormatLevel::V1 && selection.images.is_empty() {
-        omit_unused_options(&mut selection.manifest);
-    }
-    selection
-}
-
-/// Removes the options that plain processes do not use, so that the build can be stored at format
-/// level 1. Plain processes use only `streams_requests`, `cache`, `tls`, mounts and the directory, which is
-/// omitted if it is the root of the source.
-fn omit_unused_options(manifest: &mut Manifest) {
-    for service in manifest.services.values_mut() {
-        let directory = service.runtime.directory.take();
-        service.runtime = RuntimeOptions {
-            directory: directory.filter(|path| !path.is_empty()),
-            streams_requests: service.runtime.streams_requests,
-            mounts: std::mem::take(&mut service.runtime.mounts),
-            volume_sizes: std::mem::take(&mut service.runtime.volume_sizes),
-            tls: service.runtime.tls,
-            cache: service.runtime.cache,
-            lifetime: std::mem::take(&mut service.runtime.lifetime),
-            container: std::mem::take(&mut service.runtime.container),
-            ..RuntimeOptions::default()
-        };
-    }
+    selector.selection
 }
 
 /// A path relative to the root of the source, without `.` and `..`; the root itself is empty.

@@ -73,16 +73,7 @@ pub fn obstacle(state: &State, it: &Move, now: Time) -> Option<String> {
     if state.is_rolling(&it.environment) && !is_draining {
         return Some(format!("the deploy to end, for at most {MAX_DELAY}"));
     }
-    if let Some(frontend) = it
-        .resource
-        .as_ref()
-        .and(state.address_user_in(&it.environment))
-    {
-        let name = frontend.name();
-        return Some(format!(
-            "{name} to restart in the private network, for at most {MAX_DELAY}"
-        ));
-    }
+
     let job = it.jobs(state).next()?;
     Some(format!(
         "job {} to end, for at most {MAX_DELAY}",

@@ -14,21 +14,6 @@ use crate::{
     manifest::{Endpoint, Manifest, Variables},
 };
 
-/// Describes what would stop working if the cluster became private, each with its remedy.
-#[must_use]
-pub fn obstacles(state: &State) -> Vec<String> {
-    let releases = state.loaded.iter();
-    let running = releases.filter(|(_, it)| !state.is_private() && it.status.wants_frontends());
-    let all = running.flat_map(|(key, loaded)| {
-        copied_addresses(
-            state,
-            &key.environment,
-            &received(&loaded.manifest, &loaded.variables),
-        )
-    });
-    Vec::from_iter(all.collect::<BTreeSet<_>>())
-}
-
 /// Returns the names and values that any service receives from the user.
 pub(super) fn received(manifest: &Manifest, variables: &Variables) -> BTreeSet<(String, String)> {
     let of_services = manifest

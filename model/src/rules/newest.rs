@@ -4,7 +4,6 @@ use std::fmt;
 
 use crate::{
     State, Time,
-    cluster::format::FormatLevel,
     data::{
         kept::KeptVolume,
         mirror::Phase,
@@ -144,28 +143,21 @@ impl Newest<'_> {
 
     /// Returns the arguments of `fleet` that bring it back, without the app and the environment.
     #[must_use]
-    pub fn command(&self, state: &State, source: &SourceName) -> String {
+    pub fn command(&self, source: &SourceName) -> String {
         let name = &source.name;
         match &self.origin {
             Origin::Standby(_) => format!("resources switchover {name} --force"),
             Origin::Mirror => "status".to_owned(),
             Origin::Kept(kept) => format!("kept restore {}", kept.volume.id),
-            Origin::Archive(..) if state.format_level() < FormatLevel::V4 => {
-                format!("snapshot restore --lost --at latest --only {name}")
-            }
+
             Origin::Archive(..) | Origin::Snapshot(_) => "snapshot restore --lost".to_owned(),
         }
     }
 
-    pub(crate) fn advice(
-        &self,
-        state: &State,
-        key: &EnvironmentKey,
-        source: &SourceName,
-    ) -> String {
+    pub(crate) fn advice(&self, key: &EnvironmentKey, source: &SourceName) -> String {
         format!(
             "use {self}: `fleet {} {}`",
-            self.command(state, source),
+            self.command(source),
             key.flags()
         )
     }
@@ -209,7 +201,7 @@ impl Resource {
             true => "",
             false => "it starts again when the machine with that disk joins; ",
         };
-        let restore = of(state, key, &source).map(|it| it.advice(state, key, &source));
+        let restore = of(state, key, &source).map(|it| it.advice(key, &source));
         if restore.is_none() && returning_snapshot(state, key, &source).is_some() {
             return Some(format!(
                 "{join}no control node has its snapshots; `fleet snapshot list {target}` shows when one is back from the bucket"

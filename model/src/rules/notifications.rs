@@ -9,7 +9,7 @@ mod table;
 use self::table::{Effect, Row};
 use crate::{
     State, Time,
-    cluster::{event::Event, format::FormatLevel},
+    cluster::event::Event,
     team::Scope,
     team::channel::{Channel, OpenProblem, Progress, Topic},
     team::problem::{Key, MERGE_WINDOW, ProblemKind},
@@ -68,9 +68,6 @@ pub fn next(
 
 /// Whether the list of problems, or an earlier event, reports the same.
 fn is_redundant(state: &State, channel: &Channel, event: &Event) -> bool {
-    if state.format_level() < FormatLevel::V4 {
-        return false;
-    }
     if event.type_name != "resource.failed_over" {
         return ProblemKind::ALL
             .iter()

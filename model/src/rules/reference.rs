@@ -5,7 +5,6 @@
 //! name of a loaded release: its git name, with a suffix if the environment already used that name
 //! (`8ef9d2f-2`). Messages also call a build a release, as `fleet release` does.
 //!
-//! At format level 1, names must be resolved exactly as in fleet 0.1.0.
 
 use std::cmp::Reverse;
 
@@ -15,10 +14,10 @@ use crate::{
     app::release::Release,
     build::{Build, BuildStatus},
     cause,
-    cluster::format::FormatLevel,
     data::sql_script::SqlScript,
     ids::{AppName, BuildId, EnvironmentKey, LoadedKey, ReleaseId},
     rejection::Code,
+    state::replay::Old,
 };
 
 /// Returns an environment, or a rejection that suggests similar names.
@@ -129,7 +128,7 @@ pub fn loaded(
         .collect();
     let not_unloading =
         |(_, loaded): &(&LoadedKey, &Loaded)| loaded.status != LoadedStatus::Unloading;
-    if state.has_format_level_2() && matching.iter().any(not_unloading) {
+    if !state.replays(Old::NEWEST_MATCH_WINS) && matching.iter().any(not_unloading) {
         matching.retain(not_unloading);
     }
     // If `8ef9d2f` and `8ef9d2f-2` are both loaded, the bare name is ambiguous. Only a name with a
@@ -158,7 +157,9 @@ fn find_by_suffixed_name(
     reference: &str,
 ) -> Option<ReleaseId> {
     let has_suffix = |l: &Loaded| state.builds.get(&l.build).is_some_and(|b| b.name != l.name);
-    let mut loaded = state.loaded_in(key).filter(|_| state.has_format_level_2());
+    let mut loaded = state
+        .loaded_in(key)
+        .filter(|_| !state.replays(Old::NEWEST_MATCH_WINS));
     let found = loaded.find(|(_, loaded)| loaded.name == reference && has_suffix(loaded));
     found.map(|(key, _)| key.release.clone())
 }
@@ -217,7 +218,7 @@ pub fn loadable<'a>(
     Ok(Loadable::Build(build))
 }
 
-/// As [`build`]. From format level 5, if that build has other values of another environment, a
+/// As [`build`]. If that build has other values of another environment, a
 /// build of the same commit with the values of `environment` takes precedence.
 pub fn build_for<'a>(
     state: &'a State,
@@ -234,7 +235,7 @@ pub fn build_for<'a>(
         true => it.outdated_variables(&environment.variables).is_empty(),
         false => it.has_only_values_of(&environment.variables),
     };
-    if state.format_level() < FormatLevel::V5
+    if state.replays(Old::BUILDS_IGNORE_ENVIRONMENTS)
         || found.id.as_str() == reference
         || is_own(found)
         || fits(found)
@@ -301,15 +302,14 @@ pub fn release(
     }
 }
 
-/// Returns the only release of a build in an environment, and rejects several as ambiguous. At
-/// format level 1, returns the newest one instead.
+/// Returns the only release of a build in an environment, and rejects several as ambiguous.
 fn only_release_of(
     state: &State,
     key: &EnvironmentKey,
     build: &Build,
     reference: &str,
 ) -> Result<ReleaseId, Rejection> {
-    let by_name = state.has_format_level_2() && build.id.as_str() != reference;
+    let by_name = !state.replays(Old::NEWEST_MATCH_WINS) && build.id.as_str() != reference;
     let is_requested_build = |id: &BuildId| {
         *id == build.id || by_name && state.builds.get(id).is_some_and(|b| b.name == build.name)
     };
@@ -328,7 +328,7 @@ fn only_release_of(
             build.name,
             key.flags()
         ))),
-        [newest, others @ ..] if others.is_empty() || !state.has_format_level_2() => {
+        [newest, others @ ..] if others.is_empty() || state.replays(Old::NEWEST_MATCH_WINS) => {
             Ok(newest.id.clone())
         }
         several => {
@@ -371,8 +371,8 @@ pub fn build<'a>(
                 || is_longer_hash(state, reference, &b.name)
         })
         .collect();
-    // At format level 1, as in 0.1.0, a newer build that matches by prefix beats a whole name.
-    if state.has_format_level_2() && matching.iter().any(|b| b.name == reference) {
+
+    if !state.replays(Old::NEWEST_MATCH_WINS) && matching.iter().any(|b| b.name == reference) {
         matching.retain(|b| b.name == reference);
     }
     let mut names: Vec<&str> = matching.iter().map(|b| b.name.as_str()).collect();
@@ -407,7 +407,7 @@ pub fn build<'a>(
         })
 }
 
-/// As [`build`], but from format level 2 on, a commit that was built more than once is ambiguous.
+/// As [`build`], but a commit that was built more than once is ambiguous.
 pub fn only_build<'a>(
     state: &'a State,
     app: &'a AppName,
@@ -416,7 +416,10 @@ pub fn only_build<'a>(
     let found = build(state, app, reference)?;
     let mut same_name = state.builds_newest_first(app);
     same_name.retain(|other| other.name == found.name);
-    if same_name.len() == 1 || found.id.as_str() == reference || !state.has_format_level_2() {
+    if same_name.len() == 1
+        || found.id.as_str() == reference
+        || state.replays(Old::NEWEST_MATCH_WINS)
+    {
         return Ok(found);
     }
     let message = format!("{reference:?} was built {} times", same_name.len());
@@ -462,7 +465,7 @@ fn without_suffix(name: &str) -> &str {
 /// Whether `reference` is a commit hash that Git abbreviates to `name`, which has at least 7 digits.
 #[must_use]
 pub fn is_longer_hash(state: &State, reference: &str, name: &str) -> bool {
-    state.format_level() >= FormatLevel::V3
+    !state.replays(Old::FEWER_NAMES_OF_BUILDS)
         && (7..reference.len()).contains(&name.len())
         && is_hex(reference)
         && reference.starts_with(name)

@@ -6,7 +6,6 @@ use fleet_wire::Wire;
 
 use crate::{
     Rejection, State, Time,
-    cluster::format::FormatLevel,
     data::{
         resource::archive::Moment,
         restore::{Input, Item},
@@ -15,6 +14,7 @@ use crate::{
     ids::{EnvironmentKey, NodeId, SnapshotName},
     rejection::Code,
     rules::{archives, conversion, coverage::Saved, newest, reference},
+    state::replay::Old,
 };
 
 /// What a user wants to restore.
@@ -171,10 +171,6 @@ pub fn lost_node_warnings(
     selection: &Selection,
     now: Time,
 ) -> Vec<String> {
-    let fate = match state.keeps_deleted_data() {
-        true => "are kept when it returns, but are not merged",
-        false => "are deleted when it returns",
-    };
     let warning = |id| {
         let (node, expected) = (state.nodes.get(&id)?, state.expected_back(id)?);
         let (name, lost_for) = (&node.name, now.since(node.lease_since).rounded());
@@ -184,7 +180,7 @@ pub fn lost_node_warnings(
         };
         Some(format!(
             "switch node {name} off first: if it is only cut off, it still accepts writes; all its \
-             later writes {fate}{patience}"
+             later writes are kept when it returns, but are not merged{patience}"
         ))
     };
     let nodes = replaced_nodes(state, key, selection);
@@ -211,12 +207,7 @@ fn newer_data_warning(state: &State, key: &EnvironmentKey, item: &Item) -> Optio
     let is_used = newest
         .item(source.clone())
         .is_some_and(|it| it.input == item.input);
-    (!is_used).then(|| {
-        format!(
-            "for newer data of {source}, {}",
-            newest.advice(state, key, source)
-        )
-    })
+    (!is_used).then(|| format!("for newer data of {source}, {}", newest.advice(key, source)))
 }
 
 /// Returns a warning if a restore would load data from an initial snapshot. The user may take that
@@ -258,7 +249,7 @@ fn default_items(
         if !filter.matches(&name) {
             continue;
         }
-        if !is_lost || state.format_level() < FormatLevel::V4 {
+        if !is_lost || state.replays(Old::RESTORES_ONLY_SNAPSHOTS) {
             items.extend(
                 state
                     .last_good_snapshot(key, &name)
@@ -269,7 +260,7 @@ fn default_items(
                 let message = format!("{name} has newer data than a restore would load");
                 Rejection::new(Code::InUse, message).hint(format!(
                     "first {}; for older data, name a snapshot",
-                    newest.advice(state, key, &name)
+                    newest.advice(key, &name)
                 ))
             })?;
             archives::check_architecture(state, &item)?;

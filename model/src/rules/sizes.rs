@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use crate::{
     Rejection, State,
     app::environment::Loaded,
-    cluster::format::FormatLevel,
     data::volume::{
         Kind, Volume,
         size::{Report, Size},
@@ -73,7 +72,7 @@ pub(crate) fn changed_by<'a>(
     report: &Report,
 ) -> Option<(&'a Volume, Size)> {
     let volume = state.volumes.get(&report.volume)?;
-    if volume.node != Some(node) || state.format_level() < FormatLevel::V3 {
+    if volume.node != Some(node) {
         return None;
     }
     let has_jobs = report.obstacle.is_some() && state.has_jobs_on(volume);

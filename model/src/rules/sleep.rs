@@ -7,20 +7,18 @@ use super::timers::active_release;
 use crate::{
     Rejection, State, Time,
     app::environment::{Environment, Loaded, ReleaseStep},
-    cluster::format::FormatLevel,
     ids::{FrontendId, ServiceName},
     manifest::Service,
     process::job::Job,
     rejection::Code,
+    state::replay::Old,
     time::Millis,
 };
 
 /// Returns the services of the active release that stop when they are idle.
 #[must_use]
 pub fn sleepers(state: &State, environment: &Environment) -> OrdSet<ServiceName> {
-    let loaded =
-        active_release(state, &environment.key).filter(|_| state.format >= FormatLevel::V3);
-    loaded
+    active_release(state, &environment.key)
         .map(|it| classify(environment, it).0)
         .unwrap_or_default()
 }
@@ -109,7 +107,7 @@ pub(crate) fn awake_counts(
 ) -> OrdMap<ServiceName, u32> {
     let max = |loaded: &Loaded, name: &ServiceName| loaded.bounds(name, &environment.settings).max;
     let is_off = |name: &ServiceName| {
-        state.format < FormatLevel::V3
+        state.replays(Old::NO_SLEEP)
             || loaded.manifest.services.get(name).is_none_or(|it| it.agent)
             || active_release(state, &environment.key).is_some_and(|it| {
                 it.desired.get(name) == Some(&0)
@@ -212,15 +210,6 @@ pub(crate) fn check_idle_time(time: Millis) -> Result<(), Rejection> {
         )
         .hint("a service with a minimum above 0 never sleeps")),
     }
-}
-
-/// Refuses the minimum 0 with the `code` that older nodes give for the same entry.
-pub(crate) fn check_format(state: &State, code: Code) -> Result<(), Rejection> {
-    if state.format < FormatLevel::V3 {
-        return Err(Rejection::new(code, "the minimum 0 needs format level 3")
-            .hint("fleet cluster upgrade --finish"));
-    }
-    Ok(())
 }
 
 /// Returns the environment that a session with this process keeps awake, if the process could sleep.

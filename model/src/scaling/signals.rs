@@ -18,7 +18,6 @@ use self::sample::{Sample, usage_between};
 use super::{ServiceSignals, Totals, window::CONNECT_TIME};
 use crate::{
     State, Time,
-    cluster::format::FormatLevel,
     ids::{FrontendId, LoadedKey, NodeId, ServiceName},
     time::Millis,
 };
@@ -230,10 +229,7 @@ impl Signals {
                     .server_errors
                     .saturating_add(report.connection_errors)
                     .saturating_add(report.refused),
-                waiting_ms: match state.format_level() >= FormatLevel::V5 {
-                    true => report.waiting.max(report.refused).saturating_mul(elapsed),
-                    false => 0,
-                },
+                waiting_ms: report.waiting.max(report.refused).saturating_mul(elapsed),
                 in_flight_ms: report.in_flight.saturating_mul(elapsed),
                 ..Totals::default()
             }

@@ -190,17 +190,14 @@ impl State {
     }
 
     /// Returns the certificates whose renewal window must be queried from the CA (ACME Renewal
-    /// Information). There are none while the state has format level 1, because storing a window
-    /// would raise the level and prevent a downgrade.
+    /// Information).
     pub fn needs_renewal_info(
         &self,
         now: Time,
     ) -> impl Iterator<Item = (&Certificate, &AcmeState)> {
         self.acme_certificates().filter(move |(certificate, _)| {
             let issued = certificate.issued_by_acme();
-            self.has_format_level_2()
-                && !self.is_paused()
-                && issued.is_some_and(|issued| now < issued.expires)
+            !self.is_paused() && issued.is_some_and(|issued| now < issued.expires)
         })
     }
 }

@@ -122,13 +122,10 @@ impl<'a> Dependencies<'a> {
             let instance = instance.filter(|_| external.is_none());
             let built_in = || {
                 let resource = instance?;
-                match by_name {
-                    true => Some(resource.credentials_as(name)),
-                    false if state.is_private() => {
-                        Some(resource.credentials_on_loopback(PORT_MARK))
-                    }
-                    false => resource.credentials_by_address(),
+                if by_name {
+                    return Some(resource.credentials_as(name));
                 }
+                Some(resource.credentials_on_loopback(PORT_MARK))
             };
             let Some(credentials) = external.map(Credentials::from_url).or_else(built_in) else {
                 continue;

@@ -3,22 +3,17 @@
 use super::State;
 use crate::{
     Rejection, Time,
-    cluster::{event, format::FormatLevel, node::Lease},
+    cluster::{event, node::Lease},
     data::kept::{KEPT_FOR, Kept, KeptVolume, Reason},
     data::resource::{Definition, Password},
     data::snapshot::SourceName,
     data::volume::{Kind, Volume},
     ids::{EnvironmentKey, NodeId, SnapshotId, VolumeId},
     rejection::Code,
+    state::replay::Old,
 };
 
 impl State {
-    /// Whether destroyed and replaced data is kept. Below level 3 it is deleted at once.
-    #[must_use]
-    pub fn keeps_deleted_data(&self) -> bool {
-        self.format >= FormatLevel::V3
-    }
-
     /// Takes a volume out of use, and keeps its data. A volume that cannot have data of a user is
     /// discarded instead.
     ///
@@ -42,7 +37,7 @@ impl State {
             {
                 self.discard_volume(id)
             }
-            Some(volume) if self.keeps_deleted_data() => {
+            Some(volume) if !self.replays(Old::NO_KEPT_DATA) => {
                 self.volumes.remove(&id);
                 self.put_kept(self.new_kept(volume, resource, reason));
             }
@@ -178,7 +173,7 @@ impl KeptVolume {
         match self.reason {
             Reason::Found => true,
             Reason::FailedOver => {
-                state.format < FormatLevel::V5
+                state.replays(Old::KEEPS_FAILED_OVER_COPIES)
                     || self.has_later_writes()
                     || state.is_data_lost(&self.volume.environment, &self.source())
             }

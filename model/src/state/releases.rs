@@ -21,8 +21,7 @@ impl State {
         let next = self.next_release(environment).map(|next| &next.id) == id;
         match release.outcome {
             _ if environment.active.as_ref() == id => Status::Active,
-            // Format level 1 does not record failures, so a failed release would look pending.
-            _ if !self.has_format_level_2() => Status::Inactive,
+
             _ if incoming => Status::Pending,
             Some(outcome) => Status::Ended(outcome),
             None if next && release.activated.is_none() => Status::Pending,

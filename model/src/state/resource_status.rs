@@ -3,7 +3,7 @@
 use crate::{
     State, Time,
     build::image::Image,
-    cluster::{format::FormatLevel, node::Lease},
+    cluster::node::Lease,
     data::{
         resource::{Definition, Instance, Resource},
         volume::Volume,
@@ -14,6 +14,7 @@ use crate::{
         health::{START_ATTEMPTS, Times},
         replication::Mode,
     },
+    state::replay::Old,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -225,7 +226,7 @@ impl Definition {
     pub(crate) fn examined(mut self, state: &State) -> Self {
         let image = self
             .image(state)
-            .filter(|_| state.format_level() >= FormatLevel::V4);
+            .filter(|_| !state.replays(Old::UNEXAMINED_IMAGES));
         if let Some((image, engine)) = image.zip(self.engine()) {
             // A version of a Debian package can begin with an epoch, as in `1:11.4.2+maria~ubu2404`.
             let version = image.variable(engine.version_variable());

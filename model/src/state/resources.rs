@@ -99,7 +99,7 @@ impl State {
     /// Whether a service reaches its resources by a name or a local port, which stay the same when
     /// their addresses change.
     pub(crate) fn follows_resources(&self, key: &LoadedKey, service: &ServiceName) -> bool {
-        self.is_private() || self.has_own_network(key, service)
+        !self.replays_open_network() || self.has_own_network(key, service)
     }
 
     /// Describes a release or job that needs a resource.

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 
 use crate::{
     app::environment::{DEFAULT_DRAIN, LoadedStatus},
-    cluster::format::FormatLevel,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     manifest::{DEFAULT_TERMINATION_GRACE, DOCKER_TERMINATION_GRACE, Deployment, Service},
     process::frontend::{Frontend, Phase},
+    state::replay::Old,
     time::Millis,
 };
 
@@ -22,7 +22,7 @@ impl State {
     ) -> impl Iterator<Item = &'a Frontend> + use<'a> {
         let mut known = BTreeMap::new();
         self.frontends_of(key).filter(move |it| {
-            it.routing(self.format_level()).is_some_and(|is_routable| {
+            it.routing().is_some_and(|is_routable| {
                 is_routable
                     || *known
                         .entry(&it.service)
@@ -72,8 +72,7 @@ impl State {
 
     /// Whether only the listen queues of a service show an overload, because no ingress measures its requests.
     pub(crate) fn follows_listen_queue(&self, key: &LoadedKey, service: &ServiceName) -> bool {
-        self.format_level() >= FormatLevel::V5
-            && self.spec(key, service).is_some_and(|it| !it.public())
+        self.spec(key, service).is_some_and(|it| !it.public())
     }
 
     /// Returns how long a stopping frontend may wait for the calls of other services.
@@ -107,7 +106,7 @@ impl State {
         };
         let history = loaded.scaling.get(name);
         let is_autoscaled = history.is_some_and(|it| it.shrank > it.manually_set_at);
-        self.format_level() >= FormatLevel::V4
+        !self.replays(Old::NO_SLOW_STOPS)
             && loaded.status == LoadedStatus::Active
             && !self.is_rolling(&key.environment)
             && loaded.desired.get(name) < Some(&frontend.slot)

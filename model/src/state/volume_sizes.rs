@@ -2,12 +2,12 @@
 
 use super::State;
 use crate::{
-    cluster::format::FormatLevel,
     data::volume::{
         Kind, Volume,
         size::{Growth, Limit, SIZES_CAPABILITY, Size},
     },
     ids::VolumeId,
+    state::replay::Old,
 };
 
 impl State {
@@ -26,9 +26,9 @@ impl State {
     }
 
     /// Requests a size for a volume, or with `None` no longer does. An enforced size never shrinks.
-    /// Does nothing below format level 3, and for shared volumes and those of agent services.
+    /// Does nothing for shared volumes and those of agent services.
     pub(crate) fn request_size(&mut self, id: VolumeId, bytes: Option<u64>) {
-        let (request, is_supported) = (self.index, self.format_level() >= FormatLevel::V3);
+        let (request, is_supported) = (self.index, !self.replays(Old::NO_VOLUME_SIZES));
         let volume = self.volumes.get_mut(&id).filter(|_| is_supported);
         let Some(volume) = volume.filter(|v| !matches!(v.kind, Kind::Shared | Kind::PerNode))
         else {
@@ -62,8 +62,7 @@ impl State {
         }
     }
 
-    /// Records at once that the node of a volume cannot enforce its size. A worker of version 0.2.0
-    /// would never report that.
+    /// Records at once that the node of a volume cannot enforce its size.
     pub(super) fn note_unenforceable_size(&mut self, id: VolumeId) {
         let volume = self.volumes.get(&id);
         let is_pending = |v: &&Volume| v.size.as_ref().is_some_and(|s| s.limit == Limit::Pending);
@@ -74,7 +73,7 @@ impl State {
         let why = match node.capability(SIZES_CAPABILITY) {
             Some(capability) if capability.enforced => return,
             Some(capability) => format!("on node {}, {}", node.name, capability.detail),
-            None => format!("node {} had an older fleetd", node.name),
+            None => format!("node {} has not reported that it can", node.name),
         };
         if let Some(size) = self.volumes.get_mut(&id).and_then(|v| v.size.as_mut()) {
             let needed_bytes = 0;

@@ -72,12 +72,7 @@ pub fn after_adding(
     warnings.extend(others.map(|(other, it, _)| {
         format!("{it} stays with {other}; to move it too, add it with --move")
     }));
-    if !state.is_private() {
-        warnings.push(
-            "ingresses of fleet 0.2 do not route it; complete the upgrade: fleet cluster upgrade"
-                .to_owned(),
-        );
-    }
+
     warnings
 }
 

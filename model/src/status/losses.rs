@@ -9,7 +9,6 @@ use std::{
 
 use crate::{
     State, Time,
-    cluster::format::FormatLevel,
     cluster::node::{Lease, Node, Role, Vote},
     data::{mirror::Phase, resource::Resource, volume::Kind},
     ids::{EnvironmentKey, LoadedKey, NodeId, ServiceName},
@@ -345,7 +344,6 @@ impl Aftermath<'_> {
                 .take_while(|count| {
                     let is_essential = *count < state.essential_count(key, service) as usize;
                     let displaces = is_essential
-                        && state.format_level() >= FormatLevel::V5
                         && self
                             .of_production
                             .get_or_insert_with(|| Placer::of(state, state.now).for_production())

@@ -4,16 +4,14 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use super::{Listener, Problem, ProblemKind};
 use crate::{
-    Rejection, State,
+    State,
     cluster::{
-        network::{GATEWAY_CAPABILITY, GatewayReport, PORT_FILTER_CAPABILITY, Path, Probe},
+        network::{GatewayReport, PORT_FILTER_CAPABILITY, Path, Probe},
         node::{Lease, Node, Role},
     },
     ids::NodeId,
     port::TransportPort,
-    rejection::Code,
     route,
-    rules::network::obstacles,
 };
 
 /// The number of nodes that one message names.
@@ -22,7 +20,7 @@ const MAX_NAMES: usize = 5;
 /// The last report of each gateway that is connected to this control node.
 pub type Gateways = BTreeMap<NodeId, Arc<GatewayReport>>;
 
-/// In a private cluster, these are only the gateways that lack a direct path to some node.
+/// Returns the gateways that lack a direct path to some node.
 pub(super) fn with_probes(gateways: &Gateways) -> Gateways {
     gateways
         .iter()
@@ -39,8 +37,8 @@ pub(super) fn problems(
     has_agent: bool,
 ) -> Vec<Problem> {
     let problem = |kind, detail: Option<String>| Some(Problem::new(node.id, kind, detail?));
-    let needs_gateway = state.is_private() || node.supports(GATEWAY_CAPABILITY);
-    let is_silent = has_agent && needs_gateway && !gateways.contains_key(&node.id);
+
+    let is_silent = has_agent && !gateways.contains_key(&node.id);
     let silent = is_silent.then(|| "its gateway is not connected to the control nodes".to_owned());
     // Opening a port does not help a node that is down.
     let is_up = node.lease == Lease::Ready;
@@ -78,38 +76,6 @@ pub fn indirect_paths(state: &State, gateways: &Gateways) -> Vec<String> {
         }
     }
     lines
-}
-
-/// Checks that nothing stops working when the cluster becomes private. [`Code::NotReady`] means that
-/// the gateways may only need more time.
-pub fn check_ready(state: &State, gateways: &Gateways) -> Result<(), Rejection> {
-    let refuse = |code, reason: String| {
-        Rejection::new(code, format!("the network cannot become private: {reason}"))
-    };
-    let obstacles = obstacles(state);
-    if !obstacles.is_empty() {
-        return Err(refuse(Code::Unsupported, obstacles.join(". ")));
-    }
-    if let Some(Node { name, .. }) = state
-        .nodes
-        .values()
-        .find(|it| !gateways.contains_key(&it.id) || it.lacks_gateway())
-    {
-        let hint = format!("upgrade or start its fleetd, or remove it: fleet node remove {name}");
-        return Err(refuse(Code::NotReady, format!("node {name} runs no gateway")).hint(hint));
-    }
-    for node in state.nodes_with(Role::Worker) {
-        let mut others = state.nodes.keys().filter(|id| **id != node.id);
-        let is_untried = others.any(|id| !gateways[id].probes.contains_key(&node.id));
-        let untried = is_untried.then(|| "not all nodes have probed it yet; try again".to_owned());
-        if let Some(detail) = unreachable(state, gateways, node).or(untried) {
-            return Err(refuse(
-                Code::NotReady,
-                format!("node {}: {detail}", node.name),
-            ));
-        }
-    }
-    Ok(())
 }
 
 /// Adds the purpose of those listeners of a node that belong to apps.
@@ -226,7 +192,5 @@ fn open_ports(state: &State, node: &Node) -> Option<String> {
         || state
             .resources_on(node.id)
             .any(|(it, _)| it.definition.image.is_none());
-    // Operators of a cluster that is not private yet were told to have a firewall.
-    (has_plain && state.is_private())
-        .then(|| format!("other machines can connect to its plain processes: {reason}"))
+    has_plain.then(|| format!("other machines can connect to its plain processes: {reason}"))
 }

@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 use super::{Problem, ProblemKind, durability, losses, written};
 use crate::{
     State,
-    cluster::format::FormatLevel,
     cluster::node::Lease,
     data::{
-        mirror::{MIRROR_CAPABILITY, Mirror, Phase},
+        mirror::{Mirror, Phase},
         moves::Space,
         resource::Resource,
         volume::{Kind, Volume},
@@ -139,13 +138,10 @@ fn of_missing_mirror(
     space: &Space,
 ) -> (Option<String>, Option<Gap>) {
     let volume: &Volume = group.volumes[0];
-    let source = volume.node.and_then(|id| state.nodes.get(&id));
     let text = if let Some(outage) = state.volume_outage(volume) {
         format!("it {outage}")
     } else if group.resource.is_none() && !state.wants_mirror(volume) {
         "a volume that is exported with NFS cannot have a mirror".to_owned()
-    } else if !source.is_some_and(|it| it.supports(MIRROR_CAPABILITY)) {
-        format!("node {} needs a newer fleetd", volume.node_name)
     } else {
         match group.choose_mirror(state, None, space) {
             Ok(node) if group.resource.is_none_or(|it| it.failure(state).is_none()) => {
@@ -224,10 +220,6 @@ pub fn summary(state: &State, gaps: &[Gap]) -> String {
 #[must_use]
 pub fn advice(state: &State) -> Vec<String> {
     let all = [
-        (
-            state.format_level() < FormatLevel::V5,
-            "a reboot without a drain can lose the last writes, until you run fleet cluster upgrade --finish",
-        ),
         (
             state.cluster.dns.is_none(),
             "visitors are still sent to a dead node, unless a load balancer checks the nodes; see fleet cluster dns --help",

@@ -3,7 +3,6 @@
 use crate::{
     State,
     app::environment::Loaded,
-    cluster::format::FormatLevel,
     data::volume::{
         Kind, Volume,
         size::{Growth, Limit, Quantity, Report, Usage, WARNING_PERCENT, roomy},
@@ -21,9 +20,6 @@ pub fn warnings(state: &State, key: &EnvironmentKey, loaded: &Loaded) -> Vec<Str
     let warning = |(volume, bytes): (&Volume, Option<u64>)| {
         let declared = Quantity(bytes?);
         let problem = match &volume.size {
-            None if state.format_level() < FormatLevel::V3 => format!(
-                "is not limited to {declared}: that needs format level 3; see fleet cluster upgrade"
-            ),
             None if volume.kind == Kind::Shared => {
                 format!("is not limited to {declared}: it is shared")
             }

@@ -102,12 +102,10 @@ impl Cluster {
 }
 
 #[test]
-fn a_pair_without_a_path_is_named_with_its_port_and_prevents_privacy() {
+fn a_pair_without_a_path_is_named_with_its_port() {
     use crate::cluster::network::{GatewayReport, Path, Probe};
     let mut cluster = Cluster::new(3);
-    let check = |it: &Cluster| {
-        network::check_ready(&it.state, &it.view.gateways).map_err(|it| it.to_string())
-    };
+
     let report = |cluster: &mut Cluster, from_1_to_3| {
         for from in 1..=3 {
             let probe = |to| Probe {
@@ -130,22 +128,19 @@ fn a_pair_without_a_path_is_named_with_its_port_and_prevents_privacy() {
             cluster.view.gateways.insert(NodeId(from), report.into());
         }
     };
-    assert!(check(&cluster).unwrap_err().contains("n1 runs no gateway"));
 
     report(&mut cluster, None);
     let text = "n1 cannot connect to its gateway (timed out); open TCP port 7401 of n3";
     assert_eq!(cluster.run(2), []);
     cluster.expect_one_problem(5, 3, text);
-    assert!(check(&cluster).unwrap_err().contains(text));
 
     report(&mut cluster, Some(Path::CallBack));
-    assert_eq!((cluster.run(1), check(&cluster)), (Vec::new(), Ok(())));
+    assert_eq!(cluster.run(1), []);
     assert_eq!(
         network::indirect_paths(&cluster.state, &cluster.view.gateways),
         ["from n1 to n3 by call-back; for a direct path, open TCP port 7401 of n3"]
     );
 
-    cluster.state.cluster.private_from = Some(crate::ids::FrontendId(1));
     cluster.view.gateways.remove(&NodeId(2));
     assert_eq!(cluster.kinds(20), [(2, GatewayLost)]);
 }

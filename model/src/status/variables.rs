@@ -154,11 +154,11 @@ fn describe(build: &Build, found: BTreeSet<(String, Obstacle)>) -> Vec<String> {
 
 /// For a release that starts: the references in its variables and commands that expand to nothing.
 #[must_use]
-pub fn empty_references(state: &State, build: &Build, variables: &Variables) -> Vec<String> {
+pub fn empty_references(build: &Build, variables: &Variables) -> Vec<String> {
     let (mut unset, mut unavailable) = (BTreeSet::new(), BTreeSet::new());
     for (name, service) in &build.manifest.services {
         let all = build.service_variables(name, variables);
-        let filled = derived::references(state, build, name, variables);
+        let filled = derived::references(build, name, variables);
         let in_templates = build.manifest.program(service, variables).unset;
         let declared = build.manifest.declared_for(service);
         let commands = service

@@ -20,7 +20,6 @@ const HOST: &str = "web.prod.shop.apps.example.org";
 impl Fixture {
     /// An upgraded cluster at the latest level with a deployed app.
     fn deployed(mut fleet: Fleet) -> Self {
-        fleet.checked.raise_format_level(fleet.now);
         let set = DomainChange::SetClusterDomain("apps.example.org".to_owned());
         for change in [set, DomainChange::ForgetClusterDomain(String::new())] {
             fleet.commit(Command::Domain(Box::new(change)));
@@ -33,7 +32,7 @@ impl Fixture {
     }
 
     fn with_web() -> Self {
-        Self::deployed(Fleet::at_format_level_1(2, &[("web", web())]))
+        Self::deployed(Fleet::latest(2, &[("web", web())]))
     }
 
     fn obtain(&mut self, new: NewManaged) {
@@ -98,11 +97,11 @@ fn a_generated_host_follows_the_dashboard() {
     fixture.complete(HOST, 90);
     assert_eq!(fixture.url(), (true, String::new()));
     let route = fixture.route().unwrap();
-    assert_eq!((&*route.certificate, route.requires_https), (HOST, false));
+    assert_eq!((&*route.certificate, route.requires_https), (HOST, true));
 
-    // Only a cluster that was never upgraded redirects.
-    fixture.checked.state.format_since = 1;
-    assert!(fixture.route().unwrap().requires_https);
+    // The clients of a cluster that an older release has created may follow no redirect.
+    fixture.checked.state.format_since = fixture.checked.state.index;
+    assert!(!fixture.route().unwrap().requires_https);
 }
 
 #[test]
@@ -133,7 +132,7 @@ fn only_the_urls_of_services_take_half_of_the_weekly_limit() {
     let mut services = Vec::from_iter(names.iter().map(|it| (it.as_str(), public())));
     services[0].1.internal = true;
     services[1].1.domains = ["shop.example.org".to_owned()].into();
-    let mut fixture = Fixture::deployed(Fleet::at_format_level_1(2, &services));
+    let mut fixture = Fixture::deployed(Fleet::latest(2, &services));
     fixture.request("dashboard", &[DASHBOARD]);
     fixture.settle();
     fixture.complete("dashboard", 90);
@@ -150,7 +149,7 @@ fn only_the_urls_of_services_take_half_of_the_weekly_limit() {
 
 #[test]
 fn a_certificate_stays_for_as_long_as_its_host_and_for_a_week() {
-    let mut fleet = Fleet::at_format_level_1(2, &[("web", web())]);
+    let mut fleet = Fleet::latest(2, &[("web", web())]);
     let mut fixture = Fixture::deployed(fleet.clone());
     fixture.obtain(request("dashboard", &[DASHBOARD]));
     fixture.complete(HOST, 90);

@@ -3,9 +3,8 @@
 use std::ops::Range;
 
 use fleet_model::{
-    Command, Time,
-    cluster::format::FormatLevel,
-    command::{AcmeChange, CertificateChange, Code},
+    Time,
+    command::{AcmeChange, Code},
     time::Millis,
     traffic::certificate::acme::renewal_info::{RenewalWindow, query_interval},
 };
@@ -13,9 +12,9 @@ use fleet_model::{
 use super::fixture::{DAY, Fixture};
 
 /// A certificate for 90 days, issued on day 1,000.
-fn issued(level: FormatLevel) -> Fixture {
+fn issued() -> Fixture {
     let mut fixture = Fixture::new();
-    fixture.checked.state.format = level;
+
     fixture.request("shop", &["shop.test"]);
     fixture.settle();
     fixture.complete("shop", 90);
@@ -36,7 +35,7 @@ fn suggestion(fixture: &Fixture, days: Range<u64>) -> AcmeChange {
 
 #[test]
 fn renewal_follows_the_window_but_is_neither_immediate_nor_after_expiry() {
-    let mut fixture = issued(FormatLevel::V2);
+    let mut fixture = issued();
     for (days, expected) in [
         (1_010..1_012, 1_010 * DAY..=1_012 * DAY),
         (1_070..1_072, 1_070 * DAY..=1_072 * DAY),
@@ -54,7 +53,7 @@ fn renewal_follows_the_window_but_is_neither_immediate_nor_after_expiry() {
 
 #[test]
 fn a_window_does_not_apply_to_the_next_certificate() {
-    let mut fixture = issued(FormatLevel::V2);
+    let mut fixture = issued();
     let past = suggestion(&fixture, 1..2);
     fixture.change(past.clone()).unwrap();
     fixture.now = Time(1_001 * DAY);
@@ -65,19 +64,13 @@ fn a_window_does_not_apply_to_the_next_certificate() {
 }
 
 #[test]
-fn only_unexpired_certificates_are_queried_and_only_at_level_2() {
-    let queried = |level, day| {
-        let state = issued(level).checked.state;
+fn only_unexpired_certificates_are_queried() {
+    let queried = |day| {
+        let state = issued().checked.state;
         state.needs_renewal_info(Time(day * DAY)).count()
     };
-    assert_eq!(queried(FormatLevel::V2, 1_089), 1);
-    assert_eq!(queried(FormatLevel::V2, 1_090), 0);
-    assert_eq!(queried(FormatLevel::V1, 1_001), 0);
-    let change = CertificateChange::Acme(suggestion(&issued(FormatLevel::V1), 1..2));
-    assert_eq!(
-        Command::Certificate(Box::new(change)).format_level(),
-        FormatLevel::V2
-    );
+    assert_eq!(queried(1_089), 1);
+    assert_eq!(queried(1_090), 0);
 }
 
 #[test]

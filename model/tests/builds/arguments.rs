@@ -2,7 +2,6 @@
 
 use fleet_model::{
     build::git::CommitId,
-    cluster::format::FormatLevel,
     command::VariableChange,
     rules::images::{self, BuildInput, BuildOptions, Selection, SourceTree},
 };
@@ -98,10 +97,7 @@ fn a_build_is_outdated_by_the_variables_in_its_arguments_and_secrets() {
         let images = select(shop, DOCKERFILE, "").images;
         Command::CreateBuild(NewBuild { images, ..new })
     };
-    // A routine deploy must not raise the level.
-    assert_eq!(create(&shop).format_level(), FormatLevel::V2);
-    shop.checked.raise_format_level(shop.now);
-    assert_eq!(create(&shop).format_level(), FormatLevel::V3);
+
     shop.commit(create(&shop));
     let outdated = |shop: &Shop| {
         let variables = &shop.checked.state.environments[&environment("shop/prod")].variables;

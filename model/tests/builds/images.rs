@@ -6,7 +6,6 @@ mod counts;
 
 use fleet_model::{
     build::image::{BUILDER_CAPABILITY, CONTAINERS_CAPABILITY, Image, ImageSource},
-    cluster::format::FormatLevel,
     cluster::node::{Capability, Facts},
     cluster::registry::{self, Login},
     command::{RegistryChange, VariableChange},
@@ -34,10 +33,7 @@ impl Shop {
     /// Returns a cluster at format level 2 in which nodes 1 to 3 have these capabilities.
     fn with_capabilities(capabilities: [&[&str]; 3]) -> Self {
         let mut shop = Self::new();
-        shop.commit(Command::RaiseFormatLevel {
-            level: FormatLevel::V2,
-            confirmed: [1, 2, 3].map(NodeId).into(),
-        });
+
         for (node, names) in (1..).zip(capabilities) {
             shop.set_capabilities(node, names);
         }
@@ -241,31 +237,7 @@ fn a_new_plain_process_starts_in_its_directory_and_uses_a_dockerfile_once_there_
 }
 
 #[test]
-fn only_an_image_or_a_subdirectory_makes_a_build_need_format_level_2() {
-    let mut with_health = web();
-    with_health.runtime.overrides_healthcheck = true;
-    let cases = [
-        (web(), FormatLevel::V1),
-        (with_health, FormatLevel::V1),
-        (with_dockerfile("./web", "Dockerfile"), FormatLevel::V2),
-        (with_image("nginx"), FormatLevel::V2),
-    ];
-    for (service, level) in cases {
-        let selection = Shop::new().select(&[("web", service)], &["web/app.py"]);
-        let Command::CreateBuild(new) = build_of("aaaa111", 1) else {
-            unreachable!()
-        };
-        let command = Command::CreateBuild(NewBuild {
-            manifest: selection.manifest.into(),
-            images: selection.images,
-            ..new
-        });
-        assert_eq!(command.format_level(), level, "{command:?}");
-    }
-}
-
-#[test]
-fn loading_an_old_build_that_names_an_image_is_refused_at_both_format_levels() {
+fn loading_an_old_build_that_names_an_image_is_refused() {
     let expected = "build aaaa111 has no image for service web";
     for mut shop in [Shop::new(), Shop::with_capabilities([ALL_CAPABILITIES; 3])] {
         let Command::CreateBuild(new) = build_of("aaaa111", 1) else {
@@ -281,28 +253,6 @@ fn loading_an_old_build_that_names_an_image_is_refused_at_both_format_levels() {
         let rejection = shop.checked.commit(shop.now, command).unwrap_err();
         assert_eq!(rejection.message, expected);
     }
-}
-
-#[test]
-fn a_process_in_a_subdirectory_is_not_placed_on_an_old_worker() {
-    let mut shop = Shop::new();
-    shop.set_capabilities(3, &[]);
-    let mut service = web();
-    service.runtime.directory = Some("web".to_owned());
-    let Command::CreateBuild(new) = build_of("aaaa111", 1) else {
-        unreachable!()
-    };
-    let manifest = manifest(&[("web", service)]);
-    shop.commit(Command::CreateBuild(NewBuild { manifest, ..new }));
-    shop.record_second_copy(1);
-    shop.commit(Command::Load {
-        environment: environment("shop/prod"),
-        reference: "aaaa111".to_owned(),
-    });
-    shop.settle();
-    let state = &shop.checked.state;
-    assert!(!state.frontends.is_empty());
-    assert_eq!(state.frontends_on(NodeId(3)).count(), state.frontends.len());
 }
 
 #[test]

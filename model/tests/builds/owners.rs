@@ -14,7 +14,6 @@ impl Shop {
     /// `KEY` is write-only in prod, and has another value in staging.
     fn with_staging() -> Self {
         let mut shop = Self::new();
-        shop.checked.raise_format_level(shop.now);
         shop.commit(Command::CreateEnvironment {
             app: app("shop"),
             name: "staging".to_owned(),

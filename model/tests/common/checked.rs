@@ -13,8 +13,8 @@ use fleet_model::{
     Command, Entry, Outcome, Rejection, State, Time,
     app::{environment::LoadedStatus, rollout::Rollout},
     check,
-    cluster::{format::FormatLevel, node::Lease},
-    command::{SnapshotCommand, VolumeCommand},
+    cluster::node::Lease,
+    command::{SnapshotCommand, VolumeCommand, migration},
     data::snapshot::Trigger,
     ids::{FrontendId, LoadedKey, NodeId, RequestId, ServiceName},
     placement,
@@ -64,12 +64,11 @@ impl CheckedState {
         self.request(time, None, command)
     }
 
-    /// Raises the format level to the latest.
-    pub fn raise_format_level(&mut self, time: Time) {
-        let confirmed = self.state.nodes.keys().copied().collect();
-        let level = FormatLevel::LATEST;
-        let raise = Command::RaiseFormatLevel { level, confirmed };
-        self.commit(time, raise).unwrap();
+    /// Commits the steps of the migration, as the first leader does with the data of an older release.
+    pub fn migrate(&mut self, time: Time) {
+        while let Some(step) = migration::next_step(&self.state) {
+            self.commit(time, step).unwrap();
+        }
     }
 
     /// Returns a command that changes the lease of a node. It expects the node's current revision,
@@ -382,8 +381,7 @@ fn statuses_follow_their_table(before: &State, after: &State, context: &str) {
                 let are_both_activations = |was: &Rollout| {
                     was.rolling_update().is_none() && rollout.rolling_update().is_none()
                 };
-                let unfinished = unfinished
-                    .filter(|was| !(after.has_format_level_2() && are_both_activations(was)));
+                let unfinished = unfinished.filter(|was| !are_both_activations(was));
                 assert_eq!(
                     unfinished, None,
                     "a rollout replaced an unfinished one {context}"

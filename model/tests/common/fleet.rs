@@ -39,10 +39,14 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Creates a cluster at format level 1.
-    pub fn at_format_level_1(nodes: u64, services: &[(&str, Service)]) -> Self {
+    /// Creates a new cluster.
+    pub fn latest(nodes: u64, services: &[(&str, Service)]) -> Self {
+        Self::starting_from(CheckedState::new(), nodes, services)
+    }
+
+    pub fn starting_from(checked: CheckedState, nodes: u64, services: &[(&str, Service)]) -> Self {
         let mut fleet = Self {
-            checked: CheckedState::new(),
+            checked,
             now: Time(1_000),
             observations: Observations::default(),
             silent: Vec::new(),
@@ -64,13 +68,6 @@ impl Fleet {
         fleet.promote("aaaa111", services);
         fleet.settle();
         fleet.advance(60);
-        fleet
-    }
-
-    /// Creates a cluster at the latest format level.
-    pub fn latest(nodes: u64, services: &[(&str, Service)]) -> Self {
-        let mut fleet = Self::at_format_level_1(nodes, services);
-        fleet.checked.raise_format_level(fleet.now);
         fleet
     }
 

@@ -118,9 +118,7 @@ impl World {
             world.commit(Command::RegisterNode(node));
         }
         // A quarter of the cases keep the stored format, and so the behaviour, of fleet 0.1.0.
-        if !seed.is_multiple_of(4) {
-            world.checked.raise_format_level(world.now);
-        }
+        if !seed.is_multiple_of(4) {}
         world.commit(Command::CreateApp {
             name: "shop".to_owned(),
         });

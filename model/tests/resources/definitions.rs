@@ -1,9 +1,7 @@
 //! Which releases change a resource, and which changes are refused. The resource in these tests is
 //! named `main`.
 
-use fleet_model::{
-    cluster::format::FormatLevel, data::resource::engine::Engine, rules::retention::Retention,
-};
+use fleet_model::{data::resource::engine::Engine, rules::retention::Retention};
 
 use super::*;
 
@@ -62,36 +60,6 @@ fn changed_options_of_the_server_restart_it_with_its_data() {
         shop.variables(true)["MAIN_URL"],
         "redis://resource-main:6379"
     );
-}
-
-#[test]
-fn what_an_older_version_would_misread_needs_level_3() {
-    let level = |binding, main| {
-        let mut shop = Shop::new(1);
-        shop.bindings = vec![binding];
-        let Selection {
-            manifest, images, ..
-        } = shop.select(Some(main));
-        let Command::CreateBuild(new) = build_of("first", 1) else {
-            unreachable!()
-        };
-        let manifest = manifest.into();
-        Command::CreateBuild(NewBuild {
-            manifest,
-            images,
-            ..new
-        })
-        .format_level()
-    };
-    let mut tuned = postgres();
-    tuned.settings.insert("jit".to_owned(), "off".to_owned());
-    assert_eq!(level("main:PGHOST", postgres()), FormatLevel::V2);
-    assert_eq!(level("main:A={host}", postgres()), FormatLevel::V3);
-    assert_eq!(level("main", tuned), FormatLevel::V3);
-    let name = ResourceName::parse("a_b").unwrap();
-    let key = ResourceKey { name, ..main_key() };
-    let restart = Command::Resource(key, ResourceCommand::Restart);
-    assert_eq!(restart.format_level(), FormatLevel::V3);
 }
 
 #[test]

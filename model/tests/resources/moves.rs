@@ -4,7 +4,6 @@
 mod world;
 
 use fleet_model::{
-    cluster::network::GATEWAY_CAPABILITY,
     command::{ClusterRecovery, MoveCommand, MoveStep, NodeChange, SnapshotCommand, TransferStep},
     data::moves::{HOLD_TIMEOUT, PAUSE_DEADLINE, Phase as MovePhase, Space},
     data::resource::engine::Engine,
@@ -83,25 +82,7 @@ fn a_database_moves_while_the_requests_of_its_users_wait() {
         None
     );
     assert_eq!(world.ids("api"), api, "a container follows its link");
-    let restarted = world.ids("web");
-    assert!(restarted.len() == 2 && restarted.iter().all(|id| !web.contains(id)));
-    assert!(world.shop.variables(false)["MAIN_URL"].contains(&format!("10.0.0.{to}:")));
-}
-
-#[test]
-fn a_move_restarts_no_plain_process_in_a_private_cluster() {
-    let mut world = World::new();
-    let capabilities = [&CAPABILITIES[..], &[(GATEWAY_CAPABILITY, "")]].concat();
-    for node in world.shop.fleet.nodes() {
-        world.shop.set_capabilities(node, &capabilities);
-    }
-    world.shop.fleet.commit(Command::MakePrivate);
-    world.deploy("second");
-    let (web, id) = (world.ids("web"), world.begin("main", None).unwrap());
-    world.run_until(id, is_finishing);
-    assert_eq!(world.held(), ["api", "proxy", "web"]);
-    world.finish(id);
-    assert_eq!(world.ids("web"), web);
+    assert_eq!(world.ids("web"), web, "and so does a plain process");
 }
 
 #[test]
@@ -415,7 +396,7 @@ fn a_request_is_refused_at_once_if_no_node_can_take_the_data() {
     assert!(
         world
             .refusal("main", Some(first))
-            .ends_with("need a newer fleetd to receive volumes")
+            .ends_with("cannot receive volumes")
     );
     assert!(
         world

@@ -110,21 +110,19 @@ fn advice_to_give_up_the_data_comes_late_and_ends_with_the_outage() {
 }
 
 #[test]
-fn a_cache_moves_and_frontends_that_use_its_ip_address_are_replaced() {
+fn a_cache_moves_and_its_frontends_keep_running() {
     let mut shop = Shop::with(3, spec("memcached", "1.6"));
     let (before, node) = (shop.variables(false), shop.process().1);
     let frontends = shop.fleet.healthy("web");
     shop.lose_node();
     shop.finish();
     assert_ne!(shop.process().1, node);
-    assert_ne!(shop.variables(false), before);
-    let replaced = shop.fleet.healthy("web");
-    assert_eq!(replaced.len(), 2);
-    assert!(
-        replaced
-            .iter()
-            .all(|new| frontends.iter().all(|old| old.id != new.id))
-    );
+    assert_eq!(shop.variables(false), before);
+    let running = shop.fleet.healthy("web");
+    assert_eq!(running.len(), 2);
+    let elsewhere = frontends.iter().filter(|old| old.node != node);
+    let stayed = Vec::from_iter(elsewhere.map(|old| running.iter().any(|new| new.id == old.id)));
+    assert!(!stayed.is_empty() && !stayed.contains(&false));
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 use fleet_model::{
     State,
-    cluster::network::{GATEWAY_CAPABILITY, Privacy},
     command::TeamChange,
     rules::network,
     status::remaining_access,
@@ -11,34 +10,25 @@ use fleet_model::{
 
 use super::*;
 
-impl Shop {
-    pub(super) fn make_private(&mut self) {
-        for node in self.fleet.nodes() {
-            self.set_capabilities(node, &[(GATEWAY_CAPABILITY, "")]);
-        }
-        self.fleet.commit(Command::MakePrivate);
-    }
-}
-
 fn state(shop: &Shop) -> &State {
     &shop.fleet.checked.state
 }
 
 #[test]
-fn becoming_private_restarts_the_users_of_addresses_once() {
+fn the_migration_restarts_only_the_services_that_have_the_address_of_a_resource() {
     let mut shop = Shop::new(2);
     shop.other_services = vec![("blog", count(1, |_| {}))];
     shop.deploy("first", Some(postgres()));
     let blog = shop.fleet.healthy("blog");
-    assert_eq!(state(&shop).privacy(), Privacy::Open);
-    shop.make_private();
-    assert_eq!(state(&shop).privacy(), Privacy::Closing);
+    let web = shop.fleet.healthy("web");
+    shop.fleet.checked.state.cluster.private_from = None;
+    shop.fleet.commit(Command::MakePrivate);
     shop.finish();
-    assert_eq!(state(&shop).privacy(), Privacy::Private);
     assert_eq!(shop.fleet.healthy("blog"), blog);
+    assert_ne!(shop.fleet.healthy("web")[0].id, web[0].id);
 
     let web = shop.fleet.healthy("web");
-    shop.make_private();
+    shop.fleet.commit(Command::MakePrivate);
     shop.finish();
     assert_eq!(shop.fleet.healthy("web"), web);
     let variables = shop.variables(false);
@@ -47,46 +37,35 @@ fn becoming_private_restarts_the_users_of_addresses_once() {
 }
 
 #[test]
-fn an_older_job_keeps_the_cluster_closing() {
-    let mut shop = Shop::with(1, postgres());
-    shop.run_job("shop/prod");
-    shop.make_private();
-    shop.fleet.settle();
-    assert_eq!(state(&shop).privacy(), Privacy::Closing);
-}
-
-#[test]
-fn a_worker_without_a_gateway_prevents_privacy_and_later_gets_no_frontends() {
-    let mut shop = Shop::new(1);
-    let refusal = shop.commit(Command::MakePrivate).unwrap_err();
-    assert!(refusal.message.contains("node n1 has no gateway"));
-    shop.make_private();
-    shop.set_capabilities(shop.fleet.node(1), &[]);
-    shop.promote("first", None).unwrap();
-    let waiting = shop.waiting().concat();
-    assert!(waiting.contains("for the private network"), "{waiting}");
-}
-
-#[test]
-fn a_plain_process_may_have_links_only_in_a_private_cluster() {
+fn a_plain_process_has_links_except_in_the_replay_of_the_open_network() {
     let mut shop = Shop::new(1);
     shop.other_services = vec![("proxy", count(1, |it| it.links = [service("web")].into()))];
-    let hint = shop.promote("first", None).unwrap_err().hint.unwrap();
-    assert!(hint.contains("fleet cluster upgrade --finish"));
-    shop.make_private();
+    shop.fleet.checked.state.cluster.private_from = None;
+    assert_eq!(
+        shop.promote("first", None).unwrap_err().code,
+        Code::Unsupported
+    );
+    shop.fleet.commit(Command::MakePrivate);
     shop.deploy("second", None);
 }
 
 #[test]
-fn a_copied_address_of_a_resource_is_an_obstacle() {
+fn a_copied_address_of_a_resource_causes_a_warning() {
     let mut shop = Shop::with(1, postgres());
     let address = shop.main().primary.address.clone().unwrap();
     shop.set("COPIED", &format!("postgres://app:secret@{address}/app"));
     shop.set("SIMILAR", &format!("postgres://1{address}/app"));
     shop.deploy("second", Some(postgres()));
-    let obstacles = network::obstacles(state(&shop));
-    assert_eq!(obstacles.len(), 1, "{obstacles:?}");
-    assert!(obstacles[0].contains("main:COPIED") && !obstacles[0].contains("secret"));
+    let state = state(&shop);
+    let loaded = state.loaded.values().next_back().unwrap();
+    let warnings = network::warnings(
+        state,
+        &prod(),
+        &state.builds[&loaded.build],
+        &loaded.variables,
+    );
+    assert_eq!(warnings.len(), 1, "{warnings:?}");
+    assert!(warnings[0].contains("main:COPIED") && !warnings[0].contains("secret"));
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 use fleet_model::{
     manifest::Variable,
-    process::assignment::CONTAINER_OPTIONS_CAPABILITY,
     route::link,
     state::dependencies::Dependencies,
     status::{removals::Removals, variables},
@@ -13,9 +12,7 @@ use crate::common::{count, prod, service};
 
 fn shop() -> Shop {
     let mut shop = Shop::new(3);
-    for node in shop.fleet.nodes() {
-        shop.set_capabilities(node, &[(CONTAINER_OPTIONS_CAPABILITY, "")]);
-    }
+
     let api = count(1, |api| {
         api.resources = vec!["main".into()];
         api.environment.variables = vec![Variable {
@@ -31,8 +28,7 @@ fn shop() -> Shop {
 
 #[test]
 fn values_get_the_variables_of_a_resource_and_other_references_are_reported() {
-    let mut shop = shop();
-    shop.make_private();
+    let shop = shop();
     let (state, api) = (&shop.fleet.checked.state, service("api"));
     let (key, loaded) = state.loaded.iter().next_back().unwrap();
     let (release, mut build) = (
@@ -46,7 +42,7 @@ fn values_get_the_variables_of_a_resource_and_other_references_are_reported() {
     build.images[0].services.insert(api.clone());
     let container = link::variables(state, &build, release, &api);
     assert_eq!(container.text["ADDRESS"], "resource-main:5432/");
-    let warnings = variables::empty_references(state, &build, &loaded.variables);
+    let warnings = variables::empty_references(&build, &loaded.variables);
     assert!(
         warnings[0].contains(": TYPO;") && warnings[1].contains(": PORT;"),
         "{warnings:?}"

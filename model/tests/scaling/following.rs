@@ -360,7 +360,6 @@ fn unplaceable_frontends_are_reported_and_placed_once_there_is_capacity() {
 fn the_count_stops_at_the_memory_that_the_nodes_have() {
     use fleet_model::{Command, cluster::node::NodeMemory, command::Measurement};
     let mut cluster = Cluster::new();
-    cluster.checked.raise_format_level(cluster.now);
     let state = cluster.checked.state.clone();
     let nodes = |mib: u64| {
         let memory = NodeMemory {

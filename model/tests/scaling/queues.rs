@@ -17,7 +17,6 @@ use crate::common::{drain, web};
 
 fn latest(spec: Service) -> Cluster {
     let mut cluster = Cluster::new();
-    cluster.checked.raise_format_level(cluster.now);
     cluster.build("bbbb222", 2, spec);
     cluster.promote("bbbb222");
     cluster.advance(60);

@@ -123,8 +123,7 @@ fn replaces_data(before: &State, command: &Command) -> bool {
 /// Whether a command may end the listing of a volume that owes writes. `CheckedState` checks that
 /// kept volumes are deleted only at their time.
 fn deletes_data(before: &State, command: &Command, id: VolumeId) -> bool {
-    !before.keeps_deleted_data()
-        || before.volumes.get(&id).is_some_and(|it| before.preview(&it.environment).is_some())
+    before.volumes.get(&id).is_some_and(|it| before.preview(&it.environment).is_some())
         || before.kept_volumes.contains_key(&id) && matches!(command, Command::Kept(_))
         // The volumes of an agent service belong to their node.
         || listed(before, id).is_some_and(|it| it.kind == Kind::PerNode)
@@ -317,8 +316,7 @@ impl World {
                 let volume =
                     listed(self.state(), key.1).filter(|_| key.0 == self.state().cluster.id);
                 assert!(
-                    !self.state().keeps_deleted_data()
-                        || volume.is_some_and(|it| it.node == machine.node),
+                    volume.is_some_and(|it| it.node == machine.node),
                     "the directory {key:?} has acknowledged writes, but is neither used nor kept"
                 );
             }

@@ -5,7 +5,10 @@ use fleet_model::{
     build::image::CONTAINERS_CAPABILITY,
     cluster::node::{Capability, Facts, Role},
     command::{NewAuthority, NewToken, NodeChange, PresentedToken, Registration, TrustChange},
-    data::volume::{NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY, size::SIZES_CAPABILITY},
+    data::volume::{
+        COPY_CAPABILITY, NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY, size::SIZES_CAPABILITY,
+    },
+    process::assignment::VOLUMES_CAPABILITY,
     time::Millis,
 };
 
@@ -27,8 +30,10 @@ pub fn facts() -> Facts {
         NFS_CLIENT_CAPABILITY,
         NFS_SERVER_CAPABILITY,
         SIZES_CAPABILITY,
+        COPY_CAPABILITY,
+        VOLUMES_CAPABILITY,
     ];
-    let names = names.into_iter().chain(super::bootstrap::CAPABILITIES);
+    let names = names.into_iter();
     let capability = |name: &str| Capability {
         name: name.to_owned(),
         enforced: true,
@@ -65,7 +70,7 @@ impl World {
             domain: "localhost".to_owned(),
         };
         self.submit(init).unwrap();
-        super::bootstrap::make_current(&mut self.checked);
+
         let first = Command::RegisterNode(registration(1, Some(1)));
         self.become_first_node(0, first);
         (1..self.machines.len()).for_each(|machine| self.join(machine));

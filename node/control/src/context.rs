@@ -4,10 +4,10 @@ pub(crate) mod access_notes;
 pub(crate) mod build_output;
 pub(crate) mod dispatch;
 pub(crate) mod fingerprint;
-pub(crate) mod format;
 pub(crate) mod forward;
 pub(crate) mod gateways;
 pub(crate) mod git_locks;
+pub(crate) mod migration;
 pub(crate) mod observations;
 pub(crate) mod periodic;
 mod propose;
@@ -25,14 +25,13 @@ use std::{
 use fleet_local::{clock, config, status::Alarms};
 use fleet_model::{
     Command, Detail, Outcome, State,
-    cluster::format::FormatLevel,
     command::Provenance,
     ids::{NodeId, RequestId},
     rules::report::Waiting,
     team::audit,
 };
 use fleet_proto::internal::{Fence, HistoryBatch};
-use fleet_raft::ProposeError;
+use fleet_raft::{ProposeError, ReadError};
 use fleet_trust::ClusterKey;
 use tokio::sync::{Mutex, broadcast, watch};
 
@@ -190,13 +189,16 @@ impl Context {
     /// Returns a state that includes every command committed before the call (Raft's ReadIndex).
     pub(crate) async fn quorum_read(&self) -> Result<State, NoQuorum> {
         self.consensus.read_barrier().await?;
+        migration::run(self).await.map_err(|error| {
+            let reason = error.to_string();
+            ReadError::Unavailable { reason }
+        })?;
         Ok(self.local_state())
     }
 
-    /// Proposes without checking that the cluster's format level supports the command. Use
-    /// [`Self::propose`] unless the command raises that level. `actor` names the user or node that
-    /// issued the command.
-    pub(super) async fn propose_unchecked(
+    /// Proposes without the migration of older data. `actor` names the user or node that issued the
+    /// command.
+    async fn propose_unchecked(
         &self,
         request: Option<&RequestId>,
         actor: &str,
@@ -207,20 +209,15 @@ impl Context {
             let reason = "this node's state has diverged".to_owned();
             return Err(ProposeError::Unavailable { reason }.into());
         }
-        // The level of the command counts too, because this node may not have applied its raise.
-        let is_raise = matches!(command, Command::RaiseFormatLevel { .. });
-        let is_v3 = self.state.borrow().format >= FormatLevel::V3
-            || !is_raise && command.format_level() >= FormatLevel::V3;
+
         let credential = audit.as_ref().map(|record| &record.credential);
         let provenance = Provenance {
             fingerprint: request
                 .and_then(|_| fingerprint::current(&self.keys.borrow(), credential)),
-            audit: audit.filter(|_| is_v3),
+            audit,
         };
-        let mut payload = codec::encode_request(request, provenance, actor, command);
-        if is_v3 {
-            payload = sealed::seal_entry(&self.keys.borrow(), &payload);
-        }
+        let payload = codec::encode_request(request, provenance, actor, command);
+        let payload = sealed::seal_entry(&self.keys.borrow(), &payload);
         let applied = self.consensus.propose(payload, PROPOSAL_TIMEOUT).await?;
         let Outcome { index, detail } = codec::decode_result(&applied.answer)??;
         Ok(CommandOutcome {

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use crate::{
     Context, auth, blobs, certificates,
     cluster::{discovery, membership},
-    context::{format, shared_waits},
+    context::{migration, shared_waits},
     git, leader, monitor, sessions, ssh,
 };
 
@@ -37,7 +37,7 @@ pub(super) fn spawn(context: &Arc<Context>, stopped: &watch::Receiver<bool>) -> 
     }
     spawn! {
         "discovery of control nodes" => discovery::run;
-        "format levels" => format::exclude_older_versions;
+        "migration" => migration::take_snapshot;
         "SSH" => ssh::run;
         "Git" => git::run;
         "the node's certificate" => auth::self_renewal::run;

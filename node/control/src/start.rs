@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use crate::{
     auth::authority::{digest, key_digest, to_model_time},
     cluster::membership,
-    context::{Context, format},
+    context::Context,
     store::state_machine::ReplicatedState,
 };
 
@@ -156,12 +156,8 @@ async fn create_cluster(context: &Context) -> anyhow::Result<()> {
     if context.local_state().cluster.id.is_empty() {
         commit(context, &cluster).await?;
     }
-    let state = context.local_state();
-    format::raise(context, &state, "fleet", FormatLevel::LATEST)
-        .await
-        .context("failed setting the format level")?;
+
     if !context.local_state().nodes.contains_key(&context.id()) {
-        commit(context, &Command::MakePrivate).await?;
         commit(context, &Command::RegisterNode(registration(&context.node))).await?;
     }
     Ok(())
@@ -204,7 +200,9 @@ async fn start_new_epoch(
     with_archives: bool,
 ) -> anyhow::Result<()> {
     wait_for_leadership(context).await?;
-    let state = context.quorum_read().await?;
+    // Not a quorum read, whose migration would change the time of the state.
+    context.consensus.read_barrier().await?;
+    let state = context.local_state();
     let (identity, log_epoch) = (&context.node.identity, context.node.identity.log_epoch);
     let needed = state.cluster.log_epoch < log_epoch;
     if state.cluster.id == identity.cluster_id {
@@ -234,7 +232,7 @@ async fn start_new_epoch(
         first_node: registration(&context.node),
         artefacts: stored.by_ref().take(MAX_ARTEFACTS_PER_COMMAND).collect(),
         from_bucket,
-        // Without an archive, the format level need not be raised.
+
         with_archives: with_archives
             && state
                 .resources
@@ -242,14 +240,6 @@ async fn start_new_epoch(
                 .any(|it| !it.archives.all.is_empty()),
     });
     if needed {
-        let level = restore.format_level();
-        if state.format_level() < level {
-            // The control nodes of the backup need not confirm it, because the restore removes them.
-            let confirmed = state.nodes.keys().copied().collect();
-            let raise = Command::RaiseFormatLevel { level, confirmed };
-            let raised = context.propose_unchecked(None, "fleet", None, &raise).await;
-            raised.context("failed raising the format level")?;
-        }
         commit(context, &restore).await?;
     }
     for digest in stored {

@@ -67,11 +67,6 @@ impl Handle {
         self.0.node_id
     }
 
-    /// Sets the protocol version of outgoing calls. Nodes that do not support it refuse them.
-    pub fn set_protocol_version(&self, version: u64) {
-        self.0.call_metadata.set_version(version);
-    }
-
     /// Returns a watch of the current leader.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.0.leadership.clone()

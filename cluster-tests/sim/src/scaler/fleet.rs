@@ -15,7 +15,6 @@ use fleet_model::{
     State, Time,
     app::autoscaling::{Limits, Policy, ScalingHistory, Size},
     app::environment::{Environment, Loaded, LoadedStatus, Previous, Settings},
-    cluster::format::FormatLevel,
     ids::{
         AppName, BuildId, EnvironmentKey, EnvironmentName, FrontendId, InvalidName, LoadedKey,
         NodeId, ReleaseId, ServiceName,
@@ -199,7 +198,7 @@ impl Autoscaler for Fleet {
 /// Returns a state with one active release and one service that scales between `MIN` and `MAX`.
 fn initial_state(key: &LoadedKey, service: &ServiceName) -> State {
     let mut state = State::default();
-    state.format = FormatLevel::V5;
+
     let limits = Limits { min: MIN, max: MAX };
     let environment = Environment {
         domains: Default::default(),

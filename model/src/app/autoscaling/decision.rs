@@ -126,7 +126,7 @@ pub enum Hold {
     LimitElsewhere { remaining: Millis },
     #[wire(24)]
     QueueAtMaximum,
-    /// No node can take the further frontends that the load needs. From format level 5.
+    /// No node can take the further frontends that the load needs.
     #[wire(25)]
     NoRoom {
         #[wire(1)]
@@ -135,27 +135,9 @@ pub enum Hold {
         #[wire(2)]
         memory_bytes: u64,
     },
-    /// Requests wait or are refused, so the count does not fall. From format level 5.
+    /// Requests wait or are refused, so the count does not fall.
     #[wire(26)]
     Overloaded,
-}
-
-impl Decision {
-    pub(crate) fn needs_level_5(&self) -> bool {
-        matches!(
-            self.cause,
-            Cause::Held(Hold::NoRoom { .. } | Hold::Overloaded)
-        )
-    }
-
-    /// Whether it needs format level 4.
-    pub(crate) fn concerns_queue(&self) -> bool {
-        self.queueing.is_some()
-            || matches!(
-                self.cause,
-                Cause::DidNotHelp | Cause::Held(Hold::LimitElsewhere { .. } | Hold::QueueAtMaximum)
-            )
-    }
 }
 
 impl Cause {
@@ -270,7 +252,7 @@ pub struct ScalingHistory {
     /// The last decisions, oldest first.
     #[wire(4)]
     pub decisions: Vector<Decision>,
-    /// `None` before the first trial. From format level 4.
+    /// `None` before the first trial.
     #[wire(5)]
     pub queueing: Option<Queueing>,
 }

@@ -9,7 +9,7 @@ use super::Scaling;
 use crate::{Time, process::health::START_ATTEMPTS};
 
 /// The configs and the size with which a service of a loaded release last worked. It exists from a
-/// change of these until a frontend has been stable with the change. From format level 4.
+/// change of these until a frontend has been stable with the change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Fallback {
     /// The earlier content of each config that has changed.

@@ -74,13 +74,12 @@ pub struct Loaded {
     /// The services that have no frontend, because a resource runs in their place.
     #[wire(5650)]
     pub converted: imbl::OrdSet<ServiceName>,
-    /// The memory that one frontend of each service is expected to use. From format level 5.
+    /// The memory that one frontend of each service is expected to use.
     #[wire(6000)]
     pub measured_bytes: OrdMap<ServiceName, u64>,
-    /// From format level 5.
     #[wire(6001)]
     pub bad_starts: OrdMap<NodeId, BadStart>,
-    /// The last known HTTP status of `/` for each public service. From format level 5.
+    /// The last known HTTP status of `/` for each public service.
     #[wire(6002)]
     pub home_statuses: OrdMap<ServiceName, u16>,
 }
@@ -155,7 +154,7 @@ pub struct Slot {
     pub failures: u32,
     #[wire(5)]
     pub last_failure: Option<Failure>,
-    /// When its frontend last exited with 0 in order to be replaced. From format level 4.
+    /// When its frontend last exited with 0 in order to be replaced.
     #[wire(6)]
     pub planned_exit_at: Option<Time>,
 }

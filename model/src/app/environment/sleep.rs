@@ -25,7 +25,7 @@ pub struct Sleep {
     pub release: Option<ReleaseId>,
     #[wire(4)]
     pub services: OrdSet<ServiceName>,
-    /// Those of them that accepted connections. From format level 4.
+    /// Those of them that accepted connections.
     #[wire(5)]
     pub servers: OrdSet<ServiceName>,
     /// Set from a wake-up until the `servers` are ready. Work that may call them waits meanwhile.

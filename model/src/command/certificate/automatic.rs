@@ -8,6 +8,7 @@ use crate::{
     command::{Code, Detail, Rejection},
     ids::EnvironmentKey,
     route::certificates::{self, has_upload},
+    state::replay::Old,
     traffic::certificate::acme::{AcmeState, Method, PUBLIC_DIRECTORY},
 };
 
@@ -111,7 +112,8 @@ fn create(state: &mut State, new: NewManaged, actor: &Arc<str>) -> Result<(), Re
 
 /// Returns whether there was any.
 pub(in crate::command) fn remove_unused(state: &mut State) -> bool {
-    let unused = certificates::unused(state);
+    let has_generated = !state.replays(Old::NO_GENERATED_CERTIFICATES);
+    let unused = certificates::unused(state, has_generated);
     for name in &unused {
         state.certificates.remove(name);
         super::bump_route_version(state);
@@ -121,6 +123,9 @@ pub(in crate::command) fn remove_unused(state: &mut State) -> bool {
 
 /// Refuses the removal of a certificate with these settings if fleet would order it again.
 pub(super) fn refuse_if_needed(state: &State, removed: &AcmeState) -> Result<(), Rejection> {
+    if state.replays(Old::NO_GENERATED_CERTIFICATES) {
+        return Ok(());
+    }
     let mut needed = certificates::uncovered(state).filter(|it| removed.domains.contains(&it.1));
     match needed.next().filter(|_| removed.automatic && certificates::authority(state).is_some()) {
         Some((EnvironmentKey { app, name }, host)) => Err(Rejection::new(

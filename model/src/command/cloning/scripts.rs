@@ -2,7 +2,6 @@
 
 use crate::{
     Rejection, State,
-    cluster::format::FormatLevel,
     data::restore::{Item, Script},
     data::sql_script::{SqlScript, Values},
     data::{
@@ -12,6 +11,7 @@ use crate::{
     ids::{ResourceName, ServiceName},
     rejection::Code,
     rules::{cloning::NewClone, reference},
+    state::replay::Old,
 };
 
 /// Returns the scripts in the order of their names. `items` are the snapshots of the resources and
@@ -87,7 +87,7 @@ fn database_service<'a>(state: &'a State, items: &[Item]) -> Option<&'a ServiceN
                 })
             })
     });
-    Some(found?.0).filter(|_| state.format_level() >= FormatLevel::V4)
+    Some(found?.0).filter(|_| !state.replays(Old::DETACHED_CLONES))
 }
 
 fn database(script: &SqlScript, databases: &[ResourceName]) -> Result<ResourceName, Rejection> {

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     Rejection, State,
-    cluster::{event, format::FormatLevel},
+    cluster::event,
     command::checks::{
         invalid, refuse_if_cloning, refuse_if_deleting, refuse_if_protected, refuse_if_rolling,
         writable_environment,
@@ -17,6 +17,7 @@ use crate::{
     ids::{EnvironmentKey, EnvironmentName, ResourceName, SnapshotName},
     rejection::Code,
     rules::conversion,
+    state::replay::Old,
 };
 
 pub(super) fn restore(
@@ -127,7 +128,8 @@ fn restore_volume(
 fn refuse_if_node_runs_nothing(state: &State, kept: &KeptVolume) -> Result<(), Rejection> {
     let node = kept.volume.node.and_then(|id| state.nodes.get(&id));
     let Some(node) = node.filter(|it| {
-        state.format_level() >= FormatLevel::V5 && (it.leaving || it.drain_is_forced(state.now))
+        !state.replays(Old::RESTORES_ON_LEAVING_NODES)
+            && (it.leaving || it.drain_is_forced(state.now))
     }) else {
         return Ok(());
     };

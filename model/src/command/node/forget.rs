@@ -7,12 +7,12 @@ use imbl::OrdSet;
 use crate::{
     State,
     cluster::{
-        format::FormatLevel,
         node::{Node, Role},
         trust::MAX_REMOVED_WITH_KEYS,
     },
     ids::{EnvironmentKey, NodeId},
     maps::update,
+    state::replay::Old,
 };
 
 /// Removes nodes regardless of what runs on them.
@@ -74,11 +74,11 @@ pub(in crate::command) fn forget(state: &mut State, nodes: &BTreeSet<NodeId>) {
 
 /// A node that leaves deletes its keys, and a restored cluster has no operator token yet.
 fn record_remaining_keys(state: &mut State, node: Node) {
-    let trust = &mut state.trust;
+    let trust = &state.trust;
     let has_keys = node.has(Role::Control) && !node.leaving && trust.operator.is_some();
     let has_room = trust.removed_with_keys.len() < MAX_REMOVED_WITH_KEYS;
-    if has_keys && has_room && state.format >= FormatLevel::V5 {
-        trust.removed_with_keys.insert(node.name);
+    if has_keys && has_room && !state.replays(Old::FORGETS_KEY_HOLDERS) {
+        state.trust.removed_with_keys.insert(node.name);
     }
 }
 

@@ -12,6 +12,7 @@ use crate::{
     command::{Code, Detail, Rejection, data_use::EmptyStart, release, rollout},
     ids::{EnvironmentKey, ReleaseId},
     rules::reference,
+    state::replay::Old,
 };
 
 /// Promotes a copy of an earlier release, so that the release history is append-only. If that
@@ -71,7 +72,7 @@ fn promotion_to_revert(
             .is_none(),
     };
     let promoting = rollout.rolling_update().is_some() && rollout.is_advancing();
-    (state.has_format_level_2() && promoting && targets_outgoing)
+    (!state.replays(Old::NO_OVERLAPPING_CHANGES) && promoting && targets_outgoing)
         .then(|| (rollout.clone(), outgoing))
 }
 
@@ -81,9 +82,11 @@ fn last_good(state: &State, environment: &Environment) -> Result<ReleaseId, Reje
     let key = &environment.key;
     let active = environment.active.as_ref();
     let active = active.and_then(|id| state.releases.get(id));
-    let has_same_content = |a: &Release, b: &Release| match state.has_format_level_2() {
-        true => a.build == b.build && a.variables == b.variables,
-        false => a.id == b.id,
+    let has_same_content = |a: &Release, b: &Release| {
+        if state.replays(Old::LINEAR_RELEASES) {
+            return a.id == b.id;
+        }
+        a.build == b.build && a.variables == b.variables
     };
     let all = || state.releases_of(key);
     // If a release was rolled back, also skip earlier releases with the same build and variables.

@@ -11,7 +11,6 @@ use crate::{
     app::{environment::LoadedStatus, release::Outcome},
     cause,
     cluster::event::{self, ROLLOUT_STATUS},
-    cluster::format::FormatLevel,
     command::status::{change_status, set_phase, set_status, touch},
     command::{Advance, Rejection, base, release, rollout::set_active_release},
     ids::{EnvironmentKey, LoadedKey, ServiceName},
@@ -19,6 +18,7 @@ use crate::{
     rollout::canary,
     rollout::{rolling, standby},
     state::Group,
+    state::replay::Old,
     time::Millis,
 };
 
@@ -61,7 +61,7 @@ fn roll(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<()
     }
     // Without room, the frontends start one after the other.
     let is_cramped =
-        state.format_level() >= FormatLevel::V5 && standby::displaced(state, rollout) > 0;
+        !state.replays(Old::ROLLOUTS_IGNORE_CAPACITY) && standby::displaced(state, rollout) > 0;
     let deadline = is_cramped.then(|| state.now.plus(LOAD_DEADLINE));
     let index = state.index;
     for change in changes {

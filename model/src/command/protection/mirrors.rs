@@ -9,18 +9,18 @@ use crate::{
     State, Time,
     cluster::{
         event,
-        format::FormatLevel,
         node::{LOST_AFTER, Lease},
     },
     command::{moves, resource, volume},
     data::{
         kept::{Doubt, Reason},
-        mirror::{Item, MAX_LOSS, MIRROR_CAPABILITY, Mirror, Phase},
+        mirror::{Item, MAX_LOSS, Mirror, Phase},
         moves::Space,
         volume::{Kind, Volume},
     },
     ids::{EnvironmentKey, NodeId, VolumeId},
     placement::{mirrors, moves::VolumeGroup},
+    state::replay::Old,
 };
 
 const MAX_FORMER_NODES: usize = 6;
@@ -65,9 +65,8 @@ pub(super) fn begin(state: &mut State, volume: VolumeId, node: NodeId) -> Option
     let group = VolumeGroup::of(&before, before.volumes.get(&volume)?);
     let from = before.nodes.get(&group.volumes[0].node?)?;
     let is_due = |it: &&Volume| before.wants_mirror(it) && before.mirror_of(it.id).is_none();
-    let refusal = group.mirror_refusal(before.nodes.get(&node)?, &Space::default());
-    let can_send = from.id != node && from.supports(MIRROR_CAPABILITY);
-    (can_send && refusal.is_none() && group.volumes.iter().all(is_due)).then_some(())?;
+    let refusal = group.refusal(before.nodes.get(&node)?, &Space::default());
+    (from.id != node && refusal.is_none() && group.volumes.iter().all(is_due)).then_some(())?;
     let items = Vec::from_iter(group.volumes.iter().map(|source| Item {
         source: source.id,
         copy: moves::create_copy(state, source, node),
@@ -204,7 +203,7 @@ fn cancel_handover(state: &mut State, mirror: &Mirror) {
 
 /// Deletes what earlier mirrors have left, because this one is current.
 fn delete_predecessors(state: &mut State, it: &mut Mirror) {
-    if state.format_level() < FormatLevel::V5 {
+    if state.replays(Old::SIMPLE_MIRRORS) {
         return;
     }
     delete_bases(state, it);
@@ -237,7 +236,7 @@ fn delete_bases(state: &mut State, it: &mut Mirror) {
 fn may_take_over(state: &State, it: &Mirror, until: Time) -> bool {
     // Writers need a leader for their lease, and that leader would have recorded that the mirror is
     // behind. So time without a quorum does not count as lost writes.
-    let was_watched = state.format_level() >= FormatLevel::V5 && !it.is_unconfirmed;
+    let was_watched = !state.replays(Old::SIMPLE_MIRRORS) && !it.is_unconfirmed;
     let is_fenced = |at: Time| at <= state.now && (was_watched || at.since(until) <= MAX_LOSS);
     let is_in_use = |item: &Item| {
         let source = state.volumes.get(&item.source);
@@ -327,7 +326,7 @@ fn put(state: &mut State, mut it: Mirror) {
 /// The writers on a node that returns start again, and no leader watches a mirror that is closing.
 pub(in crate::command) fn node_returned(state: &mut State, node: NodeId) {
     for it in state.mirrors.clone().values().filter(|it| it.is_closing()) {
-        if state.format_level() >= FormatLevel::V5
+        if !state.replays(Old::SIMPLE_MIRRORS)
             && it.source_node(state).is_some_and(|it| it.id == node)
         {
             put(

@@ -5,13 +5,14 @@ use fleet_wire::Wire;
 use super::record;
 use crate::{
     State, Time,
-    cluster::{event, format::FormatLevel},
+    cluster::event,
     data::resource::{
         Resource, ResourceKey,
         archive::{Archive, Base, MAX_DAYS, Position},
     },
     ids::FrontendId,
     rules::archives,
+    state::replay::Old,
     time::Millis,
 };
 
@@ -85,7 +86,7 @@ pub(super) fn apply(
         record(state, &resource, event);
     }
     // A restored cluster finds only the archives and base backups that its backup names.
-    if state.format_level() >= FormatLevel::V4
+    if !state.replays(Old::NO_OFFSITE_ARCHIVES)
         && is_news
         && reach(&resource).is_some()
         && let Some(offsite) = &mut state.backups.offsite

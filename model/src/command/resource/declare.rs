@@ -9,13 +9,13 @@ use crate::{
     app::environment::Loaded,
     build::Build,
     cluster::event,
-    cluster::format::FormatLevel,
     command::{Code, Rejection},
     data::resource::{Definition, MAX_PER_ENVIRONMENT, Resource, ResourceKey},
     ids::EnvironmentKey,
     manifest::ResourceSpec,
     process::replication::Mode,
     rules::conversion::Server,
+    state::replay::Old,
 };
 
 /// Called when the release `loaded`, or a job of it, is about to start.
@@ -70,7 +70,7 @@ fn follow_services(
         }
         let server = Server::of_loaded(&before, loaded, service.as_str());
         if let Ok(server) = &server
-            && before.format_level() >= FormatLevel::V5
+            && !before.replays(Old::FIXED_PASSWORDS)
         {
             server.check_password()?;
         }
@@ -156,7 +156,7 @@ fn update(
     }
     // Clients that know its address can write before its worker reports it as ready.
     let may_have_data = resource.has_served
-        || state.format_level() >= FormatLevel::V5
+        || !state.replays(Old::EMPTY_UNTIL_READY)
             && resource.primary.address.is_some()
             && resource.primary.process.is_some();
     resource.replication.standby.failures = 0;

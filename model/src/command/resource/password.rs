@@ -5,11 +5,12 @@ use std::sync::Arc;
 use super::{process, put, record, record_as};
 use crate::{
     Rejection, State,
-    cluster::{event, format::FormatLevel},
+    cluster::event,
     data::resource::{Password, Resource, ResourceKey},
     ids::EnvironmentKey,
     rejection::Code,
     rules::conversion::password,
+    state::replay::Old,
 };
 
 /// Asks the leader for another password. The command has none, so that a client can repeat it.
@@ -45,25 +46,21 @@ pub(super) fn rotate(
 /// A generated password would lock the app out. If SQL has already done that, a rotation sets the
 /// password of the app again.
 fn refuse_if_chosen_by_app(state: &State, resource: &Resource) -> Result<(), Rejection> {
+    let is_chosen = if state.replays(Old::FIXED_PASSWORDS) {
+        resource.definition.fixed_password().is_some()
+    } else {
+        password::of_app(state, resource).is_some() && !resource.damage.refuses_login
+    };
+    if !is_chosen {
+        return Ok(());
+    }
     let ResourceKey { environment, name } = &resource.key;
-    let change = format!(
+    let message = format!("the app has the password of resource {name} in its own variables");
+    Err(Rejection::new(Code::Unsupported, message).hint(format!(
         "give POSTGRES_PASSWORD of its service and the clients a new value, such as with fleet env set \
          --secret NAME=VALUE --promote {}; the database gets it with that deploy",
         environment.flags()
-    );
-    let hint = if state.format_level() < FormatLevel::V5 {
-        (resource.definition.fixed_password())
-            .map(|_| format!("run fleet cluster upgrade --finish; then {change}"))
-    } else {
-        let chosen = password::of_app(state, resource);
-        chosen
-            .filter(|_| !resource.damage.refuses_login)
-            .map(|_| change)
-    };
-    hint.map_or(Ok(()), |hint| {
-        let message = format!("the app has the password of resource {name} in its own variables");
-        Err(Rejection::new(Code::Unsupported, message).hint(hint))
-    })
+    )))
 }
 
 /// Gives the converted databases the passwords of a promotion, before its first process starts.

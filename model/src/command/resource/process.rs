@@ -17,6 +17,7 @@ use crate::{
         health::{Failure, STABLE_AFTER, START_ATTEMPTS},
         replication::{Member, Mode},
     },
+    state::replay::Old,
 };
 
 /// Assigns a new process to `node`. If a changed definition has failed to start too often, restores
@@ -176,7 +177,9 @@ fn observed(state: &State, before: &Observed, report: &Report) -> Observed {
         since: if same_phase { before.since } else { state.now },
         address: report.address.clone().or_else(|| before.address.clone()),
         pid: report.pid.or(before.pid),
-        restarted_at: before.restart_time(report.pid, state.now, state.format_level()),
+        restarted_at: before
+            .restart_time(report.pid, state.now)
+            .filter(|_| !state.replays(Old::NO_RESTART_TIMES)),
         reason: report.reason.clone(),
         ..before.clone()
     }
@@ -247,7 +250,7 @@ fn became_ready(state: &mut State, resource: &mut Resource, member: Member, proc
         .address
         .replace(address.clone());
     if member == Member::Primary && before.is_some_and(|before| before != *address) {
-        // Level 2 has a new route version here, although no route changes.
+        // No route changes, but the version is a part of the stored format.
         state.reroute(&resource.key.environment);
         // These frontends have the old address in their variables.
         restart_users(state, &resource.key, |state, release, service| {

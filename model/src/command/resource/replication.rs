@@ -7,7 +7,7 @@ use fleet_wire::Wire;
 use super::{process, put, record, record_as, standby};
 use crate::{
     Cause, CauseKind, Rejection, State,
-    cluster::{event, format::FormatLevel, node::Lease},
+    cluster::{event, node::Lease},
     data::{
         kept::Reason,
         resource::{Resource, ResourceKey, replication::Failover},
@@ -18,6 +18,7 @@ use crate::{
     maps::update,
     process::replication::{Member, Mode},
     rejection::Code,
+    state::replay::Old,
     state::resource_status::Status,
 };
 
@@ -74,7 +75,7 @@ pub(super) fn apply(
             .filter(|id| state.nodes.get(id).is_some_and(|it| it.draining)),
         _ => None,
     };
-    if state.format_level() >= FormatLevel::V4 {
+    if !state.replays(Old::NO_STANDBY_HISTORY) {
         replication.exposed_by = planned.or(replication.exposed_by);
     }
     match (step, replication.mode) {
@@ -93,7 +94,7 @@ pub(super) fn apply(
             };
             standby::retire(state, &mut resource, kept_as);
             resource.replication.avoids_disk =
-                reason.kind == CauseKind::HungDisk && state.format_level() >= FormatLevel::V4;
+                reason.kind == CauseKind::HungDisk && !state.replays(Old::NO_STANDBY_HISTORY);
         }
         (Step::Join, Mode::Alone) if replication.standby.volume.is_some() => {
             replication.enter(Mode::Joining, now)

@@ -2,13 +2,13 @@
 
 use crate::{
     State,
-    cluster::format::FormatLevel,
     data::{
         kept::Reason,
         resource::{Definition, Instance, Resource, replication::Replication},
         volume::Kind,
     },
     process::replication::Mode,
+    state::replay::Old,
 };
 
 /// Removes the standby, and enters [`Mode::Alone`]. A complete copy is kept for `reason`.
@@ -39,7 +39,7 @@ pub(super) fn retire(state: &mut State, resource: &mut Resource, reason: Reason)
         .extend((reason == Reason::Standby).then_some(volume.id));
     let stored = (resource.definition.clone(), resource.password.clone());
     let mut kept = state.new_kept(volume, Some(stored), reason);
-    if state.format_level() >= FormatLevel::V4 {
+    if !state.replays(Old::NO_STANDBY_HISTORY) {
         kept.complete_until = Some(resource.replication.complete_until);
     }
     // Its later commits are usually those that no client saw succeed, so they are no problem.

@@ -5,7 +5,7 @@
 use super::node;
 use crate::{
     State,
-    cluster::{event, format::FormatLevel},
+    cluster::event,
     command::{resource, snapshot::lifecycle, volume},
     data::kept::Reason,
     data::restore::{Input, Item, Purpose, Restore, Stage},
@@ -15,6 +15,7 @@ use crate::{
         volume::Kind,
     },
     ids::{EnvironmentKey, NodeId, ResourceName},
+    state::replay::Old,
 };
 
 fn resource_key(environment: &EnvironmentKey, name: ResourceName) -> ResourceKey {
@@ -237,7 +238,7 @@ pub(super) fn adopt(state: &mut State, key: &EnvironmentKey, item: &Item, purpos
         Some(old.volume)
     });
     let snapshot = item.snapshot().and_then(|id| state.snapshots.get(&id));
-    if snapshot.is_some() || state.format_level() >= FormatLevel::V4 {
+    if snapshot.is_some() || !state.replays(Old::RESTORES_ONLY_SNAPSHOTS) {
         let restored = RestoreRecord {
             snapshot: snapshot.map(|it| it.name.clone()),
             skipped_archive: item.skipped_archive.clone(),

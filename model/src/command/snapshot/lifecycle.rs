@@ -6,7 +6,6 @@ use crate::{
     Rejection, State,
     builtin::system_actor,
     cluster::event::{self, Description},
-    cluster::format::FormatLevel,
     data::kept::KEPT_FOR,
     data::snapshot::{
         Filter, FinalSnapshot, History, INITIAL_RETRY_AFTER, Part, RETRY_AFTER, Snapshot, Source,
@@ -15,6 +14,7 @@ use crate::{
     ids::{Digest, EnvironmentKey, NodeId, SnapshotId, SnapshotName},
     rejection::Code,
     rules::snapshots::{initial, retention},
+    state::replay::Old,
 };
 
 /// Begins a snapshot of the matching resources and volumes. Resources and volumes on lost nodes are
@@ -195,7 +195,7 @@ pub(in crate::command) fn skip_initial(
     key: &EnvironmentKey,
     selects: impl Fn(&SourceName) -> bool,
 ) {
-    if state.format_level() < FormatLevel::V3 {
+    if state.replays(Old::NO_INITIAL_SNAPSHOTS) {
         return;
     }
     let names = state.snapshot_sources(key).into_iter().map(|s| s.name);
@@ -220,7 +220,7 @@ pub(in crate::command) fn remove(state: &mut State, id: SnapshotId, why: &str, a
 
 /// Destroys a snapshot at the request of a user. If it can be restored, it is kept.
 pub(super) fn destroy(state: &mut State, id: SnapshotId, actor: &Arc<str>) {
-    let is_kept = state.keeps_deleted_data() && !state.is_taken_for_clone(id);
+    let is_kept = !state.replays(Old::NO_KEPT_DATA) && !state.is_taken_for_clone(id);
     let snapshot = state.snapshots.get_mut(&id);
     let Some(snapshot) = snapshot.filter(|s| is_kept && s.is_usable()) else {
         return remove(state, id, "destroyed", actor);

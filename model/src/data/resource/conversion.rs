@@ -27,7 +27,7 @@ pub struct FormerService {
     /// The database that the URL and the tools use in place of `app`.
     #[wire(3)]
     pub database: String,
-    /// Set if the app logs in as `app`, like fleet. From format level 5, only a conversion in progress
+    /// Set if the app logs in as `app`, like fleet. Only a conversion in progress
     /// needs it, and a resource [follows the release](crate::rules::conversion::password).
     #[wire(4)]
     pub password: Option<Password>,

@@ -11,7 +11,7 @@ mod tools;
 
 use std::{collections::BTreeMap, time::Duration};
 
-pub use self::tools::{COMPRESSION_CAPABILITY, StandbyTool, Tool, archive_tool, current_tools};
+pub use self::tools::{StandbyTool, Tool, archive_tool, current_tools};
 use crate::{
     cluster::node::Node,
     manifest::Run,

@@ -18,7 +18,7 @@ pub const SIZES: RangeInclusive<u64> = 16 << 20..=1 << 50;
 /// A volume that is fuller than this is a problem.
 pub const WARNING_PERCENT: u64 = 80;
 
-/// The explicit size of a volume. It exists only at format level 3.
+/// The explicit size of a volume.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Size {
     /// The requested size, in whole MiB. It is never below the enforced one.

@@ -7,7 +7,6 @@ use crate::{
     app::autoscaling::{Decision, Limits, Policy, ScalingHistory, Size},
     app::environment::{Loaded, LoadedStatus, Settings},
     app::rollout::Rollout,
-    cluster::format::FormatLevel,
     cluster::node::{Lease, Node, Role},
     ids::{LoadedKey, NodeId, ServiceName},
     plan::{Observations, ingress::Ingresses},
@@ -230,7 +229,6 @@ fn mode(
     let spec = loaded.manifest.services.get(service);
     let has_no_targets = spec.is_some_and(|it| !it.targets.any());
     match policy {
-        _ if state.format_level() < FormatLevel::V4 => Mode::Plain,
         _ if loaded.manifest.follows_queue_to_zero(service) => Mode::ToZero,
         Policy::Target(target) if has_no_targets && target.is_default() => {
             match state.follows_listen_queue(key, service) {

@@ -1,9 +1,8 @@
-//! Limits an increase to the frontends that fit. From format level 5.
+//! Limits an increase to the frontends that fit.
 
 use crate::{
     State,
     app::autoscaling::{Cause, Decision, Hold},
-    cluster::format::FormatLevel,
     ids::{LoadedKey, ServiceName},
     placement::{self, Effort, Placer},
 };
@@ -29,7 +28,6 @@ impl<'a> Room<'a> {
     ) -> Decision {
         let floor = decision.from.max(decision.bounds.min).max(1);
         if decision.to <= floor
-            || state.format_level() < FormatLevel::V5
             || state.frontends.len() > MANY_FRONTENDS
                 && state
                     .group(key, service)

@@ -1,4 +1,4 @@
-//! Replaces a frontend that keeps failing beside working ones. From format level 5.
+//! Replaces a frontend that keeps failing beside working ones.
 //!
 //! If all fail, the cause is elsewhere, and a replacement might not even start.
 
@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Draft, Observations, Reconciler, restart::refusals_without, shut_down};
 use crate::{
     Time,
-    cluster::format::FormatLevel,
     ids::{FrontendId, ServiceName},
     process::{
         frontend::{Frontend, Phase},
@@ -76,8 +75,7 @@ pub(super) fn plan(
             .filter(|it| it.service == *service && it.is_live())
     };
     // A rollout judges its own frontends, and a queue worker may fail its check because of a long job.
-    (state.format_level() >= FormatLevel::V5
-        && !environment.settings.keeps_broken
+    (!environment.settings.keeps_broken
         && !state.is_rolling(&key.environment)
         && state.accepts_connections(key, service) == Some(true)
         && !draft.steps.contains_key(&broken.id))

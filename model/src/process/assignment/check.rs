@@ -4,10 +4,6 @@ use std::time::Duration;
 
 use fleet_wire::Wire;
 
-/// The name under which a worker reports that it supports [`HealthCheck::tls`]. Older workers would
-/// check without TLS, which always fails.
-pub const TLS_CHECKS_CAPABILITY: &str = "TLS checks";
-
 /// The check that decides whether a frontend gets requests. A zero duration means the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct HealthCheck {

@@ -11,8 +11,6 @@ pub const VOLUMES_CAPABILITY: &str = "volumes";
 
 /// The operator allows privileged containers and [`MountSource::Host`] on the node.
 pub const PRIVILEGED_CAPABILITY: &str = "privileged";
-/// The worker implements [`crate::manifest::ContainerOptions`].
-pub const CONTAINER_OPTIONS_CAPABILITY: &str = "container options";
 
 /// A directory or file of a frontend or job. Its init step (which runs before the main process) and
 /// `fleet exec` commands have it too.

@@ -11,10 +11,6 @@ use crate::{
     port::{NodePorts, TransportPort},
 };
 
-/// The feature name that a worker reports if it supports [`Link`], [`FixedPort`], extra ports and
-/// health checks of extra ports. Older workers would ignore them.
-pub const PORTS_CAPABILITY: &str = "ports and links";
-
 /// The maximum number of destinations of one process.
 pub const MAX_DESTINATIONS: usize = 256;
 

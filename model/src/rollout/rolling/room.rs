@@ -1,4 +1,4 @@
-//! A rolling update in a cluster that has no room for an extra frontend. From format level 5.
+//! A rolling update in a cluster that has no room for an extra frontend.
 
 use std::cmp::Reverse;
 
@@ -11,12 +11,12 @@ use crate::{
         environment::Loaded,
         rollout::{AutoscaledCounts, Rollout},
     },
-    cluster::format::FormatLevel,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     placement::{self, Effort, Placer, capacity},
     process::frontend::{Desired, Frontend, Phase},
     rollout::canary,
     state::Group,
+    state::replay::Old,
 };
 
 /// Returns the frontends that have no room when a promotion begins. It does not wait for them.
@@ -34,7 +34,7 @@ pub(crate) fn unplaced(
     for (service, desired) in outgoing
         .desired
         .iter()
-        .filter(|_| state.format_level() >= FormatLevel::V5)
+        .filter(|_| !state.replays(Old::ROLLOUTS_IGNORE_CAPACITY))
     {
         let running = state
             .group(&key, service)
@@ -56,7 +56,9 @@ pub(crate) fn unplaced(
 /// Stops old frontends before their replacements start, if nothing else makes room. It stops a
 /// quarter at a time, because a full cluster is often a busy one.
 pub(super) fn stop_first(state: &State, direction: &Direction<'_>) -> Option<Change> {
-    (state.format_level() >= FormatLevel::V5).then_some(())?;
+    if state.replays(Old::ROLLOUTS_IGNORE_CAPACITY) {
+        return None;
+    }
     let Direction { from, to, .. } = direction;
     let key = to.key.as_ref()?;
     to.required_counts.iter().find_map(|(service, required)| {

@@ -4,9 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    State,
     build::Build,
-    cluster::format::FormatLevel,
     ids::ServiceName,
     manifest::Variables,
     process::assignment::{LocalVariable, ProcessVariables},
@@ -16,16 +14,12 @@ use crate::{
 /// Returns the variables of a service that have such references, each with the names that are
 /// filled in. A name that the release sets keeps that value.
 pub(crate) fn references(
-    state: &State,
     build: &Build,
     service: &ServiceName,
     variables: &Variables,
 ) -> BTreeMap<String, BTreeSet<String>> {
     let spec = build.manifest.services.get(service);
-    // `apply` compares the values to decide whether a stateful service restarts.
-    if state.format_level() < FormatLevel::V4
-        || spec.is_none_or(|it| it.resources.is_empty() && it.links.is_empty())
-    {
+    if spec.is_none_or(|it| it.resources.is_empty() && it.links.is_empty()) {
         return BTreeMap::new();
     }
     let all = build.service_variables(service, variables);
@@ -47,13 +41,12 @@ pub(crate) fn references(
 
 /// Expands those variables again. `process` must have the values of the resources and links.
 pub(super) fn fill_in(
-    state: &State,
     build: &Build,
     service: &ServiceName,
     release: Dependencies<'_>,
     process: &mut ProcessVariables,
 ) {
-    let references = references(state, build, service, release.variables);
+    let references = references(build, service, release.variables);
     if references.is_empty() {
         return;
     }

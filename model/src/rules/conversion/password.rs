@@ -1,7 +1,7 @@
 //! The password of a converted database whose app logs in as `app`, like fleet.
 //!
 //! The app has it in variables of its own, so the only source is the `POSTGRES_PASSWORD` of the
-//! service. From format level 5, the server follows the release that is active or being promoted.
+//! service. The server follows the release that is active or being promoted.
 
 use super::Server;
 use crate::{
@@ -10,12 +10,12 @@ use crate::{
         environment::{Loaded, Previous},
         rollout::Phase,
     },
-    cluster::format::FormatLevel,
     data::resource::{Password, Resource},
     ids::EnvironmentKey,
     process::replication::Mode,
     rejection::Code,
     rules::timers::active_release,
+    state::replay::Old,
 };
 
 /// A password with these needs no escapes in a URL, in SQL or in a configuration file.
@@ -29,7 +29,7 @@ pub(super) fn requirement() -> String {
 #[must_use]
 pub fn of_app(state: &State, resource: &Resource) -> Option<Password> {
     resource.definition.former_service.as_ref()?;
-    if state.format_level() < FormatLevel::V5 || resource.temporary {
+    if state.replays(Old::FIXED_PASSWORDS) || resource.temporary {
         return None;
     }
     let key = &resource.key.environment;

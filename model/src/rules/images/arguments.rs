@@ -9,7 +9,6 @@ use crate::{
         COMMIT_ARGUMENTS,
         image::{BuildImage, Dockerfile},
     },
-    cluster::format::FormatLevel,
     manifest::{Build, interpolated, variable_names_in},
 };
 
@@ -74,9 +73,7 @@ impl Selector<'_> {
             let value = self.variable(name).unwrap_or_default();
             variables.insert(name.clone(), value.to_owned());
         }
-        if self.state.format_level() < FormatLevel::V3 {
-            variables.clear();
-        }
+
         (args, variables)
     }
 

@@ -1,4 +1,4 @@
-//! The events that cause notifications. From format level 4, the problem with the same
+//! The events that cause notifications. The problem with the same
 //! [type](crate::team::problem::ProblemKind::event_type) is sent instead of an event.
 
 use self::Effect::{Ends, Informs, Opens};

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use crate::{
     Rejection, State,
     app::environment::Environment,
-    cluster::format::FormatLevel,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     manifest::{Completion, Manifest, Scale, Service, Storage, Variables, is_main_service},
     rejection::Code,
     rules::{cloning::DATA_SCHEMES, network::received},
+    state::replay::Old,
 };
 
 /// Variables with these endings name the host of a database.
@@ -138,7 +138,7 @@ fn is_server_in_source(
     let source = state.environments.get(&EnvironmentKey {
         app: environment.key.app.clone(),
         name: name
-            .filter(|_| state.format_level() >= FormatLevel::V4)?
+            .filter(|_| !state.replays(Old::ONE_KIND_OF_SERVICE))?
             .clone(),
     })?;
     let key = LoadedKey {

@@ -3,9 +3,9 @@
 use crate::{
     State, Time,
     app::environment::{Environment, LoadedStatus},
-    cluster::format::FormatLevel,
     data::snapshot::{Snapshot, Source, SourceName, Trigger},
     ids::EnvironmentKey,
+    state::replay::Old,
 };
 
 /// Returns the available resources and volumes that have never had a snapshot.
@@ -28,7 +28,7 @@ pub(crate) fn is_due(state: &State, environment: &Environment, now: Time) -> boo
     let retry_at = history.and_then(|history| history.initial_retry_at);
     let rollout = state.rollouts.get(key);
     let mut loaded = state.loaded_in(key);
-    state.format_level() >= FormatLevel::V3
+    !state.replays(Old::NO_INITIAL_SNAPSHOTS)
         && environment.settings.snapshots.enabled
         && environment.cloning.is_none()
         && retry_at.is_none_or(|at| at <= now)

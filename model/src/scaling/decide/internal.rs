@@ -1,4 +1,4 @@
-//! Trials for a service that is not public. From format level 5.
+//! Trials for a service that is not public.
 //!
 //! Nothing counts its requests. Its listen queues show that callers wait, and its CPU use, however low,
 //! follows the work that it does.

@@ -2,9 +2,7 @@
 
 use super::{Problem, ProblemKind as Kind, Scene};
 use crate::{
-    State, Time,
-    cluster::format::FormatLevel,
-    route,
+    State, Time, route,
     rules::dashboard,
     status::{losses, offsite, protection, remaining_access, restored, supported},
     traffic::certificate::{Certificate, days_until},
@@ -121,11 +119,6 @@ fn of_channels(state: &State) -> Vec<Problem> {
         Some((
             Kind::NoChannel,
             "no alert is sent if an app is down; add a channel: fleet notifications add ADDRESS",
-        ))
-    } else if state.format_level() < FormatLevel::V4 {
-        Some((
-            Kind::NoChannel,
-            "channels get the outages of apps only after: fleet cluster upgrade --finish",
         ))
     } else {
         let detail = "no alert is sent if the whole cluster fails; use an outside monitor: fleet notifications heartbeat URL";

@@ -6,8 +6,8 @@ use imbl::OrdMap;
 
 use super::{Observed, Problem, ProblemKind, Scene, Severity};
 use crate::{
-    State, Time, cluster::format::FormatLevel, command::ProblemChange, maps::retain,
-    status::losses, team::problem::Key, time::Millis,
+    State, Time, command::ProblemChange, maps::retain, status::losses, team::problem::Key,
+    time::Millis,
 };
 
 /// A condition that is absent for less than this keeps its age. It is more than two intervals.
@@ -127,8 +127,7 @@ impl Tracker {
                 .take(MAX_PER_COMMAND)
                 .cloned(),
         );
-        let may_commit =
-            observed.is_leader && !state.is_paused() && state.format_level() >= FormatLevel::V4;
+        let may_commit = observed.is_leader && !state.is_paused();
         (may_commit && opened.len() + closed.len() > 0)
             .then_some(ProblemChange::Record { opened, closed })
     }

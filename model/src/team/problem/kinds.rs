@@ -209,7 +209,7 @@ impl ProblemKind {
         }
     }
 
-    /// Returns the type of its webhooks. Below format level 4, the events of that type are sent instead.
+    /// Returns the type of its webhooks.
     #[must_use]
     pub fn event_type(self) -> &'static str {
         match self {

@@ -82,7 +82,7 @@ fn check_neighbors(state: &State, destinations: &[Destination], node: NodeId, ca
     }
 }
 
-fn processes(state: &State, node: NodeId) -> BTreeMap<FrontendId, ([bool; 4], Connections)> {
+fn processes(state: &State, node: NodeId) -> BTreeMap<FrontendId, ([bool; 3], Connections)> {
     let (mut all, exports) = (BTreeMap::new(), allow::exports(state));
     for it in state.frontends_on(node) {
         let (key, loaded) = (&it.loaded, &state.loaded[&it.loaded]);
@@ -104,7 +104,6 @@ fn processes(state: &State, node: NodeId) -> BTreeMap<FrontendId, ([bool; 4], Co
         let flags = [
             it.desired == Desired::Stop,
             state.is_fenced(it.id),
-            state.is_private(),
             state.is_autoscaled(key, &it.service),
         ];
         all.insert(it.id, (flags, connections.unwrap_or_default()));
@@ -115,7 +114,6 @@ fn processes(state: &State, node: NodeId) -> BTreeMap<FrontendId, ([bool; 4], Co
             (
                 [
                     it.stop_reason.is_some(),
-                    state.is_private(),
                     it.started.is_some(),
                     state.is_fenced(it.id),
                 ],
@@ -129,12 +127,7 @@ fn processes(state: &State, node: NodeId) -> BTreeMap<FrontendId, ([bool; 4], Co
                 .duty(it)
                 .map(|duty| link::upstream(resource, duty.member)),
         );
-        let flags = [
-            it.stop_reason.is_some(),
-            state.is_private(),
-            state.is_fenced(it.id),
-            state.is_closing(&resource.key.environment),
-        ];
+        let flags = [it.stop_reason.is_some(), state.is_fenced(it.id), false];
         all.insert(
             it.id,
             (

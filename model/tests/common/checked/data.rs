@@ -14,14 +14,6 @@ use fleet_model::{
 /// A volume that may have data of a user is deleted only from among the kept ones: at the end of
 /// its period, by a purge, or for a full disk.
 pub(super) fn volumes_are_kept(before: &State, after: &State, command: &Command, context: &str) {
-    if !before.keeps_deleted_data() {
-        assert_eq!(
-            after.kept().count(),
-            0,
-            "data is kept below level 3 {context}"
-        );
-        return;
-    }
     let discarded = after.discarded_volumes.iter();
     for (id, node) in discarded.filter(|(id, _)| !before.discarded_volumes.contains_key(*id)) {
         // The data of a preview is deleted with it.

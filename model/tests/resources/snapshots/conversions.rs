@@ -6,7 +6,6 @@ use fleet_model::{
     data::sql_script::SqlScript,
     manifest::{Run, Service, ServiceMount, Storage},
     plan::transfers::Direction,
-    process::assignment::CONTAINER_OPTIONS_CAPABILITY,
     rules::{
         cloning::{NewClone, Origin},
         restores::Selection,
@@ -44,7 +43,7 @@ fn server(image: &str, volume: &str, line: &str) -> Vec<(&'static str, Service)>
 
 fn deployed(line: &str) -> Shop {
     let mut shop = Shop::new(1);
-    shop.set_capabilities(shop.fleet.node(1), &[(CONTAINER_OPTIONS_CAPABILITY, "")]);
+
     shop.image_variables = &["PGDATA=/var/lib/postgresql/data/files"];
     shop.other_services = server("postgres:14", "rows", line);
     shop.deploy("first", None);

@@ -18,8 +18,6 @@ fn copy() -> EnvironmentKey {
 /// It has the snapshot `saved`.
 fn saved_shop() -> Shop {
     let mut shop = shop();
-    let now = shop.fleet.now;
-    shop.fleet.checked.raise_format_level(now);
     shop.take_snapshot("saved", None);
     shop
 }

@@ -125,7 +125,7 @@ fn an_app_that_is_deleted_at_once_leaves_none() {
 }
 
 #[test]
-fn there_is_none_without_daily_snapshots_or_below_level_3() {
+fn there_is_none_without_daily_snapshots() {
     let mut off = shop();
     let change = ScheduleChange {
         enabled: Some(false),
@@ -135,11 +135,4 @@ fn there_is_none_without_daily_snapshots_or_below_level_3() {
     off.fleet.checked.initial_snapshots = true;
     off.fleet.plan();
     assert!(off.initial().is_empty());
-
-    let shop = shop();
-    let mut state = shop.state().clone();
-    let commands = |state: &_| plan(state, &shop.fleet.observations, shop.fleet.now).commands;
-    assert_eq!(commands(&state).len(), 1);
-    state.format = fleet_model::cluster::format::FormatLevel::V2;
-    assert_eq!(commands(&state), []);
 }

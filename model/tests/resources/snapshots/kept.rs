@@ -4,7 +4,6 @@
 
 use fleet_model::{
     Command, Rejection,
-    cluster::format::FormatLevel,
     command::{
         Code, KeptCommand, NodeChange, ScheduleChange, Setting, SnapshotCommand, VolumeCommand,
     },
@@ -413,20 +412,4 @@ fn the_removal_of_a_node_warns_of_its_kept_data() {
     );
     shop.jump_ahead(7 * DAY);
     assert!(shop.kept_ids().is_empty() && shop.state().discarded_volumes.is_empty());
-}
-
-#[test]
-fn below_level_3_data_is_deleted_at_once() {
-    let mut shop = shop();
-    shop.fleet.checked.state.format = FormatLevel::V2;
-    shop.take_snapshot("first", None);
-    let old = shop.volume_ids();
-    shop.restore_snapshots(false);
-    shop.destroy_snapshot("first", None).unwrap();
-    let state = shop.state();
-    assert!(
-        old.iter()
-            .all(|id| state.discarded_volumes.contains_key(id))
-    );
-    assert!(state.snapshots.is_empty());
 }

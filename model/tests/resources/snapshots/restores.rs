@@ -92,7 +92,6 @@ fn a_restore_in_place_replaces_everything_at_once_from_the_last_good_snapshots()
 #[test]
 fn a_restore_purges_the_response_cache_when_it_replaces_the_data() {
     let mut shop = shop();
-    shop.fleet.checked.raise_format_level(shop.fleet.now);
     shop.fleet
         .commit(Command::Set(Setting::Cache(prod(), true)));
     shop.take_snapshot("first", None);

@@ -26,11 +26,7 @@ pub(super) fn add_deploy_warnings(state: &State, receipt: &mut v1::Receipt) {
     let warnings = release.and_then(|release| {
         let build = state.builds.get(release.build.as_ref()?)?;
         let mut all = fleet_manifest::deploy_warnings(build, &release.variables);
-        all.extend(variables::empty_references(
-            state,
-            build,
-            &release.variables,
-        ));
+        all.extend(variables::empty_references(build, &release.variables));
         all.extend(network::warnings(
             state,
             &release.environment,

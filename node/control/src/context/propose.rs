@@ -1,11 +1,11 @@
-//! Proposes commands to Raft. If a command needs a higher format level, the level is raised first.
+//! Proposes commands to Raft.
 
 use std::time::Duration;
 
 use fleet_model::{Command, ids::RequestId, team::audit};
 
 use crate::{
-    context::{CommandOutcome, Context, format},
+    context::{CommandOutcome, Context, migration},
     errors::CommandError,
 };
 
@@ -47,11 +47,7 @@ impl Context {
         audit: Option<audit::Record>,
         command: &Command,
     ) -> Result<CommandOutcome, CommandError> {
-        let level = self.state.borrow().format_level();
-        if command.format_level() > level {
-            // Boxed so that this rare path does not enlarge the future of every proposal.
-            Box::pin(format::raise_for(self, actor, command)).await?;
-        }
+        migration::run(self).await?;
         self.propose_unchecked(request, actor, audit, command).await
     }
 }

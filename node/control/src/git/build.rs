@@ -220,7 +220,7 @@ fn deploy_warnings(state: &State, key: &EnvironmentKey, build: &BuildId) -> Vec<
         return Vec::new();
     };
     let removals = Removals::before_build(state, key, &build.manifest, &environment.variables);
-    let empty = status::variables::empty_references(state, build, &environment.variables);
+    let empty = status::variables::empty_references(build, &environment.variables);
     empty
         .into_iter()
         .chain(removals.warning())

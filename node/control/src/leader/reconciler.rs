@@ -57,7 +57,7 @@ pub(crate) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
             _ = stopped.changed() => return,
             _ = leadership.wait_for(|l| !l.is_self || l.term != term) => {}
             () = plan_continuously(&context) => {}
-            () = cluster_time::enable_backward_steps(&context) => {}
+
         }
         context.waiting.send_replace(Arc::default());
         tracing::info!(term, "this node is no longer the leader");
@@ -65,8 +65,8 @@ pub(crate) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
 }
 
 async fn plan_continuously(context: &Context) {
-    // Planning must wait until all entries of earlier leaders are applied.
-    while let Err(error) = context.consensus.read_barrier().await {
+    // Planning must wait until all entries of earlier leaders are applied, and older data is migrated.
+    while let Err(error) = context.quorum_read().await {
         tracing::debug!(%error, "waiting for a quorum before planning");
         tokio::time::sleep(RETRY_DELAY).await;
     }

@@ -51,7 +51,7 @@ struct Versioned {
 
 #[derive(Wire)]
 struct CommandEnvelope {
-    /// The lowest format level that has this command.
+    /// An older version stops at an entry of a higher level.
     #[wire(1)]
     version: FormatLevel,
     /// `None` for a command that the cluster issues itself.
@@ -60,7 +60,7 @@ struct CommandEnvelope {
     /// Who issued the command, as events show it.
     #[wire(3)]
     actor: Arc<str>,
-    /// A hash of the API request, to detect a reused request id. Ignored at format level 1.
+    /// A hash of the API request, to detect a reused request id.
     #[wire(4)]
     fingerprint: Option<RequestFingerprint>,
     /// Field 5 is that of a sealed entry.
@@ -93,7 +93,7 @@ pub fn encode_request(
     command: &Command,
 ) -> Bytes {
     let envelope = CommandEnvelope {
-        version: command.format_level(),
+        version: FormatLevel::LATEST,
         request: request.cloned(),
         actor: actor.into(),
         fingerprint,

@@ -9,7 +9,7 @@ mod publisher;
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
-use fleet_model::{Rejection, State, Time, cluster::format::FormatLevel, command::Code};
+use fleet_model::{Rejection, State, Time, command::Code};
 use fleet_raft::{ApplyError, Committed, RestoreError, SnapshotView, StateMachine};
 use fleet_trust::ClusterKey;
 use tokio::sync::watch;
@@ -32,7 +32,7 @@ impl ReplicatedState {
     /// a consistent snapshot.
     #[must_use]
     pub fn new(keys: watch::Receiver<ClusterKey>) -> (Self, watch::Receiver<State>) {
-        Self::from_state(State::genesis(), keys)
+        Self::from_state(State::before_log(), keys)
     }
 
     /// Returns a state machine that continues from `state`.
@@ -140,9 +140,6 @@ struct View(State, watch::Receiver<ClusterKey>);
 
 impl SnapshotView for View {
     fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        if self.0.format < FormatLevel::V3 {
-            return codec::write_state(&self.0, out);
-        }
         let mut key = self.1.borrow().clone();
         // The file of this node may not name the new key yet.
         if let Some(choice) = self.0.trust.keys {

@@ -3,15 +3,13 @@
 //! A node refuses calls for another cluster or recipient. Otherwise an address that was reassigned
 //! to another node would let one process vote with two ids.
 
-use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::{Request, Status};
 
 const VERSION_KEY: &str = "fleet-raft-version";
-/// The highest protocol version that the caller supports. fleet 0.1.0 does not send it.
+/// The highest protocol version that the caller supports.
 const MAX_VERSION_KEY: &str = "fleet-raft-max-version";
 const CLUSTER: &str = "fleet-cluster-id";
 /// The metadata key for the sender's node id, which the server compares with the caller's
@@ -20,9 +18,10 @@ pub const FROM_NODE_METADATA: &str = "fleet-from-node";
 const TO: &str = "fleet-to-node";
 const INSTANCE: &str = "fleet-raft-instance";
 
-/// The protocol versions that this node accepts. It sends the lowest until all members support a
-/// higher one, so adjacent releases interoperate.
-pub const PROTOCOL_VERSIONS: RangeInclusive<u64> = 1..=5;
+/// The protocol version of all calls. A node of 0.5.0 sends a lower one while its cluster is at a
+/// lower format level, and older nodes refuse this one. So this version takes no part in such a
+/// cluster, and can migrate the data as soon as it leads.
+pub const PROTOCOL_VERSION: u64 = 5;
 
 /// Adds this node's metadata to calls and checks that of other nodes. The server has already
 /// authenticated the sender by its certificate.
@@ -30,8 +29,7 @@ pub const PROTOCOL_VERSIONS: RangeInclusive<u64> = 1..=5;
 pub(crate) struct CallMetadata {
     cluster: MetadataValue<Ascii>,
     cluster_id: Arc<str>,
-    /// The protocol version of outgoing calls.
-    version: Arc<AtomicU64>,
+
     node_id: u64,
     /// A random id that distinguishes two processes with the same node id.
     instance: u64,
@@ -55,14 +53,10 @@ impl CallMetadata {
         Ok(Self {
             cluster,
             cluster_id: cluster_id.into(),
-            version: Arc::new(AtomicU64::new(*PROTOCOL_VERSIONS.start())),
+
             node_id,
             instance: rand::random(),
         })
-    }
-
-    pub(crate) fn set_version(&self, version: u64) {
-        self.version.store(version, Ordering::Relaxed);
     }
 
     /// Returns a request for the node `to`.
@@ -74,8 +68,8 @@ impl CallMetadata {
 
     fn attach(&self, to: u64, metadata: &mut MetadataMap) {
         metadata.insert(CLUSTER, self.cluster.clone());
-        metadata.insert(VERSION_KEY, self.version.load(Ordering::Relaxed).into());
-        metadata.insert(MAX_VERSION_KEY, (*PROTOCOL_VERSIONS.end()).into());
+        metadata.insert(VERSION_KEY, PROTOCOL_VERSION.into());
+        metadata.insert(MAX_VERSION_KEY, PROTOCOL_VERSION.into());
         metadata.insert(FROM_NODE_METADATA, self.node_id.into());
         metadata.insert(TO, to.into());
         metadata.insert(INSTANCE, self.instance.into());
@@ -94,19 +88,11 @@ impl CallMetadata {
             ));
         }
         let version = number(metadata, VERSION_KEY)?;
-        if !PROTOCOL_VERSIONS.contains(&version) {
-            let (lowest, highest) = PROTOCOL_VERSIONS.into_inner();
+        if version != PROTOCOL_VERSION {
             let text = format!(
-                "the caller uses Raft protocol version {version}, but this node supports {lowest} to \
-                 {highest}: upgrade the older fleetd"
+                "the caller uses Raft protocol version {version}, but this node needs \
+                 {PROTOCOL_VERSION}: install the same version of fleet on all control nodes"
             );
-            return Err(Status::failed_precondition(text));
-        }
-        // Refuse a caller that does not support the version in use. Otherwise a node that was
-        // downgraded after the cluster switched versions could be elected.
-        let required = self.version.load(Ordering::Relaxed);
-        if number(metadata, MAX_VERSION_KEY).unwrap_or(version) < required {
-            let text = format!("the cluster uses Raft protocol version {required}: upgrade fleetd");
             return Err(Status::failed_precondition(text));
         }
         let to = number(metadata, TO)?;
@@ -165,28 +151,13 @@ mod tests {
     }
 
     #[test]
-    fn a_caller_must_support_the_version_in_use() {
-        let receiver = node("c", 2);
-        let current = node("c", 1).request(2, ()).metadata().clone();
-        let mut from_version_0_1 = current.clone();
-        from_version_0_1.remove(MAX_VERSION_KEY);
-        assert!(receiver.check(&from_version_0_1).is_ok());
-        receiver.set_version(2);
-        assert!(receiver.check(&from_version_0_1).is_err());
-        assert!(receiver.check(&current).is_ok());
-    }
-
-    #[test]
-    fn a_range_of_versions_is_accepted_and_the_lowest_is_sent_first() {
+    fn a_caller_with_another_version_is_refused() {
         let (caller, receiver) = (node("c", 1), node("c", 2));
-        assert_eq!(
-            number(caller.request(2, ()).metadata(), VERSION_KEY).unwrap(),
-            1
-        );
         let refused = Some(Code::FailedPrecondition);
-        for (version, expected) in [(0, refused), (1, None), (4, None), (5, None), (6, refused)] {
-            caller.set_version(version);
-            let checked = receiver.check(caller.request(2, ()).metadata());
+        for (version, expected) in [(1_u64, refused), (4, refused), (5, None), (6, refused)] {
+            let mut request = caller.request(2, ());
+            request.metadata_mut().insert(VERSION_KEY, version.into());
+            let checked = receiver.check(request.metadata());
             assert_eq!(checked.err().map(|status| status.code()), expected);
         }
     }

@@ -69,7 +69,7 @@ pub enum Change {
     /// From the leader or the planner: an order failed.
     #[wire(7)]
     Fail(FailedOrder),
-    /// From the leader: the ACME server suggests another renewal window. Needs format level 2.
+    /// From the leader: the ACME server suggests another renewal window.
     #[wire(8)]
     SetRenewalWindow {
         #[wire(1)]

@@ -4,9 +4,6 @@ use std::collections::BTreeMap;
 
 use super::Engine;
 
-/// The name under which a worker reports that it compresses and decompresses the streams of tools.
-pub const COMPRESSION_CAPABILITY: &str = "compressed streams";
-
 /// A command that runs beside the server, through `exec`. It exits with a non-zero status at the
 /// first error, which it writes to stderr.
 ///
@@ -110,13 +107,8 @@ impl Engine {
     pub(super) fn call(self, action: &str) -> Vec<String> {
         // The Alpine images of Redis and Memcached have no bash.
         let shell = if self.is_sql() { "bash" } else { "sh" };
-        // During an upgrade, an older node can relay the call without the current tools. Those of
-        // 0.2.0 have no adapter, and can delete data for an unusable input.
-        let guard = match action == "import" && self.is_sql() {
-            true => r#"set -u; : "$FLEET_ADAPTER"; "#,
-            false => "",
-        };
-        let line = format!(r#"{guard}eval "$FLEET_SCRIPT"; do_{action} "$@""#);
+
+        let line = format!(r#"eval "$FLEET_SCRIPT"; do_{action} "$@""#);
         vec![shell.into(), "-c".into(), line, self.name().into()]
     }
 }

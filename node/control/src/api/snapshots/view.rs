@@ -103,7 +103,7 @@ pub(in crate::api) fn summary(state: &State, volume: &Volume) -> Option<v1::Snap
         .volume_outage(volume)
         .and_then(|_| newest::of(state, key, &source));
     let mut summary = v1::SnapshotSummary {
-        recovery_command: or_empty(newest.as_ref().map(|it| it.command(state, &source))),
+        recovery_command: or_empty(newest.as_ref().map(|it| it.command(&source))),
         notes: Vec::new(),
         kept_id: kept.map_or(0, |kept| kept.volume.id.0),
         missing_is_open: kept.is_some_and(|kept| kept.was_away && kept.released.is_none()),

@@ -29,14 +29,14 @@ struct EncodedHeader {
     header: Option<Vec<u8>>,
 }
 
-/// Returns the hash that `cluster status` shows and that a backup records. Below level 3 it covers
-/// the text of messages too, because fleet 0.2.0 and 0.1.0 verify their backups with it.
+/// Returns the hash that `cluster status` shows and that a backup records.
 #[must_use]
 pub fn hash(state: &State) -> [u8; 32] {
-    match state.format_level() >= FormatLevel::V3 {
-        true => hash_without_text(state),
-        false => digest(state, Record::encode),
+    // The backups of fleet 0.1.0 and 0.2.0 have a hash that covers the text of messages too.
+    if state.format < FormatLevel(3) {
+        return digest(state, Record::encode);
     }
+    hash_without_text(state)
 }
 
 /// Returns a hash that is equal on all replicas at the same log index, however each of them words

@@ -4,6 +4,7 @@ mod arbitrary;
 mod cluster;
 mod fixtures;
 mod hashes;
+mod histories;
 
 use fleet_model::{State, ids::Digest, plan::plan, time::Millis};
 use proptest::prelude::*;

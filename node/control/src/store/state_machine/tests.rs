@@ -66,7 +66,7 @@ fn an_entry_that_cannot_be_decoded_is_not_skipped() {
         let (mut machine, receiver) = ReplicatedState::new(keys("1"));
         let batch = [committed(5, &payload), committed(6, &shop)];
         assert_eq!(machine.apply(&batch).unwrap_err().index, 5);
-        assert_eq!(*receiver.borrow(), State::genesis());
+        assert_eq!(*receiver.borrow(), State::before_log());
     }
 }
 
@@ -130,8 +130,7 @@ fn keys(digit: &str) -> watch::Receiver<ClusterKey> {
 
 #[test]
 fn sealed_entries_and_snapshots_need_their_key_and_look_too_new_to_older_versions() {
-    let mut state = State::genesis();
-    state.format = FormatLevel::V3;
+    let state = State::genesis();
     let command = fleet_model::Command::CreateApp {
         name: "plain-text".to_owned(),
     };

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use fleet_model::{
     Command, State,
-    cluster::format::FormatLevel,
     cluster::node::{Capability, Facts, Role},
     command::{EnvironmentOptions, JobCommand, NewBuild, Registration, Report, Setting},
     ids::NodeId,
@@ -101,10 +100,6 @@ pub(super) fn data_commands() -> Vec<Command> {
         base_url: String::new(),
     };
     vec![
-        Command::RaiseFormatLevel {
-            level: FormatLevel::LATEST,
-            confirmed: [NodeId(1)].into(),
-        },
         Command::RecordFacts {
             node: NodeId(1),
             facts,

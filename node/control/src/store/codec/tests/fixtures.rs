@@ -7,7 +7,7 @@
 use super::*;
 
 /// Returns the messages of a file that is compressed with zstd.
-fn messages(file: &[u8]) -> Vec<Vec<u8>> {
+pub(super) fn messages(file: &[u8]) -> Vec<Vec<u8>> {
     let bytes = zstd::decode_all(file).unwrap();
     let mut input = bytes.as_slice();
     let messages: Vec<_> = std::iter::from_fn(|| read_delimited(&mut input).unwrap()).collect();
@@ -25,7 +25,8 @@ fn stored_commands_keep_their_bytes() {
             &entry.actor,
             &entry.command,
         );
-        assert_eq!(encoded, bytes, "{:?}", entry.command);
+        // The first field is the format level of the writer.
+        assert_eq!(encoded[2..], bytes[2..], "{:?}", entry.command);
     }
 }
 

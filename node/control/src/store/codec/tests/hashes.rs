@@ -55,10 +55,10 @@ fn compared(state: &State) -> [u8; 32] {
 
 #[test]
 fn replicas_that_word_their_messages_differently_have_one_hash() {
-    for level in [FormatLevel::V1, FormatLevel::V2, FormatLevel::V3] {
+    for level in [FormatLevel(1), FormatLevel(2), FormatLevel(3)] {
         let (one, other) = (worded(level, "one"), worded(level, "another"));
         assert_eq!(compared(&one), compared(&other));
-        assert_eq!(hash(&one) == hash(&other), level == FormatLevel::V3);
+        assert_eq!(hash(&one) == hash(&other), level == FormatLevel(3));
     }
 }
 
@@ -73,7 +73,7 @@ fn the_hash_covers_what_happened() {
             state.builds[&id].status = BuildStatus::Running;
         },
     ];
-    let state = worded(FormatLevel::V3, "one");
+    let state = worded(FormatLevel(3), "one");
     for (number, change) in changes.into_iter().enumerate() {
         let mut changed = state.clone();
         change(&mut changed);
@@ -84,6 +84,6 @@ fn the_hash_covers_what_happened() {
 /// Fleet 0.2.0 and 0.1.0 write this hash into their backups, and expect it in those that they read.
 #[test]
 fn below_level_3_the_hash_is_that_of_the_encoded_state() {
-    let state = worded(FormatLevel::V2, "one");
+    let state = worded(FormatLevel(2), "one");
     assert_eq!(hash(&state)[..], Sha256::digest(encode_state(&state))[..]);
 }

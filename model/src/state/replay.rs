@@ -1,0 +1,164 @@
+//! How older releases applied commands. Only the replay of their logs needs this (docs/formats.md).
+//!
+//! A data directory has a log after its last snapshot, and each entry must have the result that it
+//! had when it was committed. Otherwise an acknowledged change could be rejected, a refused one take
+//! effect, or later ids name other objects. Replicas also begin their replay at different snapshots,
+//! and must reach one hash.
+//!
+//! The [migration](crate::command::migration) follows the replay, so no new command, plan, route or
+//! view meets a state for which [`State::replays`] holds.
+
+use crate::{State, cluster::format::FormatLevel, process::frontend::Frontend};
+
+/// A rule of `apply` that no longer holds, with the format level that has ended it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Old(FormatLevel);
+
+const UNTIL_2: Old = Old(FormatLevel(2));
+const UNTIL_3: Old = Old(FormatLevel(3));
+const UNTIL_4: Old = Old(FormatLevel(4));
+const UNTIL_5: Old = Old(FormatLevel(5));
+
+/// fleet 0.1.0.
+impl Old {
+    /// No user, app or fingerprint is stored with a release, rollout, event or response.
+    pub(crate) const NO_PROVENANCE: Self = UNTIL_2;
+    /// A release starts from the one that was created last, and has no outcome.
+    pub(crate) const LINEAR_RELEASES: Self = UNTIL_2;
+    /// A load, activation or rollback is refused while another is in progress.
+    pub(crate) const NO_OVERLAPPING_CHANGES: Self = UNTIL_2;
+    /// A name means the newest build or release that it matches, also by prefix.
+    pub(crate) const NEWEST_MATCH_WINS: Self = UNTIL_2;
+    /// A promotion keeps no frontends of the old release for a rollback.
+    pub(crate) const NO_STANDBY_FRONTENDS: Self = UNTIL_2;
+    /// An app with a loaded release cannot be deleted.
+    pub(crate) const NO_CASCADING_DELETE: Self = UNTIL_2;
+    /// The variables of an environment have no total size limit.
+    pub(crate) const UNLIMITED_VARIABLES: Self = UNTIL_2;
+    /// The time of a backup can be later than cluster time.
+    pub(crate) const BACKUPS_IN_THE_FUTURE: Self = UNTIL_2;
+}
+
+/// fleet 0.2.0.
+impl Old {
+    /// Destroyed and replaced data is deleted at once.
+    pub(crate) const NO_KEPT_DATA: Self = UNTIL_3;
+    /// A release can start with empty data under a new name.
+    pub(crate) const UNCHECKED_EMPTY_STARTS: Self = UNTIL_3;
+    pub(crate) const NO_VOLUME_SIZES: Self = UNTIL_3;
+    pub(crate) const NO_INITIAL_SNAPSHOTS: Self = UNTIL_3;
+    /// The minimum 0 is refused, and the count 0 passes to the next release.
+    pub(crate) const NO_SLEEP: Self = UNTIL_3;
+    pub(crate) const NO_TIME_ZONES: Self = UNTIL_3;
+    pub(crate) const UNTYPED_EVENTS: Self = UNTIL_3;
+    pub(crate) const ONE_BUILD_STEP_PER_NODE: Self = UNTIL_3;
+    /// A full commit hash, or a release of another environment, names no build.
+    pub(crate) const FEWER_NAMES_OF_BUILDS: Self = UNTIL_3;
+    /// A registry mirror with a path is refused.
+    pub(crate) const NO_MIRROR_PATHS: Self = UNTIL_3;
+    /// A service with a GPU gets no more time to start.
+    pub(crate) const FIXED_ROLLOUT_DEADLINE: Self = UNTIL_3;
+    /// A failed activation restores counts that are outside the current limits.
+    pub(crate) const UNCLAMPED_COUNTS: Self = UNTIL_3;
+    pub(crate) const NO_RESTART_TIMES: Self = UNTIL_3;
+    /// A restored cluster records only the cluster of its backup.
+    pub(crate) const ONE_ORIGIN: Self = UNTIL_3;
+}
+
+/// fleet 0.3.0.
+impl Old {
+    /// No decision depends on whether a service accepts connections or only takes jobs.
+    pub(crate) const ONE_KIND_OF_SERVICE: Self = UNTIL_4;
+    /// A frontend that is stopping counts against the maximum, and gets only its own grace period.
+    pub(crate) const NO_SLOW_STOPS: Self = UNTIL_4;
+    /// An exit with 0 is a failure, and a release does not record which services kept running.
+    pub(crate) const NO_PLANNED_EXITS: Self = UNTIL_4;
+    /// Settings with which a service fails are not undone.
+    pub(crate) const NO_FALLBACKS: Self = UNTIL_4;
+    /// A release does not record the hosts of its health checks.
+    pub(crate) const NO_CHECK_HOSTS: Self = UNTIL_4;
+    /// An environment can take the domain of a protected one.
+    pub(crate) const UNPROTECTED_DOMAINS: Self = UNTIL_4;
+    /// A clone does not record its source, hold up a rename there, or run scripts in a service.
+    pub(crate) const DETACHED_CLONES: Self = UNTIL_4;
+    /// A release can start empty if its data changes between a volume and a resource.
+    pub(crate) const EMPTY_STARTS_ACROSS_KINDS: Self = UNTIL_4;
+    /// Lost data is restored from a snapshot, even if a newer copy exists.
+    pub(crate) const RESTORES_ONLY_SNAPSHOTS: Self = UNTIL_4;
+    /// A resource does not record why it lacks a standby, or until when a former one is complete.
+    pub(crate) const NO_STANDBY_HISTORY: Self = UNTIL_4;
+    /// A new archive requests no off-site backup.
+    pub(crate) const NO_OFFSITE_ARCHIVES: Self = UNTIL_4;
+    /// A resource does not record the version and the C library of its image.
+    pub(crate) const UNEXAMINED_IMAGES: Self = UNTIL_4;
+    /// A drained node takes no frontend, even if it has the volume of the service.
+    pub(crate) const DRAINS_STRAND_VOLUMES: Self = UNTIL_4;
+    /// The services that mount a shared volume keep running when its node is removed.
+    pub(crate) const MOUNTS_OUTLIVE_NFS_SERVER: Self = UNTIL_4;
+}
+
+/// fleet 0.4.0.
+impl Old {
+    /// A rollout in a full cluster neither makes room nor gets more time.
+    pub(crate) const ROLLOUTS_IGNORE_CAPACITY: Self = UNTIL_5;
+    /// A node is not avoided for bad starts, and a kill for lack of memory has no event of its own.
+    pub(crate) const NO_CAUSES_OF_FAILURES: Self = UNTIL_5;
+    /// A quarantined or full node takes no frontend, even if it has the volume of the service.
+    pub(crate) const QUARANTINES_STRAND_VOLUMES: Self = UNTIL_5;
+    /// Only healthy frontends are in the route table.
+    pub(crate) const NO_LAST_RESORT_ROUTES: Self = UNTIL_5;
+    /// `recycling off` does not keep broken frontends.
+    pub(crate) const NO_HEALING: Self = UNTIL_5;
+    /// A generated host has only the certificate of its environment.
+    pub(crate) const NO_GENERATED_CERTIFICATES: Self = UNTIL_5;
+    /// A commit means its newest build, whichever environment that was built for.
+    pub(crate) const BUILDS_IGNORE_ENVIRONMENTS: Self = UNTIL_5;
+    /// An import is refused until a worker has reported its architecture.
+    pub(crate) const IMPORTS_NEED_FACTS: Self = UNTIL_5;
+    /// A converted database keeps its first password, and a copy that of its source.
+    pub(crate) const FIXED_PASSWORDS: Self = UNTIL_5;
+    /// A resource counts as empty until it has been ready.
+    pub(crate) const EMPTY_UNTIL_READY: Self = UNTIL_5;
+    /// A found primary waits for a standby that has no data.
+    pub(crate) const AWAITS_EMPTY_STANDBY: Self = UNTIL_5;
+    /// A mirror starts empty, cannot grow, and is not confirmed by a new leader.
+    pub(crate) const SIMPLE_MIRRORS: Self = UNTIL_5;
+    /// The old copy that a failover leaves never expires.
+    pub(crate) const KEEPS_FAILED_OVER_COPIES: Self = UNTIL_5;
+    /// Kept data can be restored on a node that is leaving.
+    pub(crate) const RESTORES_ON_LEAVING_NODES: Self = UNTIL_5;
+    /// A new volume does not record where its first files come from.
+    pub(crate) const NO_FIRST_FILES: Self = UNTIL_5;
+    /// The cluster does not record which removed nodes still have its keys.
+    pub(crate) const FORGETS_KEY_HOLDERS: Self = UNTIL_5;
+}
+
+impl State {
+    /// Returns the state before the first entry of a log. Every log begins in the first format, and
+    /// that of a new cluster then has the migration.
+    #[must_use]
+    pub fn before_log() -> Self {
+        let mut state = Self::genesis();
+        (state.format, state.cluster.private_from) = (FormatLevel::FIRST, None);
+        state
+    }
+
+    /// Whether the entry that is being applied was committed under this rule.
+    pub(crate) fn replays(&self, rule: Old) -> bool {
+        self.format < rule.0
+    }
+
+    /// Whether it was committed while plain processes had the node address of a resource in their
+    /// variables, and no links. A cluster could keep that network at every level.
+    pub(crate) fn replays_open_network(&self) -> bool {
+        self.cluster.private_from.is_none()
+    }
+
+    /// [`Frontend::routing`] for `apply`, where a change of it gives the routes a new version.
+    pub(crate) fn versioned_routing(&self, frontend: &Frontend) -> Option<bool> {
+        if self.replays(Old::NO_LAST_RESORT_ROUTES) {
+            return frontend.routable().then_some(true);
+        }
+        frontend.routing()
+    }
+}

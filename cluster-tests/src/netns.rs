@@ -12,7 +12,7 @@ mod capture;
 mod cut;
 mod firewall;
 mod isolation;
-mod lan;
+pub(crate) mod lan;
 mod thread;
 
 pub use self::capture::{Capture, Packet};

@@ -14,7 +14,7 @@ use anyhow::{Context as _, Result, ensure};
 use sha2::{Digest as _, Sha256};
 
 use crate::binaries::Binaries;
-use crate::netns::LanHost;
+use crate::netns::lan::LanHost;
 use crate::ports::PortBlock;
 use crate::process::{self, Process, Role};
 use crate::wait;

@@ -6,6 +6,7 @@ pub mod ci;
 mod credential;
 mod grant;
 pub mod problem;
+mod topic;
 
 use std::{collections::BTreeSet, sync::Arc};
 

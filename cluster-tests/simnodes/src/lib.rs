@@ -16,7 +16,7 @@ use std::sync::Arc;
 use fleet_local::{
     config::Node,
     leader::{self, Backoff, LeaderSearch},
-    status, trust,
+    status, sync, trust,
 };
 use fleet_model::{cluster::node::Role, status::Source};
 use tokio::{
@@ -67,7 +67,7 @@ async fn report(node: Node) {
     let next = || (status::report(&node, &alarms), control.clone());
     tokio::join!(
         status::publish(&node.trust, Source::Agent, next, Arc::default()),
-        trust::sync_with_cluster(&node, &refusal)
+        sync::sync_with_cluster(&node, &refusal)
     );
 }
 

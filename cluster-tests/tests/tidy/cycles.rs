@@ -1,9 +1,10 @@
 //! Finds import cycles between the files of a crate, and between its subjects: the modules of its
 //! root, each with its folder.
 //!
-//! A file imports another through `use` or through a path that starts with `crate`, `super` or
-//! `self`. A re-export counts as an import of the file that defines the item. Imports between a
-//! file and its own ancestors or descendants do not count, and neither does test code.
+//! A file imports another through `use` or through a path such as `child::f`. It also depends on
+//! the descendants that it imports or re-exports, so a cycle can lead through a folder. An import
+//! from an ancestor does not count, unless the ancestor has the item from another file: then it is
+//! an import of that file. Test code does not count.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,9 +20,19 @@ type Graph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, String>>;
 /// Limits a chain of re-exports, so that `use name;` does not resolve to itself endlessly.
 const MAX_RE_EXPORTS: usize = 8;
 
+/// The one import that may close a cycle: a rolling update leaves room for the canaries, and the
+/// steps of a canary are those of a rolling update.
+const EXCEPTION: (&str, &str) = (
+    "model/src/rollout/rolling/room.rs",
+    "model/src/rollout/canary.rs",
+);
+
 /// Returns one violation for each import that is part of a cycle.
 pub(crate) fn between_files(workspace: &Workspace) -> Vec<Violation> {
-    let graph = Modules::new(workspace).graph();
+    let mut graph = Modules::new(workspace).graph();
+    if let Some(imports) = graph.get_mut(EXCEPTION.0) {
+        imports.remove(EXCEPTION.1);
+    }
     let mut violations = Vec::new();
     for (from, imports) in &graph {
         for (to, path) in imports.iter().filter(|(to, _)| reaches(&graph, to, from)) {
@@ -101,14 +112,13 @@ impl<'a> Modules<'a> {
         let mut graph = Graph::new();
         for (module, (file, paths)) in &self.0 {
             for path in paths {
-                let is_anchored = ["crate", "super", "self"].contains(&path.segments[0].as_str());
-                if path.imported_as.is_none() && !is_anchored {
+                // A single name is a variable, or an item that a `use` has imported.
+                if path.imported_as.is_none() && path.segments.len() == 1 {
                     continue;
                 }
                 let from = [&module[..], &path.inline_modules].concat();
-                if let Some(target) = self.resolve(&from, &path.segments, MAX_RE_EXPORTS)
+                if let Some(target) = self.resolve(module, &from, &path.segments, MAX_RE_EXPORTS)
                     && !module.starts_with(&target)
-                    && !target.starts_with(module)
                     && let Some((imported, _)) = self.0.get(&target)
                 {
                     let imports = graph.entry(file.path.as_str()).or_default();
@@ -120,8 +130,15 @@ impl<'a> Modules<'a> {
         graph
     }
 
-    /// Returns the module that defines the item at `path`, or `None` if it is in another crate.
-    fn resolve(&self, from: &[String], path: &[String], limit: usize) -> Option<Module> {
+    /// Returns the module from which `importer` has the item at `path`, which is relative to `from`,
+    /// or `None` if it is in another crate.
+    fn resolve(
+        &self,
+        importer: &[String],
+        from: &[String],
+        path: &[String],
+        limit: usize,
+    ) -> Option<Module> {
         let mut module = from.to_vec();
         for (index, segment) in path.iter().enumerate() {
             match segment.as_str() {
@@ -132,9 +149,11 @@ impl<'a> Modules<'a> {
                     let child = [&module[..], &[name.to_owned()]].concat();
                     if self.0.contains_key(&child) {
                         module = child;
-                    } else if let Some(import) = self.import_of(&module, name) {
+                    } else if importer.starts_with(&module)
+                        && let Some(import) = self.import_of(&module, name)
+                    {
                         let path = [import, path[index + 1..].to_vec()].concat();
-                        return self.resolve(&module, &path, limit.checked_sub(1)?);
+                        return self.resolve(importer, &module, &path, limit.checked_sub(1)?);
                     } else {
                         return (index > 0).then_some(module);
                     }

@@ -73,14 +73,14 @@ fn import_cycles_are_reported() {
         cycles::between_files,
         &[
             ("x/src/a.rs", "use crate::b::Renamed;"),
+            ("x/src/b.rs", "pub use inner::B as Renamed;"),
             ("x/src/b/inner.rs", "fn f() { log!(super::super::c::f()) }"),
             ("x/src/c.rs", "mod inline { use super::super::d::D; }"),
+            ("x/src/d.rs", "pub use self::inner::*;"),
             ("x/src/d/inner.rs", "pub struct D(crate::a::A);"),
         ],
         &[
             ("x/src/lib.rs", "#[cfg(test)] mod testing;"),
-            ("x/src/b.rs", "pub use inner::B as Renamed;"),
-            ("x/src/d.rs", "pub use self::inner::*;"),
             // Imports between a parent and its child are not a cycle.
             ("x/src/e.rs", "use child::C; use crate::{f, testing};"),
             ("x/src/e/child.rs", "use super::E; use crate::a::A;"),
@@ -90,6 +90,33 @@ fn import_cycles_are_reported() {
             // Imports in test code do not count.
             ("x/src/f.rs", "#[cfg(test)] mod tests { use crate::e::E; }"),
             ("x/src/testing.rs", "use crate::e::E;"),
+        ],
+    );
+}
+
+#[test]
+fn cycles_through_folders_are_reported() {
+    expect(
+        cycles::between_files,
+        &[
+            // The parent calls its child without `use`.
+            ("x/src/a.rs", "fn f() { child::f() }"),
+            ("x/src/a/child.rs", "use crate::b::B;"),
+            ("x/src/b.rs", "use crate::a::A;"),
+            // `d` needs only an item of the child, but has it from `c`.
+            ("x/src/c.rs", "pub use child::C; use crate::d::D;"),
+            ("x/src/d.rs", "use crate::c::C;"),
+            // The root only passes the items on.
+            ("x/src/e.rs", "use crate::F;"),
+            ("x/src/f.rs", "use crate::E;"),
+        ],
+        &[
+            ("x/src/lib.rs", "pub use self::{e::E, f::F};"),
+            ("x/src/c/child.rs", "pub struct C;"),
+            // A variable with the name of a module is not an import.
+            ("x/src/g.rs", "fn f(child: u8) { drop(child) }"),
+            ("x/src/g/child.rs", "use crate::h::H;"),
+            ("x/src/h.rs", "use crate::g::G;"),
         ],
     );
 }

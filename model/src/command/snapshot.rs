@@ -20,8 +20,8 @@ use crate::{
         resource::ResourceKey,
         restore::{Input, Item, Purpose},
         snapshot::{
-            Filter, FinalSnapshot, MAX_IN_PROGRESS, MAX_KEPT, MAX_MANUAL, Snapshot, SourceKind,
-            SourceName, Status, TransferId, Trigger, Verification,
+            Filter, FinalSnapshot, MAX_IN_PROGRESS, MAX_KEPT, Snapshot, SourceKind, SourceName,
+            Status, TransferId, Trigger, Verification,
         },
     },
     ids::{AppName, EnvironmentKey, SnapshotId, SnapshotName},
@@ -184,7 +184,7 @@ pub(super) fn create(
 ) -> Result<SnapshotId, Rejection> {
     reference::environment(state, key)?;
     let app = &key.app;
-    refuse_if_too_many(state, app)?;
+    lifecycle::refuse_if_too_many(state, app)?;
     if state
         .snapshots_of(key)
         .filter(|s| s.is_in_progress() && s.trigger != Trigger::Initial)
@@ -199,17 +199,6 @@ pub(super) fn create(
         return Err(Rejection::new(Code::LimitReached, message).hint(hint));
     }
     lifecycle::begin(state, key, Trigger::Manual, name, filter, actor)
-}
-
-/// Checks that an app has room for another manual snapshot.
-pub(super) fn refuse_if_too_many(state: &State, app: &AppName) -> Result<(), Rejection> {
-    let is_manual = |snapshot: &&Snapshot| snapshot.trigger == Trigger::Manual;
-    if state.snapshots_of_app(app).filter(is_manual).count() >= MAX_MANUAL {
-        let message = format!("app {app} has {MAX_MANUAL} manual snapshots, which is the limit");
-        let hint = format!("destroy one: fleet snapshot destroy NAME -a {app}");
-        return Err(Rejection::new(Code::LimitReached, message).hint(hint));
-    }
-    Ok(())
 }
 
 fn destroy(

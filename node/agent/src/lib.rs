@@ -9,6 +9,7 @@ mod bucket_restore;
 mod disk_usage;
 mod emergency_space;
 mod executable;
+mod exit;
 mod gateway_port;
 mod handover;
 mod ingress_ports;
@@ -41,7 +42,7 @@ use anyhow::Context as _;
 use fleet_local::{
     config::{DataDirLocation, Identity, Node, Paths, Settings},
     status::Alarms,
-    telemetry, trust,
+    sync, telemetry,
 };
 use fleet_model::{cluster::node::Role, status::Upgrade};
 use futures::future::BoxFuture;
@@ -195,7 +196,7 @@ async fn run_node(agent: &Agent) -> anyhow::Result<()> {
             changed = identity.changed() => changed?,
             ended = agent.processes.keep_running(&node, &agent.alarms, &agent.upgrades) => ended?,
             () = status::publish(&node, &agent.alarms, &agent.upgrades) => {}
-            () = trust::sync_with_cluster(&node, &agent.refusal_reason) => {}
+            () = sync::sync_with_cluster(&node, &agent.refusal_reason) => {}
             () = fleet_local::ssh::relay(&node) => {}
             ended = run_worker(agent, &node) => ended?,
         }

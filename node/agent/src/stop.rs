@@ -1,7 +1,7 @@
 //! `fleetd stop`: stops every process of a node. Stopping only the agent leaves the others running,
 //! because their parent is the supervisor.
 
-use std::{path::Path, time::Duration};
+use std::time::Duration;
 
 use anyhow::Context as _;
 use fleet_local::config::{Flags, Identity, Node, Paths, Settings};
@@ -10,20 +10,20 @@ use fleet_worker::Probed;
 use futures::{FutureExt as _, future::BoxFuture};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
-use tokio::time::{Instant, sleep};
 
-use super::{executable, handover, lock::Lock, processes, systemd};
+use super::{
+    executable,
+    exit::{wait_for_exit, wait_for_supervisor_exit},
+    handover,
+    lock::Lock,
+    processes, systemd,
+};
 
 /// The grace period of the processes that stop last: control, builds and sessions.
 const GRACE: Duration = Duration::from_secs(35);
 
 /// Short, because the agent has no work to finish.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The time for the supervisor to exit after all of its processes have exited, or after SIGKILL.
-const SUPERVISOR_TIMEOUT: Duration = Duration::from_secs(10);
-
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The longest stop: three tiers of frontends with the maximum grace period, and a margin.
 const MAX_DURATION: Duration = Duration::from_secs(4 * 3600);
@@ -158,31 +158,6 @@ async fn stop_agent(paths: &Paths) -> anyhow::Result<()> {
         let limit = Timespec::try_from(AGENT_TIMEOUT)?;
         let wait = move || poll(&mut [PollFd::new(&exit, PollFlags::IN)], Some(&limit)).ok();
         tokio::task::spawn_blocking(wait).await?;
-    }
-    Ok(())
-}
-
-pub(super) async fn wait_for_supervisor_exit(paths: &Paths) -> anyhow::Result<()> {
-    let lock = paths.supervisor_lock();
-    wait_for_exit(&lock, SUPERVISOR_TIMEOUT, "supervisor", |_| Ok(())).await
-}
-
-/// Waits until the process `name` has exited, which frees its lock file `lock`. Calls `on_locked`
-/// with the pid of the lock's owner at each poll.
-async fn wait_for_exit(
-    lock: &Path,
-    timeout: Duration,
-    name: &str,
-    mut on_locked: impl FnMut(u32) -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
-    let deadline = Instant::now() + timeout;
-    while let Some(pid) = Lock::owner(lock)? {
-        anyhow::ensure!(
-            Instant::now() < deadline,
-            "the {name} (pid {pid}) does not exit"
-        );
-        on_locked(pid)?;
-        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

@@ -29,7 +29,7 @@ use tokio::{
     net::UnixListener,
 };
 
-use crate::{Error, error::Context as _, keeper};
+use crate::{Error, error::Context as _};
 
 /// `fleetd keep-exec DIRECTORY PROGRAM [ARGUMENT]...` ends with the status of the command.
 pub const SUBCOMMAND: &str = "keep-exec";
@@ -104,7 +104,7 @@ fn last_line(output: &File) -> Option<String> {
 pub(crate) fn main(mut args: impl Iterator<Item = OsString>) -> Result<ExitStatus, Error> {
     let directory = PathBuf::from(args.next().unwrap_or_default());
     let argv: Vec<String> = args.map(|arg| arg.to_string_lossy().into()).collect();
-    keeper::event_loop()?.block_on(run(&directory, &argv, io::stdout().as_fd()))
+    crate::event_loop()?.block_on(run(&directory, &argv, io::stdout().as_fd()))
 }
 
 async fn run(

@@ -67,7 +67,7 @@ struct Container<'a> {
 pub(crate) fn run(spec: &Spec) -> Result<ExitStatus, Error> {
     let container = Container::create(spec)?;
     let proxies = container.connect()?;
-    let status = event_loop()?.block_on(event_loop::run(&container))?;
+    let status = crate::event_loop()?.block_on(event_loop::run(&container))?;
     record_status(&spec.directory, status);
     proxies.into_iter().for_each(Proxy::finish);
     Ok(status)
@@ -94,13 +94,6 @@ pub fn record_status(directory: &Path, status: ExitStatus) {
 pub fn recorded_status(directory: &Path) -> Option<ExitStatus> {
     let text = fs::read_to_string(directory.join(STATUS_FILE)).ok()?;
     text.parse().ok().map(ExitStatus::from_raw)
-}
-
-pub(crate) fn event_loop() -> Result<tokio::runtime::Runtime, Error> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    runtime.context("start the event loop")
 }
 
 impl<'a> Container<'a> {

@@ -23,6 +23,7 @@ use std::{
 
 use fleet_supervisor::container as sys;
 
+use self::error::Context as _;
 pub use self::{
     error::Error,
     keeper::{Console, RunningContainer, check_script, record_status, recorded_status, security},
@@ -62,6 +63,13 @@ pub fn exit_like(status: ExitStatus) -> ExitCode {
     }
     let code = status.code().and_then(|code| u8::try_from(code).ok());
     code.map_or(ExitCode::FAILURE, ExitCode::from)
+}
+
+fn event_loop() -> Result<tokio::runtime::Runtime, Error> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    runtime.context("start the event loop")
 }
 
 /// Distinguishes the keeper's lines from the app's.

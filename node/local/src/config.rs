@@ -6,7 +6,6 @@
 
 mod access_log;
 mod containers;
-mod disk;
 mod endpoint;
 mod error;
 mod file;
@@ -16,7 +15,6 @@ mod identity;
 mod ingress_timeouts;
 mod location;
 mod packages;
-mod paths;
 mod peers;
 mod range;
 mod roles;
@@ -24,7 +22,6 @@ mod settings;
 
 pub use self::containers::{Containers, ContainersError};
 pub use access_log::{AccessLogMode, AccessLogModeError};
-pub use disk::{has_space, sync_directory, write_atomic};
 pub use endpoint::{Endpoint, EndpointError};
 pub use error::SettingsError;
 pub use first_start::FirstStart;
@@ -33,7 +30,6 @@ pub use fleet_model::network::{Network, NetworkError};
 pub use identity::{Identity, IdentityError};
 pub use ingress_timeouts::IngressTimeouts;
 pub use location::{DataDirLocation, LocationError};
-pub use paths::Paths;
 pub use peers::Peers;
 pub use range::{Range, RangeError};
 pub use roles::{Roles, RolesError};
@@ -41,6 +37,8 @@ pub use settings::{RaftTimers, Settings, is_node_name};
 
 use fleet_model::cluster::node::Role;
 
+pub use crate::disk::{has_space, sync_directory, write_atomic};
+pub use crate::paths::Paths;
 use crate::trust::{Trust, TrustError};
 
 /// A node that belongs to a cluster. The control process and the ingress need this value to start.

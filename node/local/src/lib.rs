@@ -3,14 +3,17 @@
 pub mod clock;
 pub mod config;
 pub mod descriptors;
+mod disk;
 pub mod duties;
 pub mod error_details;
 pub mod inherited;
 pub mod leader;
+mod paths;
 pub mod signals;
 pub mod ssh;
 pub mod status;
 pub mod streams;
+pub mod sync;
 pub mod telemetry;
 pub mod trust;
 pub mod tunnel;

@@ -1,14 +1,12 @@
 //! This node's certificate, its trusted certificate authorities, and the connections that use them.
 //!
-//! All processes of a node share one certificate. The agent renews it ([`sync_with_cluster`]). Each
+//! All processes of a node share one certificate. The agent renews it ([`crate::sync`]). Each
 //! process polls the files and uses new ones for new connections. `fleet_trust` implements TLS, and
 //! the control process authorises calls. See docs/reference/security.md.
 
 mod cluster_key;
 mod connections;
 mod files;
-mod renewal;
-mod sync;
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -22,13 +20,13 @@ pub use cluster_key::{
     protect_cluster_key, read_cluster_key, read_or_generate_cluster_key, write_cluster_key,
 };
 pub use connections::Connections;
+pub(crate) use files::read_or_create_key;
 pub use files::{
     CertificateWithKey, FilesError, InitialAuthority, TrustError, read_operator_token,
     read_or_create_joining_key, write_authorities, write_operator_token,
 };
-pub use sync::sync_with_cluster;
 
-use crate::config::Paths;
+use crate::paths::Paths;
 
 /// The purpose under which the keys of cluster authorities are sealed. Sealing encrypts a value
 /// with the cluster key, and decrypting it requires the same purpose string.
@@ -176,7 +174,7 @@ impl Trust {
     }
 
     /// Stores and loads the cluster's CA certificates, unless the list is empty or unchanged.
-    fn update_authorities(
+    pub(crate) fn update_authorities(
         &self,
         paths: &Paths,
         authorities: &[impl AsRef<[u8]>],

@@ -37,12 +37,13 @@ mod variables;
 
 use std::path::Path;
 
-pub use self::generate::{Request, Setup};
+pub use self::generate::Request;
 use self::{
     directory::Directory,
     generate::{of_source, of_subdirectory},
 };
 use crate::error::{Error, Result};
+pub use crate::setup::Setup;
 use crate::{
     choice::{Choice, choose},
     compose::Files,

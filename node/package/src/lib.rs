@@ -26,6 +26,7 @@ pub mod resources;
 mod scratch;
 mod scripts;
 mod selection;
+mod setup;
 mod single_file;
 mod source;
 mod subprocess;

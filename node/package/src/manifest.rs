@@ -14,8 +14,8 @@ use crate::error::Error;
 use crate::{
     choice::{Choice, DEFAULT_NAMES, choose},
     compose::Files,
-    init::Setup,
     report::Report,
+    setup::Setup,
 };
 
 /// How many parent directories are searched for a manifest to suggest when the source has none.

@@ -71,4 +71,4 @@ pub use options::{
 };
 pub use proposal_queue::Applied;
 pub use recovery::{Damage, Position, StoredState, create_from_state, read_stored_state};
-pub use transport::{FROM_NODE_METADATA, PROTOCOL_VERSIONS, Service};
+pub use transport::{FROM_NODE_METADATA, PROTOCOL_VERSIONS, server::Service};

@@ -14,7 +14,7 @@ mod granted;
 mod message;
 mod pool;
 mod receive;
-mod server;
+pub(super) mod server;
 mod snapshot;
 mod voters;
 
@@ -23,7 +23,6 @@ pub use call_metadata::{FROM_NODE_METADATA, PROTOCOL_VERSIONS};
 pub(super) use client::{NetworkFactory, describe};
 pub(super) use pool::{Pool, Purpose};
 pub(super) use receive::receive_snapshot;
-pub use server::Service;
 pub(super) use voters::Voters;
 
 /// The maximum size of a received message, in bytes. A batch of entries is limited to 4 MiB and a

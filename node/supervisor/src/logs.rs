@@ -21,6 +21,7 @@ pub use self::{
 };
 pub(super) use self::{sender::Sender, tail::tail};
 use super::clock::Now;
+pub(super) use super::poll::Stream;
 
 /// Size at which a log file is rotated.
 pub(super) const FILE_LIMIT: u64 = 4 << 20;
@@ -30,12 +31,6 @@ pub(super) const LAST_LINES: usize = 20;
 
 /// The maximum length of each of those lines, which keeps the report below 8 KiB.
 const LAST_LINE_LIMIT: usize = 400;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stream {
-    Out,
-    Err,
-}
 
 /// The log of one process.
 pub(super) struct Log {

@@ -9,7 +9,13 @@ use std::{
 
 use rustix::event::{Timespec, epoll};
 
-use super::{logs::Stream, spec::ProcessId};
+use super::spec::ProcessId;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stream {
+    Out,
+    Err,
+}
 
 /// The meaning of a ready descriptor.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -33,6 +33,7 @@ mod order;
 mod packages;
 mod prefetch;
 mod probe;
+mod process_ids;
 mod reconcile;
 mod report;
 mod runtime;

@@ -27,7 +27,6 @@ mod launcher;
 mod limits;
 pub(crate) mod mirrors;
 mod mounts;
-mod names;
 mod ports;
 mod sessions;
 mod source_files;
@@ -55,14 +54,12 @@ use fleet_supervisor::{
 use tokio::sync::mpsc;
 
 pub use self::containers::ContainerSettings;
-pub(crate) use self::names::process_id;
 use self::{
     containers::Containers,
     directories::{Directories, PrivateDirs},
     isolation::{Owner, Uids},
     launcher::Launcher,
     mounts::Mounts,
-    names::{build_key, frontend_id, owner},
 };
 use crate::{
     artefacts,
@@ -70,6 +67,7 @@ use crate::{
     error::{RuntimeError, blocking},
     exec::Sessions,
     launch::{Launch, Step},
+    process_ids::{self, build_key, frontend_id, owner, process_id},
     written::WritableLayers,
 };
 
@@ -279,7 +277,7 @@ impl Runtime {
     /// failure. Keeps its `HOME`, its volumes and its logs.
     pub async fn reset(&self, id: FrontendId) -> Result<(), RuntimeError> {
         self.kill_steps(id).await?;
-        for name in names::all(id) {
+        for name in process_ids::all(id) {
             self.supervisor.forget_exit(&name).await?;
         }
         // The container's writable layer and the frontend's scratch directories are not synced to
@@ -291,7 +289,7 @@ impl Runtime {
     /// Removes an exited frontend with its directories and logs. Succeeds for an unknown id.
     pub async fn remove(&self, id: FrontendId) -> Result<(), RuntimeError> {
         self.kill_steps(id).await?;
-        for name in names::all(id) {
+        for name in process_ids::all(id) {
             self.supervisor.forget(&name).await?;
         }
         self.sessions.remove(&process_id(id)).await;
@@ -377,7 +375,7 @@ impl Runtime {
 
     /// Kills the steps of a frontend. Ignores those that never ran.
     async fn kill_steps(&self, id: FrontendId) -> Result<(), RuntimeError> {
-        for name in names::steps(id) {
+        for name in process_ids::steps(id) {
             if let Err(error) = self.supervisor.kill(&name).await
                 && error.refusal() != Some(Refusal::NotFound)
             {

@@ -30,7 +30,7 @@ use tokio::sync::Notify;
 
 pub(crate) use self::report::report;
 use self::scan::{JOURNALS, Scan};
-use crate::{artefacts, runtime::process_id, volume_store::Store};
+use crate::{artefacts, process_ids::process_id, volume_store::Store};
 
 const LABEL: &str = "layer";
 /// This file exists until the container is ready. The next one has the time of that.

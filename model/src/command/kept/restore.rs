@@ -9,7 +9,7 @@ use crate::{
         invalid, refuse_if_cloning, refuse_if_deleting, refuse_if_protected, refuse_if_rolling,
         writable_environment,
     },
-    command::{app, data_use, environment, mounts, resource, snapshot, volume},
+    command::{app, data_use, environment, mounts, resource, snapshot::lifecycle, volume},
     data::kept::{Kept, KeptVolume, Reason},
     data::resource::{Definition, Password, ResourceKey},
     data::snapshot::{Snapshot, SourceName, Trigger},
@@ -74,7 +74,7 @@ fn snapshot_has_no_target(snapshot: &Snapshot) -> Rejection {
 /// Returns the name of the snapshot, which has its id appended if the old one is taken.
 fn restore_snapshot(state: &mut State, mut snapshot: Snapshot) -> Result<SnapshotName, Rejection> {
     let app = &snapshot.environment.app;
-    snapshot::refuse_if_too_many(state, app)?;
+    lifecycle::refuse_if_too_many(state, app)?;
     let (old, mut number) = (snapshot.name.clone(), snapshot.id.0);
     while state.snapshot_named(app, snapshot.name.as_str()).is_ok() {
         let name = format!("{:.42}-{number}", old.as_str());

@@ -9,10 +9,10 @@ use crate::{
     cluster::format::FormatLevel,
     data::kept::KEPT_FOR,
     data::snapshot::{
-        Filter, FinalSnapshot, History, INITIAL_RETRY_AFTER, Part, RETRY_AFTER, Snapshot, Source,
-        SourceName, Status, Transfer, Trigger, Verification,
+        Filter, FinalSnapshot, History, INITIAL_RETRY_AFTER, MAX_MANUAL, Part, RETRY_AFTER,
+        Snapshot, Source, SourceName, Status, Transfer, Trigger, Verification,
     },
-    ids::{Digest, EnvironmentKey, NodeId, SnapshotId, SnapshotName},
+    ids::{AppName, Digest, EnvironmentKey, NodeId, SnapshotId, SnapshotName},
     rejection::Code,
     rules::snapshots::{initial, retention},
 };
@@ -300,4 +300,18 @@ pub(in crate::command) fn add_copy(state: &mut State, digest: &Digest, node: Nod
             blob.replicas.insert(node);
         }
     }
+}
+
+/// Checks that an app has room for another manual snapshot.
+pub(in crate::command) fn refuse_if_too_many(
+    state: &State,
+    app: &AppName,
+) -> Result<(), Rejection> {
+    let is_manual = |snapshot: &&Snapshot| snapshot.trigger == Trigger::Manual;
+    if state.snapshots_of_app(app).filter(is_manual).count() >= MAX_MANUAL {
+        let message = format!("app {app} has {MAX_MANUAL} manual snapshots, which is the limit");
+        let hint = format!("destroy one: fleet snapshot destroy NAME -a {app}");
+        return Err(Rejection::new(Code::LimitReached, message).hint(hint));
+    }
+    Ok(())
 }

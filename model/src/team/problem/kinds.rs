@@ -1,6 +1,6 @@
 //! The table of the kinds of problems. docs/reference/problems.md has the condition of each.
 
-use crate::{team::channel::Topic, time::Millis};
+use crate::{team::topic::Topic, time::Millis};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {

@@ -10,7 +10,7 @@ use rustix::process::{
     Pid, PidfdFlags, PidfdGetfdFlags, Signal, pidfd_getfd, pidfd_open, pidfd_send_signal,
 };
 
-use crate::{executable::is_outdated, proxy::Proxy, stop};
+use crate::{executable::is_outdated, exit, proxy::Proxy};
 
 /// Replaces an outdated supervisor. Must be called before anything else uses the
 /// supervisor.
@@ -37,7 +37,7 @@ pub(crate) async fn replace_supervisor(
         "the supervisor runs another build or old libraries: replacing it"
     );
     pidfd_send_signal(&process, Signal::KILL)?;
-    stop::wait_for_supervisor_exit(paths).await?;
+    exit::wait_for_supervisor_exit(paths).await?;
     // The client starts a supervisor if none responds.
     supervisor.ping().await?;
     Ok(())

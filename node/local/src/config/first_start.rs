@@ -8,8 +8,8 @@ use std::io;
 
 use serde::{Deserialize, Serialize};
 
-use super::disk::sync_directory_of;
 use super::{Paths, write_atomic};
+use crate::disk::sync_directory_of;
 
 /// What the control process must do on its first start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

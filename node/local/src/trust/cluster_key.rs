@@ -8,7 +8,7 @@ use std::path::Path;
 use fleet_trust::ClusterKey;
 
 use super::files::{FilesError, from_hex, read, write};
-use crate::config::Paths;
+use crate::paths::Paths;
 
 const PURPOSE: &str = "cluster key file";
 const ENCRYPTED: &str = "encrypted ";

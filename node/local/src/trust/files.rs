@@ -16,7 +16,7 @@ use fleet_trust::{
 use serde::{Deserialize, Serialize};
 
 use crate::clock::to_unix_ms;
-use crate::config::{Paths, write_atomic};
+use crate::{disk::write_atomic, paths::Paths};
 
 #[derive(Debug, thiserror::Error)]
 pub enum FilesError {
@@ -170,7 +170,7 @@ pub fn read_or_create_joining_key(paths: &Paths) -> Result<NodeKey, FilesError> 
     read_or_create_key(paths.joining_key(), paths)
 }
 
-pub(super) fn read_or_create_key(path: PathBuf, paths: &Paths) -> Result<NodeKey, FilesError> {
+pub(crate) fn read_or_create_key(path: PathBuf, paths: &Paths) -> Result<NodeKey, FilesError> {
     match read(&path) {
         Err(FilesError::Read { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
             let failed = |error| FilesError::Write {

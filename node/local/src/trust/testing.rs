@@ -10,7 +10,7 @@ use arc_swap::ArcSwap;
 use fleet_trust::{Authority, NodeKey};
 
 use super::{CertificateWithKey, LoadedCredentials, Trust, write_authorities};
-use crate::config::Paths;
+use crate::paths::Paths;
 
 /// An in-memory authority.
 #[derive(Clone)]

@@ -22,6 +22,7 @@ use super::{
     variables,
 };
 use crate::error::{Error, Result};
+use crate::setup::Setup;
 
 /// The generated `.dockerignore`. It excludes secrets, and files that the build installs or
 /// compiles again.
@@ -38,20 +39,6 @@ pub struct Request {
     /// The public services of a Compose file.
     pub public: Vec<String>,
     pub ignores_compose: bool,
-}
-
-/// What was found in a directory, and the files to add to it.
-#[derive(Debug, Default)]
-pub struct Setup {
-    pub findings: Vec<String>,
-    pub warnings: Vec<String>,
-    pub problems: Vec<Error>,
-    /// Paths and contents.
-    pub files: Vec<(String, String)>,
-    /// The path and new content of a file that exists.
-    pub changed: Option<(String, String)>,
-    /// The `fleet.yml` that a Compose file stands for.
-    pub equivalent: Option<String>,
 }
 
 /// Returns the files for a deploy of a source without a manifest.

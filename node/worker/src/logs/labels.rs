@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use fleet_logs::{LogName, Source, Store};
 
 use crate::ledger::Ledger;
-use crate::runtime::process_id;
+use crate::process_ids::process_id;
 use fleet_model::process::assignment::Assignment;
 
 /// Writes the labels of one frontend. If this fails, its output goes to text files, which the agent

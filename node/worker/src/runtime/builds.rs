@@ -19,11 +19,11 @@ use super::{
     Runtime, command, environment,
     isolation::{self, Owner},
     limits::with_defaults,
-    names::{build_key, build_step_id},
 };
 use crate::{
     build_runtime::{BUILD_IMAGE, BuildKey, BuildRuntime, BuildStep, SOURCE_TREE_DIR},
     error::RuntimeError,
+    process_ids::{build_key, build_step_id},
 };
 
 /// The directory next to the source tree that contains `HOME` and `TMPDIR` of the steps.

@@ -8,8 +8,9 @@ use fleet_model::cause::with_inline_output;
 use fleet_model::{ids::FrontendId, process::assignment::HealthCheck};
 use fleet_supervisor::ProcessSpec;
 
-use super::{CONTAINER_POLL, Runtime, limits::with_defaults, names::check_id};
+use super::{CONTAINER_POLL, Runtime, limits::with_defaults};
 use crate::launch::Launch;
+use crate::process_ids::check_id;
 
 impl Runtime {
     /// Runs the command in the frontend's container.

@@ -27,13 +27,13 @@ use super::{
     PATH, command,
     directories::{failed, make_dir, remove_tree},
     isolation::{Owner, Uids},
-    names::process_id,
     ports,
 };
 use crate::{
     artefacts::{self, Layers},
     error::RuntimeError,
     launch::{Launch, Step},
+    process_ids::process_id,
 };
 
 /// The node's settings for all of its containers.

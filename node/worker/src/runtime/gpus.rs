@@ -5,10 +5,11 @@
 use fleet_container::gpu::{self, Gpu};
 use fleet_supervisor::{Claim, Phase, ProcessInfo};
 
-use super::{Runtime, names::process_id};
+use super::Runtime;
 use crate::{
     error::{RuntimeError, blocking},
     launch::Launch,
+    process_ids::process_id,
 };
 
 pub(super) fn claim(gpu: &Gpu) -> Claim {

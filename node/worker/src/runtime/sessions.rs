@@ -11,10 +11,11 @@ use fleet_proto::{
 use fleet_supervisor::ProcessSpec;
 use tokio::net::UnixStream;
 
-use super::{Runtime, limits::with_defaults, names::process_id};
+use super::{Runtime, limits::with_defaults};
 use crate::{
     exec::{Error, Target, session_id},
     launch::Launch,
+    process_ids::process_id,
 };
 
 impl Runtime {

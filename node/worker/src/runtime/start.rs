@@ -7,17 +7,12 @@ use fleet_model::process::assignment::{Mount, MountSource};
 use fleet_supervisor::{Cgroups, ProcessInfo, ProcessSpec};
 
 use super::{
-    Runtime, command,
-    directories::failed,
-    gpus,
-    limits::with_defaults,
-    mounts::uid_owner,
-    names::{process_id, step_id},
-    ports,
+    Runtime, command, directories::failed, gpus, limits::with_defaults, mounts::uid_owner, ports,
 };
 use crate::{
     error::{RuntimeError, blocking},
     launch::Launch,
+    process_ids::{process_id, step_id},
 };
 
 impl Runtime {

@@ -7,9 +7,10 @@ use fleet_images::volume::Archive;
 use fleet_model::ids::{FrontendId, VolumeId};
 use fleet_supervisor::ProcessId;
 
-use super::{Runtime, isolation::Owner, names::process_id};
+use super::{Runtime, isolation::Owner};
 use crate::{
     error::{VolumeError, blocking},
+    process_ids::process_id,
     volume_store::{Store, claim},
 };
 

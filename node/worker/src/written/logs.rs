@@ -14,7 +14,7 @@ use fleet_images::tree::{self, Node};
 use fleet_model::{ids::FrontendId, status::Disk};
 use fleet_supervisor::Client;
 
-use crate::runtime::process_id;
+use crate::process_ids::process_id;
 
 const NOTICE: &[u8] = b"fleet: emptied this log, because it was filling the disk of the node\n";
 const SAMPLE: usize = 4_096;

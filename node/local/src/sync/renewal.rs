@@ -8,10 +8,9 @@ use fleet_trust::{CertificateDer, ExpectedPeer, NodeKey};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-use super::files::read_or_create_key;
-use super::{CertificateWithKey, FilesError, TrustError};
 use crate::clock::to_unix_ms;
 use crate::config::Node;
+use crate::trust::{CertificateWithKey, FilesError, TrustError, read_or_create_key};
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RenewError {

@@ -2,6 +2,8 @@
 //! certificate, the certificate authorities that it trusts and the addresses of the control nodes
 //! current.
 
+mod renewal;
+
 use std::time::{Duration, Instant, SystemTime};
 
 use fleet_model::cluster::node::Role;
@@ -12,7 +14,7 @@ use tokio::sync::watch;
 use tonic::Code;
 use tonic::transport::Endpoint;
 
-use super::renewal::{RenewError, renew, renew_expired};
+use self::renewal::{RenewError, renew, renew_expired};
 use crate::config::{Node, Peers};
 
 /// The interval between calls. A rotation of the certificate authority takes a few intervals.

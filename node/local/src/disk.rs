@@ -54,7 +54,7 @@ pub fn sync_directory(directory: &Path) -> io::Result<()> {
 }
 
 /// Makes a rename, creation or removal of `path` durable.
-pub(super) fn sync_directory_of(path: &Path) -> io::Result<()> {
+pub(crate) fn sync_directory_of(path: &Path) -> io::Result<()> {
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => sync_directory(parent),
         _ => File::open(".")?.sync_all(),

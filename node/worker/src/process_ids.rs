@@ -10,7 +10,7 @@ pub(crate) fn process_id(id: FrontendId) -> ProcessId {
     parse_id(&format!("f-{id}"))
 }
 
-pub(super) fn step_id(id: FrontendId, step: Step) -> ProcessId {
+pub(crate) fn step_id(id: FrontendId, step: Step) -> ProcessId {
     let step = match step {
         Step::Init => "init",
         Step::PostStart => "post-start",
@@ -20,27 +20,27 @@ pub(super) fn step_id(id: FrontendId, step: Step) -> ProcessId {
 }
 
 /// Returns the id of the health check command of a frontend without a container.
-pub(super) fn check_id(id: FrontendId) -> ProcessId {
+pub(crate) fn check_id(id: FrontendId) -> ProcessId {
     parse_id(&format!("f-{id}.check"))
 }
 
 /// Returns the ids of all processes of a frontend but the main one.
-pub(super) fn steps(id: FrontendId) -> impl Iterator<Item = ProcessId> {
+pub(crate) fn steps(id: FrontendId) -> impl Iterator<Item = ProcessId> {
     let steps = Step::ALL.map(|step| step_id(id, step));
     steps.into_iter().chain([check_id(id)])
 }
 
 /// Returns the ids of all steps of a frontend, followed by that of its main process.
-pub(super) fn all(id: FrontendId) -> impl Iterator<Item = ProcessId> {
+pub(crate) fn all(id: FrontendId) -> impl Iterator<Item = ProcessId> {
     steps(id).chain([process_id(id)])
 }
 
-pub(super) fn build_step_id(key: &BuildKey, number: usize) -> ProcessId {
+pub(crate) fn build_step_id(key: &BuildKey, number: usize) -> ProcessId {
     parse_id(&format!("b-{key}.{number}"))
 }
 
 /// Returns the build that a process is a step of.
-pub(super) fn build_key(id: &ProcessId) -> Option<BuildKey> {
+pub(crate) fn build_key(id: &ProcessId) -> Option<BuildKey> {
     let (key, _) = id.as_str().strip_prefix("b-")?.split_once('.')?;
     BuildKey::parse(key)
 }
@@ -51,13 +51,13 @@ fn parse_id(name: &str) -> ProcessId {
 }
 
 /// Returns the frontend if `id` is its main process.
-pub(super) fn frontend_id(id: &ProcessId) -> Option<FrontendId> {
+pub(crate) fn frontend_id(id: &ProcessId) -> Option<FrontendId> {
     let number = id.as_str().strip_prefix("f-")?;
     number.parse().ok().map(FrontendId)
 }
 
 /// Returns the frontend if `id` is its main process or one of its steps.
-pub(super) fn owner(id: &ProcessId) -> Option<FrontendId> {
+pub(crate) fn owner(id: &ProcessId) -> Option<FrontendId> {
     let number = id.as_str().strip_prefix("f-")?;
     let number = number.split('.').next()?;
     number.parse().ok().map(FrontendId)

@@ -3,8 +3,8 @@
 use fleet_model::{
     Command,
     app::rollout,
-    cluster::node::Facts,
-    command::{EnvironmentOptions, Measurement},
+    cluster::node::{Facts, Lease},
+    command::{EnvironmentOptions, LoadResult, Measurement},
     ids::NodeId,
     manifest::Service,
     plan::memory::{Report, Reports},
@@ -12,7 +12,7 @@ use fleet_model::{
     time::Millis,
 };
 
-use crate::common::{Fleet, count, environment, prod, report};
+use crate::common::{Fleet, count, drain, environment, prod, report};
 
 const MIB: u64 = 1 << 20;
 
@@ -385,5 +385,101 @@ fn a_node_on_which_starts_are_far_slower_is_avoided() {
     assert_eq!(
         (fleet.active(), fleet.frontends_per_node("web")[2]),
         ("cccc333", 0)
+    );
+}
+
+/// Commits the lease changes of a node, without a plan between them.
+fn change_lease(fleet: &mut Fleet, node: NodeId, leases: &[Lease]) {
+    for to in leases {
+        let from = fleet.checked.state.nodes[&node].lease;
+        fleet.commit(fleet.checked.lease_change(node, from, *to));
+    }
+}
+
+/// A node is lost, just as a release that waits for its activation becomes healthy.
+#[test]
+fn a_release_is_not_activated_while_its_frontend_is_displaced() {
+    for is_lost in [false, true] {
+        let (mut fleet, staging) = (measured(3, 250, 3), environment("shop/staging"));
+        fleet.commit(Command::CreateEnvironment {
+            app: prod().app,
+            name: "staging".to_owned(),
+            options: EnvironmentOptions::default(),
+        });
+        fleet.build("bbbb222", &web(2));
+        let reference = "bbbb222".to_owned();
+        fleet.commit(Command::Load {
+            environment: staging.clone(),
+            reference: reference.clone(),
+        });
+        fleet.commit(Command::Activate {
+            environment: staging.clone(),
+            reference,
+            now: false,
+        });
+        fleet.plan();
+        let all = fleet.checked.state.frontends.values().cloned();
+        let new = Vec::from_iter(all.filter(|frontend| frontend.loaded.environment == staging));
+        for frontend in &new {
+            fleet.commit(report(frontend, Phase::Healthy));
+        }
+        if is_lost {
+            let mut nodes = fleet.nodes().into_iter();
+            let other = nodes.find(|node| new.iter().all(|frontend| frontend.node != *node));
+            fleet.observations.workers.remove(&other.unwrap());
+            change_lease(&mut fleet, other.unwrap(), &[Lease::Suspect, Lease::Lost]);
+        }
+
+        let planned = fleet_model::plan::plan(&fleet.checked.state, &fleet.observations, fleet.now);
+        let is_displaced = planned.commands.iter().any(|command| {
+            matches!(command, Command::Step(steps)
+                if steps.iter().any(|step| new.iter().any(|frontend| frontend.id == step.frontend)))
+        });
+        let is_activated = planned.commands.iter().any(|command| {
+            matches!(
+                command,
+                Command::SettleLoaded {
+                    verdict: LoadResult::Running,
+                    ..
+                }
+            )
+        });
+        assert_eq!(
+            (is_displaced, is_activated),
+            (is_lost, !is_lost),
+            "{planned:?}"
+        );
+    }
+}
+
+/// A lost node returns, just as the node of the replacement is drained.
+#[test]
+fn a_frontend_that_was_lost_takes_its_slot_back_from_a_draining_node() {
+    let mut fleet = measured(2, 150, 1);
+    let old = fleet.healthy("web").remove(0);
+    let number = if old.node == fleet.node(1) { 1 } else { 2 };
+    fleet.silence(number);
+    fleet.now = fleet.now.plus(Millis::seconds(20));
+    fleet.plan();
+    assert_eq!(fleet.lease(number), Lease::Lost);
+    let new = fleet
+        .checked
+        .state
+        .frontends
+        .values()
+        .next_back()
+        .unwrap()
+        .clone();
+    assert!(new.id > old.id && new.slot == old.slot);
+
+    fleet.reconnect(number);
+    change_lease(&mut fleet, old.node, &[Lease::Ready]);
+    fleet.commit(report(&old, Phase::Healthy));
+    fleet.commit(report(&new, Phase::Healthy));
+    fleet.commit(drain(new.node, true));
+    assert_eq!(extremes(&mut fleet).0, 1);
+    assert_eq!(
+        Vec::from_iter(fleet.checked.state.frontends.keys()),
+        [&old.id]
     );
 }

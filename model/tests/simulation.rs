@@ -34,6 +34,7 @@ mod memory;
 mod network;
 mod nodes;
 mod postgres;
+mod regressions;
 mod scramble;
 mod script;
 mod shutdowns;
@@ -71,6 +72,7 @@ fn fixed_seeds_keep_the_invariants_and_accept_every_command() {
             assert!(stats.handovers > 0 && stats.survivals > 0);
             stats += campaign::run_seeds((0..FIXED_MEMORY_SEEDS).map(|n| Topic::Memory.seed(n)));
             assert!(stats.displacements > 0 && stats.oom_kills > 0);
+            stats += durable::run_rare_commands();
             // Any change of the planner changes the histories, and so which seed has a rare command.
             for seed in FIXED_SEEDS..5 * FIXED_SEEDS {
                 let missing = commands::never_accepted(&stats.accepted);
@@ -87,50 +89,6 @@ fn fixed_seeds_keep_the_invariants_and_accept_every_command() {
             campaign::check_coverage(&stats);
         }
     }
-}
-
-/// The first snapshot after the restore of a cluster begins before the node has taken the volume over.
-#[test]
-fn a_found_volume_is_never_saved_as_empty() {
-    campaign::run_seeds([5_000_000_244, 5_000_000_876]);
-}
-
-#[test]
-fn a_mirror_does_not_take_over_from_a_volume_that_was_found_again() {
-    campaign::run_seeds([135, 154].map(|n| Topic::Protection.seed(n)));
-}
-
-#[test]
-fn data_that_returns_to_a_drained_node_gets_its_users() {
-    campaign::run_seeds([92, 150, 226].map(|n| Topic::Protection.seed(n)));
-}
-
-/// The node of a primary is removed and joins again, just after a new standby was placed.
-#[test]
-fn a_found_primary_does_not_wait_for_a_standby_without_data() {
-    campaign::run_seeds([Topic::Memory.seed(41_601)]);
-}
-
-#[test]
-fn a_forced_switchover_ends_the_wait_for_a_new_standby_after_a_recovery() {
-    campaign::run_seeds([Topic::Memory.seed(27_012_121)]);
-}
-
-/// A node is lost, just as a release that waits for its activation becomes healthy.
-#[test]
-fn a_release_is_not_activated_while_its_frontend_is_displaced() {
-    campaign::run_seeds([Topic::Memory.seed(27_012_206)]);
-}
-
-/// A lost node returns, just as the node of the replacement begins to leave a full cluster.
-#[test]
-fn a_frontend_that_was_lost_takes_its_slot_back_from_a_draining_node() {
-    campaign::run_seeds([Topic::Memory.seed(1_798_937_683)]);
-}
-
-#[test]
-fn a_mirror_falls_behind_although_the_clock_was_set_back() {
-    campaign::run_seeds([Topic::Protection.seed(1076)]);
 }
 
 #[test]
@@ -234,28 +192,28 @@ macro_rules! flaws_are_found {
 }
 
 flaws_are_found! {
-    reports_without_an_epoch: ReportsLackEpoch, Database, 8, "acknowledge";
-    commands_without_a_revision: CommandsLackRevision, Database, 4, "acknowledge";
+    reports_without_an_epoch: ReportsLackEpoch, Database, 10, "acknowledge";
+    commands_without_a_revision: CommandsLackRevision, Database, 13, "acknowledge";
     a_missing_marker: NoMarker, Database, 0, "acknowledge";
     a_missing_checkpoint: NoCheckpoint, Database, 0, "acknowledge";
     a_worker_that_releases_its_primary: WorkerReleasesPrimary, Database, 0, "acknowledge";
     a_fail_over_in_any_mode: FailsOverInAnyMode, Database, 0, "acknowledge";
-    a_primary_that_admits_clients_at_its_start: AdmitsAtStart, Database, 0, "acknowledge";
-    a_primary_that_awaits_any_standby: AwaitsAnyStandby, Database, 0, "acknowledge";
+    a_primary_that_admits_clients_at_its_start: AdmitsAtStart, Database, 2, "acknowledge";
+    a_primary_that_awaits_any_standby: AwaitsAnyStandby, Database, 2, "acknowledge";
     a_move_without_a_final_pass: MoveLacksFinalPass, Volumes, 2, "lacks an acknowledged write";
     a_restore_that_loads_nothing: RestoreLoadsNothing, Backups, 0, "lacks an acknowledged write";
-    a_kept_volume_that_is_deleted: KeptVolumeIsDeleted, Backups, 0, "lacks an acknowledged write";
-    a_growth_that_never_ends: OfflineGrowthNeverEnds, Volumes, 0, "does not converge";
-    a_rename_that_leaves_the_data: RenameLeavesData, Volumes, 3, "is deleted by Rename";
-    a_mirror_without_a_fence: MirrorLacksFence, Protection, 0, "second writer";
-    a_mirror_that_claims_newer_data: MirrorClaimsNewerData, Protection, 0, "lacks an acknowledged write";
-    a_handover_without_a_last_round: HandoverLacksLastRound, Protection, 0, "lacks an acknowledged write";
+    a_kept_volume_that_is_deleted: KeptVolumeIsDeleted, Backups, 3, "lacks an acknowledged write";
+    a_growth_that_never_ends: OfflineGrowthNeverEnds, Volumes, 8, "does not converge";
+    a_rename_that_leaves_the_data: RenameLeavesData, Volumes, 6, "is deleted by Rename";
+    a_mirror_without_a_fence: MirrorLacksFence, Protection, 6, "second writer";
+    a_mirror_that_claims_newer_data: MirrorClaimsNewerData, Protection, 1, "lacks an acknowledged write";
+    a_handover_without_a_last_round: HandoverLacksLastRound, Protection, 11, "lacks an acknowledged write";
     a_singleton_that_outlives_its_lease: LeaseNeverEnds, Processes, 17, "singleton";
-    a_stateful_service_that_runs_twice: StoppingCountsAsStopped, Processes, 0, "stateful";
+    a_stateful_service_that_runs_twice: StoppingCountsAsStopped, Processes, 1, "stateful";
     a_timer_that_fires_twice: TimerForgetsItsRun, Processes, 0, "runs twice";
     a_stop_before_the_ingresses_know: RoutesCountAsConfirmed, Releases, 2, "routes to it";
-    a_request_that_wakes_nothing: RequestsWakeNothing, Sleep, 4, "found no frontend";
-    a_placement_without_measurements: MemoryIsNotMeasured, Memory, 0, "has no memory for";
-    a_kernel_that_kills_the_largest: KernelKnowsNoRank, Memory, 0, "kills production";
+    a_request_that_wakes_nothing: RequestsWakeNothing, Sleep, 16, "found no frontend";
+    a_placement_without_measurements: MemoryIsNotMeasured, Memory, 1, "has no memory for";
+    a_kernel_that_kills_the_largest: KernelKnowsNoRank, Memory, 3, "kills production";
     a_change_of_another_environment: VariablesReachAllEnvironments, Releases, 1, "does not name";
 }

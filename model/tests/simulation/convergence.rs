@@ -11,12 +11,12 @@ use fleet_model::{
     },
     data::{
         moves::Space,
-        resource::{Instance, Resource},
+        resource::{Instance, Resource, ResourceKey},
         volume::Kind,
     },
     plan::{balance, clock::TOLERANCE},
     process::{frontend, replication::Mode},
-    rules::{copies, restores::Selection},
+    rules::{copies, report::Waiting, restores::Selection},
     status::forecast,
     time::Millis,
 };
@@ -215,7 +215,7 @@ impl World {
         }
         // Machines that join again may still bring the data back.
         if round >= 2 {
-            all.extend(data_repairs(state, round >= 5));
+            all.extend(data_repairs(state, &self.leader.waiting, round >= 5));
         }
         all
     }
@@ -327,7 +327,7 @@ impl World {
         );
         let Ok(predicted) = predicted else { return };
         let is_repairable =
-            !predicted.obstacles.is_empty() && !data_repairs(self.state(), false).is_empty();
+            !predicted.obstacles.is_empty() && !data_repairs(self.state(), &[], false).is_empty();
         self.await_convergence();
         // A preview can expire meanwhile.
         if !is_repairable && let Some(rollout) = self.state().rollouts.get(&key) {
@@ -346,8 +346,16 @@ fn never_starts(resource: &Resource) -> bool {
     resource.definition.version.as_deref() == Some(BAD_POSTGRES) && resource.fallback.is_none()
 }
 
+pub fn advises_switchover(waiting: &[Waiting], key: &ResourceKey) -> bool {
+    let flags = key.environment.flags();
+    let advice = format!("fleet resources switchover {} --force {flags}", key.name);
+    waiting
+        .iter()
+        .any(|wait| wait.reason.to_string().contains(&advice))
+}
+
 /// Restores the data whose node is gone, or gives it up.
-fn data_repairs(state: &State, gives_up: bool) -> Vec<Command> {
+fn data_repairs(state: &State, waiting: &[Waiting], gives_up: bool) -> Vec<Command> {
     let mut all = Vec::new();
     for volume in state
         .volumes
@@ -378,9 +386,13 @@ fn data_repairs(state: &State, gives_up: bool) -> Vec<Command> {
                 .is_some_and(|it| state.volume_outage(it).is_some())
         };
         let lost = it.instances().filter(|it| is_lost(it)).count();
-        // A recovered state cannot know that the first copy to a standby has never ended.
-        let is_recovered = state.cluster.log_epoch > 0;
-        if it.replication.mode == Mode::Comparing && (lost == 1 || lost == 0 && is_recovered) {
+        // A standby cannot start if its first copy has never ended, which a state cannot know after
+        // a recovery. Two servers that can run must end the comparison by themselves.
+        let lacks_standby =
+            lost == 0 && state.cluster.log_epoch > 0 && it.replication.standby.address.is_none();
+        if it.replication.mode == Mode::Comparing
+            && (lost == 1 || lacks_standby && advises_switchover(waiting, key))
+        {
             all.push(Command::Resource(
                 key.clone(),
                 ResourceCommand::SwitchOver { force: true },

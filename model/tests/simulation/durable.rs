@@ -3,30 +3,33 @@
 use fleet_model::{
     Command, State, Time,
     app::rollout::Phase,
-    command::{Code, NodeChange, ResourceCommand},
+    command::{Code, NodeChange, ResourceCommand, TokenChange},
     data::{resource::Resource, volume::Kind},
     ids::NodeId,
     process::replication::Mode,
+    rules::permission::OPERATOR,
     rules::restores::{self, Selection},
     state::resource_status::Status,
     status::{
         durability,
         goal::{Goal, Progress},
     },
+    team::{Token, TokenKind},
     time::Millis,
 };
 
 use super::{
     app::{BAD_POSTGRES, GOOD_BUILD, Part},
+    clocks::DAY,
     script::{Setup, Topic},
     users::POSTGRES,
-    world::{Health, World},
+    world::{Health, Stats, World},
 };
-use crate::common::{change, drain, prod};
+use crate::common::{change, digest, drain, prod};
 
 impl World {
     /// Returns a cluster in which the primary is placed, and the standby is not.
-    fn durable(machines: usize) -> Self {
+    pub fn durable(machines: usize) -> Self {
         let setup = Setup {
             seed: 0,
             topic: Topic::Database,
@@ -51,7 +54,7 @@ impl World {
         (world, roles)
     }
 
-    fn main(&self) -> &Resource {
+    pub fn main(&self) -> &Resource {
         self.state().resources.values().next().unwrap()
     }
 
@@ -69,20 +72,36 @@ impl World {
     }
 
     #[track_caller]
-    fn until(&mut self, holds: impl Fn(&State, &Resource) -> bool) {
+    pub fn until(&mut self, holds: impl Fn(&State, &Resource) -> bool) {
         let holds = self.run_until(Millis::seconds(1_000), |it| holds(it.state(), it.main()));
         assert!(holds, "it never holds: {:#?}", self.main());
     }
 
-    fn until_protected(&mut self) {
+    pub fn until_protected(&mut self) {
         self.until(|state, main| durability::exposure(state, main).is_none());
     }
 
-    fn command(&mut self, command: ResourceCommand) -> Result<(), Code> {
+    pub fn command(&mut self, command: ResourceCommand) -> Result<(), Code> {
         let command = Command::Resource(self.main().key.clone(), command);
         let result = self.checked.commit(self.clocks.cluster, command);
         result.map(drop).map_err(|it| it.code)
     }
+}
+
+/// Runs a history with the commands that few seeds reach, and returns what has happened.
+pub fn run_rare_commands() -> Stats {
+    let (mut world, [_, standby]) = World::protected(3);
+    let created = world.clocks.cluster.minus(Millis::seconds(100 * DAY));
+    let token = Token {
+        expires: world.dice().in_days(1),
+        ..Token::new(TokenKind::Api, OPERATOR.into(), digest(9), created)
+    };
+    world.submit(TokenChange::Issue(token).into()).unwrap();
+    world.pass(10);
+    world.recover_on(world.machine_of(standby).unwrap());
+    world.until(|_, main| main.replication.mode == Mode::Comparing);
+    world.until(|_, main| main.replication.mode == Mode::InSync);
+    world.stats
 }
 
 #[test]

@@ -252,8 +252,12 @@ impl World {
 
     /// Continues with one control node. The others join again.
     pub fn recover_cluster(&mut self) {
+        self.recover_on(0);
+    }
+
+    pub fn recover_on(&mut self, machine: usize) {
         let log_epoch = self.state().cluster.log_epoch + 1;
-        if let Some(survivor) = self.machines[0].node {
+        if let Some(survivor) = self.machines[machine].node {
             let recovery = ClusterRecovery {
                 log_epoch,
                 survivor,

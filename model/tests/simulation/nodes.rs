@@ -91,7 +91,7 @@ impl World {
     }
 
     /// Joins with a new identity. If the cluster still lists the old one, the operator removes that.
-    fn join(&mut self, machine: usize) {
+    pub fn join(&mut self, machine: usize) {
         let registration = self.registration(machine);
         let mut nodes = self.state().nodes.values();
         if let Some(old) = nodes.find(|it| it.name == registration.name)

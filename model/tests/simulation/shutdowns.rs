@@ -117,7 +117,7 @@ impl World {
     }
 
     /// Returns three protected machines with a volume and both databases, without random faults.
-    fn replicated() -> Self {
+    pub fn replicated() -> Self {
         let setup = Setup {
             machines: 3,
             parts: vec![Part::Volume, Part::Durable, Part::Mariadb],
@@ -136,7 +136,7 @@ impl World {
     }
 
     #[track_caller]
-    fn expect(&mut self, seconds: u64, holds: impl Fn(&Self) -> bool) {
+    pub fn expect(&mut self, seconds: u64, holds: impl Fn(&Self) -> bool) {
         let holds = self.run_until(Millis::seconds(seconds), holds);
         assert!(
             holds,
@@ -159,7 +159,7 @@ impl World {
         self.run_for(Millis::seconds(100));
     }
 
-    fn mirror(&self) -> &Mirror {
+    pub fn mirror(&self) -> &Mirror {
         self.state().mirrors.values().next_back().unwrap()
     }
 

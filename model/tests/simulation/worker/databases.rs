@@ -39,6 +39,10 @@ impl World {
             .disk
             .files
             .get(&directory(&orders, volume));
+        // It may copy nothing during a comparison, and must not create an empty database.
+        if duty.member == Member::Standby && !follows && files.is_none() {
+            return false;
+        }
         let is_mariadb = orders
             .resource_process(id)
             .is_some_and(|it| it.0.definition.is_mariadb());

@@ -10,38 +10,28 @@ use crate::{cluster::node::Role, ids::NodeId};
 /// A worker reports this capability if its firewall rules close the ports of plain processes.
 pub const PORT_FILTER_CAPABILITY: &str = "port filter";
 
-/// How far a cluster has changed over to the private network. It never returns to `Open`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Wire)]
-pub enum Privacy {
-    /// Nodes without a gateway may exist, so the ports of frontends accept the other nodes.
-    #[default]
-    #[wire(0)]
-    Open,
-    /// Fleet connects only through gateways, but some processes still have the address of a
-    /// resource on another node in their variables.
-    #[wire(1)]
-    Closing,
-    /// The ports of frontends accept no other machine.
-    #[wire(2)]
-    Private,
-}
+/// A field that nodes of 0.5.0 read, and that now has only the value `N`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Always<const N: u64>;
 
-impl Privacy {
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Open => "open",
-            Self::Closing => "closing",
-            Self::Private => "private",
-        }
+impl<const N: u64> fleet_wire::Value for Always<N> {
+    const KIND: fleet_wire::Kind = fleet_wire::Kind::Varint;
+
+    fn write(&self, out: &mut fleet_wire::Writer) {
+        out.varint(N);
+    }
+
+    fn read(_: fleet_wire::Raw<'_>) -> fleet_wire::Result<Self> {
+        Ok(Self)
     }
 }
 
 /// What one gateway must know about the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct NodeTable {
+    /// Without it, 0.5.0 would open the ports of frontends to other nodes.
     #[wire(1)]
-    pub privacy: Privacy,
+    pub is_private: Always<2>,
     /// All members, including the recipient.
     #[wire(2)]
     pub nodes: BTreeMap<NodeId, Member>,
@@ -53,7 +43,7 @@ pub struct NodeTable {
 /// Turns the last table of a session into the next one. A session begins with an empty table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct TableChange {
-    /// The privacy, and the entries that are new or different.
+    /// The entries that are new or different.
     #[wire(1, with = fleet_wire::with::or_default)]
     pub set: NodeTable,
     #[wire(2)]
@@ -64,7 +54,6 @@ pub struct TableChange {
 
 impl NodeTable {
     pub fn apply(&mut self, change: TableChange) {
-        self.privacy = change.set.privacy;
         self.nodes.extend(change.set.nodes);
         self.callers.extend(change.set.callers);
         for node in &change.removed_nodes {
@@ -86,9 +75,9 @@ pub struct Member {
     /// The `host:port` of its gateway. `None` if that is not connected to the sender.
     #[wire(3)]
     pub gateway: Option<String>,
-    /// It has the [`GATEWAY_CAPABILITY`], which it loses in a downgrade.
+    /// Without it, 0.5.0 would bypass the gateway.
     #[wire(4)]
-    pub serves_frontends: bool,
+    pub serves_frontends: Always<1>,
     /// The IP addresses from which it has connected. Behind NAT, they differ from `host`.
     #[wire(5)]
     pub sources: Vec<String>,
@@ -137,20 +126,4 @@ pub struct GatewayReport {
     /// By other worker. A worker is missing until its gateway is known and has been tried.
     #[wire(2)]
     pub probes: BTreeMap<NodeId, Probe>,
-}
-
-impl GatewayReport {
-    /// Returns what the control nodes need. Direct paths matter only until the cluster is private,
-    /// and their number is the square of the number of nodes.
-    #[must_use]
-    pub fn for_control(&self, privacy: Privacy) -> Self {
-        let probes = self
-            .probes
-            .iter()
-            .filter(|(_, it)| privacy == Privacy::Open || it.path != Some(Path::Direct));
-        Self {
-            address: self.address.clone(),
-            probes: probes.map(|(id, it)| (*id, it.clone())).collect(),
-        }
-    }
 }

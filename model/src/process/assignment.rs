@@ -107,12 +107,9 @@ pub struct Assignment {
     /// The ports besides `manifest_port` that are reachable through a port of the node.
     #[wire(2201)]
     pub ports: BTreeSet<TransportPort>,
-    /// The declared ports of `destinations`, for a container on a worker without a gateway. Empty
-    /// in a private cluster.
-    #[wire(2202)]
-    pub links: Vec<Link>,
+
     /// The services and resources that it may connect to. Unlike the rest of an assignment, they
-    /// may change while the frontend runs. Empty if the leader predates gateways.
+    /// may change while the frontend runs.
     #[wire(3300)]
     pub destinations: Vec<Destination>,
     /// For a process in the node's network: the variables that lead to one of `destinations`.
@@ -232,7 +229,7 @@ impl Assignment {
             manifest_port: None,
             fixed_port: None,
             ports: BTreeSet::new(),
-            links: Vec::new(),
+
             destinations: Vec::new(),
             local_variables: BTreeMap::new(),
             aliases: Vec::new(),

@@ -12,9 +12,7 @@ use crate::{
     manifest::{Endpoint, Service},
     port::TransportPort,
     process::{
-        assignment::{
-            Destination, Link, LocalVariable, MAX_DESTINATIONS, ProcessVariables, Target,
-        },
+        assignment::{Destination, LocalVariable, MAX_DESTINATIONS, ProcessVariables, Target},
         frontend::{Frontend, Phase},
         replication::{Member, Mode},
     },
@@ -42,7 +40,7 @@ const TIERS: [fn(&Frontend) -> bool; 3] = [
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Connections {
     pub destinations: Vec<Destination>,
-    pub links: Vec<Link>,
+
     pub aliases: Vec<String>,
 }
 

@@ -116,46 +116,6 @@ impl Destination {
     pub fn name(&self) -> &str {
         self.hosts.first().map_or("", String::as_str)
     }
-
-    /// Returns it with the targets of those `links` that have its name, if there are any. They get
-    /// node 0, and are reached directly.
-    #[must_use]
-    pub fn with_targets_of(&self, links: &[Link]) -> Self {
-        let own = || {
-            links
-                .iter()
-                .filter(|it| it.hosts.first() == self.hosts.first())
-        };
-        let Some(count) = own().map(|it| it.targets.len()).max() else {
-            return self.clone();
-        };
-        let target = |index: usize| {
-            let address = |link: &Link| Some((link.port, link.targets.get(index)?.clone()));
-            let addresses = own().filter_map(address).collect();
-            // A resource keeps its address when it gets a new process, so the id cannot be kept.
-            Target {
-                node: NodeId(0),
-                frontend: FrontendId(0),
-                addresses,
-            }
-        };
-        Self {
-            targets: (0..count).map(target).collect(),
-            ..self.clone()
-        }
-    }
-
-    /// Returns a link for each declared port, which leads directly to the nodes of the targets.
-    pub fn links(&self) -> impl Iterator<Item = Link> {
-        self.ports.iter().map(|port| {
-            let addresses = self.targets.iter().filter_map(|it| it.addresses.get(port));
-            Link {
-                hosts: self.hosts.clone(),
-                port: *port,
-                targets: addresses.cloned().collect(),
-            }
-        })
-    }
 }
 
 /// Returns the destinations that `caller` on `node` may reach without the gateway, each with its process.

@@ -5,13 +5,12 @@ use std::{
     time::Duration,
 };
 
-use fleet_local::{clock, config::Node, leader::Backoff};
+use fleet_local::{clock, compat, config::Node, leader::Backoff};
 use fleet_model::{
-    cluster::network::{GATEWAY_CAPABILITY, PORT_FILTER_CAPABILITY},
-    data::{mirror::MIRROR_CAPABILITY, volume::COPY_CAPABILITY},
+    cluster::network::PORT_FILTER_CAPABILITY,
     ids::FrontendId,
     process::{
-        assignment::{Assignment, Desired, FrontendStatus, VOLUMES_CAPABILITY},
+        assignment::{Assignment, Desired, FrontendStatus},
         frontend::Phase,
     },
 };
@@ -29,13 +28,6 @@ use tonic::{Status, transport::Channel};
 
 use crate::counts::Counters;
 
-const CAPABILITIES: [&str; 5] = [
-    GATEWAY_CAPABILITY,
-    PORT_FILTER_CAPABILITY,
-    VOLUMES_CAPABILITY,
-    COPY_CAPABILITY,
-    MIRROR_CAPABILITY,
-];
 const NODE_BYTES: u64 = 256 << 30;
 const FRONTEND_BYTES: u64 = 32 << 20;
 
@@ -100,10 +92,12 @@ impl<'a> Worker<'a> {
             verdict: wire::capability::Verdict::Enforced.into(),
             sentence: "simulated".to_owned(),
         };
+        let common = compat::WORKER_CAPABILITIES.map(|(name, _)| name);
+        let names = common.into_iter().chain([PORT_FILTER_CAPABILITY]);
         Report::Hello(wire::WorkerHello {
             cluster_id: self.node.identity.cluster_id.clone(),
             node_id: self.node.identity.node_id,
-            capabilities: CAPABILITIES.map(capability).into(),
+            capabilities: names.map(capability).collect(),
             cpu_millicores: 64_000,
             memory_bytes: NODE_BYTES,
             known: self

@@ -62,9 +62,7 @@ async fn pending(node: &Node, request: ShutdownRequest) -> Result<String, String
                     .await
             };
             match call.await {
-                Err(status)
-                    if !matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) =>
-                {
+                Err(status) if status.code() != Code::PermissionDenied => {
                     sleep(POLL_INTERVAL).await
                 }
                 response => return Ok::<_, Status>(response?.into_inner().pending),

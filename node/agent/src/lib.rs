@@ -52,7 +52,7 @@ use self::{lock::Lock, processes::ManagedProcesses, upgrade::Upgrades};
 pub use self::{
     running_nodes::running_nodes,
     stop::stop,
-    upgrade::{check_format_level, upgrade},
+    upgrade::{check_upgrade, upgrade},
 };
 
 /// Why the agent has ended.
@@ -103,6 +103,8 @@ async fn run_agent(settings: Settings) -> anyhow::Result<ExitReason> {
     let alarms = Alarms::default();
     fleet_local::duties::report_panics(&alarms);
     tokio::spawn(emergency_space::maintain(paths.clone()));
+    // The agent can also start as a new version without `fleetd upgrade`, such as after a crash.
+    upgrade::check_running_node(&paths).await?;
     let exe = executable::path()?;
     let supervisor = fleet_supervisor::Client::connect_or_start(&settings.data_dir, &exe)
         .await
@@ -122,7 +124,7 @@ async fn run_agent(settings: Settings) -> anyhow::Result<ExitReason> {
         }
     };
     let agent = Arc::new(Agent {
-        upgrades: Upgrades::new(exe.clone(), &paths, upgrade),
+        upgrades: Upgrades::new(exe.clone(), upgrade),
         processes: ManagedProcesses::new(supervisor.clone(), exe.clone()),
         settings,
         paths,

@@ -75,7 +75,7 @@ async fn health(
     };
     match HealthClient::new(channel).check(request).await {
         Ok(response) => Some(response.get_ref().status()),
-        // An older version does not know every service.
+        // A process that has just started may not have registered the service yet.
         Err(status) if status.code() == tonic::Code::NotFound => {
             Some(ServingStatus::ServiceUnknown)
         }

@@ -7,5 +7,8 @@ mod installed;
 mod service;
 mod supervisor;
 
-pub use self::{command::upgrade, format::check_format_level};
-pub(super) use self::{installed::Upgrades, service::service, supervisor::replace_supervisor};
+pub use self::{command::upgrade, format::check_upgrade};
+pub(super) use self::{
+    format::check_running_node, installed::Upgrades, service::service,
+    supervisor::replace_supervisor,
+};

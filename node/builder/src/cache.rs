@@ -23,32 +23,25 @@ const TRASH: &str = "trash";
 /// The cache directory, opened for one job.
 pub(crate) struct Cache {
     path: PathBuf,
-    /// The locks of the directory and of the job's entry.
-    locks: RefCell<Vec<File>>,
+    /// The lock of the job's entry.
+    lock: RefCell<Option<File>>,
 }
 
 /// Removes the secrets of killed builds, idle entries, and the least recently used ones while the
 /// disk is nearly full. Skips the entries that jobs use. Jobs also prune when they start.
 pub fn prune(cache: &Path) -> io::Result<()> {
-    let lock = match File::open(cache) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        other => other?,
-    };
-    match is_acquired(lock.try_lock_shared())? {
-        true => prune_unused(cache),
-        false => Ok(()),
+    if !cache.try_exists()? {
+        return Ok(());
     }
+    prune_unused(cache)
 }
 
 impl Cache {
     pub(crate) fn open(path: &Path) -> Result<Self, Error> {
         create_private(path).with_path(path)?;
-        // A job of fleet 0.2.0, which can outlive an upgrade, locks the whole directory.
-        let lock = File::open(path).with_path(path)?;
-        lock.lock_shared().with_path(path)?;
         Ok(Self {
             path: path.to_owned(),
-            locks: RefCell::new(vec![lock]),
+            lock: RefCell::default(),
         })
     }
 
@@ -62,7 +55,7 @@ impl Cache {
             log("Waiting for another build that uses the same cache");
             lock.lock().with_path(&entry)?;
         }
-        self.locks.borrow_mut().push(lock);
+        self.lock.replace(Some(lock));
         remove_secrets(&entry).with_path(&entry)?;
         remove(&entry.with_extension(TRASH)).with_path(&entry)?;
         prune_unused(&self.path).with_path(&self.path)?;

@@ -25,7 +25,6 @@ use std::{
 use fleet_local::{clock, config, status::Alarms};
 use fleet_model::{
     Command, Detail, Outcome, State,
-    cluster::format::FormatLevel,
     command::Provenance,
     ids::{NodeId, RequestId},
     rules::report::Waiting,
@@ -207,20 +206,14 @@ impl Context {
             let reason = "this node's state has diverged".to_owned();
             return Err(ProposeError::Unavailable { reason }.into());
         }
-        // The level of the command counts too, because this node may not have applied its raise.
-        let is_raise = matches!(command, Command::RaiseFormatLevel { .. });
-        let is_v3 = self.state.borrow().format >= FormatLevel::V3
-            || !is_raise && command.format_level() >= FormatLevel::V3;
         let credential = audit.as_ref().map(|record| &record.credential);
         let provenance = Provenance {
             fingerprint: request
                 .and_then(|_| fingerprint::current(&self.keys.borrow(), credential)),
-            audit: audit.filter(|_| is_v3),
+            audit,
         };
-        let mut payload = codec::encode_request(request, provenance, actor, command);
-        if is_v3 {
-            payload = sealed::seal_entry(&self.keys.borrow(), &payload);
-        }
+        let payload = codec::encode_request(request, provenance, actor, command);
+        let payload = sealed::seal_entry(&self.keys.borrow(), &payload);
         let applied = self.consensus.propose(payload, PROPOSAL_TIMEOUT).await?;
         let Outcome { index, detail } = codec::decode_result(&applied.answer)??;
         Ok(CommandOutcome {

@@ -105,7 +105,7 @@ fn running_nodes() -> anyhow::Result<Vec<Paths>> {
 pub(crate) fn check(settings: Settings) -> anyhow::Result<()> {
     // A node that has not joined a cluster has no identity to load.
     if let Ok(node) = Node::load(settings) {
-        with_runtime(async move { fleet_agent::check_format_level(&node).await })?;
+        with_runtime(async move { fleet_agent::check_upgrade(&node).await })?;
     }
     let version = version::get();
     print(&format!(

@@ -1,6 +1,7 @@
 //! What the processes of a node share: settings, identity, certificate, clock and logging.
 
 pub mod clock;
+pub mod compat;
 pub mod config;
 pub mod descriptors;
 pub mod duties;

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use fleet_trust::ExpectedPeer;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{
-    Code, Status,
+    Status,
     transport::{self, Channel},
 };
 
@@ -68,11 +68,7 @@ impl Connection {
     /// call uses a new connection, because this node's certificate may have been renewed since the
     /// old connection was opened.
     pub async fn call_ended(&mut self, name: &str, result: Result<(), Status>) {
-        // Keep the connection after `Unimplemented`: the control node runs version 0.1.0, which
-        // lacks the service, so reconnecting would not help.
-        if let Err(status) = result
-            && status.code() != Code::Unimplemented
-        {
+        if let Err(status) = result {
             tracing::debug!(target = %self.endpoint.uri(), %status, "the {name} stream has ended");
             tokio::time::sleep(self.trust.connections().spread(RECONNECT_INTERVAL)).await;
             self.channel = shared_channel(&self.trust, &self.endpoint, Some(&self.channel));

@@ -7,7 +7,7 @@
 mod bucket;
 mod drops;
 pub mod forward;
-mod import;
+mod migration;
 mod queue;
 mod reader;
 mod record;

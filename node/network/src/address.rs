@@ -9,19 +9,16 @@ use fleet_model::ids::{FrontendId, NodeId};
 pub struct Address {
     /// As its node has reported it. A host name is resolved for each new connection.
     pub(crate) endpoint: Endpoint,
-    /// `None` if the leader predates gateways.
+    /// `None` for a port of this machine.
     pub(crate) owner: Option<(NodeId, FrontendId)>,
-    /// Another node must not connect to `endpoint`.
-    pub(crate) private: bool,
 }
 
 impl Address {
     /// Adds where the frontend runs. Node 0 means that this is unknown.
     #[must_use]
-    pub fn on(self, node: u64, frontend: u64, private: bool) -> Self {
+    pub fn on(self, node: u64, frontend: u64) -> Self {
         Self {
             owner: (node != 0).then_some((NodeId(node), FrontendId(frontend))),
-            private,
             ..self
         }
     }
@@ -36,7 +33,6 @@ impl FromStr for Address {
         Ok(Self {
             endpoint: canonical.unwrap_or_else(|_| text.parse())?,
             owner: None,
-            private: false,
         })
     }
 }

@@ -61,8 +61,6 @@ pub struct Dialer {
 enum Route {
     /// This node, at this host.
     Local(String),
-    /// Another node that has no gateway yet.
-    Plain,
     Tunnel(NodeId, FrontendId),
 }
 
@@ -88,11 +86,6 @@ impl Dialer {
         let port = address.endpoint.port();
         match self.route(address, TransportPort::tcp(port))? {
             Route::Local(host) => self.connect_locally(&host, port).await.map(Stream::Tcp),
-            Route::Plain => {
-                let tcp = TcpStream::connect((address.endpoint.host(), port)).await?;
-                self.keepalive.apply(&tcp)?;
-                Ok(Stream::Tcp(tcp))
-            }
             Route::Tunnel(node, frontend) => {
                 self.tunnel(node, Request::Stream(frontend, port)).await
             }
@@ -103,7 +96,6 @@ impl Dialer {
         let port = address.endpoint.port();
         let (node, frontend) = match self.route(address, TransportPort::udp(port))? {
             Route::Local(host) => return Datagrams::direct(&host, port).await,
-            Route::Plain => return Datagrams::direct(address.endpoint.host(), port).await,
             Route::Tunnel(node, frontend) => (node, frontend),
         };
         let mut channels = lock(&self.channels);
@@ -166,14 +158,11 @@ impl Dialer {
                 Some(frontend) if frontend.ports.contains(&port) => {
                     Route::Local(frontend.host.clone())
                 }
-                // A worker of 0.2.0 does not write the table.
-                None if !address.private => Route::Local(host.to_owned()),
                 _ => return Err(io::ErrorKind::ConnectionRefused.into()),
             },
-            Some((node, id)) if address.private || self.nodes.get().requires_tls(node) => {
-                Route::Tunnel(node, id)
-            }
-            _ => Route::Plain,
+            Some((node, id)) => Route::Tunnel(node, id),
+            // Nothing connects to another node in plain text.
+            None => return Err(io::ErrorKind::ConnectionRefused.into()),
         })
     }
 

@@ -13,7 +13,7 @@ use std::{
 };
 
 use fleet_model::{
-    cluster::network::{self, NodeTable, Privacy},
+    cluster::network::{self, NodeTable},
     ids::{FrontendId, NodeId},
     port::TransportPort,
     process::assignment::Destination,
@@ -35,7 +35,7 @@ pub struct Nodes {
     pub(crate) index: u64,
     #[wire(3, with = with::or_default)]
     pub table: NodeTable,
-    /// The path that worked last. A failure removes no entry, so it cannot lead to plain text.
+    /// The path that worked last. A failure removes no entry.
     #[wire(4)]
     pub(crate) paths: BTreeMap<NodeId, network::Path>,
     /// The workers whose last probe has failed. A replaced gateway, which does not probe, reads this.
@@ -63,7 +63,7 @@ pub struct Frontend {
     /// Its ports of the node.
     #[wire(4)]
     pub ports: BTreeSet<TransportPort>,
-    /// Its connections to other nodes must use TLS.
+    /// Always [`fleet_local::compat::PRIVATE`].
     #[wire(5)]
     pub private: bool,
     #[wire(6)]
@@ -110,13 +110,6 @@ impl Nodes {
         self.unreachable.retain(|id| table.nodes.contains_key(id));
         self.paths.retain(|id, _| table.nodes.contains_key(id));
         std::mem::replace(&mut self.table, table) != self.table
-    }
-
-    /// Whether connections to the frontends of `node` use its gateway.
-    pub(crate) fn requires_tls(&self, node: NodeId) -> bool {
-        let member = self.table.nodes.get(&node);
-        self.table.privacy > Privacy::Open
-            || member.is_some_and(|it| it.serves_frontends) && self.paths.contains_key(&node)
     }
 
     pub(crate) fn gateway(&self, node: NodeId) -> Option<&str> {

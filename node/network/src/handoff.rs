@@ -6,7 +6,7 @@
 //! is a socket that is connected inside the container. If the container refuses, the keeper closes
 //! the Unix socket without a reply.
 //!
-//! That exchange costs more than a TCP connection. So from 0.3.0, the reply for a port of the node
+//! That exchange costs more than a TCP connection. So the reply for a port of the node
 //! also has the network namespace, in which the client opens its next sockets itself.
 
 use std::{

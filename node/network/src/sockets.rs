@@ -147,7 +147,7 @@ pub async fn accept_until(
 }
 
 /// Tries `targets` in order from the index `turn`, until one accepts.
-pub async fn connect_to_any<'a, T, S, F>(
+pub(crate) async fn connect_to_any<'a, T, S, F>(
     targets: &'a [T],
     turn: usize,
     connect: impl Fn(&'a T) -> F,

@@ -67,7 +67,7 @@ impl Handle {
         self.0.node_id
     }
 
-    /// Sets the protocol version of outgoing calls. Nodes that do not support it refuse them.
+    /// Raises the protocol version of outgoing calls. Nodes that do not support it refuse them.
     pub fn set_protocol_version(&self, version: u64) {
         self.0.call_metadata.set_version(version);
     }

@@ -57,11 +57,10 @@ pub struct Capabilities {
     /// manifest port gets `$PORT` instead.
     #[wire(13)]
     pub port_redirect: bool,
-    /// The supervisor knows [`Claim`](super::Claim) (a process's use of a volume or GPU) and
-    /// [`Tmpfs`](super::Tmpfs). A supervisor of version 0.1.0 would ignore them.
+    /// Always true. An agent of 0.5.0 would otherwise refuse volumes.
     #[wire(2150)]
     pub claims: bool,
-    /// The supervisor can put the processes with a claim under the singleton lease.
+    /// Always true. An agent of 0.5.0 would otherwise refuse mirrors.
     #[wire(5500)]
     pub fences: bool,
     /// Why cgroups are not used. Empty if they are used.

@@ -59,14 +59,9 @@ pub(crate) fn validate(mut assignment: Assignment) -> Result<Assignment, Validat
     }
     assignment.directory = source_path(&assignment.directory)
         .ok_or(ValidationError::Directory(assignment.directory))?;
-    let links = assignment.links.iter().map(|link| &link.hosts);
     let destinations = assignment.destinations.iter().map(|it| &it.hosts);
     let aliases = Some(&assignment.aliases).filter(|names| !names.is_empty());
-    if let Some(hosts) = links
-        .chain(destinations)
-        .chain(aliases)
-        .find(|it| !are_valid_hosts(it))
-    {
+    if let Some(hosts) = destinations.chain(aliases).find(|it| !are_valid_hosts(it)) {
         return Err(ValidationError::LinkHosts(hosts.clone()));
     }
     let has_port = assignment.wants_port || assignment.health.port.is_some();

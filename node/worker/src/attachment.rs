@@ -15,11 +15,9 @@ use fleet_wire::Wire;
 /// Where a frontend listens. It is decided at its first start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub(crate) enum Binding {
-    /// As [`Self::Node`], but its keeper may be of 0.2.0, which cannot pass sockets to the gateway.
+    /// On the address of the node, or wherever a plain process chooses. So does a container that was
+    /// first started before its cluster had the private network.
     #[default]
-    #[wire(0)]
-    Legacy,
-    /// On the address of the node, or wherever a plain process chooses.
     #[wire(1)]
     Node,
     #[wire(2)]
@@ -31,7 +29,7 @@ impl Binding {
     pub(crate) fn host(self, own: std::net::IpAddr) -> String {
         match self {
             Self::Loopback => Ipv4Addr::LOCALHOST.to_string(),
-            Self::Legacy | Self::Node => own.to_string(),
+            Self::Node => own.to_string(),
         }
     }
 }
@@ -40,8 +38,7 @@ impl Binding {
 pub(crate) struct Attachment {
     /// What the gateway and the ingress know about it.
     pub(crate) frontend: Frontend,
-    /// The links of its assignment. `None` unless it has a network namespace.
-    pub(crate) links: Option<Vec<Link>>,
+    pub(crate) has_own_network: bool,
     /// The ports that firewall rules must close.
     pub(crate) exposed: BTreeSet<TransportPort>,
     pub(crate) is_agent: bool,
@@ -50,15 +47,10 @@ pub(crate) struct Attachment {
 impl Attachment {
     /// Returns the file for its keepers.
     pub(crate) fn link_file(&self, caller: FrontendId, node: &Node) -> Option<LinkFile> {
-        let (direct, destinations) = (self.links.as_ref()?, &self.frontend.destinations);
-        // A leader of 0.2.0 sends no destinations.
-        if destinations.is_empty() {
-            let links = direct.clone();
-            return Some(LinkFile {
-                links,
-                ..LinkFile::default()
-            });
+        if !self.has_own_network {
+            return None;
         }
+        let destinations = &self.frontend.destinations;
         let links = self.frontend.loopback_ports.iter().filter_map(|port| {
             let destination = destinations
                 .iter()

@@ -6,21 +6,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use fleet_local::compat;
 use fleet_model::{
     build::image::{BUILDER_CAPABILITY, CONTAINERS_CAPABILITY},
-    cluster::network::{GATEWAY_CAPABILITY, PORT_FILTER_CAPABILITY},
+    cluster::network::PORT_FILTER_CAPABILITY,
     cluster::node::GPU_CAPABILITY,
-    data::mirror::MIRROR_CAPABILITY,
-    data::resource::engine::{COMPRESSION_CAPABILITY, Engine},
-    data::volume::{
-        COPY_CAPABILITY, NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY, size::SIZES_CAPABILITY,
-    },
-    process::assignment::{
-        CONTAINER_OPTIONS_CAPABILITY, PORTS_CAPABILITY, PRIVILEGED_CAPABILITY,
-        TLS_CHECKS_CAPABILITY, VOLUMES_CAPABILITY,
-    },
-    process::job::JOBS_CAPABILITY,
-    written::WRITTEN_FILES_CAPABILITY,
+    data::resource::engine::Engine,
+    data::volume::{NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY, size::SIZES_CAPABILITY},
+    process::assignment::PRIVILEGED_CAPABILITY,
 };
 use fleet_proto::internal as wire;
 use tokio::sync::watch;
@@ -78,24 +71,14 @@ fn static_capabilities(
     supervisor: &fleet_supervisor::Capabilities,
     settings: &ContainerSettings,
 ) -> Vec<wire::Capability> {
-    // Volumes need a supervisor that records which processes use them (claims).
-    let if_supported = |is_supported, detail: &str| match is_supported {
-        true => Ok(detail.to_owned()),
-        false => Err(
-            "the supervisor is from an older version; run fleetd stop and start it again".into(),
-        ),
-    };
-    let volumes = if_supported(supervisor.claims, "volumes, empty directories and files");
-    let mirrors = if_supported(supervisor.fences, "second copies of volumes");
     let privileged = match settings.allow_privileged {
         true => Ok("privileged containers and host paths are allowed".into()),
         false => Err("the setting allow_privileged is off".into()),
     };
     let mut all: Vec<_> = supervisor.features().into_iter().map(capability).collect();
-    let copies = volumes.clone().map(|_| "to and from other nodes".into());
-    all.push(capability_from_result(COPY_CAPABILITY, copies));
-    all.push(capability_from_result(VOLUMES_CAPABILITY, volumes));
-    all.push(capability_from_result(MIRROR_CAPABILITY, mirrors));
+    for (name, detail) in compat::WORKER_CAPABILITIES {
+        all.push(capability_from_result(name, Ok(detail.to_owned())));
+    }
     all.push(capability_from_result(PRIVILEGED_CAPABILITY, privileged));
     all
 }
@@ -128,38 +111,22 @@ impl Prober {
                 Err(error) => results.push((GPU_CAPABILITY, Err(error.to_string()))),
             }
         }
-        let ports = "extra TCP and UDP ports, and links to resources and services";
         let port_filter = match self.is_loopback_only {
             true => Ok("not used, because the node listens only on loopback"),
             false => fleet_container::network::port_filter::status()
                 .map(|()| "the ports of frontends are closed to other machines"),
         };
         results.extend([
-            (GATEWAY_CAPABILITY, Ok("mutual TLS between nodes".into())),
             (PORT_FILTER_CAPABILITY, port_filter.map(Into::into)),
             (NFS_SERVER_CAPABILITY, nfs::server::detect(&self.volumes)),
             (NFS_CLIENT_CAPABILITY, nfs::client::detect()),
             (SIZES_CAPABILITY, volume_store::detect_sizes()),
             (BUILDER_CAPABILITY, self.builder.run(fleet_builder::detect)),
-            (JOBS_CAPABILITY, Ok("one-off commands and timers".into())),
-            (PORTS_CAPABILITY, Ok(ports.into())),
-            (
-                WRITTEN_FILES_CAPABILITY,
-                Ok("kept layers and keepFiles".into()),
-            ),
-            (
-                CONTAINER_OPTIONS_CAPABILITY,
-                Ok("files, filled volumes and exact variables".into()),
-            ),
         ]);
         for (engine, check) in &mut self.packages {
             let versions = check.run(|| packages::versions(*engine));
             results.push((engine.packages_capability(), versions));
         }
-        let tls_checks = "health checks of https and secure-grpc ports";
-        results.push((TLS_CHECKS_CAPABILITY, Ok(tls_checks.into())));
-        let compression = "backups of databases cross the network compressed";
-        results.push((COMPRESSION_CAPABILITY, Ok(compression.into())));
         let mut all = self.static_capabilities.clone();
         for (name, result) in results {
             all.push(capability_from_result(name, result));

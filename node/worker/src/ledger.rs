@@ -61,8 +61,9 @@ pub(crate) struct LedgerFrontend {
     pub(crate) extra_ports: BTreeMap<TransportPort, u16>,
     #[wire(3300)]
     pub(crate) loopback_ports: Vec<LoopbackPort>,
+    /// `None` if 0.2.0 or earlier has started the frontend.
     #[wire(3301)]
-    pub(crate) binding: Binding,
+    pub(crate) binding: Option<Binding>,
     /// The start of the main process was requested, or was about to be.
     #[wire(5)]
     pub(crate) start_requested: bool,

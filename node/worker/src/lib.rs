@@ -27,6 +27,7 @@ mod launch;
 mod ledger;
 mod log_forwarding;
 mod logs;
+mod migration;
 mod network;
 mod nfs;
 mod order;
@@ -178,7 +179,7 @@ async fn run(
     .await?;
     let runtime = Arc::new(runtime);
     let ledger = Ledger::at(root.join("ledger.pb"));
-    logs::adopt(node.paths().logs(), &ledger, supervisor).await?;
+    migration::import_logs(node.paths().logs(), &ledger, supervisor).await?;
 
     let (builds, executor) = open_directories(node, &runtime)?;
 

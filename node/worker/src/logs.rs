@@ -13,7 +13,7 @@ use fleet_proto::internal::{self as wire, node_logs_server::NodeLogs, stored_log
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
-pub(crate) use self::labels::{adopt, label};
+pub(crate) use self::labels::label;
 
 /// Each read uses a thread and about 10 MiB.
 const CONCURRENT_READS: usize = 8;

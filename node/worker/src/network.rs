@@ -13,7 +13,7 @@ use fleet_container::{
     proxy::LinkFile,
 };
 use fleet_local::config::{Identity, Node, Settings};
-use fleet_model::{cluster::network::Privacy, ids::FrontendId};
+use fleet_model::ids::FrontendId;
 use fleet_network::{
     files::{self, Frontends, Nodes, Watched},
     local,
@@ -140,7 +140,7 @@ impl Network {
             .collect();
         let updates = changed.into_iter().map(|(id, file)| async move {
             // A keeper keeps its old targets until the gateway listens on the new ones.
-            if file.gateway.is_some() && !file.links.is_empty() {
+            if !file.links.is_empty() {
                 self.wait_for_gateway(id, INTERVAL).await?;
             }
             self.runtime.update_links(id, &file).map(|()| (id, file))
@@ -210,12 +210,6 @@ async fn run(network: Weak<Network>, mut desired: watch::Receiver<Option<Arc<Att
 
 fn rules(attachments: &Attachments, nodes: &Nodes, exports_volumes: bool) -> Rules {
     let members = &nodes.table.nodes;
-    let privacy = match members.is_empty() {
-        false => nodes.table.privacy,
-        true if attachments.values().any(|it| it.frontend.private) => Privacy::Private,
-        // No control node has been upgraded yet, so the addresses of the nodes are unknown.
-        true => return Rules::default(),
-    };
     let ports: BTreeSet<_> = attachments
         .values()
         .flat_map(|it| &it.exposed)
@@ -236,8 +230,6 @@ fn rules(attachments: &Attachments, nodes: &Nodes, exports_volumes: bool) -> Rul
             .map(|it| it.number)
             .collect(),
         nodes: addresses.filter_map(|it| it.parse().ok()).collect(),
-        accepts_nodes: privacy < Privacy::Private,
         restricts_nfs,
-        is_temporary: privacy == Privacy::Open,
     }
 }

@@ -50,7 +50,6 @@ pub(crate) fn sample(
             if number > 0 {
                 running.retain(|id| autoscaled.binary_search(id).is_ok());
             } else {
-                // An older supervisor refuses both requests.
                 let priorities = views.borrow().priorities.clone();
                 let _ = runtime.prioritise(&priorities).await;
                 memory = read_memory(&runtime, &running).await;

@@ -11,6 +11,7 @@ use fleet_proto::internal::{
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Code, Status};
 
+use super::format::check_running_node;
 use crate::{executable, lock::Lock};
 
 /// The time limit for one node. It must cover the 10 s that the control process gets to stop, and
@@ -27,6 +28,7 @@ pub async fn upgrade(paths: &Paths) -> anyhow::Result<bool> {
     if !has_agent(paths)? {
         return Ok(false);
     }
+    check_running_node(paths).await?;
     let deadline = Instant::now() + TIMEOUT;
     let (mut first, mut waiting_for) = (true, "the agent does not respond".to_owned());
     loop {
@@ -36,12 +38,6 @@ pub async fn upgrade(paths: &Paths) -> anyhow::Result<bool> {
             Ok(response) => {
                 first = false;
                 waiting_for = response.problems.join("; ");
-            }
-            Err(status) if status.code() == Code::Unimplemented => {
-                bail!(
-                    "its agent is of version 0.1.0. Upgrade a cluster to 0.2.0 first; restart a \
-                     single node: systemctl restart fleetd"
-                )
             }
             Err(status) if status.code() == Code::FailedPrecondition => {
                 bail!("{}", status.message())

@@ -8,9 +8,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_local::config::Paths;
-use fleet_model::{cluster::network::Privacy, status::Upgrade};
-use fleet_network::files::{Nodes, Watched};
+use fleet_model::status::Upgrade;
 use tokio::{process::Command, sync::Notify, time::timeout};
 
 use crate::executable::{differs_from_running, uses_replaced_library};
@@ -24,7 +22,6 @@ type FileVersion = (u64, i64, i64, bool);
 /// The state of this node's upgrade.
 pub(crate) struct Upgrades {
     exe: PathBuf,
-    nodes: Watched<Nodes>,
     state: Mutex<UpgradeState>,
     check_requested: Notify,
     /// Asks the agent to execute the installed binary.
@@ -42,7 +39,7 @@ struct UpgradeState {
 }
 
 impl Upgrades {
-    pub(crate) fn new(exe: PathBuf, paths: &Paths, processes: Upgrade) -> Self {
+    pub(crate) fn new(exe: PathBuf, processes: Upgrade) -> Self {
         let state = UpgradeState {
             file_version: None,
             installed: None,
@@ -50,7 +47,6 @@ impl Upgrades {
         };
         Self {
             exe,
-            nodes: Watched::new(paths.node_table()),
             state: Mutex::new(state),
             check_requested: Notify::new(),
             restart: Arc::default(),
@@ -101,27 +97,13 @@ impl Upgrades {
         let file_version = file_version(&self.exe);
         let is_outdated = uses_replaced_library(std::process::id())
             || differs_from_running(self.exe.clone()).await;
-        let installed = match is_outdated {
-            true => Some(
-                version_if_usable(&self.exe)
-                    .await
-                    .and_then(|it| self.check_gateway(it)),
-            ),
-            false => None,
+        let installed = if is_outdated {
+            Some(version_if_usable(&self.exe).await)
+        } else {
+            None
         };
         let mut state = self.lock_state();
         (state.file_version, state.installed) = (file_version, installed);
-    }
-
-    /// A version without a gateway cannot know that the cluster needs one.
-    fn check_gateway(&self, version: String) -> Result<String, String> {
-        let has_none = version.starts_with("0.1.") || version.starts_with("0.2.");
-        match has_none && self.nodes.get().table.privacy > Privacy::Open {
-            true => Err(format!(
-                "fleetd {version} cannot run in a private cluster; install 0.3.0 or later"
-            )),
-            false => Ok(version),
-        }
     }
 
     fn lock_state(&self) -> MutexGuard<'_, UpgradeState> {

@@ -16,8 +16,6 @@ use super::program::NFT;
 use super::{Error, INTERFACE_PREFIX, ruleset};
 
 const NFS_PORT: u16 = 2049;
-/// Temporary rules last this long. They are renewed after half of that time.
-const LIFETIME: Duration = Duration::from_secs(600);
 /// The pause before rules that have failed are tried again.
 const RETRY: Duration = Duration::from_secs(10);
 
@@ -29,12 +27,8 @@ pub struct Rules {
     pub agent_ports: BTreeSet<u16>,
     /// The addresses of the nodes.
     pub nodes: BTreeSet<IpAddr>,
-    /// The nodes may reach `ports` too.
-    pub accepts_nodes: bool,
     /// Only the nodes may connect to the NFS server.
     pub restricts_nfs: bool,
-    /// The rules expire, because after a downgrade no program would update or remove them.
-    pub is_temporary: bool,
 }
 
 struct Applied {
@@ -108,9 +102,6 @@ impl Applied {
         if self.rules.closed().next().is_none() {
             return true;
         }
-        if self.rules.is_temporary && self.time.elapsed() > LIFETIME / 2 {
-            return false;
-        }
         let before = std::mem::replace(&mut self.generation, ruleset::generation().ok());
         let list = || NFT.run(&["--terse", "list", "table", &self.table]);
         before.is_some() && before == self.generation
@@ -130,28 +121,17 @@ impl Rules {
         if self.closed().next().is_none() {
             return removal;
         }
-        let timeout = self
-            .is_temporary
-            .then(|| format!("timeout {}s;", LIFETIME.as_secs()));
         let ports = |protocol| {
             let numbers = self
                 .closed()
                 .filter(move |it| it.protocol == protocol)
                 .map(|it| it.number);
-            format!(
-                "{} {}",
-                timeout.as_deref().unwrap_or_default(),
-                elements(numbers)
-            )
+            elements(numbers)
         };
         let (tcp, udp) = (ports(Protocol::Tcp), ports(Protocol::Udp));
         let [v4, v6] =
             [true, false].map(|v4| elements(self.nodes.iter().filter(|it| it.is_ipv4() == v4)));
         let agents = elements(self.agent_ports.iter());
-        let from_nodes = match self.accepts_nodes {
-            true => format!("th dport != {NFS_PORT} accept"),
-            false => String::new(),
-        };
         // This turns on connection tracking for the machine, so it is left out if possible.
         let udp_rule = match self.ports.iter().any(|it| it.protocol == Protocol::Udp) {
             true => "udp dport @udp_ports ct direction reply accept",
@@ -168,7 +148,6 @@ impl Rules {
                 set nodes_v6 {{ type ipv6_addr; {v6} }}
                 chain from_nodes {{
                     tcp dport {NFS_PORT} tcp sport < 1024 accept
-                    {from_nodes}
                 }}
                 chain closed {{
                     iif lo accept

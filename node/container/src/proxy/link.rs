@@ -1,10 +1,9 @@
 //! Accepts what a container sends to the host names of its links. The keeper passes TCP connections
-//! to the gateway, and relays them itself only while the cluster has a leader or worker of 0.2.0.
+//! to the gateway, and relays UDP to the loopback ports of the gateway.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Write as _};
-use std::net::SocketAddrV4;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +20,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::link_file::{ClosedHost, LinkFile};
-use super::relay::{FLUSH_TIMEOUT, relay};
+use super::relay::FLUSH_TIMEOUT;
 use super::short_paths::ShortPaths;
 use crate::network::{links, namespace};
 
@@ -241,7 +240,6 @@ async fn accept(
     mut stop: watch::Receiver<()>,
 ) {
     let unflushed = watch::Sender::new(());
-    let mut turns: BTreeMap<SocketAddrV4, usize> = BTreeMap::new();
     let serve = |program: TcpStream| {
         // A connection that cannot be forwarded is reset.
         let _ = program.set_zero_linger();
@@ -251,27 +249,16 @@ async fn accept(
         let Some(host) = hosts.borrow().get(links::index(*to.ip())).cloned() else {
             return;
         };
-        let (file, port) = (file.get(), TransportPort::tcp(to.port()));
-        // Each container starts at another target. Otherwise all first connections would go to one.
-        let mut turn = std::process::id() as usize;
-        if file.targets(&host, port).len() > 1 {
-            turn = *turns.entry(to).and_modify(|it| *it += 1).or_insert(turn);
-        }
-        let unflushed = unflushed.subscribe();
+        let (file, unflushed) = (file.get(), unflushed.subscribe());
         tokio::spawn(async move {
-            let Some(gateway) = &file.gateway else {
-                let targets = file.targets(&host, port);
-                let (_, target) =
-                    sockets::connect_to_any(targets, turn, TcpStream::connect).await?;
-                sockets::KEEPALIVE.apply(&target)?;
-                relay(program, target, unflushed).await;
-                return Ok(());
-            };
+            // The keeper does not exit before the gateway has the connection.
+            let _unflushed = unflushed;
+            let gateway = file.gateway.as_ref().ok_or(io::ErrorKind::NotFound)?;
             let found = gateway.hosts.iter().find(|(name, _)| *name == host);
             let connect = local::Connect {
                 caller: gateway.caller,
                 destination: found.ok_or(io::ErrorKind::NotFound)?.1.clone(),
-                port: port.number,
+                port: to.port(),
             };
             local::pass(&gateway.socket, connect, &program).await
         });

@@ -15,10 +15,11 @@ const CHANGES: &str = "changed";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct LinkFile {
-    /// What the keeper relays itself. Keepers of 0.2.0 read only this field.
+    /// The loopback ports of the gateway to which the keeper relays UDP. A keeper that still runs
+    /// 0.2.0 reads only this field, and also finds its TCP ports here.
     #[wire(1)]
     pub links: Vec<Link>,
-    /// If set, the gateway takes all TCP connections.
+    /// Takes all TCP connections.
     #[wire(2)]
     pub gateway: Option<GatewayLinks>,
     /// The host names that refuse TCP connections, except on some ports.

@@ -1,109 +1,72 @@
 //! The link proxy, and UDP from a node port into a container.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::os::unix::net::UnixListener;
 use std::path::Path;
-use std::thread;
 
 use fleet_container::network::hosts;
-use fleet_container::proxy::{LinkFile, Links, Proxy};
+use fleet_container::proxy::{GatewayLinks, LinkFile, Links, Proxy};
 use fleet_container::{Port, Ports};
 use fleet_model::{
+    ids::FrontendId,
     port::{Protocol, TransportPort},
     process::assignment::Link,
 };
+use fleet_network::{local::Connect, unix_socket};
+use fleet_wire::Wire;
 use rustix::net::sockopt;
 
 use crate::harness::{DEADLINE, Namespace, assert_connected, isolated};
 
 const FILE: &str = "/run/links";
-const TCP: TransportPort = TransportPort::tcp(3000);
+const GATEWAY: &str = "/run/gateway";
+const CALLER: FrontendId = FrontendId(7);
 const UDP: TransportPort = TransportPort::udp(3000);
 
 #[test]
-fn a_link_follows_its_targets_and_keeps_its_connections() {
+fn the_gateway_gets_the_connections_to_every_port_of_a_link() {
+    isolated(|| {
+        let (container, gateway) = (Namespace::new(), Gateway::listen());
+        let (_proxy, api) = start(&container, &[]);
+        for port in [3000, 4000] {
+            let _own = container.run(|| TcpListener::bind(("0.0.0.0", port)).unwrap());
+            let client = connect(&container, SocketAddr::new(api.ip(), port));
+            assert_connected(&client, &gateway.accept(port));
+        }
+    });
+}
+
+#[test]
+fn a_connection_to_a_removed_link_is_reset() {
     isolated(|| {
         let container = Namespace::new();
-        let [(first, a), (second, b)] = [listen(), listen()];
-        let (_proxy, api) = start(&container, TCP, &[a]);
-        let _own = container.run(|| TcpListener::bind(("0.0.0.0", TCP.number)).unwrap());
-        let old = connect(&container, api);
-        let old_server = first.accept().unwrap().0;
-
-        // Nothing listens on port 9. Round robin tries it for one of the two connections.
-        write_links(TCP, &["127.0.0.1:9".parse().unwrap(), b]);
-        for _ in 0..2 {
-            assert_connected(&connect(&container, api), &second.accept().unwrap().0);
-        }
-        write_links(TCP, &[a, b]);
-        let _both = [connect(&container, api), connect(&container, api)];
-        let _accepted = [first.accept().unwrap(), second.accept().unwrap()];
-
-        write_links(TCP, &[]);
+        let (_proxy, api) = start(&container, &[]);
+        LinkFile::default().write(Path::new(FILE)).unwrap();
         let refused = container.run(|| TcpStream::connect(api)?.read(&mut [0]));
         assert_eq!(refused.unwrap_err().kind(), ErrorKind::ConnectionReset);
-        assert_connected(&old, &old_server);
-    });
-}
-
-#[test]
-fn an_undeclared_port_of_a_link_does_not_reach_the_calling_container() {
-    isolated(|| {
-        let container = Namespace::new();
-        let (_proxy, api) = start(&container, TCP, &[]);
-        container.run(|| {
-            let _own = TcpListener::bind("0.0.0.0:4000").unwrap();
-            let read = TcpStream::connect((api.ip(), 4000)).and_then(|mut it| it.read(&mut [0]));
-            assert_eq!(read.unwrap_err().kind(), ErrorKind::ConnectionReset);
-        });
-    });
-}
-
-#[test]
-fn a_link_carries_many_connections_and_large_transfers() {
-    isolated(|| {
-        let container = Namespace::new();
-        let (listener, target) = listen();
-        let (_proxy, api) = start(&container, TCP, &[target]);
-        let open = |_| (connect(&container, api), listener.accept().unwrap().0);
-        let pairs: Vec<_> = (0..200).map(open).collect();
-        for (client, server) in &pairs {
-            assert_connected(client, server);
-        }
-        let (client, server) = &pairs[0];
-        let data: Vec<u8> = (0..1_u32 << 20).flat_map(u32::to_be_bytes).collect();
-        let data = data.repeat(8);
-        // The second transfer follows a half-close.
-        for (mut from, mut to) in [(client, server), (server, client)] {
-            let mut received = Vec::new();
-            thread::scope(|scope| {
-                scope.spawn(|| {
-                    from.write_all(&data).unwrap();
-                    from.shutdown(Shutdown::Write).unwrap();
-                });
-                to.read_to_end(&mut received).unwrap();
-            });
-            assert!(received == data);
-        }
     });
 }
 
 #[test]
 fn what_a_program_sends_just_before_it_exits_arrives() {
     isolated(|| {
-        let container = Namespace::new();
-        let (listener, target) = listen();
-        let (proxy, api) = start(&container, TCP, &[target]);
+        let (container, gateway) = (Namespace::new(), Gateway::listen());
+        let (proxy, api) = start(&container, &[]);
         container.run(|| {
             for _ in 0..50 {
                 TcpStream::connect(api).unwrap().write_all(b"last").unwrap();
             }
         });
-        proxy.finish();
-        for _ in 0..50 {
-            let server = listener.accept().unwrap().0;
-            assert_eq!(io::read_to_string(server).unwrap(), "last");
-        }
+        std::thread::scope(|scope| {
+            scope.spawn(|| proxy.finish());
+            for _ in 0..50 {
+                assert_eq!(
+                    io::read_to_string(gateway.accept(api.port())).unwrap(),
+                    "last"
+                );
+            }
+        });
     });
 }
 
@@ -113,10 +76,10 @@ fn udp_replies_reach_their_clients_through_a_link() {
         let container = Namespace::new();
         let servers = [udp("127.0.0.1:0"), udp("127.0.0.1:0")];
         let addresses = servers.each_ref().map(|s| s.local_addr().unwrap());
-        let (_proxy, api) = start(&container, UDP, &addresses[..1]);
+        let (_proxy, api) = start(&container, &addresses[..1]);
         let clients = container.run(|| [udp("0.0.0.0:3000"), udp("0.0.0.0:0")]);
         assert_replies(&clients, api, &servers[0]);
-        write_links(UDP, &addresses[1..]);
+        write_links(&addresses[1..]);
         assert_replies(&clients, api, &servers[1]);
     });
 }
@@ -147,43 +110,71 @@ fn udp_replies_reach_their_clients_through_a_node_port() {
     });
 }
 
-/// Writes the proxy's file of links. The one under test is `api` at `port`; the others have no
-/// targets.
-fn write_links(port: TransportPort, targets: &[SocketAddr]) {
-    let link = |host: &str, port, targets: &[SocketAddr]| Link {
+/// Writes the proxy's file of links. The one under test is `api`, with `targets` for UDP.
+fn write_links(targets: &[SocketAddr]) {
+    let link = |host: &str, targets: &[SocketAddr]| Link {
         hosts: vec![host.to_owned(), format!("{host}.local")],
-        port,
+        port: UDP,
         targets: targets.iter().map(ToString::to_string).collect(),
     };
-    let links = vec![
-        link("other", port, &[]),
-        link("api", TransportPort::tcp(80), &[]),
-        link("api", port, targets),
-    ];
+    let hosts = [("other", "other"), ("api", "api"), ("api.local", "api")];
     let file = LinkFile {
-        links,
+        links: vec![link("other", &[]), link("api", targets)],
+        gateway: Some(GatewayLinks {
+            socket: GATEWAY.into(),
+            caller: CALLER,
+            hosts: hosts.map(|(host, name)| (host.into(), name.into())).into(),
+            neighbors: Vec::new(),
+            switching: Vec::new(),
+        }),
         ..LinkFile::default()
     };
     fleet_network::files::write(Path::new(FILE), &file).unwrap();
 }
 
 /// Returns the proxy, and the address of the link in the container.
-fn start(container: &Namespace, port: TransportPort, to: &[SocketAddr]) -> (Proxy, SocketAddr) {
-    write_links(port, to);
+fn start(container: &Namespace, udp_targets: &[SocketAddr]) -> (Proxy, SocketAddr) {
+    write_links(udp_targets);
     let links = Links::open(FILE.into());
     let hosts = hosts("web", None, &links.hosts());
     let mut lines = hosts.lines();
     let ip = lines.find_map(|line| line.strip_suffix(" api.local"));
     let proxy = Proxy::for_links(container.pid(), links, "/run/hosts".into(), false).unwrap();
-    let address = SocketAddr::new(ip.unwrap().parse().unwrap(), port.number);
+    let address = SocketAddr::new(ip.unwrap().parse().unwrap(), UDP.number);
     (proxy, address)
 }
 
-fn listen() -> (TcpListener, SocketAddr) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    sockopt::set_socket_timeout(&listener, sockopt::Timeout::Recv, Some(DEADLINE)).unwrap();
-    let address = listener.local_addr().unwrap();
-    (listener, address)
+/// Takes over connections from the keeper, as the gateway does.
+struct Gateway(UnixListener);
+
+#[derive(Wire)]
+struct Request {
+    #[wire(1)]
+    link: Connect,
+}
+
+impl Gateway {
+    fn listen() -> Self {
+        let listener = UnixListener::bind(GATEWAY).unwrap();
+        sockopt::set_socket_timeout(&listener, sockopt::Timeout::Recv, Some(DEADLINE)).unwrap();
+        Self(listener)
+    }
+
+    /// Returns the next connection, which must be for this port of `api`.
+    fn accept(&self, port: u16) -> TcpStream {
+        let (mut keeper, mut message) = (self.0.accept().unwrap().0, [0; 256]);
+        let (length, [socket, _]) = unix_socket::receive(&keeper, &mut message).unwrap();
+        let link = Request::decode(&message[..length]).unwrap().link;
+        assert_eq!(
+            (link.caller, &*link.destination, link.port),
+            (CALLER, "api", port)
+        );
+        keeper.write_all(&[1]).unwrap();
+        let stream = TcpStream::from(socket.unwrap());
+        stream.set_nonblocking(false).unwrap();
+        stream.set_read_timeout(Some(DEADLINE)).unwrap();
+        stream
+    }
 }
 
 fn connect(container: &Namespace, address: SocketAddr) -> TcpStream {

@@ -81,10 +81,10 @@ impl Apps for Api {
             Ok(name) => name,
             Err(_) => resolve::app(&state, &request.app)?,
         };
-        // At format level 1, a deletion takes no final snapshot of the app's data anyway.
-        let command = match request.no_snapshot && state.has_format_level_2() {
-            true => SnapshotCommand::DeleteApp(name.clone()).into(),
-            false => Command::DeleteApp { app: name.clone() },
+        let command = if request.no_snapshot {
+            SnapshotCommand::DeleteApp(name.clone()).into()
+        } else {
+            Command::DeleteApp { app: name.clone() }
         };
         let has_data = state.volumes.values().any(|it| it.environment.app == name);
         let outcome = self.commit(&id, command).await?;
@@ -95,8 +95,8 @@ impl Apps for Api {
             .environments_of(&name)
             .find(|_| state.is_deleting(&name));
         let mut receipt = receipt::of_app(&outcome, &name);
-        if has_data && (request.no_snapshot || state.keeps_deleted_data()) {
-            super::kept::note_later(&mut receipt, &state);
+        if has_data {
+            super::kept::note_later(&mut receipt);
         }
         let gone = WaitGoal::EnvironmentGone;
         receipt.wait = environment_to_await

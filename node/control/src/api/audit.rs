@@ -2,7 +2,6 @@
 
 use fleet_model::{
     State,
-    cluster::format::FormatLevel,
     team::Role,
     team::audit::{OK, Record},
 };
@@ -10,7 +9,7 @@ use fleet_proto::v1::{self, audit_server::Audit};
 use tonic::{Request, Response, Status};
 
 use super::{Api, Reply, instant, message, page, resolve};
-use crate::{errors::failed_precondition, store::audit};
+use crate::store::audit;
 
 const DEFAULT_PAGE_SIZE: usize = 1_000;
 const MAX_PAGE_SIZE: usize = 3_000;
@@ -22,13 +21,6 @@ impl Audit for Api {
     async fn list(&self, call: Request<v1::ListAuditRequest>) -> Reply<v1::ListAuditResponse> {
         let request = message(call);
         let (api, state) = (self.clone(), self.read(request.stale).await?);
-        if state.format < FormatLevel::V3 {
-            return Err(failed_precondition(
-                "NOT_READY",
-                "this cluster has no audit log yet",
-                "it begins with: fleet cluster upgrade --finish",
-            ));
-        }
         let page = tokio::task::spawn_blocking(move || search(&api, &state, &request)).await;
         page.map_err(|_| Status::internal("reading the audit log panicked"))?
             .map(Response::new)

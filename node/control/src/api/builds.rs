@@ -19,7 +19,6 @@ use fleet_manifest::RandomValue;
 use fleet_model::{
     Command, Detail, Rejection, State,
     build::{Build, BuildStatus, git::CommitId},
-    cluster::format::FormatLevel,
     command::NewBuild,
     ids::{Digest, EnvironmentKey},
     manifest::Manifest,
@@ -47,7 +46,7 @@ impl Builds for Api {
         let id = request_id(&request.request_id)?;
         let (mut state, app) = self.target_app(&request.app).await?;
         let digest = super::blobs::parse(&request.sha256)?;
-        let (files, forgotten) = manifest_files::accept(&state, request.manifest_files)?;
+        let (files, forgotten) = manifest_files::accept(request.manifest_files)?;
         let name = request.environment.as_deref();
         let key = resolve::environment_or_default(&state, app.as_str(), name.unwrap_or_default())?;
         let environment = name.map(|_| key.clone());
@@ -97,9 +96,7 @@ impl Builds for Api {
             description: request.description,
             images: selection.images,
             layers,
-            commit: options
-                .commit
-                .filter(|_| state.format_level() >= FormatLevel::V3),
+            commit: options.commit,
         });
         let outcome = self.commit(&id, command).await?;
         let state = self.quorum_read().await?;

@@ -4,7 +4,6 @@ mod addresses;
 mod backup;
 pub(super) mod protection;
 mod restored;
-mod upgrade;
 
 use fleet_model::{
     Command, State,
@@ -29,7 +28,11 @@ impl Cluster for Api {
         &self,
         _call: Request<v1::UpgradeClusterRequest>,
     ) -> Reply<v1::UpgradeClusterResponse> {
-        reply(upgrade::finish(self.cluster()?, &self.actor).await?)
+        // The first leader has raised the level, so there is nothing left to do.
+        reply(v1::UpgradeClusterResponse {
+            format_level: self.quorum_read().await?.format_level().0,
+            notes: Vec::new(),
+        })
     }
 
     async fn get_restored_data(
@@ -45,7 +48,6 @@ impl Cluster for Api {
         call: Request<v1::ResumeClusterRequest>,
     ) -> Reply<v1::ResumeClusterResponse> {
         let id = request_id(&message(call).request_id)?;
-        // The command would raise the format level of a cluster that has never been paused.
         if self.quorum_read().await?.is_paused() {
             self.commit(&id, Command::ResumeCluster).await?;
         }
@@ -152,7 +154,7 @@ impl Cluster for Api {
             problems: problems.iter().map(|p| p.message.clone()).collect(),
             problem_details: problems,
             notes: sections.notes,
-            network: state.privacy().as_str().to_owned(),
+            network: "private".to_owned(),
             indirect_paths: indirect_paths(&state, &self.monitor().gateways.reports()),
             version: fleet_local::version::get().to_owned(),
             supported_format_level: FormatLevel::LATEST.0,

@@ -161,14 +161,6 @@ fn loaded(
         .iter()
         .map(|(name, n)| service(state, key, loaded, name, *n))
         .collect();
-    // Version 0.1.0 leaves services with their own `scale` key in the manifest (`pinned`) out of
-    // the totals. At format level 1, a node may still run that version. All nodes then leave these
-    // services out, so that their responses agree.
-    let counted_services = || {
-        services
-            .iter()
-            .filter(|s| state.has_format_level_2() || !s.pinned)
-    };
     let public = loaded
         .manifest
         .services
@@ -191,8 +183,8 @@ fn loaded(
         active: environment.active.as_ref() == Some(&loaded.release),
         loaded: Some(instant(loaded.loaded)),
         updated: Some(instant(loaded.updated)),
-        frontends: counted_services().map(|service| service.healthy).sum(),
-        frontends_desired: counted_services().map(|service| service.desired).sum(),
+        frontends: services.iter().map(|service| service.healthy).sum(),
+        frontends_desired: services.iter().map(|service| service.desired).sum(),
         reason: reason.to_owned(),
         endpoints: public
             .map(|(service, _)| v1::Endpoint {

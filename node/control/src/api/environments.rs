@@ -119,9 +119,10 @@ impl Environments for Api {
 
     async fn destroy(&self, call: Request<v1::EnvironmentRequest>) -> EnvironmentReply {
         let (request, environment, change) = self.begin(call).await?;
-        let command = match request.no_snapshot && self.local_state().has_format_level_2() {
-            true => SnapshotCommand::DestroyEnvironment(environment).into(),
-            false => Command::DestroyEnvironment { environment },
+        let command = if request.no_snapshot {
+            SnapshotCommand::DestroyEnvironment(environment).into()
+        } else {
+            Command::DestroyEnvironment { environment }
         };
         let has_data = self.local_state().volumes_of(&change.key).next().is_some();
         let mut receipt = change.receipt(&change.submit(command).await?, Wait::REMOVAL);
@@ -134,8 +135,8 @@ impl Environments for Api {
                 KEPT_AFTER_DESTRUCTION.0 / 86_400_000
             ));
         }
-        if has_data && (request.no_snapshot || state.keeps_deleted_data()) {
-            super::kept::note_later(&mut receipt, &state);
+        if has_data {
+            super::kept::note_later(&mut receipt);
         }
         respond(receipt)
     }
@@ -146,8 +147,7 @@ impl Environments for Api {
             environment,
             reference: request.release,
         };
-        let command =
-            super::empty_start::command(&self.local_state(), command, request.start_empty)?;
+        let command = super::empty_start::command(command, request.start_empty);
         change.commit(command, Wait::Release(Loaded)).await
     }
 

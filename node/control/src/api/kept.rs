@@ -39,11 +39,7 @@ impl kept_server::Kept for Api {
         reply(v1::ListKeptResponse {
             kept: kept.into_iter().map(|kept| to_api(&state, kept)).collect(),
             next_page_token,
-            days: if state.keeps_deleted_data() {
-                DAYS as u32
-            } else {
-                0
-            },
+            days: DAYS as u32,
         })
     }
 
@@ -148,12 +144,7 @@ impl Api {
             let message = format!("name from 1 to {MAX_IDS} ids");
             return Err(invalid_field("ids", message, hint));
         }
-        // The command would raise the format level, only to be rejected.
         let state = self.quorum_read().await?;
-        if !state.keeps_deleted_data() {
-            let message = "a cluster below format level 3 keeps no data";
-            return Err(invalid_field("ids", message, hint));
-        }
         for id in ids.iter().filter(|_| !self.is_cluster_admin()) {
             let unknown = || {
                 not_found(
@@ -255,23 +246,8 @@ fn note_events(receipt: &mut Receipt, state: &State, types: &[&str]) {
 }
 
 /// Adds what happens to the data of a command that deletes or replaces it only at its end.
-pub(super) fn note_later(receipt: &mut Receipt, state: &State) {
-    if state.keeps_deleted_data() {
-        let app = &receipt.app;
-        let notice = format!("the old data is kept for {DAYS} days: fleet kept -a {app}");
-        receipt.notices.push(notice);
-    }
-    warn_if_not_kept(receipt, state);
-}
-
-/// Adds a warning if the cluster deletes data at once. A destroy does not raise the format level,
-/// because that would prevent a downgrade, and fail while an older control node remains.
-pub(super) fn warn_if_not_kept(receipt: &mut Receipt, state: &State) {
-    let warning = (!state.keeps_deleted_data()).then(|| {
-        format!(
-            "the old data cannot be brought back; a cluster keeps it for {DAYS} days only after: \
-             fleet cluster upgrade --finish"
-        )
-    });
-    receipt::warn(receipt, warning);
+pub(super) fn note_later(receipt: &mut Receipt) {
+    let app = &receipt.app;
+    let notice = format!("the old data is kept for {DAYS} days: fleet kept -a {app}");
+    receipt.notices.push(notice);
 }

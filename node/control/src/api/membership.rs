@@ -57,11 +57,8 @@ impl Membership for Service {
             digest: digest(&request.token_secret),
         };
         self.check_token(&id, &token).await?;
-        let is_control = registration.roles.contains(&Role::Control);
-        let check_level = |state: &State| match is_control || state.is_private() {
-            true => format::check_join(state, FormatLevel::reported(request.format_level)),
-            false => Ok(()),
-        };
+        let check_level =
+            |state: &State| format::check_join(state, FormatLevel(request.format_level));
         check_level(&self.context.local_state()).map_err(rejected)?;
         let command = Command::Trust(Box::new(TrustChange::Join {
             registration,

@@ -187,7 +187,6 @@ impl Api {
             goal: v1::WaitGoal::Moved.into(),
             ..v1::WaitTarget::default()
         };
-        // Without data, the command must not raise the format level.
         if state.movable_volumes_on(node).next().is_some() {
             let id = RequestId(format!("{}+move", request_id(&request.request_id)?.0).into());
             let outcome = self.commit(&id, moves::evacuation(self.cluster()?, &state, node));

@@ -98,7 +98,6 @@ impl offsite_server::Offsite for Api {
     ) -> Reply<v1::RemoveBucketResponse> {
         let id = request_id(&message(call).request_id)?;
         let before = self.quorum_read().await?;
-        // A command without effect must not raise the format level.
         if before.backups.offsite.is_some() {
             self.commit(&id, OffsiteCommand::TurnOff.into()).await?;
         }

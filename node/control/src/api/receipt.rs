@@ -96,7 +96,7 @@ pub(super) fn wait_from(
     wait(goal, key, release, 0, index_before(outcome))
 }
 
-/// Adds warnings, also as notices, because older clients show only notices.
+/// Adds warnings, also as notices, which the API promises.
 pub(super) fn warn(receipt: &mut Receipt, warnings: impl IntoIterator<Item = String>) {
     for warning in warnings {
         receipt.notices.push(warning.clone());

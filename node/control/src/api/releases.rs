@@ -6,7 +6,6 @@ use fleet_model::{
     Command, Detail, State,
     app::release::{self, Outcome, Release},
     app::{environment::Environment, rollout::Rollout},
-    cluster::format::FormatLevel,
     command::Promotion,
     ids::{EnvironmentKey, ReleaseId, RolloutId},
     rules::{network, reference},
@@ -119,21 +118,16 @@ impl Releases for Api {
         }
         let before = state.rollouts.get(&key).map(|rollout| rollout.id);
         let (reference, force) = (reference_text, request.force);
-        // No manifest has a canary below level 3, and declining one must not raise the level.
-        let canary = request
-            .canary
-            .map(|it| it.percent)
-            .filter(|it| !it.is_empty() || state.format_level() >= FormatLevel::V3);
+        let canary = request.canary.map(|canary| canary.percent);
         let command = match canary.clone() {
             None => empty_start::command(
-                &state,
                 Command::Promote {
                     environment: key.clone(),
                     reference,
                     force,
                 },
                 request.start_empty,
-            )?,
+            ),
             canary => Command::PromoteWith(
                 key.clone(),
                 Promotion {
@@ -181,7 +175,7 @@ impl Releases for Api {
             environment: key.clone(),
             reference: non_empty(request.release),
         };
-        let command = empty_start::command(&before, command, request.start_empty)?;
+        let command = empty_start::command(command, request.start_empty);
         let outcome = self.commit(&id, command).await?;
         let Detail::RolledBack {
             source,

@@ -244,13 +244,6 @@ impl Resources for Api {
             receipt.notices.push(notice);
         }
         super::kept::note_kept(&mut receipt, &self.read_after_commit().await);
-        if state
-            .resources
-            .get(&key)
-            .is_some_and(|it| it.primary.volume.is_some())
-        {
-            super::kept::warn_if_not_kept(&mut receipt, &state);
-        }
         reply(v1::DestroyResourceResponse {
             receipt: Some(receipt),
         })

@@ -111,7 +111,6 @@ impl Snapshots for Api {
         let mut receipt = receipt::of_app(&outcome, &app);
         let state = self.read_after_commit().await;
         super::kept::note_kept(&mut receipt, &state);
-        super::kept::warn_if_not_kept(&mut receipt, &state);
         let receipt = Some(receipt);
         reply(v1::DestroySnapshotResponse { receipt })
     }

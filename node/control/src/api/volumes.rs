@@ -92,7 +92,6 @@ impl Volumes for Api {
         let mut receipt = receipt::of_environment(&outcome, &key);
         let state = self.read_after_commit().await;
         super::kept::note_kept(&mut receipt, &state);
-        super::kept::warn_if_not_kept(&mut receipt, &state);
         let receipt = Some(receipt);
         reply(v1::DestroyVolumeResponse { receipt })
     }

@@ -7,7 +7,6 @@ use std::{
 
 use fleet_model::{
     Command, Rejection, State, Time,
-    cluster::format::FormatLevel,
     command::Code,
     ids::RequestId,
     rules::permission::{Need, Principal},
@@ -128,9 +127,8 @@ impl Call {
     }
 
     pub(crate) fn note_refusal(&self) {
-        if let Some(record) = self.audit_record(Code::PermissionDenied.as_str()) {
-            self.context.access_notes.note_refusal(record);
-        }
+        let record = self.record(Code::PermissionDenied.as_str());
+        self.context.access_notes.note_refusal(record);
     }
 
     /// Returns when the credential has ended, or lacks what the call has required.
@@ -182,18 +180,11 @@ impl Call {
 
     /// Commits the audit record of an action that has no command.
     pub(crate) async fn commit_record(&self) -> Result<(), Status> {
-        if let Some(record) = self.audit_record(audit::OK) {
-            self.context
-                .propose_as(None, &self.actor, None, &record.into())
-                .await?;
-        }
+        let record = self.record(audit::OK);
+        self.context
+            .propose_as(None, &self.actor, None, &record.into())
+            .await?;
         Ok(())
-    }
-
-    /// `None` while the cluster has no audit log. A record must not raise the format level.
-    fn audit_record(&self, outcome: &str) -> Option<Record> {
-        let has_log = self.context.state.borrow().format >= FormatLevel::V3;
-        has_log.then(|| self.record(outcome))
     }
 
     fn record(&self, outcome: &str) -> Record {

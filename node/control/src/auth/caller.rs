@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderValue};
 
 /// The metadata in which a control node names the caller of a call that it forwards.
 const FORWARDED_METADATA: &str = "fleet-caller-bin";
-/// The label of clients that send no valid one, such as fleet 0.1.0.
+/// The label of clients that send no valid one.
 const UNKNOWN: &str = "cli";
 const MAX_LABEL_BYTES: usize = 128;
 
@@ -59,10 +59,6 @@ impl Caller {
             FORWARDED_METADATA,
             value.unwrap_or(HeaderValue::from_static("")),
         );
-        // For a leader of an older version.
-        if let Ok(label) = self.label.parse() {
-            headers.insert(fleet_proto::USER_METADATA, label);
-        }
     }
 }
 

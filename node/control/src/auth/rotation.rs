@@ -14,10 +14,7 @@ use fleet_local::trust::{
 };
 use fleet_model::{
     State,
-    cluster::{
-        format::FormatLevel,
-        node::{Node, Role},
-    },
+    cluster::node::{Node, Role},
     command::Rotation,
     ids::NodeId,
 };
@@ -163,7 +160,7 @@ pub(crate) async fn run(context: Arc<Context>) {
 /// Returns whether this node has nothing left that is unencrypted or under an older key.
 async fn step(context: &Context) -> anyhow::Result<bool> {
     let state = context.local_state();
-    if !context.is_own_cluster(&state) || state.format < FormatLevel::V3 {
+    if !context.is_own_cluster(&state) {
         return Ok(true);
     }
     adopt(context).await?;

@@ -9,21 +9,13 @@ use std::time::Duration;
 use fleet_local::clock::{self, ClusterClock};
 use fleet_model::{
     Command, Time,
-    cluster::format::FormatLevel,
     plan::clock::{self as rules, Adjustment},
 };
 
-use crate::{
-    context::{Context, format::raise},
-    errors::CommandError,
-};
+use crate::{context::Context, errors::CommandError};
 
 /// The interval of comparisons with the wall clock, and of retries.
 const INTERVAL: Duration = Duration::from_secs(1);
-
-/// How often the leader checks whether it must raise the format level. Level 1 cannot set cluster
-/// time back.
-const FORMAT_CHECK_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Sets the clock from the leader's entries, so that time is continuous if this node is elected.
 pub(crate) async fn follow(context: &Context) {
@@ -41,20 +33,6 @@ pub(crate) async fn follow(context: &Context) {
             .clock
             .set(rules::follower_time(entry_time, clock::wall()));
         last = entry_time;
-    }
-}
-
-/// Raises the format level if a step back needs it. Runs concurrently with the planner, because it
-/// waits for every control node. Never returns.
-pub(crate) async fn enable_backward_steps(context: &Context) {
-    loop {
-        tokio::time::sleep(FORMAT_CHECK_INTERVAL).await;
-        let state = context.local_state();
-        if clock::wall().is_some_and(|wall| rules::needs_level_2(&state, context.now(), wall))
-            && let Err(error) = raise(context, &state, "fleet", FormatLevel::V2).await
-        {
-            tracing::warn!(%error, "cluster time is ahead of the clock and cannot be set back yet");
-        }
     }
 }
 

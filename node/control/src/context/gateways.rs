@@ -10,7 +10,7 @@ use std::{
 };
 
 use fleet_model::{
-    cluster::network::{Callers, GatewayReport, Member, Privacy},
+    cluster::network::{Callers, GatewayReport, Member},
     ids::NodeId,
     status::network,
 };
@@ -38,9 +38,8 @@ pub(crate) struct Peers {
 #[derive(Clone, Default)]
 pub(crate) struct Table {
     pub(crate) index: u64,
-    pub(crate) privacy: Privacy,
     pub(crate) nodes: OrdMap<NodeId, Member>,
-    /// Increases when `privacy` or `nodes` change.
+    /// Increases when `nodes` change.
     pub(crate) version: u64,
     /// The encoded changes of those since earlier versions.
     pub(crate) changes: Arc<Mutex<BTreeMap<u64, bytes::Bytes>>>,

@@ -25,7 +25,7 @@ use fleet_model::{
     scaling::latency_bound,
     time::Millis,
 };
-use fleet_proto::internal::{VolumeStatus, WorkerMemory};
+use fleet_proto::internal::{ListenError, VolumeStatus, WorkerMemory};
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, sleep_until},
@@ -34,7 +34,7 @@ use tokio::{
 pub(crate) use self::workers::{DuplicateNode, Incarnation};
 use crate::{
     context::build_output::{Output, Outputs},
-    context::route_failures::{IngressSupport, RouteFailures},
+    context::route_failures::RouteFailures,
 };
 
 /// The shortest interval between autoscaler runs. Agents and ingresses report once per second, but each at another
@@ -416,9 +416,9 @@ impl ObservationStore {
         }
     }
 
-    /// Records whether an ingress supports balancers, and which of their ports it could not open.
-    pub(crate) fn record_ingress_support(&self, node: NodeId, support: IngressSupport) {
-        self.lock().route_failures.record(node, support);
+    /// Records which ports of balancers an ingress could not open.
+    pub(crate) fn record_listen_errors(&self, node: NodeId, errors: &[ListenError]) {
+        self.lock().route_failures.record(node, errors);
     }
 
     /// Returns the reports that show which routes an ingress cannot serve.

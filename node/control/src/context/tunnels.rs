@@ -32,7 +32,7 @@ impl Workers {
         let channel = self.tunnels.borrow().get(&node).map(|c| Channel::clone(c));
         channel.ok_or_else(|| {
             unavailable(&format!(
-                "node {node} is not connected: it is down, or runs fleet 0.1.0 (see `fleet node list`)"
+                "node {node} is not connected (see `fleet node list`)"
             ))
         })
     }

@@ -212,9 +212,7 @@ async fn get_from(
         KEEPALIVE,
     );
     let send = async {
-        let address =
-            host.parse::<Address>()?
-                .on(frontend.node.0, frontend.id.0, state.is_private());
+        let address = host.parse::<Address>()?.on(frontend.node.0, frontend.id.0);
         // Parsing the URL encodes the characters that a request line cannot contain.
         let uri: http::Uri = reqwest::Url::parse(&format!("http://{host}{path}"))?
             .as_str()

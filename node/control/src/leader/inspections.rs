@@ -4,7 +4,6 @@ use std::{sync::Arc, time::Duration};
 
 use fleet_model::{
     Command,
-    cluster::format::FormatLevel,
     command::ResourceCommand,
     data::resource::{Damage, Resource},
     ids::FrontendId,
@@ -32,7 +31,7 @@ async fn inspect_repeatedly(context: &Arc<Context>) {
         sleep(INTERVAL).await;
         let state = context.local_state();
         let all = state.resources.values();
-        for resource in all.filter(|it| !it.temporary && state.format_level() >= FormatLevel::V4) {
+        for resource in all.filter(|it| !it.temporary) {
             let found = timeout(TIMEOUT, Box::pin(inspect(context, resource))).await;
             if let Ok(Some((process, damage))) = found
                 && damage != resource.damage

@@ -91,7 +91,6 @@ async fn step(context: &Arc<Context>, it: &Move, pass: Pass) -> MoveStep {
         tracing::warn!(id = %it.id, ?pass, reason, "a pass of a move has failed");
         match status.code() {
             Code::ResourceExhausted
-            | Code::Unimplemented
             | Code::DataLoss
             | Code::AlreadyExists
             | Code::InvalidArgument => MoveStep::Failed { reason },

@@ -57,7 +57,6 @@ pub(crate) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
             _ = stopped.changed() => return,
             _ = leadership.wait_for(|l| !l.is_self || l.term != term) => {}
             () = plan_continuously(&context) => {}
-            () = cluster_time::enable_backward_steps(&context) => {}
         }
         context.waiting.send_replace(Arc::default());
         tracing::info!(term, "this node is no longer the leader");

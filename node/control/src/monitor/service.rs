@@ -33,8 +33,6 @@ impl NodeReports for Service {
         request: Request<Streaming<NodeReport>>,
     ) -> Result<Response<NodeReportsEnd>, Status> {
         let (node, monitor) = (NodeId(calling_node(&request)?.name.node), &self.0.monitor);
-        // A node of 0.2.0 has no gateway, but the firewall rules of the others must accept it.
-        monitor.gateways.record_source(node, &request);
         let mut reports = request.into_inner();
         let mut guard = StreamGuard {
             monitor,

@@ -15,7 +15,6 @@ use fleet_model::manifest::Run;
 use fleet_model::{
     State,
     build::{Build, COMMIT_VARIABLE, image::Image},
-    cluster::format::FormatLevel,
     cluster::node::{Node, Role},
     data::resource::Process,
     ids::{Digest, FrontendId, LoadedKey, NodeId, ServiceName},
@@ -123,9 +122,7 @@ fn assignment(
             && base.health.port.is_none()
             && base.health.tls == it.runtime.tls
     };
-    if state.format_level() >= FormatLevel::V5
-        && manifest.services.get(service).is_some_and(serves_pages)
-    {
+    if manifest.services.get(service).is_some_and(serves_pages) {
         base.health.home_page = state.home_page_check(frontend);
     }
     if let Some(conversion) = state.sealing(frontend) {
@@ -270,8 +267,7 @@ fn commit_variable(build: &Build) -> BTreeMap<String, String> {
 /// Describes the archive with the files of a plain process.
 fn code(state: &State, build: &Build) -> Artefact {
     Artefact {
-        // A worker that is downgraded to 0.2.0 would not find a directory with a date.
-        modified: (state.format_level() >= FormatLevel::V3).then_some(build.created),
+        modified: Some(build.created),
         ..artefact(state, &build.digest, build.size, &build.replicas)
     }
 }

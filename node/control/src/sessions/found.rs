@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use fleet_model::{
     Command, State,
-    cluster::format::FormatLevel,
     data::found::{Finding, Label, MAX_FINDINGS},
     data::volume::Directory,
     ids::{NodeId, VolumeId},
@@ -71,15 +70,8 @@ impl Undecided {
         Self { node, findings }
     }
 
-    /// Commits the findings. Only data that can be used again justifies raising the format level;
-    /// the others wait until it is raised.
     pub(super) async fn commit(&mut self, context: &Context) {
-        let (state, node) = (context.local_state(), self.node);
-        if state.format_level() < FormatLevel::V3
-            && !found::can_attach(&state, node, &self.findings)
-        {
-            return;
-        }
+        let node = self.node;
         while !self.findings.is_empty() {
             let count = self.findings.len().min(MAX_FINDINGS);
             let findings = self.findings[..count].to_vec();

@@ -8,7 +8,6 @@ use std::{
 use bytes::Bytes;
 use fleet_model::{
     Command, State,
-    cluster::format::FormatLevel,
     command::Report,
     ids::NodeId,
     process::assignment::FrontendStatus,
@@ -45,7 +44,7 @@ pub(super) async fn record(
         let statuses = observed.iter().filter_map(|bytes| decode(node, bytes));
         let mut pending = {
             let state = context.local_state();
-            let reports = statuses.map(|it| report(masked(&state, it), state.format_level()));
+            let reports = statuses.map(|it| report(masked(&state, it)));
             Report::without_passed_steps(&state, reports)
         };
         while let Some(reports) = next_batch(&context.local_state(), node, &mut pending) {
@@ -113,15 +112,15 @@ fn masked(state: &State, mut status: FrontendStatus) -> FrontendStatus {
     status
 }
 
-fn report(mut status: FrontendStatus, level: FormatLevel) -> Report {
+fn report(mut status: FrontendStatus) -> Report {
     status.reason.detail = truncated(status.reason.detail);
     Report {
         frontend: status.id,
         phase: status.phase,
         address: Some(status.address).filter(|address| !address.is_empty()),
         ports: status.ports,
-        listens: status.listens.clone().filter(|_| level >= FormatLevel::V4),
-        home_status: status.home_status.filter(|_| level >= FormatLevel::V5),
+        listens: status.listens,
+        home_status: status.home_status,
         pid: status.pid,
         reason: status.reason,
         exit: status.exit.map(|exit| Exit {
@@ -176,10 +175,7 @@ mod tests {
                 }),
                 ..status(Phase::Failed)
             };
-            let mut pending = (1..=count)
-                .map(failed)
-                .map(|it| report(it, FormatLevel::LATEST))
-                .collect();
+            let mut pending = (1..=count).map(failed).map(report).collect();
             let mut pids = Vec::new();
             while let Some(reports) = next_batch(&state, NODE, &mut pending) {
                 pids.extend(reports.iter().filter_map(|report| report.pid));
@@ -202,8 +198,7 @@ mod tests {
         frontend.observed.phase = Phase::Healthy;
         frontend.observed.served = true;
         state.put_frontend(frontend);
-        let reports =
-            [Healthy, Unhealthy, Healthy].map(|phase| report(status(phase), FormatLevel::LATEST));
+        let reports = [Healthy, Unhealthy, Healthy].map(|phase| report(status(phase)));
         let batch = next_batch(&state, NODE, &mut reports.clone().into());
         assert_eq!(batch.unwrap(), reports[1..]);
     }

@@ -8,17 +8,14 @@ use std::{
 
 use fleet_model::{
     State,
-    cluster::network::{Callers, GATEWAY_CAPABILITY, GatewayReport, Member, TableChange},
+    cluster::network::{Callers, GatewayReport, Member, TableChange},
     ids::NodeId,
     maps::changes,
     rules::network::CallerTables,
 };
 use fleet_proto::internal::{GatewayOrder, GatewayStatus};
 use fleet_wire::Wire as _;
-use tokio::{
-    sync::mpsc,
-    time::{sleep, timeout},
-};
+use tokio::{sync::mpsc, time::sleep};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status, Streaming};
 
@@ -34,8 +31,6 @@ use bytes::Bytes;
 
 /// The shortest time between two changes of a table, each of which the gateway writes to its disk.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
-/// Every agent reports within this time after the start of this process.
-const FIRST_REPORTS: Duration = Duration::from_secs(5);
 /// The tables of a follower usually only repeat those of the leader, so it sends them less often.
 const PAUSES_OF_FOLLOWER: usize = 4;
 
@@ -121,7 +116,6 @@ fn shared_change(old: &Table, new: &Table) -> Bytes {
 
 fn change_of_nodes(old: &Table, new: &Table) -> Bytes {
     let mut change = TableChange::default();
-    change.set.privacy = new.privacy;
     for (node, [_, member]) in changes(&old.nodes, &new.nodes) {
         match member {
             Some(member) => drop(change.set.nodes.insert(*node, member.clone())),
@@ -133,7 +127,6 @@ fn change_of_nodes(old: &Table, new: &Table) -> Bytes {
 
 fn change_of_callers(old: &Table, new: &Table) -> Bytes {
     let mut change = TableChange::default();
-    change.set.privacy = new.privacy;
     for (environment, [_, callers]) in changes(&old.callers, &new.callers) {
         match callers {
             Some(callers) => drop(
@@ -152,21 +145,13 @@ fn change_of_callers(old: &Table, new: &Table) -> Bytes {
 pub(crate) async fn compute_tables(context: Arc<Context>) {
     let gateways = &context.monitor.gateways;
     let (mut states, mut peers) = (context.state.clone(), gateways.peers.subscribe());
-    let started = tokio::time::Instant::now();
     let mut tables = Tables::default();
     loop {
         let (state, known) = (
             states.borrow_and_update().clone(),
             peers.borrow_and_update().clone(),
         );
-        // The first table of an upgraded cluster turns on firewall rules, which must have the
-        // addresses of all nodes.
-        let is_complete =
-            state.is_private() || state.nodes.keys().all(|id| known.sources.contains_key(id));
-        let wait = FIRST_REPORTS
-            .checked_sub(started.elapsed())
-            .filter(|_| !is_complete);
-        if wait.is_none() && !context.consensus.has_diverged() {
+        if !context.consensus.has_diverged() {
             let messages = tables.publish(gateways, &state, &known);
             for _ in 0..if context.is_leader() {
                 1
@@ -179,7 +164,7 @@ pub(crate) async fn compute_tables(context: Arc<Context>) {
         sleep(MIN_INTERVAL).await;
         tokio::select! {
             Ok(()) = states.changed() => {}
-            _ = timeout(wait.unwrap_or(Duration::MAX), peers.changed()) => {}
+            _ = peers.changed() => {}
         }
     }
 }
@@ -195,11 +180,11 @@ impl Tables {
     /// Updates the tables that have changed, and returns their number.
     fn publish(&mut self, gateways: &Gateways, state: &State, peers: &Peers) -> usize {
         let before = self.common.clone();
-        (self.common.index, self.common.privacy) = (state.index, state.privacy());
+        self.common.index = state.index;
         self.update_members(state, peers);
         let mut affected = self.callers.update(state);
         let mut tables = gateways.tables();
-        let is_for_all = before.privacy != self.common.privacy || before.nodes != self.common.nodes;
+        let is_for_all = before.nodes != self.common.nodes;
         if is_for_all {
             (self.common.version, self.common.changes) = (before.version + 1, Arc::default());
             affected.extend(state.nodes.keys());
@@ -233,8 +218,8 @@ impl Tables {
                 host: node.host().to_owned(),
                 roles: node.roles.clone(),
                 gateway: reports.get(&node.id).map(|it| it.address.clone()),
-                serves_frontends: node.supports(GATEWAY_CAPABILITY),
                 sources: Vec::from_iter(peers.sources.get(&node.id).map(ToString::to_string)),
+                ..Member::default()
             };
             if members.get(&node.id) != Some(&member) {
                 members.insert(node.id, member);

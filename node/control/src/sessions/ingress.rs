@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use fleet_local::duties::Duties;
+use fleet_local::{compat, duties::Duties};
 use fleet_model::{
     cluster::node::Role,
     ids::{AppName, EnvironmentKey, EnvironmentName, FrontendId, NodeId, ServiceName},
@@ -22,11 +22,9 @@ use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 use tonic::{Request, Status, Streaming};
 
 use super::{
-    AcceptedSession, QUEUE_CAPACITY, open,
-    route_feed::{Feed, Support},
-    wait_until_deposed, wait_until_removed,
+    AcceptedSession, QUEUE_CAPACITY, open, route_feed::Feed, wait_until_deposed, wait_until_removed,
 };
-use crate::context::{Context, route_failures::IngressSupport};
+use crate::context::Context;
 
 #[derive(Clone)]
 pub(crate) struct Sessions {
@@ -75,6 +73,10 @@ impl Sessions {
             hello,
             reports,
         } = open(&context, request, Role::Ingress, parse_hello).await?;
+        // An ingress from before 0.5.0 cannot read the routes, or ignores their access rules.
+        if !hello.supports_compression {
+            return Err(Status::permission_denied(compat::TOO_OLD));
+        }
         let process = hello.process_nonce;
         tracing::info!(%node, process, generation = hello.applied_generation, "ingress session opened");
         let (orders, outgoing) = mpsc::channel(QUEUE_CAPACITY);
@@ -143,9 +145,7 @@ async fn receive_reports(
             requests.lease.send_replace(status.lease_requested_at);
         }
         if !status.stopping {
-            let support =
-                IngressSupport::new(hello.supports_tls_and_balancers, &status.listen_errors);
-            observations.record_ingress_support(node, support);
+            observations.record_listen_errors(node, &status.listen_errors);
         }
         let state = context.local_state();
         let frontends = |is_listed: fn(&FrontendLoad) -> bool| {
@@ -216,7 +216,7 @@ async fn send_orders(
         .await
         .then(|| table.version());
     loop {
-        let update = table.since(context, base, Support::of(hello)).await;
+        let update = table.since(context, base).await;
         let order = IngressOrder {
             fence: Some(table.fence),
             lease_granted_for,

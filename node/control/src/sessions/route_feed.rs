@@ -8,10 +8,7 @@ use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::{Mutex, OnceCell, watch};
 
-use super::{
-    pause_after,
-    routes::{self, Routes},
-};
+use super::{pause_after, routes};
 use crate::{Context, certificates::KeyDecryptor, context::control_addresses};
 
 /// Deriving and sending this many compressed bytes costs about as much as one more message.
@@ -28,9 +25,6 @@ pub(super) struct Update {
     pub(super) is_compressed: bool,
 }
 
-/// The version that an ingress has, and what it supports.
-type Recipient = (Option<u64>, Support);
-
 #[derive(Clone, Default)]
 pub(super) struct Feed(watch::Sender<Arc<Table>>);
 
@@ -40,30 +34,9 @@ pub(super) struct Table {
     state: State,
     pub(super) fence: Fence,
     pub(super) control_addresses: Vec<String>,
-    encoded: Mutex<BTreeMap<Recipient, Update>>,
+    /// By the version that an ingress has.
+    encoded: Mutex<BTreeMap<Option<u64>, Update>>,
     digest: OnceCell<Vec<u8>>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Support {
-    Basic,
-    TlsAndBalancers,
-    AllRoutes,
-    Compression,
-}
-
-impl Support {
-    pub(super) fn of(hello: &IngressHello) -> Self {
-        match (
-            hello.supports_canaries_and_sign_in,
-            hello.supports_tls_and_balancers,
-        ) {
-            (true, _) if hello.supports_compression => Self::Compression,
-            (true, _) => Self::AllRoutes,
-            (_, true) => Self::TlsAndBalancers,
-            _ => Self::Basic,
-        }
-    }
 }
 
 impl Feed {
@@ -92,7 +65,7 @@ impl Feed {
                     if recipients > 0 && self.update(&context) {
                         let table = self.0.borrow().clone();
                         let bytes = table
-                            .since(&context, Some(base), Support::Compression)
+                            .since(&context, Some(base))
                             .await
                             .routes
                             .map_or(0, |it| it.encoded_len());
@@ -139,7 +112,7 @@ impl Table {
     /// Whether an ingress reports the version and the digest of this table.
     pub(super) async fn is_known_to(&self, context: &Context, hello: &IngressHello) -> bool {
         let digest = || async {
-            match self.since(context, None, Support::AllRoutes).await.routes {
+            match self.encode(context, None) {
                 Some(Encoded::Full(bytes)) => Sha256::digest(bytes).to_vec(),
                 _ => Vec::new(),
             }
@@ -149,42 +122,27 @@ impl Table {
     }
 
     /// Returns the changes since the version `base`, if there are any, or the whole table.
-    pub(super) async fn since(
-        &self,
-        context: &Context,
-        base: Option<u64>,
-        support: Support,
-    ) -> Update {
+    pub(super) async fn since(&self, context: &Context, base: Option<u64>) -> Update {
         let mut encoded = self.encoded.lock().await;
-        let encode = || {
-            let (decryptor, node) = (KeyDecryptor::new(context), &context.node.settings);
-            let mut routes = match base {
-                Some(base) => routes::delta(&self.state, base, &decryptor, node)?,
-                None => Routes::Full(routes::full(&self.state, &decryptor, node)),
-            };
-            if support < Support::AllRoutes {
-                routes = routes::without_canaries_and_sign_in(routes);
-            }
-            if support < Support::TlsAndBalancers {
-                routes = routes::without_tls_backends(routes);
-            }
-            Some(match routes {
-                Routes::Full(table) => Encoded::Full(table.encode_to_vec().into()),
-                Routes::Delta(delta) => Encoded::Delta(delta.encode_to_vec().into()),
-            })
+        let update = || Update::new(self.encode(context, base));
+        encoded.entry(base).or_insert_with(update).clone()
+    }
+
+    fn encode(&self, context: &Context, base: Option<u64>) -> Option<Encoded> {
+        let (decryptor, node) = (KeyDecryptor::new(context), &context.node.settings);
+        let Some(base) = base else {
+            let table = routes::full(&self.state, &decryptor, node);
+            return Some(Encoded::Full(table.encode_to_vec().into()));
         };
-        encoded
-            .entry((base, support))
-            .or_insert_with(|| Update::new(encode(), support))
-            .clone()
+        let delta = routes::delta(&self.state, base, &decryptor, node)?;
+        Some(Encoded::Delta(delta.encode_to_vec().into()))
     }
 }
 
 impl Update {
-    fn new(mut routes: Option<Encoded>, support: Support) -> Self {
+    fn new(mut routes: Option<Encoded>) -> Self {
         let mut is_compressed = false;
         if let Some(Encoded::Full(bytes) | Encoded::Delta(bytes)) = &mut routes
-            && support == Support::Compression
             && bytes.len() >= MIN_COMPRESSED_BYTES
             && let Ok(compressed) = zstd::bulk::compress(bytes, 1)
         {

@@ -24,13 +24,7 @@ use fleet_proto::internal::{
 use ring::hmac;
 
 use crate::{certificates::KeyDecryptor, context::route_failures::listen_port};
-use fleet_local::config::Settings;
-
-#[derive(Debug, PartialEq)]
-pub(crate) enum Routes {
-    Full(RouteTable),
-    Delta(RouteDelta),
-}
+use fleet_local::{compat, config::Settings};
 
 pub(crate) fn full(state: &State, decryptor: &KeyDecryptor, node: &Settings) -> RouteTable {
     let environments = state.environments.keys();
@@ -49,7 +43,7 @@ pub(crate) fn delta(
     base: u64,
     decryptor: &KeyDecryptor,
     node: &Settings,
-) -> Option<Routes> {
+) -> Option<RouteDelta> {
     if state.route_version == base {
         return None;
     }
@@ -65,13 +59,13 @@ pub(crate) fn delta(
             None => remove.push(name(key)),
         }
     }
-    Some(Routes::Delta(RouteDelta {
+    Some(RouteDelta {
         base_generation: base,
         generation: state.route_version,
         upsert,
         remove,
         tls: decryptor.delta(state, base),
-    }))
+    })
 }
 
 /// Returns the release that a host routes to, or an empty string if it routes to both the old and
@@ -101,7 +95,6 @@ fn routes(state: &State, key: &EnvironmentKey, node: &Settings) -> Option<Enviro
         balancers,
         domains,
     } = route::environment(state, key)?;
-    let private = state.is_private();
     let hosts = hosts.into_iter().map(|(host, target)| HostRoute {
         host,
         release: release_of(&target),
@@ -136,10 +129,7 @@ fn routes(state: &State, key: &EnvironmentKey, node: &Settings) -> Option<Enviro
         requests: limit(request_limits.all),
         address_requests: limit(request_limits.per_address),
         body_bytes: request_limits.max_body_bytes.unwrap_or_default(),
-        balancers: balancers
-            .into_iter()
-            .map(|it| balancer(it, private))
-            .collect(),
+        balancers: balancers.into_iter().map(balancer).collect(),
     })
 }
 
@@ -153,10 +143,7 @@ fn pool(
     ReleasePool {
         release: release_of(target),
         service: target.service.to_string(),
-        backends: backends
-            .into_iter()
-            .map(|it| backend(it, state.is_private()))
-            .collect(),
+        backends: backends.into_iter().map(backend).collect(),
         response_timeout_ms: options
             .timeout
             .map_or(0, |timeout| u32::try_from(timeout.0).unwrap_or(u32::MAX)),
@@ -178,14 +165,14 @@ fn pool(
     }
 }
 
-fn balancer((port, route): (TransportPort, route::BalancerRoute), private: bool) -> BalancerRoute {
+fn balancer((port, route): (TransportPort, route::BalancerRoute)) -> BalancerRoute {
     let protocol = match port.protocol {
         Protocol::Tcp => backend::Protocol::Tcp,
         Protocol::Udp => backend::Protocol::Udp,
     };
     let backend = |(id, (node, address)): (FrontendId, (NodeId, String))| Backend {
         node_id: node.0,
-        private,
+        private: compat::PRIVATE,
         frontend_id: id.0,
         address,
         protocol: protocol.into(),
@@ -199,46 +186,6 @@ fn balancer((port, route): (TransportPort, route::BalancerRoute), private: bool)
             admitted: route.whitelists.iter().map(|one| networks(one)).collect(),
             ..ReleasePool::default()
         }),
-    }
-}
-
-/// Adapts routes to an ingress of version 0.1.0, which would reject all routes if one backend had a
-/// protocol that it does not know. That version ignores balancers, so they need no change.
-pub(crate) fn without_tls_backends(mut routes: Routes) -> Routes {
-    for pool in environments_of(&mut routes)
-        .iter_mut()
-        .flat_map(|routes| &mut routes.pools)
-    {
-        let plain = [backend::Protocol::Http1, backend::Protocol::Http2];
-        pool.backends
-            .retain(|backend| plain.contains(&backend.protocol()));
-    }
-    routes
-}
-
-/// Adapts routes to an ingress that would ignore the share of a canary and admit every visitor.
-pub(crate) fn without_canaries_and_sign_in(mut routes: Routes) -> Routes {
-    for environment in environments_of(&mut routes) {
-        environment.maintenance |= environment.sign_in.take().is_some();
-        let all = environment.pools.clone();
-        for pool in &mut environment.pools {
-            let old = all.iter().find(|it| {
-                it.release == environment.active_release
-                    && it.service == pool.service
-                    && !it.backends.is_empty()
-            });
-            if let Some(old) = pool.canary.take().and(old) {
-                pool.backends.clone_from(&old.backends);
-            }
-        }
-    }
-    routes
-}
-
-fn environments_of(routes: &mut Routes) -> &mut [EnvironmentRoutes] {
-    match routes {
-        Routes::Full(table) => &mut table.environments,
-        Routes::Delta(delta) => &mut delta.upsert,
     }
 }
 
@@ -276,7 +223,7 @@ fn limit(limit: Limit) -> Option<RouteLimit> {
     })
 }
 
-fn backend((id, backend): (FrontendId, route::Backend), private: bool) -> Backend {
+fn backend((id, backend): (FrontendId, route::Backend)) -> Backend {
     let protocol = match (backend.http2, backend.tls) {
         (false, false) => backend::Protocol::Http1,
         (false, true) => backend::Protocol::Http1Tls,
@@ -286,7 +233,7 @@ fn backend((id, backend): (FrontendId, route::Backend), private: bool) -> Backen
     Backend {
         frontend_id: id.0,
         node_id: backend.node.0,
-        private,
+        private: compat::PRIVATE,
         address: backend.address,
         protocol: protocol.into(),
     }
@@ -340,36 +287,5 @@ fn domain(route: route::DomainRoute) -> DomainRoute {
             redirect_temporary: temporary,
             ..common
         },
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use backend::Protocol::{Http1, Http1Tls, Http2, Http2Tls};
-
-    use super::*;
-
-    fn table(protocols: &[backend::Protocol]) -> Routes {
-        let backend = |protocol: &backend::Protocol| Backend {
-            protocol: (*protocol).into(),
-            ..Backend::default()
-        };
-        let pool = ReleasePool {
-            backends: protocols.iter().map(backend).collect(),
-            ..ReleasePool::default()
-        };
-        Routes::Full(RouteTable {
-            environments: vec![EnvironmentRoutes {
-                pools: vec![pool],
-                ..EnvironmentRoutes::default()
-            }],
-            ..RouteTable::default()
-        })
-    }
-
-    #[test]
-    fn an_old_ingress_gets_only_the_protocols_that_it_knows() {
-        let all = table(&[Http1Tls, Http1, Http2Tls, Http2]);
-        assert_eq!(without_tls_backends(all), table(&[Http1, Http2]));
     }
 }

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 
 use fleet_model::{
     Command, State, Time,
-    cluster::{format::FormatLevel, node::Role},
+    cluster::node::Role,
     command::{KeptCommand, VolumeCommand},
     data::kept::Released,
     data::volume::{Volume, size},
@@ -14,13 +14,12 @@ use fleet_model::{
 };
 use fleet_proto::internal::{GrowVolume, VolumeOrders, WorkerVolumes};
 use fleet_wire::Wire;
-use tokio::{sync::watch, time::timeout};
+use tokio::sync::watch;
 
 use crate::{context::Context, errors::CommandError};
 
 /// The delay before a confirmation is proposed again if it could not be committed.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-const LEVEL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The orders that were last sent to a worker.
 #[derive(Default)]
@@ -84,15 +83,7 @@ pub(super) async fn record_reports(
     node: NodeId,
     mut reports: watch::Receiver<WorkerVolumes>,
 ) {
-    // Layers wait for format level 5, which no report announces.
-    let recheck = || {
-        if context.local_state().format_level() < FormatLevel::V5 {
-            LEVEL_INTERVAL
-        } else {
-            Duration::MAX
-        }
-    };
-    while !matches!(timeout(recheck(), reports.changed()).await, Ok(Err(_))) {
+    while reports.changed().await.is_ok() {
         let commands = commands(&context.local_state(), node, &reports.borrow_and_update());
         for command in commands {
             match context.propose(&command).await {
@@ -139,11 +130,9 @@ fn layers(state: &State, node: NodeId, report: &WorkerVolumes) -> Option<Command
     let (running, mut ended) = (decode(&report.running_layers), decode(&report.ended_layers));
     ended.retain(|it| !state.keeps_layer(node, it));
     let is_new = !ended.is_empty() || state.nodes.get(&node)?.layers != running;
-    (is_new && state.format_level() >= FormatLevel::V5).then_some(Command::Kept(
-        KeptCommand::RecordLayers {
-            node,
-            running,
-            ended,
-        },
-    ))
+    is_new.then_some(Command::Kept(KeptCommand::RecordLayers {
+        node,
+        running,
+        ended,
+    }))
 }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use fleet_local::compat;
 use fleet_model::{
     Command, State, Time,
     cluster::node::{Capability, Facts, Lease, Role},
@@ -53,6 +54,10 @@ pub(crate) async fn session(
         mut hello,
         reports,
     } = open(&context, request, Role::Worker, parse_hello).await?;
+    // It would ignore parts of its assignments.
+    if compat::is_too_old(&hello.version) {
+        return Err(Status::permission_denied(compat::TOO_OLD));
+    }
     let state = context.local_state();
     let incarnation = Incarnation {
         boot: hello.boot_id.clone(),

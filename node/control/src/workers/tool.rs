@@ -7,7 +7,6 @@ use fleet_exec::client::{Input, Output};
 use fleet_model::cause::with_inline_output;
 use fleet_model::ids::FrontendId;
 use fleet_model::rules::write_only::Mask;
-use fleet_model::{State, data::resource::engine::COMPRESSION_CAPABILITY};
 use fleet_proto::{internal::Compressed, v1::SessionCommand};
 use futures::{Stream, StreamExt as _, stream};
 use tokio::sync::mpsc;
@@ -51,13 +50,6 @@ pub(crate) async fn run(
     stdout: Option<mpsc::Sender<Bytes>>,
 ) -> Result<(), Error> {
     run_compressed(context, process, argv, Compressed::None, stdin, stdout).await
-}
-
-/// Whether the worker of a process supports [`run_compressed`].
-pub(crate) fn can_compress(state: &State, process: FrontendId) -> bool {
-    let node = state.resource_process(process).map(|(_, it)| it.node);
-    node.and_then(|id| state.nodes.get(&id))
-        .is_some_and(|it| it.supports(COMPRESSION_CAPABILITY))
 }
 
 /// Like [`run`]. One of the streams is compressed with zstd, and the worker converts it.

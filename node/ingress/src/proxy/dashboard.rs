@@ -123,7 +123,7 @@ impl DashboardRelay {
                 false => Body::new(Full::new(body.clone())),
             };
             match channel.clone().oneshot(head.clone().map(|()| body)).await {
-                // It has an older version, or does not accept this node.
+                // It does not accept this node.
                 Ok(response) if response.headers().contains_key("grpc-status") => {}
                 Ok(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => {
                     refused = Some((response, input))

@@ -299,7 +299,7 @@ fn parse_backend(
             backend.address.clone(),
         ));
     };
-    Ok((address.on(backend.node_id, id, backend.private), protocol))
+    Ok((address.on(backend.node_id, id), protocol))
 }
 
 /// Returns the allowlist of each pool, and rewrites the networks in canonical form.

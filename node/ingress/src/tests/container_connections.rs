@@ -39,8 +39,6 @@ async fn only_local_containers_with_a_working_port_proxy_are_reached_directly() 
         (local, local, Http1, working_proxy, DIRECT),
         (local, local, Http2, working_proxy, DIRECT),
         ("localhost", "localhost", Http1, working_proxy, DIRECT),
-        ("127.0.0.2", local, Http1, working_proxy, OVER_TCP),
-        ("other", "localhost", Http1, working_proxy, OVER_TCP),
         (local, local, Http1, Replies { version: 2 }, OVER_TCP),
         (local, local, Http1, Closes, OVER_TCP),
         (local, local, Http1, Killed, OVER_TCP),
@@ -71,6 +69,19 @@ async fn only_local_containers_with_a_working_port_proxy_are_reached_directly() 
         let response = ingress.get(HOST, "/").await;
         assert_eq!(response, (200, expected.to_string()), "{case:?}");
     }
+}
+
+/// Such routes are in the table that an ingress of 0.2.0 has stored.
+#[tokio::test]
+async fn a_frontend_on_another_host_is_not_reached_without_its_node() {
+    let upstream = MockUpstream::with_protocol(OVER_TCP, Protocol::Http1).await;
+    let control = MockControl::start().await;
+    control.send_table(table(1, &[&upstream]));
+    let mut setup = Setup::new(&[&control]);
+    setup.node_host = "127.0.0.2";
+    let ingress = setup.start();
+    control.wait_until_applied(1).await;
+    assert_eq!(ingress.get(HOST, "/").await.0, 502);
 }
 
 async fn serve(listener: UnixListener, proxy: PortProxy, target: SocketAddr) {

@@ -5,8 +5,7 @@ use std::time::Duration;
 use super::file::File;
 use super::{Flags, SettingsError};
 
-/// The configured values, in seconds. `None` selects the default, and is left out of the
-/// settings file for child processes, because version 0.1.0 refuses settings that it does not know.
+/// The configured values, in seconds. `None` selects the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IngressTimeouts {
     pub(super) client_idle: Option<u32>,

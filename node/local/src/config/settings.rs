@@ -134,13 +134,10 @@ impl Settings {
                     .map_or_else(|| OFF.to_owned(), |address| address.to_string()),
             ),
             https_port: self.https_port,
-            // Omit the default value. During an upgrade, processes of version 0.1.0 read this file,
-            // and they refuse keys that they do not know.
-            ssh_listen: match self.ssh_listen {
-                Some(address) if address == default_ssh(self.http_listen) => None,
-                Some(address) => Some(address.to_string()),
-                None => Some(OFF.to_owned()),
-            },
+            ssh_listen: Some(
+                self.ssh_listen
+                    .map_or_else(|| OFF.to_owned(), |address| address.to_string()),
+            ),
             dns_listen: self.dns_listen.map(|address| address.to_string()),
             metrics_listen: self.metrics_listen.map(|address| address.to_string()),
             access_log: Some(self.access_log.to_string()),

@@ -85,12 +85,11 @@ async fn open(
     connect: &Connect,
     turn: usize,
 ) -> io::Result<(NodeId, FrontendId, Stream)> {
-    let (targets, private) = targets(&frontends, connect).ok_or(io::ErrorKind::PermissionDenied)?;
+    let targets = targets(&frontends, connect).ok_or(io::ErrorKind::PermissionDenied)?;
     let (dialer, port) = (&gateway.dialer, connect.port);
     let connected = connect_to_any(targets, turn, |target| async move {
-        match address(target, TransportPort::tcp(port), private) {
+        match address(target, TransportPort::tcp(port)) {
             Some(address) => dialer.connect(&address).await,
-            None if target.node.0 == 0 => Err(io::ErrorKind::ConnectionRefused.into()),
             None => {
                 dialer
                     .connect_any_port(target.node, target.frontend, port)
@@ -104,25 +103,19 @@ async fn open(
 }
 
 pub(super) fn udp_targets(frontends: &Frontends, connect: &Connect) -> Targets {
-    let (targets, private) = targets(frontends, connect).unwrap_or_default();
+    let targets = targets(frontends, connect).unwrap_or_default();
     let port = TransportPort::udp(connect.port);
-    targets
-        .iter()
-        .filter_map(|it| address(it, port, private))
-        .collect()
+    targets.iter().filter_map(|it| address(it, port)).collect()
 }
 
-fn targets<'a>(frontends: &'a Frontends, connect: &Connect) -> Option<(&'a [Target], bool)> {
+fn targets<'a>(frontends: &'a Frontends, connect: &Connect) -> Option<&'a [Target]> {
     let caller = frontends.all.get(&connect.caller)?;
-    Some((
-        &caller.destination(&connect.destination)?.targets,
-        caller.private,
-    ))
+    Some(&caller.destination(&connect.destination)?.targets)
 }
 
-fn address(target: &Target, port: TransportPort, private: bool) -> Option<Address> {
+fn address(target: &Target, port: TransportPort) -> Option<Address> {
     let address: Address = target.addresses.get(&port)?.parse().ok()?;
-    Some(address.on(target.node.0, target.frontend.0, private))
+    Some(address.on(target.node.0, target.frontend.0))
 }
 
 fn is_changing(frontends: &Frontends, connect: &Connect) -> bool {

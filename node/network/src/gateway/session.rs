@@ -7,7 +7,7 @@ use fleet_local::{
     config::Node,
     streams::{Connection, ControlStreams},
 };
-use fleet_model::cluster::network::{GatewayReport, NodeTable, Privacy, TableChange};
+use fleet_model::cluster::network::{GatewayReport, NodeTable, Path, TableChange};
 use fleet_proto::internal::{GatewayStatus, gateway_sessions_client::GatewaySessionsClient};
 use fleet_wire::Wire as _;
 use futures::Stream;
@@ -50,8 +50,7 @@ async fn keep_connected(gateway: Arc<Gateway>, mut control: Connection) {
 async fn session(gateway: &Gateway, channel: Channel) -> Result<(), Status> {
     // tonic polls the reports in a task of its own, which must not outlive this call.
     let (_open, closed) = tokio::sync::oneshot::channel::<()>();
-    let (privacy, privacies) = watch::channel(gateway.dialer.nodes.get().table.privacy);
-    let reports = reports(gateway.report.subscribe(), privacies);
+    let reports = reports(gateway.report.subscribe());
     let reports = futures::StreamExt::take_until(reports, closed);
     // The table grows with the cluster, and its sender is authenticated.
     let mut client = GatewaySessionsClient::new(channel).max_decoding_message_size(usize::MAX);
@@ -63,7 +62,6 @@ async fn session(gateway: &Gateway, channel: Channel) -> Result<(), Status> {
                 TableChange::decode(change).map_err(|error| Status::internal(error.to_string()))?,
             );
         }
-        privacy.send_if_modified(|it| std::mem::replace(it, table.privacy) != table.privacy);
         gateway
             .dialer
             .trust
@@ -74,16 +72,14 @@ async fn session(gateway: &Gateway, channel: Channel) -> Result<(), Status> {
     Ok(())
 }
 
-fn reports(
-    all: watch::Receiver<GatewayReport>,
-    privacy: watch::Receiver<Privacy>,
-) -> impl Stream<Item = GatewayStatus> {
-    let changes = WatchStream::new(all.clone())
-        .map(drop)
-        .merge(WatchStream::new(privacy.clone()).map(drop));
+fn reports(all: watch::Receiver<GatewayReport>) -> impl Stream<Item = GatewayStatus> {
     let mut sent = None;
-    changes.filter_map(move |()| {
-        let report = Bytes::from(all.borrow().for_control(*privacy.borrow()).encode());
+    WatchStream::new(all).filter_map(move |mut report| {
+        // The control nodes do not need the direct paths, whose number is the square of that of the nodes.
+        report
+            .probes
+            .retain(|_, probe| probe.path != Some(Path::Direct));
+        let report = Bytes::from(report.encode());
         (sent.replace(report.clone()) != sent).then_some(GatewayStatus { report })
     })
 }

@@ -60,7 +60,7 @@ fn a_port_of_another_program_is_refused() {
         let _frontend = cluster.nodes[1].listen().await;
         let other = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address: Address = other.local_addr().unwrap().to_string().parse().unwrap();
-        let address = address.on(2, FRONTEND.0, true);
+        let address = address.on(2, FRONTEND.0);
         for node in &cluster.nodes {
             assert_eq!(node.error_of(&address).await, ErrorKind::ConnectionRefused);
             let any_port =

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use fleet_local::{config::Paths, signals::Command, trust::testing::TestAuthority};
 use fleet_model::{
     cluster::{
-        network::{Callers, Member, NodeTable, Path, Privacy},
+        network::{Callers, Member, NodeTable, Path},
         node::Role,
     },
     ids::{FrontendId, NodeId},
@@ -64,10 +64,7 @@ impl Cluster {
     /// All nodes may connect to [`ENVIRONMENT`]. The gateways have no table until `publish`.
     pub(super) fn new(roles: &[Role]) -> Self {
         let (authority, mut nodes) = (TestAuthority::new("c1"), Vec::new());
-        let mut table = NodeTable {
-            privacy: Privacy::Private,
-            ..NodeTable::default()
-        };
+        let mut table = NodeTable::default();
         for (id, role) in (1..).zip(roles) {
             let directory = TempDir::new().unwrap();
             let (trust, paths) = (
@@ -78,7 +75,6 @@ impl Cluster {
             let member = Member {
                 roles: [*role].into(),
                 gateway: Some(listener.local_addr().unwrap().to_string()),
-                serves_frontends: true,
                 ..Member::default()
             };
             table.nodes.insert(NodeId(id), member);
@@ -171,7 +167,7 @@ impl Node {
             ..Frontend::default()
         });
         let address: Address = format!("127.0.0.1:{}", port.number).parse().unwrap();
-        address.on(self.gateway.dialer.id.0, FRONTEND.0, true)
+        address.on(self.gateway.dialer.id.0, FRONTEND.0)
     }
 
     pub(super) async fn listen(&self) -> (TcpListener, Address) {

@@ -1,16 +1,16 @@
-//! The choice of a path, and the change from plain text to TLS.
+//! The choice of a path.
 
 use std::io::ErrorKind;
 
 use fleet_model::{
     cluster::{
-        network::{Member, NodeTable, Path, Privacy},
+        network::{Member, NodeTable, Path},
         node::Role,
     },
     ids::NodeId,
 };
 
-use super::harness::{CLOSED, Cluster, FRONTEND, assert_connected, run};
+use super::harness::{CLOSED, Cluster, assert_connected, run};
 use crate::{Stream, files::Nodes};
 
 #[test]
@@ -35,45 +35,23 @@ fn nodes_that_accept_no_connection_call_back_or_meet_at_a_control_node() {
 }
 
 #[test]
-fn an_open_cluster_uses_tls_after_a_probe_and_never_falls_back() {
+fn a_node_without_a_path_is_never_reached_in_plain_text() {
     run(async {
-        let mut cluster = Cluster::new(&[Role::Worker; 2]);
-        cluster.table.privacy = Privacy::Open;
-        cluster.member(1).gateway = Some(CLOSED.into());
-        let real = cluster.member(2).gateway.replace(CLOSED.into());
-        cluster.publish();
-        let (listener, private) = cluster.nodes[1].listen().await;
-        let frontend = (listener, private.clone().on(2, FRONTEND.0, false));
-        assert!(matches!(
-            cluster.nodes[0].connect(&frontend).await.0,
-            Stream::Tcp(_)
-        ));
-        assert_eq!(
-            cluster.nodes[0].error_of(&private).await,
-            ErrorKind::ConnectionRefused
-        );
-
-        cluster.member(2).gateway = real;
-        cluster.publish();
+        let mut cluster = Cluster::of_two_workers();
+        let frontend = cluster.nodes[1].listen().await;
         cluster.nodes[0].wait_for_path(2, Some(Path::Direct)).await;
-        let open = cluster.nodes[0].connect(&frontend).await;
-        assert!(matches!(open.0, Stream::Tunnel(_)));
+        let (stream, _server) = cluster.nodes[0].connect(&frontend).await;
+        assert!(matches!(stream, Stream::Tunnel(_)));
 
-        cluster.member(2).gateway = Some(CLOSED.into());
+        for id in [1, 2] {
+            cluster.member(id).gateway = Some(CLOSED.into());
+        }
         cluster.publish();
         cluster.nodes[0].wait_for_path(2, None).await;
         assert_eq!(
             cluster.nodes[0].error_of(&frontend.1).await,
             ErrorKind::ConnectionRefused
         );
-
-        // Only a downgrade, which the control nodes report, leads back.
-        cluster.member(2).serves_frontends = false;
-        cluster.publish();
-        assert!(matches!(
-            cluster.nodes[0].connect(&frontend).await.0,
-            Stream::Tcp(_)
-        ));
     });
 }
 

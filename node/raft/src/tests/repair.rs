@@ -91,7 +91,6 @@ async fn grants_vote(voter: &Node, candidate: &Node) -> bool {
             committed: false,
         }),
         last_log_id: Some(codec::log_id_to_proto(&last)),
-        leadership_transfer: true,
         transfer_from: Some(codec::vote_to_proto(
             &core.raft.metrics().borrow_watched().vote,
         )),

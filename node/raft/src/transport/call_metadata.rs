@@ -11,7 +11,7 @@ use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::{Request, Status};
 
 const VERSION_KEY: &str = "fleet-raft-version";
-/// The highest protocol version that the caller supports. fleet 0.1.0 does not send it.
+/// The highest protocol version that the caller supports.
 const MAX_VERSION_KEY: &str = "fleet-raft-max-version";
 const CLUSTER: &str = "fleet-cluster-id";
 /// The metadata key for the sender's node id, which the server compares with the caller's
@@ -20,9 +20,9 @@ pub const FROM_NODE_METADATA: &str = "fleet-from-node";
 const TO: &str = "fleet-to-node";
 const INSTANCE: &str = "fleet-raft-instance";
 
-/// The protocol versions that this node accepts. It sends the lowest until all members support a
+/// The protocol versions that this node supports. It sends the lowest until all members support a
 /// higher one, so adjacent releases interoperate.
-pub const PROTOCOL_VERSIONS: RangeInclusive<u64> = 1..=5;
+pub const PROTOCOL_VERSIONS: RangeInclusive<u64> = 5..=5;
 
 /// Adds this node's metadata to calls and checks that of other nodes. The server has already
 /// authenticated the sender by its certificate.
@@ -62,7 +62,7 @@ impl CallMetadata {
     }
 
     pub(crate) fn set_version(&self, version: u64) {
-        self.version.store(version, Ordering::Relaxed);
+        self.version.fetch_max(version, Ordering::Relaxed);
     }
 
     /// Returns a request for the node `to`.
@@ -94,10 +94,11 @@ impl CallMetadata {
             ));
         }
         let version = number(metadata, VERSION_KEY)?;
-        if !PROTOCOL_VERSIONS.contains(&version) {
-            let (lowest, highest) = PROTOCOL_VERSIONS.into_inner();
+        // A lower version is accepted, because 0.5.0 sends 1 until it has loaded its state.
+        let highest = *PROTOCOL_VERSIONS.end();
+        if version > highest {
             let text = format!(
-                "the caller uses Raft protocol version {version}, but this node supports {lowest} to \
+                "the caller uses Raft protocol version {version}, but this node supports at most \
                  {highest}: upgrade the older fleetd"
             );
             return Err(Status::failed_precondition(text));
@@ -168,26 +169,25 @@ mod tests {
     fn a_caller_must_support_the_version_in_use() {
         let receiver = node("c", 2);
         let current = node("c", 1).request(2, ()).metadata().clone();
-        let mut from_version_0_1 = current.clone();
-        from_version_0_1.remove(MAX_VERSION_KEY);
-        assert!(receiver.check(&from_version_0_1).is_ok());
-        receiver.set_version(2);
-        assert!(receiver.check(&from_version_0_1).is_err());
         assert!(receiver.check(&current).is_ok());
-    }
-
-    #[test]
-    fn a_range_of_versions_is_accepted_and_the_lowest_is_sent_first() {
-        let (caller, receiver) = (node("c", 1), node("c", 2));
-        assert_eq!(
-            number(caller.request(2, ()).metadata(), VERSION_KEY).unwrap(),
-            1
-        );
+        // The replay of an old log does not lower the version.
+        receiver.set_version(2);
         let refused = Some(Code::FailedPrecondition);
-        for (version, expected) in [(0, refused), (1, None), (4, None), (5, None), (6, refused)] {
-            caller.set_version(version);
-            let checked = receiver.check(caller.request(2, ()).metadata());
-            assert_eq!(checked.err().map(|status| status.code()), expected);
+        for (version, highest, expected) in [
+            (1, None, refused),
+            (4, Some(4), refused),
+            (1, Some(5), None),
+            (5, Some(6), None),
+            (6, Some(6), refused),
+        ] {
+            let mut call = current.clone();
+            call.insert(VERSION_KEY, MetadataValue::from(version));
+            call.remove(MAX_VERSION_KEY);
+            if let Some(highest) = highest {
+                call.insert(MAX_VERSION_KEY, MetadataValue::from(highest));
+            }
+            let code = receiver.check(&call).err().map(|status| status.code());
+            assert_eq!(code, expected, "{version} {highest:?}");
         }
     }
 }

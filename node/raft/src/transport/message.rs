@@ -15,7 +15,7 @@ use crate::codec::{
     DecodeError, entry_from_proto, entry_to_proto, log_id_from_proto, log_id_to_proto,
     vote_from_proto, vote_required, vote_to_proto,
 };
-use crate::types::{LogId, TypeConfig, Vote};
+use crate::types::{LogId, TypeConfig};
 
 type Decoded<T> = Result<T, DecodeError>;
 
@@ -83,24 +83,17 @@ pub(super) fn vote_request_to_proto(request: &VoteRequest<TypeConfig>) -> RaftVo
     RaftVoteRequest {
         vote: Some(vote_to_proto(&request.vote)),
         last_log_id: id_to_proto(request.last_log_id.as_ref()),
-        leadership_transfer: request.leadership_transfer_from.is_some(),
         transfer_from: request.leadership_transfer_from.as_ref().map(vote_to_proto),
         ..RaftVoteRequest::default()
     }
 }
 
-/// `own` is the vote of this node. A candidate of version 0.3.0 does not say which leader has asked
-/// for its election. It can only be the leader of the term before the candidate's.
 pub(super) fn vote_request_from_proto(
     request: &RaftVoteRequest,
-    own: Vote,
 ) -> Decoded<VoteRequest<TypeConfig>> {
     let vote = vote_required(request.vote.as_ref(), "RaftVoteRequest")?;
     let mut decoded = VoteRequest::new(vote, id_from_proto(request.last_log_id.as_ref()));
-    let follows_own = own.leader_id.term.checked_add(1) == Some(vote.leader_id.term);
-    let implied = (request.leadership_transfer && follows_own).then_some(own);
-    let named = request.transfer_from.as_ref().map(vote_from_proto);
-    decoded.leadership_transfer_from = named.or(implied);
+    decoded.leadership_transfer_from = request.transfer_from.as_ref().map(vote_from_proto);
     Ok(decoded)
 }
 
@@ -208,26 +201,15 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
+    use crate::types::Vote;
 
     #[test]
-    fn a_transfer_is_understood_by_and_from_nodes_that_only_have_the_flag() {
-        let (leader, later_leader) = (Vote::new_committed(4, 1), Vote::new_committed(5, 3));
-        let authorised_by = |message: &RaftVoteRequest, own| {
-            let request = vote_request_from_proto(message, own).unwrap();
-            request.leadership_transfer_from
-        };
-        let mut request = VoteRequest::new(Vote::new(5, 2), None);
-        let ordinary = vote_request_to_proto(&request);
-        assert!(!ordinary.leadership_transfer);
-        assert_eq!(authorised_by(&ordinary, leader), None);
-
-        request.leadership_transfer_from = Some(leader);
-        let mut message = vote_request_to_proto(&request);
-        assert!(message.leadership_transfer);
-        assert_eq!(authorised_by(&message, later_leader), Some(leader));
-
-        message.transfer_from = None;
-        assert_eq!(authorised_by(&message, leader), Some(leader));
-        assert_eq!(authorised_by(&message, later_leader), None);
+    fn a_vote_request_names_the_leader_that_has_asked_for_the_election() {
+        for leader in [None, Some(Vote::new_committed(4, 1))] {
+            let mut request = VoteRequest::new(Vote::new(5, 2), None);
+            request.leadership_transfer_from = leader;
+            let decoded = vote_request_from_proto(&vote_request_to_proto(&request)).unwrap();
+            assert_eq!(decoded.leadership_transfer_from, leader);
+        }
     }
 }

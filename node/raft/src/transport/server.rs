@@ -11,8 +11,7 @@ use fleet_proto::internal::{
     RaftTransferResponse, RaftVoteRequest, RaftVoteResponse,
 };
 use futures::{Stream, StreamExt};
-use openraft::async_runtime::watch::WatchReceiver as _;
-use openraft::raft::{AppendEntriesRequest, VoteRequest};
+use openraft::raft::AppendEntriesRequest;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -71,14 +70,6 @@ impl Service {
         Ok((caller, request.into_inner()))
     }
 
-    fn decode_vote_request(
-        &self,
-        request: &RaftVoteRequest,
-    ) -> Result<VoteRequest<TypeConfig>, Status> {
-        let own = self.handle.core().raft.metrics().borrow_watched().vote;
-        vote_request_from_proto(request, own).map_err(malformed)
-    }
-
     fn refuse_removed_node(&self, caller: Caller) -> Result<(), Status> {
         match (self.handle.core().removal_reason)(caller.node) {
             Some(why) => Err(Status::permission_denied(why)),
@@ -123,7 +114,7 @@ impl RaftRpc for Service {
         if !repair::may_vote(&self.handle, &request).await {
             return Err(Status::unavailable("this node's log is being repaired"));
         }
-        let request = self.decode_vote_request(&request)?;
+        let request = vote_request_from_proto(&request).map_err(malformed)?;
         let vote = request.vote;
         let mut last_vote = self.last_vote.lock().await;
         last_vote.check(&vote, caller)?;
@@ -140,7 +131,7 @@ impl RaftRpc for Service {
         request: Request<RaftVoteRequest>,
     ) -> Result<Response<RaftVoteResponse>, Status> {
         let message = self.check_caller(request)?;
-        let request = self.decode_vote_request(&message)?;
+        let request = vote_request_from_proto(&message).map_err(malformed)?;
         let raft = &self.handle.core().raft;
         let mut response = raft.pre_vote(request).await.map_err(stopped)?;
         response.vote_granted =

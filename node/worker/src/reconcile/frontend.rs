@@ -116,16 +116,8 @@ impl Frontend {
 
     /// Applies a newer assignment. The desired state only moves forward, so a stopped frontend does
     /// not run again.
-    pub(crate) fn reassign(&mut self, mut assignment: Assignment, index: u64, now: Now) {
+    pub(crate) fn reassign(&mut self, assignment: Assignment, index: u64, now: Now) {
         self.desired = self.desired.max(desired_state_of(&assignment));
-        // A leader of 0.2.0 sends only links. Without their destinations, the gateway would reset
-        // the open connections.
-        if assignment.destinations.is_empty() && !assignment.links.is_empty() {
-            let known = self.assignment.destinations.iter();
-            assignment.destinations = known
-                .map(|it| it.with_targets_of(&assignment.links))
-                .collect();
-        }
         // A second stop moves the deadline of the first forward, and sends no further signal.
         if assignment.long_grace < self.assignment.long_grace
             && let Stage::Stopping {

@@ -7,7 +7,7 @@ use std::{
     net::IpAddr,
 };
 
-use fleet_local::config::Range;
+use fleet_local::{compat, config::Range};
 use fleet_model::{
     port::{Protocol, TransportPort},
     process::assignment::{Assignment, FixedPort},
@@ -71,9 +71,10 @@ impl ChosenPorts {
         // bind of such a number is redirected, even if it is also one of the node ports.
         let is_declared = |number: &u16| assignment.ports.iter().any(|p| p.number == *number);
         let undeclared = || candidates(assignment, range).filter(|number| !is_declared(number));
-        let binding = match assignment.private && has_own_network(assignment) {
-            true => Binding::Loopback,
-            false => Binding::Node,
+        let binding = if has_own_network(assignment) {
+            Binding::Loopback
+        } else {
+            Binding::Node
         };
         let mut chosen = Self {
             binding,
@@ -126,16 +127,11 @@ impl ChosenPorts {
             .iter()
             .filter(|_| has_own_network(assignment))
         {
-            let is_relayed = |port: &&TransportPort| {
-                port.protocol == Protocol::Udp || self.binding == Binding::Legacy
-            };
-            missing.extend(
-                destination
-                    .ports
-                    .iter()
-                    .filter(is_relayed)
-                    .map(|it| (destination.name(), *it)),
-            );
+            let udp = destination
+                .ports
+                .iter()
+                .filter(|port| port.protocol == Protocol::Udp);
+            missing.extend(udp.map(|port| (destination.name(), *port)));
         }
         missing.retain(|(name, port)| self.loopback_port(name, *port).is_none());
         if missing.is_empty() {
@@ -160,7 +156,7 @@ impl ChosenPorts {
     /// Returns the assignment as it applies with these ports.
     pub(crate) fn resolve(&self, assignment: &Assignment) -> Assignment {
         let mut resolved = assignment.clone();
-        // The cluster may have become private since the frontend first started.
+        // The runtime reads from this where the keeper must listen.
         resolved.private = self.binding == Binding::Loopback;
         for (name, variable) in &assignment.local_variables {
             if let Some(port) = self.loopback_port(&variable.destination, variable.port) {
@@ -190,11 +186,11 @@ impl ChosenPorts {
                 is_resource: assignment.fixed_port.is_some(),
                 host: self.binding.host(own),
                 ports: self.listening().collect(),
-                private: assignment.private,
+                private: compat::PRIVATE,
                 destinations: assignment.destinations.clone(),
                 loopback_ports: self.loopback.iter().filter(is_permitted).cloned().collect(),
             },
-            links: has_own_network(assignment).then(|| assignment.links.clone()),
+            has_own_network: has_own_network(assignment),
             exposed: match self.binding {
                 Binding::Loopback => BTreeSet::new(),
                 // The other ports of an agent service are public on purpose.
@@ -278,6 +274,41 @@ mod tests {
             ..assignment(1)
         };
         assert_eq!(main(&fixed, &[]), Some(20_010));
+    }
+
+    /// A keeper of 0.2.0 can still be running. It relays TCP to the loopback ports in the ledger.
+    #[test]
+    fn a_container_keeps_its_stored_loopback_ports_and_gets_new_ones_only_for_udp() {
+        use fleet_model::process::assignment::{AssignedImage, Destination};
+
+        let (stored, udp) = (TransportPort::tcp(5432), TransportPort::udp(53));
+        let container = Assignment {
+            image: Some(AssignedImage {
+                config: "{}".into(),
+                layers: Vec::new(),
+            }),
+            destinations: vec![Destination {
+                hosts: vec!["db".to_owned()],
+                ports: [stored, TransportPort::tcp(80), udp].into(),
+                targets: Vec::new(),
+                fails_over: false,
+                open_ports: None,
+                switching_from: None,
+            }],
+            ..assignment(1)
+        };
+        let mut ports = ChosenPorts::default();
+        ports.loopback.push(LoopbackPort {
+            destination: "db".to_owned(),
+            port: stored,
+            number: 20_007,
+        });
+        let added = ports.add_loopback_ports(&container, RANGE, BTreeSet::new, |_| PortState::Free);
+        assert_eq!(added, Ok(()));
+        let frontend = ports.attachment(&container, [192, 0, 2, 1].into()).frontend;
+        let published = frontend.loopback_ports.iter().map(|loopback| loopback.port);
+        assert_eq!(Vec::from_iter(published), [stored, udp]);
+        assert_eq!(frontend.host, "192.0.2.1");
     }
 
     #[test]

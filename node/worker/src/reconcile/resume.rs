@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     assignment::{ValidationError, validate},
+    attachment::Binding,
     ledger::LedgerFrontend,
     probe::Verdict,
     runtime::InventoryState,
@@ -64,7 +65,7 @@ pub(crate) fn resume(
     frontend.ports.main = stored.port;
     frontend.ports.extra = stored.extra_ports;
     frontend.ports.loopback = stored.loopback_ports;
-    frontend.ports.binding = stored.binding;
+    frontend.ports.binding = stored.binding.unwrap_or(Binding::Node);
     Ok(frontend.resumed(stage, phase, since, started, now))
 }
 

@@ -377,7 +377,7 @@ impl WorkerState {
             port: frontend.ports.main,
             extra_ports: frontend.ports.extra.clone(),
             loopback_ports: frontend.ports.loopback.clone(),
-            binding: frontend.ports.binding,
+            binding: Some(frontend.ports.binding),
             start_requested: frontend.stage().start_requested(),
             init_requested: frontend.stage().init_requested(),
             started_unix_ms: frontend.started_unix_ms(),

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use fleet_manifest::{Alphabet, RandomValue};
-use fleet_model::{
-    Command, State, cluster::format::FormatLevel, command::VariableChange, ids::EnvironmentKey,
-};
+use fleet_model::{Command, State, command::VariableChange, ids::EnvironmentKey};
 use tonic::Status;
 
 use crate::api::{Api, request_id};
@@ -38,7 +36,7 @@ impl Api {
                 .iter()
                 .map(|name| ((*name).into(), random(wanted[*name]).into()))
                 .collect(),
-            only_missing: state.format_level() >= FormatLevel::V3,
+            only_missing: true,
             ..VariableChange::default()
         };
         let command = Command::SetVariables {

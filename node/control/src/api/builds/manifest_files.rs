@@ -1,6 +1,6 @@
 //! The paths of `--manifest`, which are stored with a build.
 
-use fleet_model::{State, cluster::format::FormatLevel, status::manifest_files};
+use fleet_model::{State, status::manifest_files};
 use fleet_proto::v1;
 use tonic::Status;
 
@@ -38,22 +38,14 @@ pub(in crate::api) fn check(files: &[String]) -> Result<(), Status> {
 }
 
 /// Returns the paths to store, or else a note that the next deploy will not use them.
-pub(super) fn accept(
-    state: &State,
-    files: Vec<String>,
-) -> Result<(Vec<String>, Vec<String>), Status> {
+pub(super) fn accept(files: Vec<String>) -> Result<(Vec<String>, Vec<String>), Status> {
     check(&files)?;
     // The clients of other users will read and upload these files.
-    let reason = if files
-        .iter()
-        .any(|it| it.starts_with('/') || it.split('/').any(|it| it == ".."))
-    {
-        "the path is absolute or contains .."
-    } else if !files.is_empty() && state.format_level() < FormatLevel::V4 {
-        "that needs format level 4 (fleet cluster upgrade --finish)"
-    } else {
+    let is_outside =
+        |path: &String| path.starts_with('/') || path.split('/').any(|part| part == "..");
+    if !files.iter().any(is_outside) {
         return Ok((files, Vec::new()));
-    };
-    let note = format!("repeat --manifest in each deploy: it is not remembered, because {reason}");
-    Ok((Vec::new(), vec![note]))
+    }
+    let note = "repeat --manifest in each deploy: it is not remembered, because the path is absolute or contains ..";
+    Ok((Vec::new(), vec![note.to_owned()]))
 }

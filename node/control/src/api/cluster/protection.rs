@@ -46,7 +46,6 @@ pub(super) async fn set(
             hint,
         ));
     }
-    // The command would raise the format level of a cluster that has never been protected.
     if on || state.cluster.is_protected {
         api.set_detail(&format!("on={on}"));
         api.commit(&id, ProtectionChange::Set { on }.into()).await?;

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use fleet_model::{
     Command, Detail, Entry, State,
     builtin::DEFAULT_ENVIRONMENT,
-    cluster::format::FormatLevel,
     command::Import,
     data::resource::Password,
     ids::{AppName, EnvironmentName},
@@ -134,7 +133,6 @@ fn with_target(
 
 /// Finds a rejection before the blobs are transferred.
 fn try_on(mut state: State, api: &Api, command: &Command) -> Result<(), Status> {
-    state.format = FormatLevel::max(state.format, command.format_level());
     let entry = Entry {
         index: state.index + 1,
         time: api.now(),

@@ -53,8 +53,7 @@ pub(super) fn progress(api: &Api, state: &State, rollout: &Rollout) -> Option<Ro
     let resources = state.visible_resources(&key.environment);
     warnings.extend(resources.filter_map(|resource| data_path_warning(state, resource)));
     let failures = api.observations().route_failures();
-    let mut route_problems = unresponsive_ingresses(api, state);
-    route_problems.extend(manifest.iter().flat_map(|m| failures.of_tls(state, m)));
+    let route_problems = unresponsive_ingresses(api, state);
     let canary = rolling_update.canary.as_ref();
     Some(RolloutProgress {
         canary_results: canary.map(|it| it.results.clone()).unwrap_or_default(),

@@ -10,7 +10,7 @@ use fleet_proto::v1;
 /// Returns the credentials that the services using a resource receive. They contain the resource's
 /// host name if any of these services has its own network, as a container does, and otherwise its
 /// address. If no service uses it, they contain the host name if the resource runs from an image.
-/// In a private cluster, its port accepts only connections from its own node.
+/// Its port accepts only connections from its own node.
 pub(super) fn credentials(state: &State, resource: &Resource) -> Option<Credentials> {
     let by_address = resource.credentials_by_address()?;
     let mut services = state.services_using(&resource.key).peekable();
@@ -18,11 +18,10 @@ pub(super) fn credentials(state: &State, resource: &Resource) -> Option<Credenti
         Some(_) => services.any(|(key, service)| state.has_own_network(key, service)),
         None => resource.definition.image.is_some(),
     };
-    Some(match by_name {
-        true => resource.credentials_by_name(),
-        false if state.is_private() => resource.credentials_on_loopback(&by_address.port),
-        false => by_address,
-    })
+    if by_name {
+        return Some(resource.credentials_by_name());
+    }
+    Some(resource.credentials_on_loopback(&by_address.port))
 }
 
 pub(super) fn credentials_to_api(credentials: Credentials) -> v1::ResourceCredentials {

@@ -29,7 +29,6 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(900);
 const MAX_OUTPUT_BYTES: usize = 1 << 20;
 /// The largest segment that PostgreSQL allows.
 const MAX_SEGMENT_BYTES: usize = 1 << 30;
-const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 /// The exit status of `wal_read` for a missing file.
 const GONE: u32 = 44;
 /// The exit status of `wal_replay` if it must be repeated.
@@ -136,15 +135,9 @@ impl Server {
         arguments: &[&str],
     ) -> Result<(), Error> {
         let ((stdout, mut output), (sender, chunks)) = (mpsc::channel(1), mpsc::channel(4));
-        let (form, compressed) = self.bulk(Compressed::Stdout);
         // If the upload has ended, it has the error.
         let forward = async {
-            // A worker that has just been downgraded would send plain data.
-            let mut magic = ZSTD_MAGIC.iter().filter(|_| form == Form::Zstd);
             while let Some(chunk) = next(&mut output).await? {
-                if chunk.iter().zip(&mut magic).any(|(a, b)| a != b) {
-                    return Err(Error::Output);
-                }
                 if !chunk.is_empty() {
                     let _ = sender.send(chunk).await;
                 }
@@ -152,7 +145,7 @@ impl Server {
             Ok(())
         };
         let read = async {
-            let run = self.run(action, arguments, compressed, None, Some(stdout));
+            let run = self.run(action, arguments, Compressed::Stdout, None, Some(stdout));
             tokio::try_join!(run, forward)?;
             let _ = sender.send(Bytes::new()).await;
             Ok(())
@@ -160,7 +153,7 @@ impl Server {
         let write = async {
             Ok(self
                 .repository()?
-                .write_archived(object, form, chunks, max_bytes)
+                .write_archived(object, Form::Zstd, chunks, max_bytes)
                 .await?)
         };
         tokio::try_join!(read, write).map(drop)
@@ -203,14 +196,13 @@ impl Server {
     async fn replay_to(&self, replay: &Replay, time: Time) -> Result<(), Error> {
         let (sender, base) = mpsc::channel(4);
         let object = format!("{}/base/{}", replay.directory, replay.base);
-        let (form, compressed) = self.bulk(Compressed::Stdin);
         let download = async {
             Ok(self
                 .repository()?
-                .read_archived(&object, form, sender)
+                .read_archived(&object, Form::Zstd, sender)
                 .await?)
         };
-        let unpack = self.run("base_unpack", &[], compressed, Some(base), None);
+        let unpack = self.run("base_unpack", &[], Compressed::Stdin, Some(base), None);
         tokio::try_join!(biased; download, unpack)?;
 
         let time = i64::try_from(time.0)
@@ -279,15 +271,6 @@ impl Server {
             line.clear();
         }
         Ok(())
-    }
-
-    /// Returns how the data of `stream` travels. If the worker converts it, only a fraction passes through the
-    /// leader and the network.
-    fn bulk(&self, stream: Compressed) -> (Form, Compressed) {
-        match tool::can_compress(&self.context.local_state(), self.process) {
-            true => (Form::Zstd, stream),
-            false => (Form::Plain, Compressed::None),
-        }
     }
 
     async fn run(

@@ -6,7 +6,6 @@ use std::{io, pin::pin, sync::Arc, time::Duration};
 use bytes::Bytes;
 use fleet_blobs::{compressed, store};
 use fleet_model::{
-    cluster::format::FormatLevel,
     command::TransferStep,
     data::{
         resource::{
@@ -131,8 +130,6 @@ pub(super) async fn run(context: &Arc<Context>, task: &Task) -> Result<TransferS
                 .await?;
             run_scripts(context, process, archive_tool("staged_sql", &[]), scripts).await?;
             let loaded = finish(context, process, archive_tool("staged_finish", &[])).await?;
-            let reached =
-                reached.filter(|_| context.local_state().format_level() >= FormatLevel::V4);
             Ok(reached.map_or(loaded, TransferStep::Replayed))
         }
         (Direction::Upgrade { from }, Endpoint::Instance { process, engine }) => {

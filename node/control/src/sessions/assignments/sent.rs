@@ -6,9 +6,9 @@ use std::{
     time::Duration,
 };
 
+use fleet_local::compat;
 use fleet_model::{
     State,
-    cluster::format::FormatLevel,
     ids::{FrontendId, NodeId},
     process::{assignment::Assignment, frontend::LONG_GRACE, rank::Priority, replication::Duty},
     route::link::{self, Connections, LinkGroup},
@@ -28,10 +28,7 @@ pub(crate) struct SentAssignments(Option<BTreeMap<FrontendId, Changeable>>);
 /// The parts of an assignment that change while its process runs.
 #[derive(Debug, PartialEq, Eq)]
 struct Changeable {
-    /// A higher one adds the check of the home page, whose status the next deploy needs.
-    level: FormatLevel,
     instruction: Instruction,
-    private: bool,
     has_fixed_count: bool,
     has_long_grace: bool,
     is_fenced: bool,
@@ -85,10 +82,7 @@ impl Changeable {
             let duty = resource.duty(process);
             let destinations = Vec::from_iter(duty.map(|it| link::upstream(resource, it.member)));
             return (process.node == node).then(|| Self {
-                level: state.format_level(),
                 instruction: Instruction::for_resource(process),
-                // A resource that restarts must stay open to the processes that still have its address.
-                private: state.is_private() && !state.is_closing(&resource.key.environment),
                 has_fixed_count: true,
                 has_long_grace: false,
                 is_fenced: state.is_fenced(id),
@@ -102,12 +96,10 @@ impl Changeable {
         }
         let group = link_group(state, id).filter(|it| it.node == node)?;
         Some(Self {
-            level: state.format_level(),
             instruction: match state.frontends.get(&id) {
                 Some(frontend) => Instruction::for_frontend(frontend),
                 None => Instruction::for_job(state.jobs.get(id).filter(|it| it.end.is_none())?),
             },
-            private: state.is_private(),
             has_fixed_count: group.are_jobs || !state.is_autoscaled(&group.release, &group.service),
             has_long_grace: state.frontends.get(&id).is_some_and(|it| it.has_long_grace),
             is_fenced: state.is_fenced(id),
@@ -125,16 +117,10 @@ impl Changeable {
     }
 
     fn complete(&self, rest: Assignment) -> Assignment {
-        let Connections {
-            destinations,
-            links,
-            aliases,
-        } = Connections::clone(&self.connections);
         Assignment {
-            destinations,
-            links,
-            aliases,
-            private: self.private,
+            destinations: self.connections.destinations.clone(),
+            aliases: self.connections.aliases.clone(),
+            private: compat::PRIVATE,
             duty: self.duty,
             limits: rest.limits.with_priority(self.priority),
             is_fenced: self.is_fenced,

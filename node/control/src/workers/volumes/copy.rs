@@ -234,10 +234,6 @@ async fn from_worker<T>(
         Err(_) => Status::unavailable(format!("no response for {} s", limits.silence.as_secs())),
     };
     let (code, message) = match status.code() {
-        Code::Unimplemented => (
-            Code::Unimplemented,
-            "its version of fleet cannot move volumes; upgrade it",
-        ),
         // An error with a cause is from the connection, not from the worker.
         _ if std::error::Error::source(&status).is_some() => {
             (Code::Unavailable, "the connection was lost")
@@ -306,7 +302,5 @@ mod tests {
             (full.code(), full.message()),
             (Code::ResourceExhausted, "node b: full")
         );
-        let old = failure(blocks(), failing(Status::unimplemented("")), LIMITS).await;
-        assert!(old.message().ends_with("upgrade it"), "{old}");
     }
 }

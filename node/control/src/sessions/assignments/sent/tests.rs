@@ -233,23 +233,38 @@ fn sent_again(sent: &mut Worker, state: &State) -> Option<Assignment> {
     all.find(|assignment| assignment.id == FrontendId(1))
 }
 
-fn targets(sent: &mut Worker, state: &State, link: usize) -> Vec<String> {
-    sent_again(sent, state).unwrap().links.remove(link).targets
+fn targets(sent: &mut Worker, state: &State, destination: usize) -> Vec<String> {
+    let destination = &sent_again(sent, state).unwrap().destinations[destination];
+    let addresses = destination
+        .targets
+        .iter()
+        .flat_map(|target| target.addresses.values());
+    addresses.cloned().collect()
 }
 
 #[test]
 fn a_container_is_linked_to_the_declared_ports_of_other_services() {
     let assignment = sent_again(&mut Worker::default(), &state()).unwrap();
-    let links = assignment.links.iter();
-    let links: Vec<_> = links
-        .map(|link| format!("{} {}", link.hosts.join(" "), link.port))
-        .collect();
+    let mut links = Vec::new();
+    for destination in &assignment.destinations {
+        let hosts = destination.hosts.join(" ");
+        links.extend(
+            destination
+                .ports
+                .iter()
+                .map(|port| format!("{hosts} {port}")),
+        );
+    }
     let expected = [
         "api api.shop.main.local 3000/tcp",
         "stats stats.shop.main.local 8125/udp",
     ];
     assert_eq!(links, expected);
     assert_eq!(assignment.variables["API_URL"], "http://api:3000");
+    assert!(
+        assignment.private,
+        "a worker of 0.5.0 would listen on its node's address"
+    );
 }
 
 #[test]
@@ -341,18 +356,6 @@ fn the_target_of_a_resource_follows_a_restart_but_not_an_unfinished_move() {
 }
 
 #[test]
-fn an_assignment_is_sent_again_without_links_when_the_cluster_becomes_private() {
-    for mut state in [state(), state_with("services: {web: {}}")] {
-        let sent = &mut Worker::default();
-        let before = sent_again(sent, &state).unwrap();
-        state.cluster.private_from = Some(FrontendId(2));
-        let after = sent_again(sent, &state).unwrap();
-        assert!(!before.private && after.private && after.links.is_empty());
-        assert_eq!(after.destinations, before.destinations);
-    }
-}
-
-#[test]
 fn an_agent_gets_local_ports_only_for_what_its_variables_name() {
     let mut state = state_with("
 resources: {main: {type: redis}}
@@ -363,10 +366,6 @@ services:
 ");
     place_main(&mut state, 7, Some(29000));
     let sent = &mut Worker::default();
-    let open = sent_again(sent, &state).unwrap();
-    assert!(open.destinations.is_empty() && open.variables["CACHE"] == "n2:29000/x");
-
-    state.cluster.private_from = Some(FrontendId(2));
     let private = sent_again(sent, &state).unwrap();
     let names: Vec<_> = private.destinations.iter().map(|it| it.name()).collect();
     assert_eq!(names, ["resource-main", "api"]);
@@ -456,11 +455,7 @@ services: {web: {allow: [pay, pay/gone]}, stats: {agent: {ports: [8125/udp]}}}
 }
 
 #[test]
-fn a_running_frontend_is_asked_for_its_home_page_when_the_format_level_rises() {
-    let (mut state, sent) = (state(), &mut Worker::default());
-    for (level, is_asked) in [(FormatLevel::V4, false), (FormatLevel::V5, true)] {
-        state.format = level;
-        let assignment = sent_again(sent, &state).unwrap();
-        assert_eq!(assignment.health.home_page.is_some(), is_asked);
-    }
+fn a_running_frontend_is_asked_for_its_home_page() {
+    let assignment = sent_again(&mut Worker::default(), &state()).unwrap();
+    assert!(assignment.health.home_page.is_some());
 }

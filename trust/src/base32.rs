@@ -1,50 +1,19 @@
 //! Base32 (RFC 4648) in lowercase and without trailing `=`, so that it is easy to read aloud and
 //! needs no quoting in a shell.
 
-const LETTERS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
+use data_encoding::BASE32_NOPAD_NOCASE;
 
 pub(crate) fn encode(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len().div_ceil(5) * 8);
-    let (mut buffer, mut bits) = (0_u32, 0);
-    for byte in bytes {
-        buffer = buffer << 8 | u32::from(*byte);
-        bits += 8;
-        while bits >= 5 {
-            bits -= 5;
-            text.push(letter(buffer >> bits));
-        }
-    }
-    if bits > 0 {
-        text.push(letter(buffer << (5 - bits)));
-    }
-    text
-}
-
-fn letter(five_bits: u32) -> char {
-    char::from(LETTERS[(five_bits & 31) as usize])
+    BASE32_NOPAD_NOCASE.encode(bytes).to_ascii_lowercase()
 }
 
 /// Decodes exactly `N` bytes. Returns `None` for text that [`encode`] cannot produce from them.
 pub(crate) fn decode<const N: usize>(text: &str) -> Option<[u8; N]> {
-    if text.len() != (N * 8).div_ceil(5) {
+    let bytes = BASE32_NOPAD_NOCASE.decode(text.as_bytes()).ok()?;
+    if encode(&bytes) != text {
         return None;
     }
-    let mut bytes = [0; N];
-    let mut filled = 0;
-    let (mut buffer, mut bits) = (0_u32, 0);
-    for letter in text.bytes() {
-        let value = LETTERS.iter().position(|known| *known == letter)?;
-        buffer = buffer << 5 | value as u32;
-        bits += 5;
-        if bits >= 8 {
-            bits -= 8;
-            *bytes.get_mut(filled)? = (buffer >> bits & 0xff) as u8;
-            filled += 1;
-        }
-    }
-    // The unused bits of the last letter must be zero, so that the encoding is unique.
-    let rest = buffer & ((1 << bits) - 1);
-    (filled == N && rest == 0).then_some(bytes)
+    bytes.try_into().ok()
 }
 
 #[cfg(test)]
@@ -52,6 +21,13 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    const LETTERS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
+
+    #[test]
+    fn the_example_of_rfc_4648_is_encoded_in_lowercase() {
+        assert_eq!(encode(b"foobar"), "mzxw6ytboi");
+    }
 
     proptest! {
         #[test]

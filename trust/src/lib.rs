@@ -82,11 +82,16 @@ pub fn sha256(bytes: &[u8]) -> [u8; 32] {
     out
 }
 
-/// Returns lowercase digits. Each call of the API needs this, so it does not use `format!`.
+/// Returns lowercase digits.
 #[must_use]
 pub fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|it| [it >> 4, it & 15]);
-    digits
-        .map(|it| char::from(b"0123456789abcdef"[usize::from(it)]))
-        .collect()
+    data_encoding::HEXLOWER.encode(bytes)
+}
+
+/// Decodes pairs of digits in either case.
+#[must_use]
+pub fn from_hex(text: &str) -> Option<Vec<u8>> {
+    data_encoding::HEXLOWER_PERMISSIVE
+        .decode(text.as_bytes())
+        .ok()
 }

@@ -188,15 +188,8 @@ impl Key {
     }
 
     fn parse(text: &str) -> Result<Self, SealError> {
-        let mut secret = [0; 32];
-        if text.len() != 64 || !text.is_ascii() {
-            return Err(SealError::Malformed);
-        }
-        for (at, byte) in secret.iter_mut().enumerate() {
-            let digits = text.get(at * 2..at * 2 + 2).ok_or(SealError::Malformed)?;
-            *byte = u8::from_str_radix(digits, 16).map_err(|_| SealError::Malformed)?;
-        }
-        Ok(Self::new(secret))
+        let secret = crate::from_hex(text).and_then(|bytes| bytes.try_into().ok());
+        secret.map(Self::new).ok_or(SealError::Malformed)
     }
 
     fn open(&self, purpose: &str, sealed: &[u8]) -> Option<Vec<u8>> {

@@ -10,7 +10,7 @@ use fleet_local::{
     },
 };
 use fleet_model::{cluster::node::Role, manifest::check};
-use fleet_trust::{Authority, ClusterKey, NodeKey};
+use fleet_trust::{Authority, ClusterKey, NodeKey, hex};
 
 use super::{
     Agent,
@@ -109,12 +109,10 @@ pub(super) fn create_cluster(
 
 /// 256 random bits.
 fn operator_token() -> String {
-    let bytes: [u8; 32] = rand::random();
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex(&rand::random::<[u8; 32]>())
 }
 
 /// Returns 80 random bits: enough to be unique, and people can tell ids apart by their prefix.
 pub(super) fn new_cluster_id() -> String {
-    let bytes: [u8; 10] = rand::random();
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex(&rand::random::<[u8; 10]>())
 }

@@ -32,7 +32,7 @@ impl Sha256 {
     #[must_use]
     pub fn digest(&self) -> Digest {
         let bytes = self.0.clone().finish();
-        let hex = String::from_iter(bytes.as_ref().iter().map(|it| format!("{it:02x}")));
+        let hex = data_encoding::HEXLOWER.encode(bytes.as_ref());
         Digest::parse(&hex).expect("SHA-256 has 64 hex digits")
     }
 }

@@ -59,8 +59,7 @@ impl RecoveryKey {
     fn hash(&self, text: &str, bytes: usize) -> String {
         let key = hmac::Key::new(hmac::HMAC_SHA256, self.reveal().as_bytes());
         let tag = hmac::sign(&key, text.as_bytes());
-        let bytes = tag.as_ref().iter().take(bytes);
-        bytes.map(|byte| format!("{byte:02x}")).collect()
+        fleet_trust::hex(&tag.as_ref()[..bytes])
     }
 }
 

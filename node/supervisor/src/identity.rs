@@ -3,6 +3,7 @@
 
 use std::{fs, io, os::fd::OwnedFd};
 
+use procfs_core::{FromRead as _, process::Stat};
 use rustix::process::{Pid, PidfdFlags, Signal};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,7 +19,7 @@ impl Identity {
     pub(super) fn read(pid: u32, boot_id: &str) -> io::Result<Self> {
         Ok(Self {
             pid,
-            start_ticks: stat(pid)?.start_ticks,
+            start_ticks: stat(pid)?.starttime,
             boot_id: boot_id.to_owned(),
         })
     }
@@ -31,7 +32,7 @@ impl Identity {
         }
         let pidfd = pidfd_open(self.pid).ok()?;
         let stat = stat(self.pid).ok()?;
-        (stat.start_ticks == self.start_ticks && !stat.is_dead()).then_some(pidfd)
+        (stat.starttime == self.start_ticks && !is_dead(&stat)).then_some(pidfd)
     }
 }
 
@@ -56,48 +57,14 @@ pub fn boot_id() -> io::Result<String> {
         .to_owned())
 }
 
-/// Selected fields of `/proc/<pid>/stat`.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Stat {
-    pub(super) state: u8,
-    pub(super) parent: u32,
-    /// User and system time of the process itself, in clock ticks.
-    pub(super) cpu_ticks: u64,
-    pub(super) start_ticks: u64,
-    pub(super) resident_pages: u64,
-}
-
-impl Stat {
-    /// Returns whether the process has exited: it is a zombie or is being reaped.
-    pub(super) fn is_dead(&self) -> bool {
-        matches!(self.state, b'Z' | b'X')
-    }
+/// Returns whether the process has exited: it is a zombie or is being reaped.
+pub(super) fn is_dead(stat: &Stat) -> bool {
+    matches!(stat.state, 'Z' | 'X')
 }
 
 pub(super) fn stat(pid: u32) -> io::Result<Stat> {
-    let text = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    parse_stat(&text).ok_or_else(|| io::Error::other(format!("/proc/{pid}/stat is malformed")))
-}
-
-/// The process name is in parentheses and may contain spaces and parentheses, so the last `)` ends
-/// it.
-fn parse_stat(text: &str) -> Option<Stat> {
-    let mut fields = text.get(text.rfind(')')? + 1..)?.split_ascii_whitespace();
-    let mut skip = |n: usize| fields.nth(n);
-    let state = *skip(0)?.as_bytes().first()?; // field 3
-    let parent = skip(0)?.parse().ok()?; // 4
-    let user: u64 = skip(9)?.parse().ok()?; // 14
-    let system: u64 = skip(0)?.parse().ok()?; // 15
-    let start_ticks = skip(6)?.parse().ok()?; // 22
-    let resident: i64 = skip(1)?.parse().ok()?; // 24
-    let resident_pages = u64::try_from(resident).unwrap_or(0);
-    Some(Stat {
-        state,
-        parent,
-        cpu_ticks: user + system,
-        start_ticks,
-        resident_pages,
-    })
+    let text = fs::read(format!("/proc/{pid}/stat"))?;
+    Stat::from_read(&text[..]).map_err(io::Error::other)
 }
 
 #[cfg(test)]
@@ -107,17 +74,20 @@ mod tests {
 
     #[test]
     fn a_name_full_of_parentheses_does_not_shift_the_fields() {
-        let text = "7 (a) R 1) S 42 7 7 0 -1 4194560 1 0 0 0 11 22 0 0 20 0 1 0 9876 1000 33 18446744073709551615";
-        let stat = parse_stat(text).unwrap();
-        let want = Stat {
-            state: b'S',
-            parent: 42,
-            cpu_ticks: 33,
-            start_ticks: 9876,
-            resident_pages: 33,
-        };
-        assert_eq!(stat, want);
-        assert_eq!(parse_stat("7 (a) S 1"), None);
+        // The name of a thread is also in its `stat`, and need not be UTF-8.
+        let named = std::thread::spawn(|| {
+            let before = stat(rustix::thread::gettid().as_raw_pid().cast_unsigned()).unwrap();
+            rustix::thread::set_name(c"a) Z 1) \xff").unwrap();
+            (before.starttime, stat(before.pid.cast_unsigned()).unwrap())
+        });
+        let (start_ticks, stat) = named.join().unwrap();
+        assert_eq!(stat.comm, "a) Z 1) \u{fffd}");
+        assert!(!is_dead(&stat));
+        assert_eq!(
+            stat.ppid.cast_unsigned(),
+            std::os::unix::process::parent_id()
+        );
+        assert_eq!(stat.starttime, start_ticks);
     }
 
     #[test]

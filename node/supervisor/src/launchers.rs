@@ -111,8 +111,10 @@ impl PausedLaunchers {
 
 impl Member {
     fn find(pid: u32) -> Option<Self> {
-        let stat = identity::stat(pid).ok().filter(|stat| !stat.is_dead())?;
-        let start_ticks = stat.start_ticks;
+        let stat = identity::stat(pid)
+            .ok()
+            .filter(|stat| !identity::is_dead(stat))?;
+        let start_ticks = stat.starttime;
         Some(Self { pid, start_ticks })
     }
 

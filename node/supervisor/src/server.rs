@@ -17,6 +17,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use data_encoding::HEXLOWER;
 use rustix::{
     fs::FlockOperation,
     process::{Pid, set_child_subreaper},
@@ -254,9 +255,5 @@ fn node_name(data_dir: &Path) -> String {
         hash.update(directory.dev().to_le_bytes());
         hash.update(directory.ino().to_le_bytes());
     }
-    let hash = hash.finalize();
-    format!(
-        "fleet-{:02x}{:02x}{:02x}{:02x}",
-        hash[0], hash[1], hash[2], hash[3]
-    )
+    format!("fleet-{}", HEXLOWER.encode(&hash.finalize()[..4]))
 }

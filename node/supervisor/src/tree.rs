@@ -22,7 +22,7 @@ pub(super) fn mark(node: &str, id: &ProcessId) -> String {
 pub(super) fn pids(mark: &str, main: Option<u32>) -> Vec<u32> {
     all_pids()
         .filter(|pid| Some(*pid) == main || marks(*pid).iter().any(|found| found == mark))
-        .filter(|pid| identity::stat(*pid).is_ok_and(|stat| !stat.is_dead()))
+        .filter(|pid| identity::stat(*pid).is_ok_and(|stat| !identity::is_dead(&stat)))
         .collect()
 }
 
@@ -37,7 +37,9 @@ pub(super) fn children(pid: u32) -> Vec<u32> {
         Some(all) => all.split(' ').filter_map(|pid| pid.parse().ok()).collect(),
         // The kernel lacks CONFIG_PROC_CHILDREN.
         None => all_pids()
-            .filter(|child| identity::stat(*child).is_ok_and(|stat| stat.parent == pid))
+            .filter(|child| {
+                identity::stat(*child).is_ok_and(|stat| stat.ppid.cast_unsigned() == pid)
+            })
             .collect(),
     }
 }
@@ -75,14 +77,14 @@ pub(super) fn set_stopped(mark: &str, main: Option<u32>, stopped: bool) -> bool 
         .into_iter()
         .map(|pid| (pid, identity::stat(pid).ok()));
     let pending: BTreeMap<_, _> = all
-        .filter(|(_, stat)| !stopped || stat.as_ref().is_none_or(|it| it.state != b'T'))
+        .filter(|(_, stat)| !stopped || stat.as_ref().is_none_or(|it| it.state != 'T'))
         .collect();
     for (pid, stat) in &pending {
         // Parents stop first, because one that has called vfork(2) cannot stop while its child does not run.
         if !stopped
             || stat
                 .as_ref()
-                .is_none_or(|it| !pending.contains_key(&it.parent))
+                .is_none_or(|it| !pending.contains_key(&it.ppid.cast_unsigned()))
         {
             identity::send_signal(*pid, if stopped { Signal::STOP } else { Signal::CONT });
         }
@@ -115,10 +117,10 @@ pub(super) fn sample_usage(trees: &[(String, Option<u32>)]) -> Vec<UsageSample> 
             continue;
         };
         if let Ok(stat) = identity::stat(pid)
-            && !stat.is_dead()
+            && !identity::is_dead(&stat)
         {
-            sample.cpu_usec += stat.cpu_ticks * 1_000_000 / sys::ticks_per_second();
-            sample.memory_bytes += stat.resident_pages * sys::page_size();
+            sample.cpu_usec += (stat.utime + stat.stime) * 1_000_000 / sys::ticks_per_second();
+            sample.memory_bytes += stat.rss * sys::page_size();
             sample.pids += 1;
         }
     }

@@ -4,32 +4,16 @@
 //! `/proc/net/tcp` takes milliseconds because it walks the connection table of the whole machine.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 
 use fleet_model::port::Protocol;
+use netlink_packet_core::{Emitable as _, NLM_F_ACK, NLM_F_DUMP, Parseable as _};
+use netlink_packet_sock_diag::{
+    AF_INET, AF_INET6, IPPROTO_TCP, IPPROTO_UDP, SOCK_DESTROY, SOCK_DIAG_BY_FAMILY, TCP_FIN_WAIT2,
+    inet::{ExtensionFlags, InetRequest, InetResponse, SocketId, StateFlags, nlas::Nla},
+};
 
-use super::netlink::{Socket, attribute, field};
-
-const SOCK_DIAG_BY_FAMILY: u16 = 20;
-const SOCK_DESTROY: u16 = 21;
-const TCPF_ESTABLISHED: u32 = 1 << 1;
-const TCP_FIN_WAIT2: u8 = 5;
-const TCPF_TIME_WAIT: u32 = 1 << 6;
-/// The mask for the state `TCP_CLOSE`, which an unconnected UDP socket also has.
-const TCPF_CLOSE: u32 = 1 << 7;
-const TCPF_LISTEN: u32 = 1 << 10;
-const INET_DIAG_SKV6ONLY: u16 = 11;
-/// Size of `struct inet_diag_msg`, and the offsets of some of its fields.
-const REPLY_SIZE: usize = 72;
-const STATE: usize = 1;
-const ID: usize = 4;
-const LOCAL_PORT: usize = 4;
-const LOCAL_ADDRESS: usize = 8;
-const PEER_ADDRESS: usize = 24;
-const RECEIVE_QUEUE: usize = 56;
-const INODE: usize = 68;
-/// Size of `struct inet_diag_sockid`.
-const ID_SIZE: usize = 48;
+use super::netlink::Socket;
 
 pub struct Listeners(Socket);
 
@@ -43,27 +27,22 @@ impl Listeners {
     /// listed as `0.0.0.0`, and an IPv4-mapped address as IPv4.
     pub fn list(&self, protocol: Protocol) -> io::Result<Vec<SocketAddr>> {
         match protocol {
-            Protocol::Tcp => self.in_state(libc::IPPROTO_TCP, TCPF_LISTEN),
-            Protocol::Udp => self.in_state(libc::IPPROTO_UDP, TCPF_CLOSE),
+            Protocol::Tcp => self.in_state(IPPROTO_TCP, StateFlags::LISTEN),
+            // An unconnected UDP socket has the state `CLOSE`.
+            Protocol::Udp => self.in_state(IPPROTO_UDP, StateFlags::CLOSE),
         }
     }
 
     /// Returns each listening TCP socket, and the number of connections that it has not accepted yet.
     pub(crate) fn queues(&self) -> io::Result<Vec<(SocketAddr, u32)>> {
-        let all = self.dump(libc::IPPROTO_TCP, TCPF_LISTEN)?;
-        all.iter()
-            .map(|it| {
-                Ok((
-                    local_address(it)?,
-                    u32::from_ne_bytes(field(it, RECEIVE_QUEUE)?),
-                ))
-            })
-            .collect()
+        let all = self.dump(IPPROTO_TCP, StateFlags::LISTEN)?;
+        let queue = |socket| (local_address(socket), socket.header.recv_queue);
+        Ok(all.iter().map(queue).collect())
     }
 
     /// Returns the local addresses of the open TCP connections, including those not accepted yet.
     pub(crate) fn connections(&self) -> io::Result<Vec<SocketAddr>> {
-        self.in_state(libc::IPPROTO_TCP, TCPF_ESTABLISHED)
+        self.in_state(IPPROTO_TCP, StateFlags::ESTABLISHED)
     }
 
     /// Whether a TCP connection with `peer` can still carry data.
@@ -73,76 +52,71 @@ impl Listeners {
 
     /// Whether the kernel has `CONFIG_INET_DIAG_DESTROY`.
     pub(crate) fn can_reset(&self) -> bool {
-        self.destroy(libc::AF_INET as u8, [0; ID_SIZE]).is_ok()
+        self.destroy(AF_INET, SocketId::new_v4()).is_ok()
     }
 
     /// Aborts the TCP connections with `peer`, and sends it a reset for each.
     pub(crate) fn reset(&self, peer: Ipv4Addr) -> io::Result<()> {
-        let all = self.with_peer(peer)?;
-        let results = Vec::from_iter(all.iter().map(|it| self.destroy(it[0], field(it, ID)?)));
-        results.into_iter().collect()
+        let mut result = Ok(());
+        for InetResponse { header, .. } in self.with_peer(peer)? {
+            result = result.and(self.destroy(header.family, header.socket_id));
+        }
+        result
     }
 
-    fn destroy(&self, family: u8, id: [u8; ID_SIZE]) -> io::Result<()> {
-        let request = request(family, libc::IPPROTO_TCP, 0, id);
-        match self.0.query(SOCK_DESTROY, libc::NLM_F_ACK, &request) {
+    fn destroy(&self, family: u8, id: SocketId) -> io::Result<()> {
+        let request = request(family, IPPROTO_TCP, StateFlags::empty(), id);
+        match self.0.query(SOCK_DESTROY, NLM_F_ACK, &request) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         }
     }
 
-    fn with_peer(&self, peer: Ipv4Addr) -> io::Result<Vec<Vec<u8>>> {
-        let mut all = self.dump(libc::IPPROTO_TCP, !(TCPF_LISTEN | TCPF_TIME_WAIT))?;
-        all.retain(|it| {
+    fn with_peer(&self, peer: Ipv4Addr) -> io::Result<Vec<InetResponse>> {
+        let mut all = self.dump(IPPROTO_TCP, !(StateFlags::LISTEN | StateFlags::TIME_WAIT))?;
+        all.retain(|InetResponse { header, .. }| {
             // Its program has closed it, and all its data has arrived.
-            let is_over =
-                field(it, INODE).is_ok_and(|it| it == [0; 4]) && it[STATE] == TCP_FIN_WAIT2;
-            !is_over && address(it, PEER_ADDRESS).is_ok_and(|it| it == peer)
+            let is_over = header.inode == 0 && header.state == TCP_FIN_WAIT2;
+            !is_over && header.socket_id.destination_address.to_canonical() == peer
         });
         Ok(all)
     }
 
-    fn in_state(&self, protocol: i32, state: u32) -> io::Result<Vec<SocketAddr>> {
-        self.dump(protocol, state)?
-            .iter()
-            .map(|it| local_address(it))
-            .collect()
+    fn in_state(&self, protocol: u8, state: StateFlags) -> io::Result<Vec<SocketAddr>> {
+        let all = self.dump(protocol, state)?;
+        Ok(all.iter().map(local_address).collect())
     }
 
-    fn dump(&self, protocol: i32, states: u32) -> io::Result<Vec<Vec<u8>>> {
+    fn dump(&self, protocol: u8, states: StateFlags) -> io::Result<Vec<InetResponse>> {
         let mut all = Vec::new();
-        for family in [libc::AF_INET, libc::AF_INET6] {
-            let request = request(family as u8, protocol, states, [0; ID_SIZE]);
-            all.extend(
-                self.0
-                    .query(SOCK_DIAG_BY_FAMILY, libc::NLM_F_DUMP, &request)?,
-            );
+        for family in [AF_INET, AF_INET6] {
+            let request = request(family, protocol, states.clone(), SocketId::new_v6());
+            for reply in self.0.query(SOCK_DIAG_BY_FAMILY, NLM_F_DUMP, &request)? {
+                all.push(InetResponse::parse(&reply[..]).map_err(io::Error::other)?);
+            }
         }
         Ok(all)
     }
 }
 
-/// Returns a `struct inet_diag_req_v2`.
-fn request(family: u8, protocol: i32, states: u32, id: [u8; ID_SIZE]) -> Vec<u8> {
-    [
-        &[family, protocol as u8, 0, 0],
-        &states.to_ne_bytes(),
-        &id[..],
-    ]
-    .concat()
+fn request(family: u8, protocol: u8, states: StateFlags, socket_id: SocketId) -> Vec<u8> {
+    let request = InetRequest {
+        family,
+        protocol,
+        extensions: ExtensionFlags::empty(),
+        states,
+        socket_id,
+    };
+    let mut bytes = vec![0; request.buffer_len()];
+    request.emit(&mut bytes);
+    bytes
 }
 
-fn address(reply: &[u8], offset: usize) -> io::Result<IpAddr> {
-    Ok(match field(reply, 0)?.map(i32::from) {
-        [libc::AF_INET] => IpAddr::from(field::<4>(reply, offset)?),
-        _ => IpAddr::from(field::<16>(reply, offset)?).to_canonical(),
-    })
-}
-
-fn local_address(reply: &[u8]) -> io::Result<SocketAddr> {
-    let mut address = address(reply, LOCAL_ADDRESS)?;
-    if address.is_unspecified() && attribute(reply, REPLY_SIZE, INET_DIAG_SKV6ONLY) == Some(&[0]) {
+fn local_address(socket: &InetResponse) -> SocketAddr {
+    let id = &socket.header.socket_id;
+    let mut address = id.source_address.to_canonical();
+    if address.is_unspecified() && socket.nlas.contains(&Nla::SkV6Only(false)) {
         address = Ipv4Addr::UNSPECIFIED.into();
     }
-    Ok((address, u16::from_be_bytes(field(reply, LOCAL_PORT)?)).into())
+    (address, id.source_port).into()
 }

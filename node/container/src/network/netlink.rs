@@ -4,6 +4,9 @@
 use std::io;
 use std::os::fd::OwnedFd;
 
+use netlink_packet_core::{
+    NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, NetlinkBuffer, parse_i32,
+};
 use rustix::io::retry_on_intr;
 use rustix::net::{self, AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType};
 
@@ -20,17 +23,12 @@ impl Socket {
     }
 
     /// Sends a request and returns the payload of each reply.
-    pub(crate) fn query(&self, kind: u16, flags: i32, payload: &[u8]) -> io::Result<Vec<Vec<u8>>> {
-        let length = ((HEADER + payload.len()) as u32).to_ne_bytes();
-        let all_flags = ((libc::NLM_F_REQUEST | flags) as u16).to_ne_bytes();
-        let request = [
-            &length[..],
-            &kind.to_ne_bytes(),
-            &all_flags,
-            &[0; 8],
-            payload,
-        ];
-        net::send(&self.0, &request.concat(), SendFlags::empty())?;
+    pub(crate) fn query(&self, kind: u16, flags: u16, payload: &[u8]) -> io::Result<Vec<Vec<u8>>> {
+        let mut request = NetlinkBuffer::new([&[0; HEADER], payload].concat());
+        request.set_length((HEADER + payload.len()) as u32);
+        request.set_message_type(kind);
+        request.set_flags(NLM_F_REQUEST | flags);
+        net::send(&self.0, &request.into_inner(), SendFlags::empty())?;
 
         let mut replies = Vec::new();
         let mut buffer = [0; 8192];
@@ -38,39 +36,21 @@ impl Socket {
             let (size, _) = retry_on_intr(|| net::recv(&self.0, &mut buffer, RecvFlags::empty()))?;
             let mut rest = &buffer[..size];
             while !rest.is_empty() {
-                let length = u32::from_ne_bytes(field(rest, 0)?) as usize;
-                let kind = i32::from(u16::from_ne_bytes(field(rest, 4)?));
-                let payload = rest.get(HEADER..length).ok_or(io::ErrorKind::InvalidData)?;
-                if matches!(kind, libc::NLMSG_DONE | libc::NLMSG_ERROR) {
-                    return match i32::from_ne_bytes(field(payload, 0)?) {
+                let reply = NetlinkBuffer::new_checked(rest).map_err(io::Error::other)?;
+                if matches!(reply.message_type(), NLMSG_DONE | NLMSG_ERROR) {
+                    let code = reply.payload().get(..4).unwrap_or_default();
+                    return match parse_i32(code).map_err(io::Error::other)? {
                         0.. => Ok(replies),
                         errno => Err(io::Error::from_raw_os_error(-errno)),
                     };
                 }
-                replies.push(payload.to_vec());
-                rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
+                replies.push(reply.payload().to_vec());
+                let length = reply.length().next_multiple_of(4) as usize;
+                rest = rest.get(length..).unwrap_or_default();
             }
-            if flags & libc::NLM_F_DUMP == 0 {
+            if flags & NLM_F_DUMP == 0 {
                 return Ok(replies);
             }
         }
-    }
-}
-
-/// The `N` bytes at `offset`.
-pub(crate) fn field<const N: usize>(bytes: &[u8], offset: usize) -> io::Result<[u8; N]> {
-    let field = bytes.get(offset..).and_then(<[u8]>::first_chunk);
-    Ok(*field.ok_or(io::ErrorKind::InvalidData)?)
-}
-
-/// The value of the attribute `kind` in a payload whose attributes start at `offset`.
-pub(crate) fn attribute(payload: &[u8], mut offset: usize, kind: u16) -> Option<&[u8]> {
-    loop {
-        let length = usize::from(u16::from_ne_bytes(field(payload, offset).ok()?));
-        let value = payload.get(offset + 4..offset + length)?;
-        if u16::from_ne_bytes(field(payload, offset + 2).ok()?) == kind {
-            return Some(value);
-        }
-        offset += length.next_multiple_of(4);
     }
 }

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use netlink_packet_core::{NlasIterator, parse_u32_be};
+
 use super::program::NFT;
 use super::{Error, netlink};
 
@@ -96,6 +98,9 @@ pub(super) fn generation() -> io::Result<u32> {
     const NFTA_GEN_ID: u16 = 1;
     let socket = netlink::Socket::open(rustix::net::netlink::NETFILTER)?;
     let reply = socket.query(GET_GENERATION as u16, 0, &NFGENMSG)?.concat();
-    let id = netlink::attribute(&reply, NFGENMSG.len(), NFTA_GEN_ID);
-    netlink::field(id.unwrap_or_default(), 0).map(u32::from_be_bytes)
+    let attributes = NlasIterator::new(reply.get(NFGENMSG.len()..).unwrap_or_default());
+    let id = attributes
+        .flatten()
+        .find(|attribute| attribute.kind() == NFTA_GEN_ID);
+    parse_u32_be(id.ok_or(io::ErrorKind::InvalidData)?.value()).map_err(io::Error::other)
 }

@@ -141,27 +141,17 @@ fn authenticate(request: &WebhookRequest, secret: &str) -> Option<serde_json::Re
     };
     let header = |name: &str| request.headers.get(name).map(String::as_str);
     let github = header("x-hub-signature-256").and_then(|value| value.strip_prefix("sha256="));
-    let form = request.body.strip_prefix(b"payload=").map(form_decode);
+    let form = form_urlencoded::parse(&request.body).next();
+    let form = form.filter(|(name, _)| name == "payload");
+    let form = form.as_ref().map(|(_, json)| json.as_bytes());
     let valid = match github.or(header("x-gitea-signature")) {
         Some(signature) => {
             let is_signature_of =
                 |bytes: &[u8]| equal(signature, &hex(hmac::sign(&key, bytes).as_ref()));
             // For a form, GitHub signs the body and Gitea the JSON in it.
-            is_signature_of(&request.body) || form.as_deref().is_some_and(is_signature_of)
+            is_signature_of(&request.body) || form.is_some_and(is_signature_of)
         }
         None => equal(header("x-gitlab-token")?, secret),
     };
-    valid.then(|| serde_json::from_slice(form.as_deref().unwrap_or(&request.body)))
-}
-
-fn form_decode(value: &[u8]) -> Vec<u8> {
-    let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
-    let mut bytes = value.iter().copied();
-    std::iter::from_fn(|| match bytes.next()? {
-        b'&' => None,
-        b'+' => Some(b' '),
-        b'%' => Some(digit(bytes.next()?)? * 16 + digit(bytes.next()?)?),
-        byte => Some(byte),
-    })
-    .collect()
+    valid.then(|| serde_json::from_slice(form.unwrap_or(&request.body)))
 }

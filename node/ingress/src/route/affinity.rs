@@ -5,7 +5,6 @@
 //! service, or refers to a removed upstream. The cookie does not reveal the number of upstreams.
 
 use std::collections::HashMap;
-use std::fmt::Write as _;
 
 use http::HeaderValue;
 use ring::hmac;
@@ -52,11 +51,7 @@ impl AffinityCookies {
 
 fn value(key: &hmac::Key, id: UpstreamId) -> String {
     let digest = hmac::sign(key, &id.to_be_bytes());
-    let mut text = String::with_capacity(2 * DIGEST_BYTES);
-    for byte in &digest.as_ref()[..DIGEST_BYTES] {
-        let _ = write!(text, "{byte:02x}");
-    }
-    text
+    fleet_trust::hex(&digest.as_ref()[..DIGEST_BYTES])
 }
 
 #[cfg(test)]

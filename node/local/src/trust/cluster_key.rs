@@ -7,7 +7,7 @@ use std::path::Path;
 
 use fleet_trust::ClusterKey;
 
-use super::files::{FilesError, from_hex, read, write};
+use super::files::{FilesError, read, write};
 use crate::config::Paths;
 
 const PURPOSE: &str = "cluster key file";
@@ -40,7 +40,7 @@ pub fn read_cluster_key(paths: &Paths) -> Result<ClusterKey, FilesError> {
     let Some(digits) = text.trim().strip_prefix(ENCRYPTED) else {
         return parse(&text, &path);
     };
-    match credential()?.and_then(|key| key.open(PURPOSE, &from_hex(digits)?).ok()) {
+    match credential()?.and_then(|key| key.open(PURPOSE, &fleet_trust::from_hex(digits)?).ok()) {
         Some(plain) => parse(&String::from_utf8_lossy(&plain), &path),
         None => Err(FilesError::Credential { path }),
     }

@@ -128,7 +128,7 @@ impl InitialAuthority {
         let file: Self = toml::from_str(&text).map_err(|_| format_error())?;
         let certificates = certificates_from_pem(&file.certificate).map_err(|_| format_error())?;
         let certificate = certificates.into_iter().next().ok_or_else(format_error)?;
-        let sealed_key = from_hex(&file.sealed_key).ok_or_else(format_error)?;
+        let sealed_key = fleet_trust::from_hex(&file.sealed_key).ok_or_else(format_error)?;
         Ok(Some((certificate, sealed_key)))
     }
 }
@@ -198,11 +198,6 @@ pub(super) fn file_versions(paths: &Paths) -> FileVersions {
         Some((file.ino(), file.mtime(), file.mtime_nsec()))
     };
     [version(paths.certificate()), version(paths.authorities())]
-}
-
-pub(super) fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let byte = |pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-    text.as_bytes().chunks(2).map(byte).collect()
 }
 
 fn write_toml(path: &Path, file: &impl Serialize, paths: &Paths) -> Result<(), FilesError> {

@@ -6,6 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use procfs_core::process::MountInfo;
+
 use super::{Cgroup, Kind, members, memory, thrashing::Headroom, write};
 
 pub(in super::super) struct Hierarchy {
@@ -186,21 +188,15 @@ struct Mounts {
 }
 
 impl Mounts {
-    /// Parses `/proc/self/mountinfo`: `id parent dev root POINT options … - TYPE source OPTIONS`.
+    /// Parses `/proc/self/mountinfo`.
     fn parse(mountinfo: &str) -> Self {
         let mut mounts = Self::default();
-        for line in mountinfo.lines() {
-            let Some((before, after)) = line.split_once(" - ") else {
-                continue;
-            };
-            let Some(point) = before.split(' ').nth(4).map(PathBuf::from) else {
-                continue;
-            };
-            let mut after = after.split(' ');
-            match (after.next(), after.nth(1)) {
-                (Some("cgroup2"), _) if mounts.unified.is_none() => mounts.unified = Some(point),
-                (Some("cgroup"), Some(options)) => {
-                    let has = |kind: &Kind| options.split(',').any(|option| option == kind.name());
+        for mount in mountinfo.lines().flat_map(MountInfo::from_line) {
+            let point = mount.mount_point;
+            match mount.fs_type.as_str() {
+                "cgroup2" if mounts.unified.is_none() => mounts.unified = Some(point),
+                "cgroup" => {
+                    let has = |kind: &Kind| mount.super_options.contains_key(kind.name());
                     let new = Kind::V1.into_iter().filter(has);
                     mounts.v1.extend(new.map(|kind| (kind, point.clone())));
                 }

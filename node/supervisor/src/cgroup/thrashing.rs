@@ -97,7 +97,7 @@ impl Cgroup {
         let score = |pid: u32| {
             let adjustment = fs::read_to_string(format!("/proc/{pid}/oom_score_adj")).ok()?;
             let adjustment: i64 = adjustment.trim().parse().ok()?;
-            let bytes = identity::stat(pid).ok()?.resident_pages * sys::page_size();
+            let bytes = identity::stat(pid).ok()?.rss * sys::page_size();
             Some((adjustment + i64::try_from(bytes * 1000 / limit).ok()?, pid))
         };
         self.pids().into_iter().filter_map(score).max()

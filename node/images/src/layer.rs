@@ -17,7 +17,7 @@ use std::io::{self, Read, Write};
 use fleet_storage::Digest;
 
 #[cfg(feature = "node")]
-pub use self::unpack::unpack;
+pub use self::{directory::Root, extract::write, unpack::unpack};
 use crate::stream::{VerifyingReader, for_each_chunk};
 pub use crate::{Error, stream::MAX_LAYER_BYTES};
 

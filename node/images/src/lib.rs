@@ -15,6 +15,7 @@ mod stream;
     expect(dead_code, reason = "only a node unpacks entries")
 )]
 mod tar_entry;
+pub mod tar_header;
 #[cfg(feature = "node")]
 pub mod tree;
 #[cfg(feature = "node")]
@@ -25,4 +26,5 @@ pub use self::{
     error::Error,
     reference::{ReferenceError, check_reference},
     sha256::Sha256,
+    tar_entry::Entry,
 };

@@ -1,7 +1,4 @@
-//! Reads the headers of one tar entry, with its GNU and PAX extensions.
-//!
-//! `tar::Archive` does not suit image layers. It buffers extension headers of any size, splits PAX
-//! records at newlines, which binary attributes contain, and requires padding after the last file.
+//! Reads one entry of a layer, a volume or a saved image, with its GNU and PAX extensions.
 
 use std::{
     ffi::OsStr,
@@ -12,44 +9,67 @@ use std::{
 };
 
 use rustix::fs::Timespec;
-use tar::{EntryType, Header};
+use tar::EntryType;
 
-use crate::{Error, error::invalid, stream::read_up_to};
+use crate::{
+    Error,
+    error::invalid,
+    stream::read_up_to,
+    tar_header::{self, Header, next_record, number, padding, split_once},
+};
 
-const BLOCK: usize = 512;
-const MAX_EXTENSION: u64 = 1 << 20;
 const MAX_PATH: usize = 4095;
 
-pub(crate) struct Entry {
+pub struct Entry {
     pub(crate) kind: EntryType,
     pub(crate) path: PathBuf,
     /// The target of a symbolic or hard link.
-    pub(crate) link: PathBuf,
-    /// Bytes of content that follow the header, without [`padding`].
-    pub(crate) size: u64,
+    pub link: PathBuf,
+    /// Bytes of content that follow the header, without the padding.
+    pub size: u64,
     pub(crate) mode: u32,
     pub(crate) uid: u64,
     pub(crate) gid: u64,
-    pub(crate) mtime: Timespec,
+    pub mtime: Timespec,
     /// Major and minor number.
     pub(crate) device: (u32, u32),
     pub(crate) xattrs: Vec<(String, Vec<u8>)>,
 }
 
 impl Entry {
+    /// Returns an empty entry that belongs to the user of this process and has the current time.
+    #[must_use]
+    pub fn new(kind: EntryType, path: PathBuf, mode: u32) -> Self {
+        Self {
+            kind,
+            path,
+            link: PathBuf::new(),
+            size: 0,
+            mode,
+            uid: rustix::process::geteuid().as_raw().into(),
+            gid: rustix::process::getegid().as_raw().into(),
+            mtime: Timespec {
+                tv_sec: 0,
+                tv_nsec: rustix::fs::UTIME_NOW,
+            },
+            device: (0, 0),
+            xattrs: Vec::new(),
+        }
+    }
+
     /// Reads up to the content of the next entry. Returns `None` at the end of the tar.
     pub(crate) fn read(tar: &mut impl Read) -> io::Result<Option<Self>> {
         let (mut path, mut link, mut pax) = (None, None, Vec::new());
         let header = loop {
-            let Some(header) = read_header(tar)? else {
+            let Some(Header { fields, extension }) = Header::read(tar)? else {
                 return Ok(None);
             };
-            match header.entry_type() {
-                EntryType::GNULongName => path = Some(read_extension(tar, &header)?),
-                EntryType::GNULongLink => link = Some(read_extension(tar, &header)?),
-                EntryType::XHeader => pax = read_extension(tar, &header)?,
-                EntryType::XGlobalHeader => drop(read_extension(tar, &header)?),
-                _ => break header,
+            match fields.entry_type() {
+                EntryType::GNULongName => path = extension,
+                EntryType::GNULongLink => link = extension,
+                EntryType::XHeader => pax = extension.unwrap_or_default(),
+                EntryType::XGlobalHeader => {}
+                _ => break fields,
             }
         };
         let fields = header.as_old();
@@ -128,11 +148,6 @@ pub(crate) fn for_each_entry<R: Read>(
     Ok(entries)
 }
 
-/// The bytes between content of this size and the next header.
-pub(crate) fn padding(size: u64) -> usize {
-    (size.wrapping_neg() % BLOCK as u64) as usize
-}
-
 /// Makes a path relative to the root of the tar and removes `.` and `..` lexically.
 pub(crate) fn normalize(path: &Path) -> io::Result<PathBuf> {
     let mut normal = PathBuf::new();
@@ -147,46 +162,7 @@ pub(crate) fn normalize(path: &Path) -> io::Result<PathBuf> {
 }
 
 pub(crate) fn truncated() -> io::Error {
-    invalid("the tar is truncated")
-}
-
-fn read_header(tar: &mut impl Read) -> io::Result<Option<Header>> {
-    let block = read_up_to(tar, BLOCK)?;
-    // Some tools omit the end blocks, so no bytes at all also end the tar.
-    if block.iter().all(|byte| *byte == 0) {
-        return Ok(None);
-    }
-    if block.len() == BLOCK {
-        let mut header = Header::from_byte_slice(&block).clone();
-        let stored = header.cksum().ok();
-        header.set_cksum();
-        if stored == header.cksum().ok() {
-            return Ok(Some(header));
-        }
-    }
-    Err(invalid("it is not a tar, or it is corrupt or truncated"))
-}
-
-fn read_extension(tar: &mut impl Read, header: &Header) -> io::Result<Vec<u8>> {
-    let size = number(&header.as_old().size, header.entry_size())?;
-    if size > MAX_EXTENSION {
-        let limit = MAX_EXTENSION >> 20;
-        return Err(invalid(format!("a tar header is larger than {limit} MiB")));
-    }
-    let mut data = read_up_to(tar, size as usize + padding(size))?;
-    if data.len() < size as usize {
-        return Err(truncated());
-    }
-    data.truncate(size as usize);
-    Ok(data)
-}
-
-/// A blank numeric field means zero.
-fn number<T: Default>(field: &[u8], parsed: io::Result<T>) -> io::Result<T> {
-    if field.iter().all(|byte| matches!(byte, 0 | b' ')) {
-        return Ok(T::default());
-    }
-    parsed.map_err(|_| invalid("a tar header contains an invalid number"))
+    tar_header::Error::Truncated.into()
 }
 
 fn parse_path(bytes: &[u8]) -> io::Result<PathBuf> {
@@ -195,13 +171,6 @@ fn parse_path(bytes: &[u8]) -> io::Result<PathBuf> {
         return Err(invalid(format!("a path is longer than {MAX_PATH} bytes")));
     }
     Ok(OsStr::from_bytes(bytes).into())
-}
-
-/// Takes one `LENGTH KEY=VALUE\n` from the front. The length covers the whole record.
-fn next_record<'a>(records: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
-    let (length, _) = split_once(records, b' ')?;
-    let record = records.split_off(..decimal::<usize>(length)?)?;
-    split_once(record.get(length.len() + 1..)?.strip_suffix(b"\n")?, b'=')
 }
 
 fn parse_time(value: &[u8]) -> Option<Timespec> {
@@ -215,9 +184,4 @@ fn parse_time(value: &[u8]) -> Option<Timespec> {
 
 fn decimal<T: FromStr>(digits: &[u8]) -> Option<T> {
     str::from_utf8(digits).ok()?.parse().ok()
-}
-
-fn split_once(bytes: &[u8], separator: u8) -> Option<(&[u8], &[u8])> {
-    let at = bytes.iter().position(|byte| *byte == separator)?;
-    Some((&bytes[..at], &bytes[at + 1..]))
 }

@@ -1,15 +1,14 @@
-//! Parses the 512-byte header of a tar entry (POSIX.1-2017 ustar, and GNU variants).
+//! Checks the header of a tar entry (POSIX.1-2017 ustar, and GNU variants).
 //!
-//! The `tar` crate is not used here, because it accepts input that must be refused: a number with
-//! trailing garbage, or a name with bytes after its terminator.
+//! The `tar` crate accepts fields that must be refused: a number with trailing garbage, or a name
+//! with bytes after its terminator.
 
-/// The block size of a tar archive.
-pub(super) const BLOCK: usize = 512;
-
-pub(super) type Block = [u8; BLOCK];
+use fleet_images::tar_header;
+pub(super) use fleet_images::tar_header::BLOCK;
+use tar::EntryType;
 
 pub(super) struct Header {
-    pub(super) kind: Kind,
+    pub(super) kind: EntryType,
     pub(super) name: Vec<u8>,
     /// The target of a link.
     pub(super) link: Vec<u8>,
@@ -20,82 +19,45 @@ pub(super) struct Header {
     pub(super) modified: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    File,
-    Directory,
-    Symlink,
-    HardLink,
-    /// GNU: the body is the name, or the link's target, of the next entry.
-    LongName,
-    LongLink,
-    /// The body has records for the next entry (`Pax`) or all following entries (`PaxGlobal`).
-    Pax,
-    PaxGlobal,
-    Sparse,
-    /// An unsupported type, with its name for the error.
-    Other(&'static str),
-}
-
-/// Parses a header. Returns `None` for the zero block that ends an archive.
-pub(super) fn parse(block: &Block) -> Result<Option<Header>, &'static str> {
-    if block.iter().all(|byte| *byte == 0) {
-        return Ok(None);
+pub(super) fn parse(header: &tar::Header) -> Result<Header, &'static str> {
+    let (block, fields) = (header.as_bytes(), header.as_old());
+    number(&fields.cksum)?;
+    let mut name = text(&fields.name)?;
+    // GNU headers ("ustar  ") have times where ustar has the prefix of the name. Unlike the `tar`
+    // crate, GNU tar ignores the version after the magic.
+    let prefix = until_nul(&block[345..500]);
+    if &block[257..263] == b"ustar\0" && !prefix.is_empty() {
+        name = [prefix, b"/", &name].concat();
     }
-    if !checksum_matches(block) {
-        return Err("a header's checksum does not match");
-    }
-    let mut name = text(&block[..100])?;
-    // GNU headers ("ustar  ") have times where ustar has the prefix of the name.
-    if &block[257..263] == b"ustar\0" {
-        let prefix = until_nul(&block[345..500]);
-        if !prefix.is_empty() {
-            name = [prefix, b"/", &name].concat();
-        }
-    }
-    Ok(Some(Header {
-        kind: kind(block[156]),
+    Ok(Header {
+        kind: header.entry_type(),
         name,
-        link: text(&block[157..257])?,
-        size: number(&block[124..136])?.ok_or("a size is negative")?,
-        executable: number(&block[100..108])?.unwrap_or(0) & 0o111 != 0,
-        modified: number(&block[136..148])?.unwrap_or(0),
-    }))
+        link: text(&fields.linkname)?,
+        size: number(&fields.size)?.ok_or("a size is negative")?,
+        executable: number(&fields.mode)?.unwrap_or(0) & 0o111 != 0,
+        modified: number(&fields.mtime)?.unwrap_or(0),
+    })
 }
 
 /// Whether a file whose first [`BLOCK`] bytes are `head` may be a tar archive.
-pub(super) fn looks_like_tar(head: &[u8]) -> bool {
-    head.try_into()
-        .is_ok_and(|block: &Block| block.iter().all(|byte| *byte == 0) || checksum_matches(block))
+pub(super) fn looks_like_tar(mut head: &[u8]) -> bool {
+    use tar_header::{Error, Header};
+    head.len() == BLOCK && !matches!(Header::read(&mut head), Err(Error::Checksum))
 }
 
-fn kind(flag: u8) -> Kind {
-    match flag {
-        b'0' | 0 => Kind::File,
-        b'1' => Kind::HardLink,
-        b'2' => Kind::Symlink,
-        b'3' => Kind::Other("character device"),
-        b'4' => Kind::Other("block device"),
-        b'5' => Kind::Directory,
-        b'6' => Kind::Other("named pipe"),
-        b'7' => Kind::Other("contiguous file"),
-        b'L' => Kind::LongName,
-        b'K' => Kind::LongLink,
-        b'S' => Kind::Sparse,
-        b'x' => Kind::Pax,
-        b'g' => Kind::PaxGlobal,
-        b'D' => Kind::Other("directory of an incremental dump"),
-        b'M' => Kind::Other("part of a file from another volume"),
-        b'V' => Kind::Other("volume label"),
-        _ => Kind::Other("file of unknown type"),
-    }
-}
-
-/// The checksum is the sum of all bytes, with the checksum field counted as spaces.
-fn checksum_matches(block: &Block) -> bool {
-    let outside = block[..148].iter().chain(&block[156..]);
-    let sum = outside.map(|byte| u64::from(*byte)).sum::<u64>() + 8 * u64::from(b' ');
-    number(&block[148..156]) == Ok(Some(sum))
+/// Returns the name of a type that an archive must not contain.
+pub(super) fn unsupported(kind: EntryType) -> Option<&'static str> {
+    Some(match kind.as_byte() {
+        b'0' | b'1' | b'2' | b'5' => return None,
+        b'3' => "character device",
+        b'4' => "block device",
+        b'6' => "named pipe",
+        b'7' => "contiguous file",
+        b'D' => "directory of an incremental dump",
+        b'M' => "part of a file from another volume",
+        b'V' => "volume label",
+        _ => "file of unknown type",
+    })
 }
 
 fn text(field: &[u8]) -> Result<Vec<u8>, &'static str> {

@@ -1,13 +1,10 @@
 //! Extensions: tar entries that hold metadata of the following entry, namely GNU long names and
 //! `pax` headers.
 
-use super::{
-    Refusal,
-    header::{Header, Kind},
-};
+use fleet_images::tar_header::{next_record, unsigned};
+use tar::EntryType;
 
-/// The maximum size of an extension. It allows thousands of attributes and still bounds memory.
-pub(super) const MAX_EXTENSION_BYTES: u64 = 1 << 20;
+use super::{Refusal, header::Header};
 
 /// Extensions waiting for the entry they belong to.
 #[derive(Default)]
@@ -22,22 +19,26 @@ pub(super) struct PendingExtensions {
 
 impl PendingExtensions {
     /// Parses the body of an extension entry of type `kind`.
-    pub(super) fn parse_extension(&mut self, kind: Kind, body: &[u8]) -> Result<(), &'static str> {
+    pub(super) fn parse_extension(
+        &mut self,
+        kind: EntryType,
+        body: &[u8],
+    ) -> Result<(), &'static str> {
         match kind {
-            Kind::LongName => set(&mut self.name, gnu_text(body)),
-            Kind::LongLink => set(&mut self.link, gnu_text(body)),
-            Kind::Pax => {
+            EntryType::GNULongName => set(&mut self.name, gnu_text(body)),
+            EntryType::GNULongLink => set(&mut self.link, gnu_text(body)),
+            EntryType::XHeader => {
                 set(&mut self.pax, ())?;
                 records(body, |key, value| self.record(key, value))
             }
             // Parsers disagree here: GNU tar applies the pending extension to the next entry, and
             // others discard it.
-            Kind::PaxGlobal if !self.is_empty() => {
+            EntryType::XGlobalHeader if !self.is_empty() => {
                 Err("a global pax record separates an entry from its extension")
             }
             // A global record must not affect how entries are read. Other keys, such as the comment
             // with the commit id that git writes, are ignored.
-            Kind::PaxGlobal => records(body, |key, _| match key {
+            EntryType::XGlobalHeader => records(body, |key, _| match key {
                 b"path" | b"linkpath" | b"size" => Err("a global pax record sets a name or a size"),
                 _ if key.starts_with(b"GNU.sparse.") => {
                     Err("a global pax record declares sparse files")
@@ -61,7 +62,7 @@ impl PendingExtensions {
         if let Some(link) = self.link {
             header.link = link;
         }
-        if self.sparse || header.kind == Kind::Sparse {
+        if self.sparse || header.kind == EntryType::GNUSparse {
             return Err(Refusal::Sparse);
         }
         match self.size {
@@ -82,7 +83,7 @@ impl PendingExtensions {
             b"path" => set(&mut self.name, value.to_vec()),
             b"linkpath" => set(&mut self.link, value.to_vec()),
             b"size" => {
-                let size = decimal(value).ok_or("a record's size is not a number")?;
+                let size = unsigned(value).ok_or("a record's size is not a number")?;
                 set(&mut self.size, size)
             }
             _ => {
@@ -104,37 +105,13 @@ fn gnu_text(body: &[u8]) -> Vec<u8> {
     body.strip_suffix(b"\0").unwrap_or(body).to_vec()
 }
 
-/// Parses records of the form `length key=value`, each ending with a newline. The length includes
-/// its own digits.
 fn records(
     mut body: &[u8],
     mut each: impl FnMut(&[u8], &[u8]) -> Result<(), &'static str>,
 ) -> Result<(), &'static str> {
-    const MALFORMED: &str = "a pax record is malformed";
     while !body.is_empty() {
-        let space = body
-            .iter()
-            .position(|byte| *byte == b' ')
-            .ok_or(MALFORMED)?;
-        let length = decimal(&body[..space]).and_then(|length| usize::try_from(length).ok());
-        let length = length
-            .filter(|length| *length <= body.len())
-            .ok_or(MALFORMED)?;
-        let record = body.get(space + 1..length).ok_or(MALFORMED)?;
-        let record = record.strip_suffix(b"\n").ok_or(MALFORMED)?;
-        let equals = record
-            .iter()
-            .position(|byte| *byte == b'=')
-            .ok_or(MALFORMED)?;
-        each(&record[..equals], &record[equals + 1..])?;
-        body = &body[length..];
+        let (key, value) = next_record(&mut body).ok_or("a pax record is malformed")?;
+        each(key, value)?;
     }
     Ok(())
-}
-
-fn decimal(digits: &[u8]) -> Option<u64> {
-    let plain = !digits.is_empty() && digits.iter().all(u8::is_ascii_digit);
-    plain
-        .then(|| std::str::from_utf8(digits).ok()?.parse().ok())
-        .flatten()
 }

@@ -6,7 +6,7 @@ use super::{Refusal, error::printable};
 /// The Linux limits NAME_MAX and PATH_MAX (without its NUL).
 const MAX_COMPONENT_BYTES: usize = 255;
 const MAX_NAME_BYTES: usize = 4095;
-/// The maximum nesting of directories. Unpacking keeps one descriptor open for each level.
+/// The maximum nesting of directories. Walking the tree takes descriptors for each level.
 const MAX_DEPTH: usize = 64;
 
 /// A checked name: relative, parts separated by single slashes, no `.` and no `..`. Empty for the

@@ -2,9 +2,11 @@
 
 use std::io::{self, Read};
 
+use fleet_images::tar_header::{self, Header};
+
 use super::{
     Error, Format, Limits, decompress,
-    header::{BLOCK, Block},
+    header::BLOCK,
     meter::{LimitExceeded, LimitedReader},
 };
 
@@ -37,22 +39,19 @@ impl<'a> Stream<'a> {
         self.inner.unpacked()
     }
 
-    /// The next block, `None` at the end of the stream.
-    pub(super) fn block(&mut self) -> Result<Option<Block>, Error> {
-        let mut block = [0; BLOCK];
-        match self.fill(&mut block)? {
-            0 => Ok(None),
-            BLOCK => Ok(Some(block)),
-            _ => Err(self.truncated()),
-        }
-    }
-
-    /// Reads a whole body and its padding. The caller must have limited `size`.
-    pub(super) fn small_body(&mut self, size: usize) -> Result<Vec<u8>, Error> {
-        let mut body = vec![0; size.next_multiple_of(BLOCK)];
-        self.fill_exact(&mut body)?;
-        body.truncate(size);
-        Ok(body)
+    /// Returns the next header, or `None` at the end marker. An archive without the marker is
+    /// truncated.
+    pub(super) fn header(&mut self) -> Result<Option<Header>, Error> {
+        use tar_header::Error::{Checksum, Io, Number, TooLarge, Truncated};
+        Header::read(&mut Body::new(self, u64::MAX)).map_err(|error| match error {
+            Io(error) => error
+                .downcast()
+                .unwrap_or_else(|source| Error::Read { source }),
+            Truncated => self.truncated(),
+            Checksum => self.malformed("a header's checksum does not match"),
+            Number => self.malformed("a number is not octal"),
+            TooLarge => self.malformed("a record is too large"),
+        })
     }
 
     /// Refuses a body of `size` bytes, before any of it is read, if the archive would then exceed
@@ -143,6 +142,11 @@ impl<'s, 'a> Body<'s, 'a> {
         }
     }
 
+    /// Returns the number of unread bytes.
+    pub(super) fn remaining(&self) -> u64 {
+        self.remaining
+    }
+
     /// Reads the next bytes of the file. Returns 0 at its end.
     pub(super) fn read(&mut self, buffer: &mut [u8]) -> Result<usize, Error> {
         let wanted = usize::try_from(self.remaining)
@@ -157,5 +161,12 @@ impl<'s, 'a> Body<'s, 'a> {
         let mut buffer = [0; 16 * BLOCK];
         while self.read(&mut buffer)? > 0 {}
         Ok(())
+    }
+}
+
+/// An error wraps an [`Error`].
+impl Read for Body<'_, '_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        Body::read(self, buffer).map_err(io::Error::other)
     }
 }

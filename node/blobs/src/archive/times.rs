@@ -5,7 +5,7 @@ use std::{io, os::fd::AsFd as _, os::fd::BorrowedFd};
 use rustix::fs::{AtFlags, Dir, Mode, OFlags, Timespec, Timestamps};
 use rustix::io::Errno;
 
-pub(super) const OPEN_DIRECTORY: OFlags = OFlags::RDONLY
+const OPEN_DIRECTORY: OFlags = OFlags::RDONLY
     .union(OFlags::DIRECTORY)
     .union(OFlags::NOFOLLOW)
     .union(OFlags::CLOEXEC);

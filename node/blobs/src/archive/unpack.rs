@@ -1,35 +1,42 @@
 //! Unpacks an archive into a new directory, and never writes outside it.
 //!
-//! Each directory is opened relative to its parent, by a single name and with `O_NOFOLLOW`. So even
-//! a bug in the checks cannot lead outside. The tree is built under a hidden name and renamed when
-//! it is complete and durable, so the final directory is never partial.
+//! The entries are written like those of a layer, as in a chroot. So even a bug in the checks cannot
+//! lead outside. The tree is built under a hidden name and renamed when it is complete and durable,
+//! so the final directory is never partial.
 
 use std::{
     collections::BTreeSet,
     ffi::OsStr,
-    fs,
+    fs::{self, Permissions},
     io::{self, Read},
     os::{
-        fd::{AsFd, BorrowedFd, OwnedFd},
-        unix::ffi::OsStrExt as _,
+        fd::AsFd as _,
+        unix::{ffi::OsStrExt as _, fs::PermissionsExt as _},
     },
     path::{Path, PathBuf},
 };
 
-use fleet_images::space;
+use fleet_images::{
+    Entry,
+    layer::{self, Root},
+};
 use fleet_local::config::sync_directory;
-use rustix::fs::{AtFlags, CWD, Mode as Permissions, OFlags};
+use tar::EntryType;
 
 use super::{
     Error, Limits, Totals,
     name::Name,
     stream::Body,
-    times::{self, OPEN_DIRECTORY},
+    times,
     walk::{FileMetadata, Sink, walk},
 };
 
-/// The prefix of the name of an unfinished tree. A number follows.
+/// The prefix of the name of an unfinished tree.
 const UNFINISHED_PREFIX: &str = ".unpacking-";
+
+const DIRECTORY_MODE: u32 = 0o755;
+const FILE_MODE: u32 = 0o644;
+const EXECUTABLE_MODE: u32 = 0o755;
 
 /// Unpacks `reader` into the new directory `dir`. Its parent must exist.
 ///
@@ -54,15 +61,23 @@ pub fn unpack_dated(
         });
     }
     let failed = |action| move |source| write_error(action, &dir.display().to_string(), source);
-    let unfinished = UnfinishedTree::create(dir).map_err(failed("create"))?;
-    let mut writer = Writer::new(&unfinished.path).map_err(failed("open"))?;
+    let unfinished = tempfile::Builder::new()
+        .prefix(UNFINISHED_PREFIX)
+        // Other users must not access the tree before it is complete.
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir_in(parent(dir))
+        .map_err(failed("create"))?;
+    let mut writer = Writer {
+        root: Root::open(unfinished.path()).map_err(failed("open"))?,
+        times: BTreeSet::new(),
+    };
     let totals = walk(reader, limits, &mut writer)?;
     if let Some(date) = date.filter(|_| writer.times.len() <= 1) {
-        times::set_below(writer.root.as_fd(), &times::timestamps(date))
+        times::set_below(writer.root.file.as_fd(), &times::timestamps(date))
             .map_err(failed("set the times in"))?;
     }
     writer.sync().map_err(failed("sync"))?;
-    match fs::rename(&unfinished.path, dir) {
+    match fs::rename(unfinished.path(), dir) {
         Ok(()) => {}
         Err(error) if fs::symlink_metadata(dir).is_ok() => {
             tracing::debug!(%error, "another process unpacked the same archive");
@@ -72,7 +87,7 @@ pub fn unpack_dated(
         }
         Err(error) => return Err(failed("rename")(error)),
     }
-    unfinished.keep();
+    drop(unfinished.keep());
     sync_directory(parent(dir)).map_err(failed("sync"))?;
     Ok(totals)
 }
@@ -92,44 +107,6 @@ pub fn remove_leftovers(parent: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// A temporary tree that is removed on drop, unless [`UnfinishedTree::keep`] was called.
-struct UnfinishedTree {
-    path: PathBuf,
-    keep: bool,
-}
-
-impl UnfinishedTree {
-    fn create(dir: &Path) -> io::Result<Self> {
-        let parent = parent(dir);
-        for number in 0_u32.. {
-            let path = parent.join(format!("{UNFINISHED_PREFIX}{number}"));
-            // Other users must not access the tree before it is complete.
-            match rustix::fs::mkdir(&path, Permissions::RWXU) {
-                Ok(()) => return Ok(Self { path, keep: false }),
-                Err(rustix::io::Errno::EXIST) => {}
-                Err(errno) => return Err(errno.into()),
-            }
-        }
-        Err(io::ErrorKind::AlreadyExists.into())
-    }
-
-    fn keep(mut self) {
-        self.keep = true;
-    }
-}
-
-impl Drop for UnfinishedTree {
-    fn drop(&mut self) {
-        if self.keep {
-            return;
-        }
-        // `remove_dir_all` does not follow links.
-        if let Err(error) = fs::remove_dir_all(&self.path) {
-            tracing::warn!(path = %self.path.display(), %error, "cannot remove an unfinished tree");
-        }
-    }
-}
-
 fn parent(dir: &Path) -> &Path {
     match dir.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
@@ -137,116 +114,46 @@ fn parent(dir: &Path) -> &Path {
     }
 }
 
-const DIRECTORY_MODE: Permissions = Permissions::from_raw_mode(0o755);
-const FILE_MODE: Permissions = Permissions::from_raw_mode(0o644);
-const EXECUTABLE_MODE: Permissions = Permissions::from_raw_mode(0o755);
-
 /// The sink that writes the entries to disk.
-struct Writer {
-    root: OwnedFd,
-    /// The directory whose free space is checked before each write.
-    parent: PathBuf,
-    /// The open directories on the path to the last entry, from the outermost to the innermost.
-    open: Vec<(Vec<u8>, OwnedFd)>,
-    buffer: Vec<u8>,
+struct Writer<'a> {
+    root: Root<'a>,
     /// The distinct modification times of the files.
     times: BTreeSet<u64>,
 }
 
-impl Writer {
-    fn new(root: &Path) -> io::Result<Self> {
-        let parent = parent(root).to_owned();
-        let root = rustix::fs::openat(CWD, root, OPEN_DIRECTORY, Permissions::empty())?;
-        Ok(Self {
-            root,
-            parent,
-            open: Vec::new(),
-            buffer: vec![0; 256 << 10],
-            times: BTreeSet::new(),
-        })
-    }
-
-    fn ensure_space(&self, bytes: usize) -> Result<(), Error> {
-        space::ensure(&self.parent, bytes as u64).map_err(Error::ReservedSpace)
-    }
-
-    /// Opens the directory `path`, and creates its missing components.
-    fn enter(&mut self, path: &[u8]) -> io::Result<BorrowedFd<'_>> {
-        let parts = || {
-            path.split(|byte| *byte == b'/')
-                .filter(|part| !part.is_empty())
-        };
-        let shared = self
-            .open
-            .iter()
-            .zip(parts())
-            .take_while(|((open, _), part)| open == part);
-        let shared = shared.count();
-        self.open.truncate(shared);
-        for part in parts().skip(shared) {
-            let next = open_or_create(self.innermost(), OsStr::from_bytes(part))?;
-            self.open.push((part.to_vec(), next));
-        }
-        Ok(self.innermost())
-    }
-
-    fn innermost(&self) -> BorrowedFd<'_> {
-        self.open
-            .last()
-            .map_or(self.root.as_fd(), |(_, fd)| fd.as_fd())
-    }
-
+impl Writer<'_> {
     /// Makes the tree durable, with one `syncfs` instead of one `fsync` per file. Otherwise the
     /// rename could survive a power failure without the content.
     fn sync(self) -> io::Result<()> {
-        rustix::fs::fchmod(&self.root, DIRECTORY_MODE)?;
-        Ok(rustix::fs::syncfs(&self.root)?)
+        let root = self.root.file;
+        root.set_permissions(Permissions::from_mode(DIRECTORY_MODE))?;
+        Ok(rustix::fs::syncfs(root)?)
     }
 
-    fn create(&mut self, name: &Name, metadata: FileMetadata) -> io::Result<OwnedFd> {
-        let (parent, file_name) = name.split();
-        let flags =
-            OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let parent = self.enter(parent)?;
-        let file = rustix::fs::openat(
-            parent,
-            OsStr::from_bytes(file_name),
-            flags,
-            Permissions::RUSR,
-        )?;
-        rustix::fs::fchmod(
-            &file,
-            if metadata.executable {
-                EXECUTABLE_MODE
-            } else {
-                FILE_MODE
-            },
-        )?;
-        Ok(file)
+    fn write(&self, name: &Name, entry: &Entry, content: impl Read) -> Result<(), Error> {
+        layer::write(&self.root, entry, content).map_err(|error| {
+            let error = match error.downcast() {
+                Ok(no_space) => return Error::ReservedSpace(no_space),
+                Err(error) => error,
+            };
+            // Reading the content fails with an error of the archive.
+            error
+                .downcast()
+                .unwrap_or_else(|error| write_error("write", &name.printable(), error))
+        })
+    }
+
+    fn link(&self, kind: EntryType, name: &Name, target: &[u8]) -> Result<(), Error> {
+        let mut entry = Entry::new(kind, path(name.bytes()), FILE_MODE);
+        entry.link = path(target);
+        self.write(name, &entry, io::empty())
     }
 }
 
-fn open_or_create(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
-    let is_new = match rustix::fs::mkdirat(parent, name, Permissions::RWXU) {
-        Ok(()) => true,
-        Err(rustix::io::Errno::EXIST) => false,
-        Err(errno) => return Err(errno.into()),
-    };
-    let dir = rustix::fs::openat(parent, name, OPEN_DIRECTORY, Permissions::empty())?;
-    if is_new {
-        // Set the mode explicitly, because the umask applies to `mkdir`.
-        rustix::fs::fchmod(&dir, DIRECTORY_MODE)?;
-    }
-    Ok(dir)
-}
-
-impl Sink for Writer {
+impl Sink for Writer<'_> {
     fn directory(&mut self, name: &Name) -> Result<(), Error> {
-        self.ensure_space(0)?;
-        match self.enter(name.bytes()) {
-            Ok(_) => Ok(()),
-            Err(error) => Err(write_error("create", &name.printable(), error)),
-        }
+        let entry = Entry::new(EntryType::Directory, path(name.bytes()), DIRECTORY_MODE);
+        self.write(name, &entry, io::empty())
     }
 
     fn file(
@@ -255,56 +162,29 @@ impl Sink for Writer {
         metadata: FileMetadata,
         body: &mut Body<'_, '_>,
     ) -> Result<(), Error> {
-        let failed = |action| move |error| write_error(action, &name.printable(), error);
-        let mut file = fs::File::from(self.create(name, metadata).map_err(failed("create"))?);
-        loop {
-            let read = body.read(&mut self.buffer)?;
-            // The check also runs for 0 bytes, because an empty file needs an inode.
-            self.ensure_space(read)?;
-            if read == 0 {
-                break;
-            }
-            io::Write::write_all(&mut file, &self.buffer[..read]).map_err(failed("write"))?;
-        }
+        let mode = if metadata.executable {
+            EXECUTABLE_MODE
+        } else {
+            FILE_MODE
+        };
+        let mut entry = Entry::new(EntryType::Regular, path(name.bytes()), mode);
+        entry.size = body.remaining();
+        entry.mtime = times::timestamps(metadata.modified).last_modification;
         self.times.insert(metadata.modified);
-        let set = rustix::fs::futimens(&file, &times::timestamps(metadata.modified));
-        set.map_err(io::Error::from)
-            .map_err(failed("set the time of"))
+        self.write(name, &entry, body)
     }
 
     fn symlink(&mut self, name: &Name, target: &[u8]) -> Result<(), Error> {
-        self.ensure_space(target.len())?;
-        let (parent, file_name) = name.split();
-        self.enter(parent)
-            .and_then(|parent| {
-                let (target, file_name) = (OsStr::from_bytes(target), OsStr::from_bytes(file_name));
-                Ok(rustix::fs::symlinkat(target, parent, file_name)?)
-            })
-            .map_err(|error| write_error("link", &name.printable(), error))
+        self.link(EntryType::Symlink, name, target)
     }
 
     fn hard_link(&mut self, name: &Name, target: &Name) -> Result<(), Error> {
-        self.link(name, target)
-            .map_err(|error| write_error("link", &name.printable(), error))
+        self.link(EntryType::Link, name, target.bytes())
     }
 }
 
-impl Writer {
-    fn link(&mut self, name: &Name, target: &Name) -> io::Result<()> {
-        let (target_parent, target_name) = target.split();
-        let from = self.enter(target_parent)?.try_clone_to_owned()?;
-        let (parent, file_name) = name.split();
-        let to = self.enter(parent)?;
-        let (target_name, file_name) =
-            (OsStr::from_bytes(target_name), OsStr::from_bytes(file_name));
-        Ok(rustix::fs::linkat(
-            &from,
-            target_name,
-            to,
-            file_name,
-            AtFlags::empty(),
-        )?)
-    }
+fn path(bytes: &[u8]) -> PathBuf {
+    OsStr::from_bytes(bytes).into()
 }
 
 fn write_error(action: &'static str, entry: &str, source: io::Error) -> Error {

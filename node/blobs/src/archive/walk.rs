@@ -2,11 +2,14 @@
 
 use std::io::Read;
 
+use fleet_images::tar_header::padding;
+use tar::EntryType;
+
 use super::{
     Error, Limits, Refusal,
     error::printable,
-    header::{self, BLOCK, Header, Kind},
-    meta::{self, PendingExtensions},
+    header::{self, BLOCK, Header},
+    meta::PendingExtensions,
     name::{self, Name},
     stream::{Body, Stream},
     tree::{Node, Tree},
@@ -54,7 +57,8 @@ pub(super) fn walk(
     let mut meta = PendingExtensions::default();
     let mut entries = 0;
     let mut headers = 0;
-    while let Some(mut header) = next_header(&mut stream)? {
+    while let Some(raw) = stream.header()? {
+        let mut header = header::parse(&raw.fields).map_err(|problem| stream.malformed(problem))?;
         // Extension records and repeated directories also take time to read, so all headers are
         // limited.
         headers += 1;
@@ -63,12 +67,7 @@ pub(super) fn walk(
                 limit: limits.max_entries,
             });
         }
-        if let Kind::LongName | Kind::LongLink | Kind::Pax | Kind::PaxGlobal = header.kind {
-            let size = usize::try_from(header.size)
-                .ok()
-                .filter(|_| header.size <= meta::MAX_EXTENSION_BYTES);
-            let size = size.ok_or_else(|| stream.malformed("a record is too large"))?;
-            let body = stream.small_body(size)?;
+        if let Some(body) = raw.extension {
             meta.parse_extension(header.kind, &body)
                 .map_err(|problem| stream.malformed(problem))?;
             continue;
@@ -98,15 +97,6 @@ pub(super) fn walk(
         entries,
         unpacked: stream.unpacked(),
     })
-}
-
-/// Returns the next header, or `None` at the end marker. An archive without the marker is
-/// truncated.
-fn next_header(stream: &mut Stream<'_>) -> Result<Option<Header>, Error> {
-    let Some(block) = stream.block()? else {
-        return Err(stream.truncated());
-    };
-    header::parse(&block).map_err(|problem| stream.malformed(problem))
 }
 
 /// The number of zero bytes allowed after the end marker. By default, tar pads to 10 KiB.
@@ -161,7 +151,7 @@ impl Entry {
             executable,
             modified,
         } = header;
-        if let Kind::Other(kind) = kind {
+        if let Some(kind) = header::unsupported(kind) {
             return Err(Refusal::Kind { kind });
         }
         let name = Name::parse(&raw)?;
@@ -172,7 +162,7 @@ impl Entry {
                 Ok(())
             }
         };
-        if kind == Kind::Directory {
+        if kind == EntryType::Directory {
             require_no_body("directory")?;
             return Ok(if name.is_root() {
                 Self::Root
@@ -186,12 +176,12 @@ impl Entry {
             });
         }
         match kind {
-            Kind::Symlink => {
+            EntryType::Symlink => {
                 require_no_body("symbolic link")?;
                 name::check_target(&name, &link)?;
                 Ok(Self::Symlink { name, target: link })
             }
-            Kind::HardLink => {
+            EntryType::Link => {
                 require_no_body("hard link")?;
                 let printable_target = printable(&link);
                 let outside = |_| Refusal::LinkOutsideArchive {
@@ -237,7 +227,7 @@ impl Entry {
                 let mut body = Body::new(stream, size);
                 sink.file(&name, metadata, &mut body)?;
                 body.skip()?;
-                skip_padding(stream, size)
+                stream.fill_exact(&mut [0; BLOCK][..padding(size)])
             }
             Self::Symlink { name, target } => {
                 tree.add(&name, Node::Symlink)?;
@@ -262,11 +252,4 @@ impl Entry {
             }
         }
     }
-}
-
-/// Skips the padding up to the next block boundary.
-fn skip_padding(stream: &mut Stream<'_>, size: u64) -> Result<(), Error> {
-    // Less than one block, so the cast is safe.
-    let padding = (size.next_multiple_of(BLOCK as u64) - size) as usize;
-    stream.fill_exact(&mut [0; BLOCK][..padding])
 }

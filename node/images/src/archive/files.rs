@@ -18,7 +18,8 @@ use crate::{
     sha256::Sha256,
     space,
     stream::{Decompressor, for_each_chunk, read_up_to},
-    tar_entry::{Entry, normalize, padding, truncated},
+    tar_entry::{Entry, normalize, truncated},
+    tar_header::padding,
 };
 
 const MAX_MEMBERS: usize = 10_000;

@@ -23,10 +23,10 @@ const MAX_SYMLINKS: u32 = 40;
 /// An upper estimate of the disk space for an inode, a directory entry and a partial block.
 const ENTRY_OVERHEAD: u64 = 64 << 10;
 
-/// The directory that a layer is unpacked into.
-pub(crate) struct Root<'a> {
+/// The directory that a layer, a volume or an artefact is unpacked into.
+pub struct Root<'a> {
     pub(crate) path: &'a Path,
-    pub(crate) file: File,
+    pub file: File,
     /// False on a volume's own file system, which may be filled completely.
     pub(crate) keeps_reserve: bool,
 }
@@ -51,7 +51,7 @@ pub(super) enum Kind {
 }
 
 impl<'a> Root<'a> {
-    pub(crate) fn open(path: &'a Path) -> io::Result<Self> {
+    pub fn open(path: &'a Path) -> io::Result<Self> {
         let file = File::open(path)?;
         Ok(Self {
             path,

@@ -50,6 +50,15 @@ pub(super) fn extract(root: &Root, entry: &Entry, content: impl Read) -> io::Res
     write_entry(root, &root.resolve(parent)?, name, entry, content)
 }
 
+/// Writes an entry below `root`, also if its name is that of a whiteout. If it would use the
+/// [reserve](crate::space), the error wraps a [`crate::Error`].
+pub fn write(root: &Root, entry: &Entry, content: impl Read) -> io::Result<()> {
+    let path = normalize(&entry.path)?;
+    let split = path.parent().zip(path.file_name());
+    let (parent, name) = split.ok_or_else(|| invalid("the entry has no name"))?;
+    write_entry(root, &root.resolve(parent)?, name, entry, content)
+}
+
 pub(crate) fn write_entry(
     root: &Root,
     parent: &Directory,

@@ -23,7 +23,7 @@ use tar::{Builder, EntryType, Header};
 
 use crate::{
     Error, space,
-    tar_entry::padding,
+    tar_header::padding,
     tree::{self, Node},
 };
 

@@ -172,3 +172,17 @@ fn an_existing_destination_is_refused_and_leftovers_are_removed() {
     assert_eq!(names_in(tree.parent().unwrap()), ["app", "b"]);
     sandbox.assert_untouched_outside();
 }
+
+#[test]
+fn the_names_of_whiteouts_and_odd_owners_are_ordinary() {
+    let mut odd = header(b'0', b"odd", b"", 0);
+    odd[108..116].copy_from_slice(b"nobody\0\0");
+    let tar = Tar::new()
+        .file(".wh.fleet.yml", "x")
+        .pax(&[("uid", "-1"), ("mtime", "soon")])
+        .raw(with_checksum(odd), b"");
+    let (sandbox, tree) = unpacked(&tar.end());
+    assert_eq!(names_in(&tree), [".wh.fleet.yml", "fleet.yml", "odd"]);
+    let owner = |path: &Path| fs::metadata(path).unwrap().uid();
+    assert_eq!(owner(&tree.join("odd")), owner(sandbox.dir.path()));
+}

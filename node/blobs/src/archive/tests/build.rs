@@ -1,6 +1,8 @@
 //! Builds tar archives byte by byte, including invalid ones.
 
-use crate::archive::header::{BLOCK, Block};
+use crate::archive::header::BLOCK;
+
+type Block = [u8; BLOCK];
 
 pub(super) struct Tar {
     bytes: Vec<u8>,

@@ -4,20 +4,15 @@
 //! (`192.0.2.7/32`), host bits are rejected, and an IPv4-mapped IPv6 address (RFC 4291, 2.5.5.2)
 //! becomes IPv4.
 
-use std::{
-    fmt,
-    net::{IpAddr, Ipv6Addr},
-    str::FromStr,
-};
+use std::{fmt, net::IpAddr, str::FromStr};
+
+use ipnet::IpNet;
 
 use crate::{Rejection, rejection::Code};
 
 /// An IP network. Networks sort by address family, then numerically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Network {
-    address: IpAddr,
-    bits: u8,
-}
+pub struct Network(IpNet);
 
 fleet_wire::text_value!(Network, |network| network.to_string(), |text| text
     .parse()
@@ -51,8 +46,7 @@ impl Network {
 
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
-        let address = address.to_canonical();
-        address.is_ipv4() == self.address.is_ipv4() && masked(address, self.bits) == self.address
+        self.0.contains(&address.to_canonical())
     }
 
     /// Whether it contains all of `other`.
@@ -63,21 +57,12 @@ impl Network {
 
     #[must_use]
     pub fn first(&self) -> IpAddr {
-        self.address
+        self.0.network()
     }
 
     #[must_use]
     pub fn last(&self) -> IpAddr {
-        match self.address {
-            IpAddr::V4(address) => {
-                let rest = u32::MAX.checked_shr(self.bits.into()).unwrap_or(0);
-                IpAddr::V4((address.to_bits() | rest).into())
-            }
-            IpAddr::V6(address) => {
-                let rest = u128::MAX.checked_shr(self.bits.into()).unwrap_or(0);
-                IpAddr::V6((address.to_bits() | rest).into())
-            }
-        }
+        self.0.broadcast()
     }
 }
 
@@ -86,62 +71,38 @@ impl FromStr for Network {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let malformed = || NetworkError::Malformed(text.to_owned());
-        let (address, bits) = match text.split_once('/') {
-            None => (text, None),
-            Some((address, bits)) => (address, Some(bits)),
+        // The parser of `ipnet` refuses `/008`, which released manifests may contain.
+        let network = match text.split_once('/') {
+            None => text.parse::<IpAddr>().ok().map(IpNet::from),
+            Some((_, bits)) if bits.starts_with('+') => None,
+            Some((address, bits)) => {
+                let parts = address.parse().ok().zip(bits.parse().ok());
+                parts.and_then(|(address, bits)| IpNet::new(address, bits).ok())
+            }
         };
-        let address: IpAddr = address.parse().map_err(|_| malformed())?;
-        let max_bits = if address.is_ipv4() { 32 } else { 128 };
-        let digits = |bits: &&str| !bits.is_empty() && bits.bytes().all(|b| b.is_ascii_digit());
-        let bits = match bits {
-            None => max_bits,
-            Some(bits) => Some(bits)
-                .filter(digits)
-                .and_then(|bits| bits.parse().ok())
-                .filter(|bits| *bits <= max_bits)
-                .ok_or_else(malformed)?,
-        };
-        let (address, bits) = unmapped(address, bits);
-        let network = Self {
-            address: masked(address, bits),
-            bits,
-        };
-        if network.address != address {
-            let text = text.to_owned();
+        let network = unmapped(network.ok_or_else(malformed)?);
+        if network != network.trunc() {
+            let (text, network) = (text.to_owned(), Self(network.trunc()));
             return Err(NetworkError::HostBits { text, network });
         }
-        Ok(network)
+        Ok(Self(network))
     }
 }
 
 impl fmt::Display for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.address, self.bits)
+        self.0.fmt(f)
     }
 }
 
 /// Converts a network within `::ffff:0:0/96` to IPv4.
-fn unmapped(address: IpAddr, bits: u8) -> (IpAddr, u8) {
-    let mapped = match address {
-        IpAddr::V6(address) => address.to_ipv4_mapped(),
-        IpAddr::V4(_) => None,
-    };
-    match (mapped, bits.checked_sub(96)) {
-        (Some(address), Some(bits)) => (IpAddr::V4(address), bits),
-        _ => (address, bits),
-    }
-}
-
-fn masked(address: IpAddr, bits: u8) -> IpAddr {
-    match address {
-        IpAddr::V4(address) => {
-            let mask = u32::MAX.checked_shl(32 - u32::from(bits)).unwrap_or(0);
-            IpAddr::V4((address.to_bits() & mask).into())
-        }
-        IpAddr::V6(address) => {
-            let mask = u128::MAX.checked_shl(128 - u32::from(bits)).unwrap_or(0);
-            IpAddr::V6(Ipv6Addr::from_bits(address.to_bits() & mask))
-        }
+fn unmapped(network: IpNet) -> IpNet {
+    match (
+        network.addr().to_canonical(),
+        network.prefix_len().checked_sub(96),
+    ) {
+        (address @ IpAddr::V4(_), Some(bits)) => IpNet::new(address, bits).unwrap_or(network),
+        _ => network,
     }
 }
 
@@ -191,12 +152,31 @@ mod tests {
             ("::ffff:192.0.2.7", "192.0.2.7/32"),
             ("::ffff:1.2.3.0/120", "1.2.3.0/24"),
             ("0.0.0.0/0", "0.0.0.0/0"),
+            ("10.0.0.0/008", "10.0.0.0/8"),
             ("::/0", "::/0"),
         ] {
             let network: Network = input.parse().unwrap();
             assert_eq!(network.to_string(), canonical_form);
             assert_eq!(canonical_form.parse(), Ok(network));
         }
+    }
+
+    /// The order is that of stored sets, and so is part of the state's hash.
+    #[test]
+    fn networks_sort_by_family_then_address_then_prefix() {
+        let sorted = [
+            "9.0.0.0/32",
+            "10.0.0.0/8",
+            "10.0.0.0/16",
+            "::/0",
+            "::/1",
+            "::1",
+        ];
+        assert!(
+            sorted
+                .map(|text| text.parse::<Network>().unwrap())
+                .is_sorted()
+        );
     }
 
     #[test]

@@ -69,7 +69,7 @@ pub use log::{LogSettingsArgs, LogTime, LogVerb, LogsArgs, ViewArgs};
 pub use metrics::{DashboardVerb, MetricsArgs, ReportMode, ReportVerb};
 pub use node::{AddArgs, JoinArgs, LabelsVerb, NodeVerb, Role, TokenVerb};
 pub use notification::{ChannelAdd, NotificationVerb};
-pub(crate) use off::{is_off, off_flag, takes_any_name, takes_off};
+pub(crate) use off::{is_off, off_flag, takes_any_name};
 pub use overview::{ProblemVerb, StatusArgs, TopArgs, WhyArgs};
 pub use preview::{PreviewSettings, PreviewVerb};
 pub use registry::{RegistryAdd, RegistryVerb};
@@ -302,7 +302,7 @@ pub enum Noun {
     /// Show who has changed or accessed what
     Audit(AuditArgs),
     /// Send alerts to chat, e-mail or webhooks
-    #[command(subcommand, alias = "notify")]
+    #[command(subcommand)]
     Notifications(NotificationVerb),
     /// Manage the machines of the cluster
     #[command(subcommand)]

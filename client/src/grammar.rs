@@ -37,7 +37,6 @@ pub use words::{is_environment_name, is_release_reference};
 pub(crate) use flags::needs_next_word;
 
 pub(crate) use quote::quoted;
-pub(crate) use unsupported::refuse_unsupported;
 
 use flags::GlobalFlags;
 use positionals::Line;

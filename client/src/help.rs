@@ -38,9 +38,7 @@ const ALIASES: (&str, &str) = ("Aliases", "release database");
 const USAGE: &str = "Usage: fleet [OPTIONS] <COMMAND>";
 
 /// Returns the page if the canonical `words` ask for it.
-///
-/// A script gets the full page, because it may read the commands and options from it.
-pub(crate) fn page(words: &[String], is_person: bool) -> Option<String> {
+pub(crate) fn page(words: &[String]) -> Option<String> {
     let has = |flag: &str| words.iter().any(|word| word == flag);
     let asks_help = has("--help") || has("-h");
     if !asks_help || !words.iter().all(|word| word.starts_with('-')) {
@@ -48,10 +46,7 @@ pub(crate) fn page(words: &[String], is_person: bool) -> Option<String> {
     }
     let root = tree();
     let about = root.get_about().map(ToString::to_string)?;
-    let body = match has("--all") || !is_person && !has("-h") {
-        true => full(root),
-        false => summary(),
-    };
+    let body = if has("--all") { full(root) } else { summary() };
     Some(format!("{about}\n\n{USAGE}\n{body}"))
 }
 

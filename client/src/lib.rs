@@ -60,9 +60,7 @@ pub async fn run(argv: &[String], mut invocation: Invocation) -> Exit {
             return Exit::Usage;
         }
     };
-    // Standard error is still a terminal in `fleet --help | less`.
-    let is_person = invocation.stdout_is_terminal || invocation.stderr_is_terminal;
-    if let Some(page) = help::page(&words, is_person) {
+    if let Some(page) = help::page(&words) {
         let written = invocation.stdout.write_all(page.as_bytes());
         return written.map_or(Exit::Failed, |()| Exit::Done);
     }

@@ -83,9 +83,7 @@ fn reach(noun: &Noun, flags: &Globals) -> Reach {
         Noun::Preview(PreviewVerb::Disable) => App(Some("preview destroy NAME")),
         Noun::Config(verb) => of_config(verb),
 
-        Noun::Key(KeyVerb::Add(key))
-            if flags.env.is_none() && key.environments.is_empty() && key.ssh_allow_environments.is_empty() =>
-        {
+        Noun::Key(KeyVerb::Add(key)) if flags.env.is_none() && key.environments.is_empty() => {
             Cluster(Some("key add NAME --environments APP/ENV,APP/ENV"))
         }
         Noun::Cert(CertificateVerb::Add(certificate)) if !certificate.replace => Selected,

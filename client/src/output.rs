@@ -16,11 +16,10 @@ pub(crate) use bar::{progress_bar, spinner};
 pub(crate) use console::Console;
 pub(crate) use echo::EchoOff;
 pub(crate) use escape::{escape, escape_lines};
-pub(crate) use fleet_package::decode;
 #[cfg(test)]
 pub(crate) use json::to_json;
 pub(crate) use json::to_json_line;
 pub(crate) use partial_file::PartialFile;
 pub use sparkline::sparkline;
 pub(crate) use table::{Block, Table};
-pub(crate) use time::Time;
+pub(crate) use time::{Time, duration};

@@ -118,9 +118,7 @@ async fn follow(session: &mut Session, target: WaitTarget, style: Style) -> Resu
     let request = WaitRequest {
         target: Some(target),
     };
-    let receive = |request: &mut WaitRequest, mut line: ProgressLine| {
-        // For a cluster before 0.5.0.
-        line.collect_warnings();
+    let receive = |request: &mut WaitRequest, line: ProgressLine| {
         printer.print(&line)?;
         printer.warn(&line);
         printer.set_resume_position(request.target.get_or_insert_default(), &line);

@@ -20,7 +20,7 @@ pub enum ClusterVerb {
     #[command(
         after_help = "Checks all hosts before it changes one, and prints the DNS records to create. Three \
                       or more hosts get high availability, and survive the loss of any one. After an interruption, run \
-                      the command again. See docs/reference/hosts.md."
+                      the command again. See docs/reference/install.md."
     )]
     Create(ClusterCreateArgs),
     /// Enable high availability: replicate all data, with failover if any one node is lost
@@ -72,7 +72,7 @@ pub enum ClusterVerb {
         /// Directory with the packages; default: this one, dist, or the published release
         #[arg(long, value_name = "DIR", requires = "hosts")]
         packages: Option<PathBuf>,
-        /// Raise the format level instead, and make the network private. Older versions cannot run nodes afterwards
+        /// Raise the format level instead. Older versions cannot run nodes afterwards
         #[arg(long)]
         finish: bool,
     },

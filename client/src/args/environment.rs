@@ -27,9 +27,6 @@ pub enum EnvironmentVerb {
         /// Take no final snapshot of its resources and volumes
         #[arg(long)]
         no_snapshot: bool,
-        // Accepted and ignored.
-        #[arg(long, hide = true)]
-        delete_logs: bool,
     },
     /// Start a release without sending it traffic; waits only with --wait
     Load {
@@ -115,13 +112,6 @@ pub struct CreateArgs {
     pub protected: bool,
     #[command(flatten)]
     pub clone: CloneOptions,
-    // `--ha` and `--size` are refused (see `unsupported`); `--no-ha` is accepted and ignored.
-    #[arg(long, hide = true)]
-    pub ha: bool,
-    #[arg(long, hide = true)]
-    pub no_ha: bool,
-    #[arg(long, hide = true)]
-    pub size: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -173,17 +163,6 @@ impl CloneOptions {
     #[must_use]
     pub fn has_source(&self) -> bool {
         self.source_environment.is_some() || self.snapshot.is_some() || self.nfs_snapshot.is_some()
-    }
-}
-
-impl CreateArgs {
-    /// Returns the first given option that fleet does not support. These options come from
-    /// Anchor Fleet, a platform whose commands fleet accepts.
-    #[must_use]
-    pub fn unsupported(&self) -> Option<&'static str> {
-        [(self.ha, "--ha"), (self.size.is_some(), "--size")]
-            .into_iter()
-            .find_map(|(is_given, option)| is_given.then_some(option))
     }
 }
 

@@ -16,9 +16,6 @@ pub struct ExecArgs {
     /// Use pipes even on a terminal
     #[arg(short = 'T', long, conflicts_with = "tty")]
     pub no_tty: bool,
-    /// Accepted so that -it works; input is always passed on
-    #[arg(short, long, hide = true)]
-    pub interactive: bool,
     /// The command and its arguments; default: bash, or else sh
     #[arg(last = true)]
     pub command: Vec<String>,

@@ -14,7 +14,6 @@ pub enum KeyVerb {
     )]
     Add(KeyAdd),
     /// Show a key and its restrictions
-    #[command(alias = "show")]
     Describe {
         /// Name of the key
         name: String,
@@ -31,8 +30,7 @@ pub enum KeyVerb {
 #[derive(Debug, Args)]
 pub struct KeyAdd {
     /// Name of the key
-    #[arg(required_unless_present = "ssh_allow_environments")]
-    pub name: Option<String>,
+    pub name: String,
     /// The user or robot whose roles it has; default: you
     #[arg(long)]
     pub user: Option<String>,
@@ -43,12 +41,6 @@ pub struct KeyAdd {
     #[arg(long)]
     pub no_shell: bool,
     /// Do not allow git push
-    #[arg(long, alias = "restrict-fleet")]
+    #[arg(long)]
     pub no_push: bool,
-    /// Anchor Fleet's form: no shell, except in --ssh-allow-environments
-    #[arg(long, hide = true)]
-    pub restrict_ssh: bool,
-    /// Anchor Fleet's form, in which the name of the key can follow the list
-    #[arg(long, hide = true, num_args = 1..)]
-    pub ssh_allow_environments: Vec<String>,
 }

@@ -33,10 +33,10 @@ pub struct ViewArgs {
     #[arg(num_args = 2..=3, required = true, value_names = ["ENV", "RELEASE", "GROUP"])]
     pub words: Vec<String>,
     /// Start at this time: 10m, 2d or 2026-01-31T13:00:00Z; default: 24 hours ago
-    #[arg(long, alias = "since", value_name = "TIME", value_parser = log_time)]
+    #[arg(long, value_name = "TIME", value_parser = log_time)]
     pub start_time: Option<LogTime>,
     /// Stop at this time
-    #[arg(long, alias = "until", value_name = "TIME", value_parser = log_time, conflicts_with = "follow")]
+    #[arg(long, value_name = "TIME", value_parser = log_time, conflicts_with = "follow")]
     pub end_time: Option<LogTime>,
     /// Keep printing new lines
     #[arg(short, long)]
@@ -77,12 +77,6 @@ pub struct LogsArgs {
     /// Only this release
     #[arg(long)]
     pub release: Option<String>,
-    // The next two options are accepted for scripts written for Convox, a platform whose commands
-    // fleet accepts. Both select the default behaviour of fleet.
-    #[arg(long, hide = true, conflicts_with = "follow")]
-    pub no_follow: bool,
-    #[arg(long, hide = true)]
-    pub allow_previous: bool,
 }
 
 #[derive(Debug, Args)]

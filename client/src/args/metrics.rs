@@ -44,7 +44,6 @@ pub enum ReportVerb {
         /// Where the report goes; a notification has the type resource_management
         #[arg(
             long = "output-mode",
-            alias = "output_mode",
             value_enum,
             default_value = "console",
             value_name = "MODE"

@@ -10,7 +10,7 @@ pub enum NodeVerb {
     /// Install fleet on servers over SSH, and add them to the cluster
     #[command(
         after_help = "Checks all hosts before it changes one. After an interruption, run the command \
-                      again. See docs/reference/hosts.md."
+                      again. See docs/reference/install.md."
     )]
     Add(AddArgs),
     /// Create a cluster on this machine

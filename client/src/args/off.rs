@@ -12,13 +12,6 @@ pub(crate) fn off_flag(command: &Command) -> Option<&Arg> {
     command.get_arguments().find(is_off)
 }
 
-/// Returns whether the last argument of a command has a name such as `URL|off`.
-pub(crate) fn takes_off(command: &Command) -> bool {
-    let last = command.get_positionals().last();
-    let names = last.and_then(Arg::get_value_names).unwrap_or_default();
-    names.iter().any(|name| name.ends_with("|off"))
-}
-
 /// Returns whether `off` is a valid name for an argument, so that only `--off` turns the command off.
 pub(crate) fn takes_any_name(command: &Command) -> bool {
     command.get_positionals().any(|it| it.get_id() == "branch")

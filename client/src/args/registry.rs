@@ -24,17 +24,9 @@ pub struct RegistryAdd {
     /// Host with optional port, as for docker login
     #[arg(required_unless_present = "docker_config")]
     pub server: Option<String>,
-    /// Convox's form: SERVER USER PASSWORD
-    #[arg(hide = true, conflicts_with = "username", value_parser = NonEmptyStringValueParser::new())]
-    pub user: Option<String>,
-    #[arg(hide = true)]
-    pub password: Option<String>,
     /// Log in as this user; the password is read from standard input
     #[arg(short, long, value_name = "USER", value_parser = NonEmptyStringValueParser::new())]
     pub username: Option<String>,
-    /// Accepted as in docker login
-    #[arg(long, hide = true, requires = "username")]
-    pub password_stdin: bool,
     /// Try this server first; repeat for several, in order
     #[arg(long = "mirror", value_name = "HOST")]
     pub mirrors: Vec<String>,

@@ -98,9 +98,6 @@ pub struct ResourceProxyArgs {
     /// The local address to listen on
     #[arg(long, value_name = "IP", default_value = "127.0.0.1")]
     pub address: IpAddr,
-    /// An option of Convox, which is refused with an explanation
-    #[arg(short, long, hide = true)]
-    pub tls: bool,
 }
 
 #[derive(Debug, Subcommand)]

@@ -38,9 +38,6 @@ pub struct RunArgs {
     /// With =false, do not put ENTRYPOINT of the image before the command
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub entrypoint: Option<bool>,
-    /// Accepted for Convox; a job always has the volumes of its service
-    #[arg(long, hide = true)]
-    pub use_service_volume: bool,
     /// Program and arguments, or one quoted shell command
     #[arg(last = true, required = true)]
     pub command: Vec<String>,

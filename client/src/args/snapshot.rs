@@ -45,9 +45,6 @@ pub struct SnapshotCreate {
     /// Only this type of data
     #[arg(long = "type", value_name = "TYPE")]
     pub kind: Option<SnapshotKind>,
-    /// Anchor Fleet needed this for environments without a standby database.
-    #[arg(long, hide = true)]
-    pub force: bool,
 }
 
 #[derive(Debug, Args)]
@@ -77,6 +74,5 @@ pub enum SnapshotKind {
     /// Resources
     Database,
     /// Volumes, including the shared directory
-    #[value(alias = "volume")]
     Nfs,
 }

@@ -15,16 +15,16 @@ pub enum TeamNoun {
     /// Show the current user and its roles
     Whoami,
     /// Invite or remove people
-    #[command(subcommand, alias = "users")]
+    #[command(subcommand)]
     User(UserVerb),
     /// Manage robots, the accounts of scripts
-    #[command(subcommand, alias = "robots")]
+    #[command(subcommand)]
     Robot(RobotVerb),
     /// Show or change who has which role
     #[command(subcommand)]
     Access(AccessVerb),
     /// Manage API tokens
-    #[command(subcommand, alias = "tokens")]
+    #[command(subcommand)]
     Token(AccessTokenVerb),
     /// Manage sign-in through OpenID Connect or GitHub
     #[command(subcommand)]

@@ -1,11 +1,8 @@
 //! The arguments of `fleet test`.
 
-use std::time::Duration;
-
 use clap::Args;
 
 use super::release::SourceArgs;
-use super::units;
 
 #[derive(Debug, Args)]
 #[command(
@@ -23,7 +20,4 @@ pub struct TestArgs {
     /// Make no copy: the tests can change the data of the environment
     #[arg(long)]
     pub in_place: bool,
-    /// Accepted for Convox; the same as --timeout
-    #[arg(short = 't', hide = true, value_parser = units::timeout)]
-    pub time_limit: Option<Duration>,
 }

@@ -84,7 +84,7 @@ fn valid_lines_parse() {
         "scale",
         "scale web --count 3 --min 1 --max 4 --cpu 250 --memory 512",
         "services restart web",
-        "exec -it web-3 bash -a shop",
+        "exec -t web-3 bash -a shop",
         "cp web-3:/x .",
         "proxy 5000:web:80 db.test:5432 -s web",
         "apps cancel -e qa",

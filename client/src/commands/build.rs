@@ -41,7 +41,6 @@ pub(super) async fn deploy(session: &mut Session, options: DeployArgs) -> Result
     } else {
         StepOutput::Task
     };
-    trial::require_support(session, &checks).await?;
     let mut uploaded = upload(session, source.clone(), Some(&checks), steps).await;
     if trial::asks(session, &checks)
         && let Err(refusal) = uploaded

@@ -44,12 +44,7 @@ pub(super) async fn run(session: &mut Session, verb: ClusterVerb) -> Result {
         ClusterVerb::Upgrade { finish: true, .. } => upgrade::finish(session).await,
         ClusterVerb::Upgrade {
             hosts, packages, ..
-        } => {
-            if !hosts.is_empty() {
-                Box::pin(upgrade::install(session, &hosts, packages.as_deref())).await?;
-            }
-            upgrade::run(session).await
-        }
+        } => upgrade::run(session, &hosts, packages.as_deref()).await,
         ClusterVerb::Restore(options) => restore(session, *options).await,
         ClusterVerb::Resume => recovery::resume(session).await,
         ClusterVerb::Recover { .. } => recovery::recover(session).await,

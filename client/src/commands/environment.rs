@@ -26,7 +26,6 @@ pub(super) async fn run(session: &mut Session, verb: Verb) -> Result {
         Verb::Destroy {
             environment,
             no_snapshot,
-            ..
         } => destroy(session, environment, no_snapshot).await,
         Verb::Load {
             environment,

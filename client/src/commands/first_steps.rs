@@ -129,16 +129,14 @@ pub(super) fn write_all(directory: &Path, files: &[(String, String)]) -> Result 
 
 /// Keeps the old content if the new one cannot be written.
 pub(super) fn replace(path: &Path, text: &str) -> Result {
-    let new = path.with_added_extension("new");
-    let mut file = fs::File::create_new(&new).map_err(|error| Failure::unwritable(&new, &error))?;
-    fs::metadata(path)
-        .and_then(|old| file.set_permissions(old.permissions()))
-        .and_then(|()| file.write_all(text.as_bytes()))
-        .and_then(|()| fs::rename(&new, path))
-        .map_err(|error| {
-            let _ = fs::remove_file(&new);
-            Failure::unwritable(path, &error)
-        })
+    let write = || -> std::io::Result<()> {
+        let mut file = tempfile::NamedTempFile::new_in(path.with_file_name(""))?;
+        file.as_file()
+            .set_permissions(path.metadata()?.permissions())?;
+        file.write_all(text.as_bytes())?;
+        Ok(file.into_temp_path().persist(path)?)
+    };
+    write().map_err(|error| Failure::unwritable(path, &error))
 }
 
 /// Prints the status of the cluster and the command that most likely comes next.

@@ -159,30 +159,21 @@ fn names(all: &[KeptData]) -> String {
     names.join(", ")
 }
 
-/// Prints whether the data that a command is about to remove can be brought back.
+/// Prints for how long the data that a command is about to remove can be brought back.
 pub(super) async fn announce(session: &mut Session) -> Result {
     let request = ListKeptRequest {
         page_size: 1,
         ..ListKeptRequest::default()
     };
-    let days = match session.read(KeptClient::list, request).await {
-        Err(failure) if failure.reason == "UNIMPLEMENTED" => 0,
-        response => response?.days,
-    };
-    session.console.status(&match days {
-        0 => "\nThe data that this removes cannot be brought back. To keep it for some days, upgrade all \
-              nodes and run `fleet cluster upgrade --finish` first.\n"
-            .to_owned(),
-        days => format!("\nThe data that this removes is kept for {days} days; see `fleet kept`.\n"),
-    })
+    let days = session.read(KeptClient::list, request).await?.days;
+    session.console.status(&format!(
+        "\nThe data that this removes is kept for {days} days; see `fleet kept`.\n"
+    ))
 }
 
 /// Prints the kept volumes of which a node has the only copy.
 pub(super) async fn announce_only_copies(session: &mut Session, node: &str) -> Result {
-    let mut all = match list(session, String::new(), String::new()).await {
-        Err(failure) if failure.reason == "UNIMPLEMENTED" => Vec::new(),
-        all => all?,
-    };
+    let mut all = list(session, String::new(), String::new()).await?;
     all.retain(|kept| {
         kept.nodes == [node]
             && kept.r#type() != KeptType::Snapshot

@@ -42,16 +42,7 @@ pub(super) async fn run(session: &mut Session, verb: KeyVerb) -> Result {
 }
 
 async fn add(session: &mut Session, options: KeyAdd) -> Result {
-    // `--ssh-allow-environments` takes all following words, so the name of the key may be the last
-    // of them.
-    let mut environments = options.ssh_allow_environments;
-    let name = options
-        .name
-        .or_else(|| environments.pop().filter(|_| !environments.is_empty()));
-    let name = name.ok_or_else(|| Failure::usage("the key needs a name").hint(USAGE))?;
-    // `--restrict-ssh` forbids a shell, unless `--ssh-allow-environments` lists environments.
-    let no_shell = options.no_shell || (options.restrict_ssh && environments.is_empty());
-    environments.extend(options.environments);
+    let (name, mut environments) = (options.name, options.environments);
     environments.extend(session.globals.env.clone());
     for environment in &mut environments {
         if !environment.contains('/') {
@@ -64,7 +55,7 @@ async fn add(session: &mut Session, options: KeyAdd) -> Result {
         name: name.clone(),
         user: options.user.unwrap_or_default(),
         public_key: read_public_key(session)?,
-        no_shell,
+        no_shell: options.no_shell,
         no_push: options.no_push,
         environments,
     };

@@ -11,7 +11,7 @@ use fleet_proto::v1::nodes_client::NodesClient;
 use fleet_proto::v1::{
     ChangeNodeRequest, ChangeNodeResponse, DescribeNodeRequest, DrainNodeRequest, ListNodesRequest,
     ListNodesResponse, Node, NodeDescription, NodeRole, RemoveNodeRequest, SetMovesRequest,
-    SetNodeLabelsRequest, WaitGoal,
+    SetNodeLabelsRequest,
 };
 
 use super::receipt;
@@ -98,12 +98,6 @@ async fn drain(
         session.wait_by_default();
     }
     let response = session.write(NodesClient::drain, request).await?;
-    // Version 0.2.0 ignores `move_data`.
-    let wait = response.receipt.as_ref().and_then(|it| it.wait.as_ref());
-    if move_data && wait.is_none_or(|wait| wait.goal() != WaitGoal::Moved) {
-        let failure = Failure::failed("the node is being drained, but its data stays on it");
-        return Err(failure.hint("upgrade fleetd on all nodes, and run the command again"));
-    }
     receipt::report(session, response.receipt, &message).await
 }
 

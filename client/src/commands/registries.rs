@@ -33,7 +33,7 @@ async fn add(session: &mut Session, options: RegistryAdd) -> Result {
     let mut notices = Vec::new();
     let requests = match &options.docker_config {
         Some(file) => docker_config::logins(&session.invocation, file.as_deref(), &mut notices)?,
-        None => vec![request(session, options, &mut notices)?],
+        None => vec![request(session, options)?],
     };
     if !session.console.is_json() {
         for warning in &notices {
@@ -60,30 +60,15 @@ async fn add(session: &mut Session, options: RegistryAdd) -> Result {
     })
 }
 
-fn request(
-    session: &mut Session,
-    options: RegistryAdd,
-    warnings: &mut Vec<String>,
-) -> Result<AddRegistryRequest> {
-    let username = options.username.or(options.user);
-    let password = match options.password {
-        Some(password) => {
-            warnings.push(
-                "a password on the command line is visible in the process list and the shell \
-                 history; use --username and give the password on standard input"
-                    .to_owned(),
-            );
-            password
-        }
-        None if username.is_some() => session.read_secret(
-            "Password",
-            "fleet registries add SERVER --username USER < FILE",
-        )?,
+fn request(session: &mut Session, options: RegistryAdd) -> Result<AddRegistryRequest> {
+    let usage = "fleet registries add SERVER --username USER < FILE";
+    let password = match options.username {
+        Some(_) => session.read_secret("Password", usage)?,
         None => String::new(),
     };
     Ok(AddRegistryRequest {
         server: options.server.unwrap_or_default(),
-        username: username.unwrap_or_default(),
+        username: options.username.unwrap_or_default(),
         password,
         mirrors: options.mirrors,
         insecure: options.insecure.then_some(true),

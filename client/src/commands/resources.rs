@@ -165,12 +165,6 @@ fn not_running(resource: &Resource) -> Failure {
 }
 
 async fn proxy(session: &mut Session, options: ResourceProxyArgs) -> Result {
-    if options.tls {
-        return Err(Failure::usage("--tls is not supported").hint(
-            "omit it: the connection to the cluster is encrypted; \
-             if an external server needs TLS, turn it on in your client",
-        ));
-    }
     let (resource, credentials) = fetch(session, options.resource, true).await?;
     let (service, host, standard_port) = match (resource.status(), credentials) {
         (ResourceStatus::External, Some(credentials)) => (None, credentials.host, credentials.port),

@@ -102,7 +102,7 @@ pub(super) async fn upload(
     };
     begin_task(session);
     steps.begin(session, "Packaging source... ")?;
-    let checked = Box::pin(pack_and_check(session, build, &mut choices, &mut report)).await;
+    let checked = Box::pin(pack_and_check(session, build, &choices, &mut report)).await;
     steps.end(session, &checked, "")?;
     let mut notices = print_report(session, std::mem::take(&mut report));
     let checked = checked?;
@@ -179,7 +179,7 @@ async fn choose(
 async fn pack_and_check(
     session: &mut Session,
     build: BuildSource,
-    choices: &mut Choices,
+    choices: &Choices,
     report: &mut Report,
 ) -> Result<CheckedSource> {
     let options = choices.options.clone();
@@ -205,15 +205,7 @@ async fn pack_and_check(
             directory.as_deref(),
         )
         .await?;
-        let import = &mut choices.import;
-        let response = check(session, &request, inputs, import, deploy).await?;
-        if response.applied_variables || response.problems.is_empty() || import.variables.is_empty()
-        {
-            return Ok(response);
-        }
-        // An older cluster checks only with the variables that are set.
-        import.apply(session, report).await?;
-        check(session, &request, inputs, import, deploy).await
+        check(session, &request, inputs, &choices.import, deploy).await
     }
     .await;
     let check_error = response.as_ref().err().cloned();
@@ -329,22 +321,7 @@ async fn check(
         deploy,
         variables: import.variables.clone(),
     };
-    let response = session.read(BuildsClient::check, check).await;
-    if !response
-        .as_ref()
-        .is_err_and(|e| e.reason == "UNIMPLEMENTED")
-    {
-        return response;
-    }
-    // An older cluster, which lacks `Builds.Check`, would ignore these options and build something
-    // else.
-    let needs_support =
-        |options: &BuildOptions| options.image.is_some() || !options.args.is_empty();
-    if request.options.as_ref().is_some_and(needs_support) {
-        let message = "this cluster does not support --image and --build-args";
-        return Err(Failure::failed(message).hint("upgrade fleetd on its nodes"));
-    }
-    Ok(CheckBuildResponse::default())
+    session.read(BuildsClient::check, check).await
 }
 
 fn set_build_metadata(

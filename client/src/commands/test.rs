@@ -48,7 +48,7 @@ struct TestView<'a> {
 
 pub(super) async fn run(session: &mut Session, options: TestArgs) -> Result {
     // In this command, `--timeout` limits each test, and not the build.
-    let limit = session.globals.timeout.take().or(options.time_limit);
+    let limit = session.globals.timeout.take();
     let in_place = options.in_place;
     if !in_place && limit.is_some_and(|limit| limit > COPY_LIFETIME) {
         return Err(Failure::usage(
@@ -104,7 +104,6 @@ async fn subject(session: &mut Session, options: TestArgs) -> Result<Subject> {
         removes_nothing: true,
         ..CheckOptions::default()
     };
-    trial::require_support(session, &checks).await?;
     let uploaded = build::upload(session, options.source, Some(&checks), StepOutput::Task).await?;
     let tests = commands(&uploaded.manifest)?;
     let build = build::create(session, uploaded, StepOutput::Task).await?;

@@ -18,7 +18,6 @@ use crate::{
 };
 
 pub(super) async fn promote(session: &mut Session, args: PromoteArgs, verbose: bool) -> Result {
-    require_support(session, &args.checks).await?;
     if asks(session, &args.checks) {
         // The promotion itself reports why it is refused, or offers a rename.
         let request = PlanRequest {
@@ -68,27 +67,6 @@ async fn plan_request(session: &mut Session, args: &PromoteArgs) -> Result<PlanR
         canary: args.checks.steps(),
         source_environment: args.source.from.clone().unwrap_or_default(),
     })
-}
-
-/// An older cluster would ignore the fields of these options, and deploy at once.
-pub(super) async fn require_support(session: &mut Session, checks: &CheckOptions) -> Result {
-    if checks.canary.is_none() && !checks.dry_run && !checks.rehearse {
-        return Ok(());
-    }
-    match session
-        .read(
-            PreviewsClient::list,
-            fleet_proto::v1::ListPreviewsRequest::default(),
-        )
-        .await
-    {
-        Err(it) if it.reason == "UNIMPLEMENTED" => Err(Failure::failed(
-            "this cluster has no canaries, dry runs or rehearsals",
-        )
-        .hint("upgrade fleetd on all nodes")),
-        Err(it) if it.exit != Exit::NotFound => Err(it),
-        _ => Ok(()),
-    }
 }
 
 /// Returns `None` after a dry run, and if there is nothing to promote. The result is printed then.

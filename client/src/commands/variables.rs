@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use fleet_proto::v1::variables_client::VariablesClient;
 use fleet_proto::v1::{
     ChangeVariablesResponse, ListVariablesRequest, ListVariablesResponse, SetVariablesRequest,
-    UnsetVariablesRequest, WhoAmIRequest, users_client::UsersClient,
+    UnsetVariablesRequest,
 };
 
 use super::promotion;
@@ -63,9 +63,6 @@ async fn list(
     if let Some(received) = &response.service {
         let view = ServiceVariablesView::new(&response, &received.variables);
         session.console.print(&view, |view| view.text(&masking))?;
-    } else if service.is_some() {
-        return Err(Failure::failed("this cluster does not support --service")
-            .hint("upgrade fleetd on its nodes"));
     } else {
         let view = VariablesView::from(&response);
         session
@@ -153,18 +150,12 @@ async fn set(session: &mut Session, options: SetArgs) -> Result {
         secret,
         change,
     } = options;
-    if secret {
-        // An older node would ignore the field, and store a readable variable. It lacks this method.
-        session
-            .read(UsersClient::who_am_i, WhoAmIRequest::default())
-            .await?;
-    }
     let from_arguments = text::parse_pairs(&pairs)?;
     // `--replace` needs the complete set, which may come from standard input and arguments
     // together.
     let from_input = (replace || from_arguments.is_empty()) && !session.console.stdin_is_terminal;
     let mut variables = if from_input {
-        let input = session.console.read_bytes()?;
+        let input = session.console.read_all()?;
         text::parse_dotenv(&mut session.console, &input)?
     } else {
         BTreeMap::new()

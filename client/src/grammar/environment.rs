@@ -91,7 +91,7 @@ pub(super) fn variables(line: Line) -> Result<Vec<String>, SyntaxError> {
     let verb = find(VARIABLE_VERBS, &first).ok_or_else(|| unknown("vars", &first))?;
     let line = line.without_first();
     check_count(verb, format!("env {}", verb.word), &line)?;
-    Ok(prefixed(&["vars", verb.canonical], line))
+    Ok(prefixed(&["vars", verb.word], line))
 }
 
 fn without_verb(noun: &str, line: Line) -> Vec<String> {
@@ -145,14 +145,14 @@ fn environments(
         }
         verb = find(&ENVIRONMENT_VERBS, "varnish").unwrap_or(verb);
     }
-    let mut words = vec!["envs", verb.canonical];
+    let mut words = vec!["envs", verb.word];
     if !verb.subverbs.is_empty() {
         let Some(word) = line.first().map(str::to_owned) else {
             return missing_subverb(verb, words, line);
         };
         let command_name = format!("env {}", verb.word);
         verb = find_synonym(verb.subverbs, &word).ok_or_else(|| unknown(&command_name, &word))?;
-        words.push(verb.canonical);
+        words.push(verb.word);
         line = line.without_first();
     }
     let command_name = format!("env {}", words[1..].join(" "));

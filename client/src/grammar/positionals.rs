@@ -111,23 +111,9 @@ impl Line {
         }
     }
 
-    /// Appends a positional.
-    pub(super) fn push(&mut self, word: String) {
-        self.positionals.push(self.tokens.len());
-        self.tokens.push(word);
-    }
-
     /// Returns whether no option comes before the first positional.
     pub(super) fn starts_with_positional(&self) -> bool {
         self.positionals.first() == Some(&0)
-    }
-
-    /// Removes an option without a value, and returns whether the line had it.
-    pub(super) fn take_option(&mut self, option: &str) -> bool {
-        let is_value = |index: usize| index > 0 && takes_value(&self.tokens[index - 1]);
-        let mut indices = 0..self.tokens.len();
-        let found = indices.find(|&index| self.tokens[index] == option && !is_value(index));
-        self.take(found)
     }
 
     /// Removes the last positional if it is `word` in any case, and returns whether it was.

@@ -11,10 +11,6 @@ pub(super) const UNSUPPORTED: &[(&str, &str, &str)] = &[
         "see what runs, and since when: fleet report usage"),
     ("limits", "quotas of a cloud account do not apply to your own machines",
         "see their capacity: fleet node list"),
-    ("env create --size", "instance sizes do not apply to your own machines",
-        "set the size of each service: fleet scale SERVICE --cpu N --memory N"),
-    ("env create --ha", "high availability is a setting of the whole cluster",
-        "omit the option, and run: fleet cluster protect"),
     ("env sectionio", "it does not configure CDNs",
         "give the CDN one of the app's hosts as its origin: fleet domains"),
     ("env solr", "Solr is not built in",
@@ -67,6 +63,8 @@ pub(super) const UNSUPPORTED: &[(&str, &str, &str)] = &[
     ("update", "it does not replace its own program", "install the new package"),
 
     // Reserved verbs of `env`
+    ("env healthcheck", "the replacement of unhealthy frontends is called recycling",
+        "use: fleet env recycling ENV on"),
     ("env clone", "a clone is a new environment",
         "use: fleet env create ENV --source-environment SOURCE"),
     ("env rename", "an environment keeps its name",
@@ -81,7 +79,7 @@ pub(super) const UNSUPPORTED: &[(&str, &str, &str)] = &[
 ];
 
 /// Fails if `words` begin with a command that fleet does not have.
-pub(crate) fn refuse_unsupported(words: &[&str]) -> Result<(), SyntaxError> {
+pub(super) fn refuse_unsupported(words: &[&str]) -> Result<(), SyntaxError> {
     for &(commands, reason, hint) in UNSUPPORTED {
         let is_typed = |command: &&str| words.starts_with(&Vec::from_iter(command.split(' ')));
         if let Some(command) = commands.split('|').find(is_typed) {

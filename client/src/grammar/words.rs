@@ -38,7 +38,6 @@ const OPERATIONS: &[Verb] = &[
     Verb::new("deactivate", 1..=1, "ENV"),
     Verb::new("unload", 2..=2, "ENV RELEASE"),
     Verb::new("cancel", 1..=1, "ENV"),
-    Verb::new("healthcheck", 2..=2, "ENV on|off").alias_of("recycling"),
     Verb::new(
         "autoscaling",
         0..=UNLIMITED,
@@ -59,6 +58,7 @@ const OPERATIONS: &[Verb] = &[
          [--address-rate N[,BURST]] [--body SIZE]",
     ),
     // The module `unsupported` refuses the rest.
+    Verb::reserved("healthcheck"),
     Verb::reserved("workers"),
     Verb::reserved("solr"),
     Verb::reserved("newrelic"),
@@ -120,8 +120,6 @@ const RESERVED_SETTINGS: &[&str] = &[
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Verb {
     pub(super) word: &'static str,
-    /// The verb that clap parses. It differs from `word` for an alias.
-    pub(super) canonical: &'static str,
     /// The minimum and maximum number of positional arguments.
     pub(super) min: usize,
     pub(super) max: usize,
@@ -139,7 +137,6 @@ impl Verb {
     ) -> Self {
         Self {
             word,
-            canonical: word,
             min: *count.start(),
             max: *count.end(),
             arguments,
@@ -149,10 +146,6 @@ impl Verb {
 
     const fn reserved(word: &'static str) -> Self {
         Self::new(word, 0..=UNLIMITED, "")
-    }
-
-    const fn alias_of(self, canonical: &'static str) -> Self {
-        Self { canonical, ..self }
     }
 
     const fn with_subverbs(self, subverbs: &'static [Self]) -> Self {

@@ -194,9 +194,9 @@ const RESTORE: &str = "snapshot restore [SNAPSHOT] # for the data of an app; for
 pub(super) const FLAGS: &[(&str, &str, &str)] = &[
     ("logs", "--tail|-t", "--follow"),
     ("logs", "-n|--num|--lines", "--tail"),
-    ("logs", "--no-tail", "--no-follow"),
     ("logs", "-g", "--grep"),
     ("logs", "--dyno|--ps|--roles|--process-type", "--service"),
+    ("exec", "-it|-ti", "--tty"),
     ("ps", "-a", "--all"),
     ("scale", "--replicas", "--count"),
     ("deploy|rollback", "--detach", "--no-wait"),
@@ -206,4 +206,4 @@ pub(super) const FLAGS: &[(&str, &str, &str)] = &[
 ];
 
 /// Commands that the help does not list, but that are suggested for misspelt words.
-pub(super) const UNLISTED_COMMANDS: &[&str] = &["healthcheck", "racks", "switch"];
+pub(super) const UNLISTED_COMMANDS: &[&str] = &["racks", "switch"];

@@ -4,7 +4,7 @@
 use std::fmt::Display;
 use std::io::{self, Read, Write};
 
-use fleet_package::decode;
+use fleet_manifest::text;
 use serde::Serialize;
 
 use super::echo::EchoOff;
@@ -334,9 +334,7 @@ impl Console {
                 Err(error) => return Err(read_failure(&error)),
             }
         }
-        Ok(String::from_utf8_lossy(&bytes)
-            .trim_end_matches('\r')
-            .to_owned())
+        Ok(decode(&bytes)?.trim_end_matches('\r').to_owned())
     }
 
     /// Prompts for a password on the terminal, without echo.
@@ -354,9 +352,7 @@ impl Console {
 
     /// Reads all of standard input as text.
     pub(crate) fn read_all(&mut self) -> Result<String> {
-        decode(self.read_bytes()?).ok_or_else(|| {
-            Failure::failed("standard input is not valid text").hint("save the file as UTF-8")
-        })
+        decode(&self.read_bytes()?)
     }
 
     pub(crate) fn read_bytes(&mut self) -> Result<Vec<u8>> {
@@ -373,6 +369,12 @@ impl Console {
         }
         Ok(bytes)
     }
+}
+
+fn decode(input: &[u8]) -> Result<String> {
+    text::decode(input).ok_or_else(|| {
+        Failure::failed("standard input is not valid text").hint("save the file as UTF-8")
+    })
 }
 
 fn write_failure(error: &io::Error) -> Failure {
@@ -404,9 +406,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn decodes_utf_16_with_a_byte_order_mark() {
-        assert_eq!(decode(b"\xff\xfeA\0\xe9\0".into()).unwrap(), "Aé");
-        assert_eq!(decode(b"\xfe\xff\0A\0\xe9".into()).unwrap(), "Aé");
-        assert_eq!(decode(b"A\xe9".into()), None);
+    fn invalid_input_is_an_error_with_a_remedy() {
+        let error = decode(b"A=caf\xe9").unwrap_err();
+        assert_eq!(error.hint.unwrap(), "save the file as UTF-8");
     }
 }

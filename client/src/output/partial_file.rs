@@ -1,10 +1,12 @@
 //! A file that is written under a temporary name, and gets its final name only when it is complete
 //! and synced.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+
+use tempfile::{Builder, TempPath};
 
 use crate::failure::{Failure, Result};
 
@@ -14,7 +16,7 @@ pub(crate) struct PartialFile {
     file: File,
     path: PathBuf,
     /// `None` for a device or a pipe, which is written directly.
-    temporary: Option<PathBuf>,
+    temporary: Option<TempPath>,
 }
 
 impl PartialFile {
@@ -26,21 +28,25 @@ impl PartialFile {
                 path.display()
             )));
         };
-        let mut options = File::options();
-        options.write(true).mode(0o600);
-        let is_special = path.metadata().is_ok_and(|found| !found.is_file());
         // The target of a link is replaced, not the link, which may be /dev/stdout.
         let target = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-        let temporary = (!is_special).then(|| {
-            let mut name = name.to_owned();
-            name.push(format!(".{}.tmp", std::process::id()));
-            target.with_file_name(name)
-        });
-        let file = match &temporary {
-            Some(temporary) => options.create_new(true).open(temporary),
-            None => options.open(path),
+        let mut options = File::options();
+        options.write(true).mode(0o600);
+        let mut create = || -> io::Result<_> {
+            if path.metadata().is_ok_and(|found| !found.is_file()) {
+                return Ok((options.open(path)?, None));
+            }
+            // Unlike `tempfile_in`, this does not add the random name to an error.
+            let open = |temporary: &Path| options.create_new(true).open(temporary);
+            let directory = target.with_file_name("");
+            let created = Builder::new()
+                .prefix(name)
+                .suffix(".tmp")
+                .make_in(directory, open)?;
+            let (file, temporary) = created.into_parts();
+            Ok((file, Some(temporary)))
         };
-        let file = file.map_err(|error| Failure::unwritable(path, &error))?;
+        let (file, temporary) = create().map_err(|error| Failure::unwritable(path, &error))?;
         Ok(Self {
             file,
             path: target,
@@ -54,13 +60,13 @@ impl PartialFile {
     }
 
     /// Syncs the file and renames it to its final name.
-    pub(crate) fn publish(self) -> Result {
-        let Some(temporary) = &self.temporary else {
+    pub(crate) fn publish(mut self) -> Result {
+        let Some(temporary) = self.temporary.take() else {
             return Ok(());
         };
         let publish = || {
             self.file.sync_all()?;
-            fs::rename(temporary, &self.path)?;
+            temporary.persist(&self.path)?;
             self.path
                 .parent()
                 .map_or(Ok(()), |parent| File::open(parent)?.sync_all())
@@ -70,12 +76,5 @@ impl PartialFile {
 
     pub(crate) fn error(&self, error: &io::Error) -> Failure {
         Failure::unwritable(&self.path, error)
-    }
-}
-
-impl Drop for PartialFile {
-    fn drop(&mut self) {
-        // After `publish` the temporary file no longer exists.
-        drop(self.temporary.as_ref().map(fs::remove_file));
     }
 }

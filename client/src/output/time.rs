@@ -3,7 +3,8 @@
 use std::fmt;
 
 use fleet_proto::v1::Instant;
-use jiff::Timestamp;
+use jiff::fmt::friendly::{Designator, Spacing, SpanPrinter};
+use jiff::{Span, SpanRound, Timestamp, Unit};
 use serde::{Serialize, Serializer};
 
 /// An optional point in time. If it is absent, it is empty in text and `null` in JSON.
@@ -22,6 +23,17 @@ impl Serialize for Time {
         self.0
             .map(|_| self.to_the_millisecond())
             .serialize(serializer)
+    }
+}
+
+/// Formats a duration as it is typed: `1d`, `12h`, `1m30s`.
+pub(crate) fn duration(seconds: u64) -> String {
+    let in_days = SpanRound::new().largest(Unit::Day).days_are_24_hours();
+    let span = Span::try_from(std::time::Duration::from_secs(seconds));
+    let printer = SpanPrinter::new().designator(Designator::Compact);
+    match span.and_then(|span| span.round(in_days)) {
+        Ok(span) => printer.spacing(Spacing::None).span_to_string(&span),
+        Err(_) => format!("{seconds}s"),
     }
 }
 
@@ -107,6 +119,15 @@ mod tests {
         assert_eq!(after(7_390), "2h3m");
         assert_eq!(at(5_000).duration_until(at(4_000)), "0s");
         assert_eq!(Time(None).duration_until(at(4_000)), "");
+    }
+
+    #[test]
+    fn formats_durations_as_they_are_typed() {
+        let seconds = [0, 90, 43_200, 129_600, 86_400_000];
+        assert_eq!(
+            seconds.map(duration),
+            ["0s", "1m30s", "12h", "1d12h", "1000d"]
+        );
     }
 
     #[test]

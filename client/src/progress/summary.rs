@@ -28,8 +28,7 @@ pub(super) struct Summary {
     /// `APP/ENVIRONMENT`. `fleet apps wait` can leave both to the cluster.
     target_name: String,
     phase: Phase,
-    /// The last progress from the cluster. Version 0.1.0 sends none, so only the release id is set
-    /// then.
+    /// The last progress from the cluster. Until one arrives, only the release id is set.
     rollout: RolloutProgress,
 }
 

@@ -15,7 +15,7 @@ use serde::Serialize;
 use super::coverage::CoverageView;
 use super::local::InitView;
 use super::{bullets, non_empty};
-use crate::output::{Block, Table, Time};
+use crate::output::{Block, Table, Time, duration};
 
 /// `cluster backup FILE`.
 #[derive(Debug, Serialize)]
@@ -29,7 +29,6 @@ pub(crate) struct BackupView {
     artefact_bytes: u64,
     state_hash: String,
     sha256: String,
-    /// `None` from fleet 0.2.0.
     pub(crate) coverage: Option<CoverageView>,
 }
 
@@ -71,7 +70,7 @@ pub(crate) struct BackupList {
     next: Time,
     failure: Option<String>,
     backups: Vec<BackupRow>,
-    /// What the next file would contain. `None` from fleet 0.2.0.
+    /// What the next file would contain.
     pub(crate) coverage: Option<CoverageView>,
 }
 
@@ -119,7 +118,7 @@ impl BackupList {
     pub(crate) fn text(&self) -> String {
         let mut block = Block::default();
         match self.every_ms {
-            Some(every) => block.row("every", interval(every)),
+            Some(every) => block.row("every", duration(every / 1_000)),
             None => block.row(
                 "every",
                 "never (for daily backups: fleet cluster backup schedule 1d)",
@@ -148,17 +147,6 @@ impl BackupList {
     }
 }
 
-/// Formats an interval as it is typed: `1d`, `12h`, `90s`.
-fn interval(ms: u64) -> String {
-    let seconds = ms / 1_000;
-    for (unit, length) in [("d", 86_400), ("h", 3_600), ("m", 60)] {
-        if seconds >= length && seconds.is_multiple_of(length) {
-            return format!("{}{unit}", seconds / length);
-        }
-    }
-    format!("{seconds}s")
-}
-
 /// `cluster restore FILE`.
 #[derive(Debug, Serialize)]
 pub(crate) struct RestoredView {
@@ -174,7 +162,6 @@ pub(crate) struct RestoredView {
     pub(super) lost: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
-    /// `None` from fleet 0.2.0.
     pub(crate) coverage: Option<CoverageView>,
 }
 

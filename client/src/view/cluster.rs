@@ -76,7 +76,7 @@ impl From<&ClusterStatusResponse> for ClusterView {
             state_hash: status.state_hash.clone(),
             route_generation: status.route_generation,
             version: status.version.clone(),
-            format_level: status.format_level.max(1),
+            format_level: status.format_level,
             network: status.network.clone(),
             indirect_paths: status.indirect_paths.clone(),
             ca_fingerprints: status.authorities.clone(),
@@ -116,16 +116,7 @@ impl ClusterView {
         }
         block.optional_row("ca rotation", &self.rotation);
         block.row("format level", self.format_level);
-        let network = match self.network.as_str() {
-            "open" => {
-                "open: the nodes and their containers reach all frontends until `fleet cluster upgrade --finish`"
-            }
-            "closing" => {
-                "closing: plain processes or jobs from before the upgrade still use a resource"
-            }
-            other => other,
-        };
-        block.optional_row("network", network);
+        block.optional_row("network", &self.network);
         block.row("route generation", self.route_generation);
         block.row(
             "answered by",

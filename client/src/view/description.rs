@@ -243,12 +243,6 @@ impl DescriptionView {
     }
 
     fn releases_table(&self, wide: bool) -> String {
-        // Sum the services too: a cluster that still writes the data format of version 0.1.0 does
-        // not count services with their own `scale` in `release.frontends`.
-        let frontends = |release: &LoadedReleaseView| {
-            let healthy = release.services.iter().map(|service| service.healthy);
-            release.frontends.max(healthy.sum())
-        };
         Table::ruled(&self.releases)
             .column("name", |release| &release.name)
             .column("status", |release| match release.status.as_str() {
@@ -257,7 +251,7 @@ impl DescriptionView {
             })
             .column("loaded", |release| release.loaded)
             .column("updated", |release| release.updated)
-            .right("frontends", frontends)
+            .right("frontends", |release| release.frontends)
             .column("id", |release| &release.release_id)
             .only_if(wide)
             .render()

@@ -49,8 +49,7 @@ impl From<&Release> for ReleaseRow {
             created: Time(release.created),
             description: release.description.clone(),
             user: release.user.clone(),
-            // A cluster that runs fleet 0.1.0 sends only the name of the build.
-            name: non_empty(&release.name).unwrap_or_else(|| release.build.clone()),
+            name: release.name.clone(),
             activated: Time(release.activated),
             deactivated: Time(release.deactivated),
             rollback_of: non_empty(&release.rollback_of),

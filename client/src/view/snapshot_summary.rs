@@ -75,12 +75,8 @@ impl DataStore<'_> {
     pub(super) fn recovery_command(&self) -> Option<&str> {
         let summary = self.snapshots;
         let summary = summary.filter(|summary| self.is_lost && !summary.is_node_expected)?;
-        Some(match (&summary.recovery_command, &summary.last) {
-            (Some(command), _) => command,
-            // fleet 0.3.0 names none.
-            (None, Some(_)) => "snapshot restore --lost",
-            (None, None) => &self.destroy_command,
-        })
+        let command = summary.recovery_command.as_ref();
+        Some(command.unwrap_or(&self.destroy_command))
     }
 
     /// Returns what is wrong with the store and which data is missing, or nothing.

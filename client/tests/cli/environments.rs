@@ -398,10 +398,6 @@ async fn usage_errors_send_no_request() {
             "error: \"env\" has no verb \"destory\"\nhint: did you mean: fleet env destroy prod\n",
         ),
         (
-            "env create qa --size x",
-            "error: fleet has no \"env create --size\": instance sizes do not apply",
-        ),
-        (
             "env create qa --sql-scripts a b",
             "error: SQL scripts run only in a clone\n",
         ),

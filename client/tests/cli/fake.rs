@@ -4,12 +4,14 @@ mod backups;
 mod builds;
 mod certificates;
 mod environments;
+mod kept;
 mod logs;
 mod registries;
 mod releases;
 mod resources;
 mod services;
 mod sql_scripts;
+mod upgrades;
 mod variables;
 mod whitelists;
 
@@ -26,6 +28,7 @@ use fleet_proto::v1::builds_server::BuildsServer;
 use fleet_proto::v1::certificates_server::CertificatesServer;
 use fleet_proto::v1::cluster_server::ClusterServer;
 
+use fleet_proto::v1::kept_server::KeptServer;
 use fleet_proto::v1::local_server::LocalServer;
 use fleet_proto::v1::logs_server::LogsServer;
 use fleet_proto::v1::progress_server::ProgressServer;
@@ -34,6 +37,7 @@ use fleet_proto::v1::releases_server::ReleasesServer;
 use fleet_proto::v1::resources_server::ResourcesServer;
 use fleet_proto::v1::services_server::ServicesServer;
 use fleet_proto::v1::sql_scripts_server::SqlScriptsServer;
+use fleet_proto::v1::upgrades_server::UpgradesServer;
 use fleet_proto::v1::variables_server::VariablesServer;
 use fleet_proto::v1::whitelists_server::WhitelistsServer;
 use fleet_proto::v1::{App, ErrorDetail, ListAppsResponse, ProgressLine, WaitRequest};
@@ -79,8 +83,7 @@ pub(crate) struct Script {
     /// The next uploads fail after this many bytes.
     pub(crate) upload_failures_after_bytes: VecDeque<usize>,
     pub(crate) builds: Vec<fleet_proto::v1::CreateBuildRequest>,
-    /// The response to Builds.Check. `None` simulates a cluster without this call.
-    pub(crate) check_response: Option<fleet_proto::v1::CheckBuildResponse>,
+    pub(crate) check_response: fleet_proto::v1::CheckBuildResponse,
     pub(crate) check_requests: Vec<fleet_proto::v1::CheckBuildRequest>,
     /// The images of every build.
     pub(crate) images: Vec<fleet_proto::v1::BuildImage>,
@@ -113,6 +116,9 @@ pub(crate) struct Script {
     pub(crate) rollout_running: bool,
     /// The commit name of the active release of every environment.
     pub(crate) active_release: String,
+    pub(crate) cluster_status: fleet_proto::v1::ClusterStatusResponse,
+    /// The ids of the nodes that have a new program and have not been restarted.
+    pub(crate) nodes_to_restart: Vec<u64>,
 }
 
 #[derive(Clone, Default)]
@@ -153,6 +159,8 @@ impl Fake {
             .add_service(ResourcesServer::new(self.clone()))
             .add_service(ServicesServer::new(self.clone()))
             .add_service(SqlScriptsServer::new(self.clone()))
+            .add_service(UpgradesServer::new(self.clone()))
+            .add_service(KeptServer::new(self.clone()))
             .add_service(LocalServer::new(self.clone()))
             .add_service(LogsServer::new(self.clone()))
             .add_service(WhitelistsServer::new(self.clone()))

@@ -202,11 +202,11 @@ fn switches(it: &Subject) -> usize {
             assert!(words.iter().all(|it| accepts(argument, it)), "{place:?}");
             continue;
         };
-        let [word, upper, flag] = ["off", "OFF", "--off"].map(|word| {
+        let [word, upper] = ["off", "OFF"].map(|word| {
             let arguments = [&it.arguments[..index - 1], &[word.to_owned()]].concat();
             meaning(&it.path, &arguments).0.join(" ").to_lowercase()
         });
-        assert!(word == upper && word == flag, "{word}; {upper}; {flag}");
+        assert_eq!(word, upper);
     }
     checked
 }

@@ -70,7 +70,7 @@ fn listed_commands() -> Vec<String> {
 }
 
 #[tokio::test]
-async fn the_help_on_a_terminal_names_every_command_on_one_screen() {
+async fn the_help_names_every_command_on_one_screen() {
     let page = fleet("--help", &[]).terminal().run().await.output;
     // The prompt of the shell takes the 24th line.
     assert!(page.lines().count() <= 23, "{page}");
@@ -89,14 +89,13 @@ async fn the_help_on_a_terminal_names_every_command_on_one_screen() {
     assert_eq!(names, listed_commands());
 
     assert_eq!(fleet("help", &[]).terminal().run().await.output, page);
-    // As in `fleet --help | less`.
-    assert_eq!(fleet("--help", &[]).answer("").run().await.output, page);
+    assert_eq!(fleet("--help", &[]).run().await.output, page);
     assert_eq!(fleet("-a shop -h", &[]).run().await.output, page);
 }
 
 #[tokio::test]
-async fn the_help_in_a_script_and_with_all_describes_every_command() {
-    let page = fleet("--help", &[]).run().await.output;
+async fn the_help_with_all_describes_every_command() {
+    let page = fleet("help --all", &[]).run().await.output;
     let (_, list) = page.split_once("\nCommands:\n").unwrap();
     let rows = list.lines().take_while(|line| !line.is_empty());
     let rows = rows.filter_map(|line| line.strip_prefix("  "));

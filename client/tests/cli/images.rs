@@ -56,12 +56,7 @@ async fn only_the_manifest_and_missing_layers_are_uploaded() {
             docker_archive(&top),
         )
         .unwrap();
-        project
-            .script()
-            .check_response
-            .as_mut()
-            .unwrap()
-            .missing_layers = vec![digest(&top)];
+        project.script().check_response.missing_layers = vec![digest(&top)];
         project.script().blobs.clear();
         project
             .create_release("--image i.tar")
@@ -120,11 +115,6 @@ async fn bad_options_upload_nothing() {
     ] {
         project.create_release(words).await.expect(exit, &[text]);
     }
-    project.script().check_response = None;
-    project
-        .create_release("--image a")
-        .await
-        .expect(Exit::Failed, &["upgrade fleetd"]);
     assert!(project.script().upload_offsets.is_empty());
 
     let empty = Project::new(&[]).await;

@@ -67,7 +67,7 @@ async fn the_options_of_convox_and_anchor_fleet_work() {
             },
         ),
         (
-            "logs --no-follow --filter a.b --tail 5 --since 1d2h --until 2015-06-09T01:55:00Z",
+            "logs --filter a.b --tail 5 --since 1d2h --until 2015-06-09T01:55:00Z",
             ReadLogsRequest {
                 grep: "a\\.b".into(),
                 tail: Some(5),

@@ -33,6 +33,7 @@ mod resources;
 mod run;
 mod sql;
 mod transcript;
+mod upgrade;
 mod uploads;
 mod verbs;
 mod waiting;

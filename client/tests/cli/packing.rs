@@ -204,7 +204,7 @@ async fn all_problems_are_reported_before_the_upload() {
         project.repository.link(path, target);
     }
     project.repository.commit();
-    project.script().check_response.as_mut().unwrap().problems = vec![BuildProblem {
+    project.script().check_response.problems = vec![BuildProblem {
         message: "no builder".to_owned(),
         hint: "install one".to_owned(),
         ..BuildProblem::default()
@@ -383,7 +383,7 @@ async fn equal_content_is_one_artefact_and_keeps_the_executable_bit() {
 #[tokio::test]
 async fn only_deploy_requests_the_checks_of_a_promotion() {
     let project = Project::new(&[("fleet.yml", "services: {}")]).await;
-    project.script().check_response.as_mut().unwrap().problems = vec![BuildProblem {
+    project.script().check_response.problems = vec![BuildProblem {
         message: "SECRET is not set".to_owned(),
         refusal: "MISSING_VARIABLES".to_owned(),
         ..BuildProblem::default()

@@ -24,7 +24,6 @@ impl Project {
         repository.write(files);
         repository.commit();
         let fake = Fake::default();
-        fake.script.lock().unwrap().check_response = Some(Default::default());
         let address = fake.serve().await;
         Self {
             repository,

@@ -286,9 +286,11 @@ async fn each_warning_that_applies_to_the_outcome_is_printed_once() {
             ..RolloutProgress::default()
         });
         let lines = [ProgressLine::default(), final_line(outcome, "ended")];
-        let lines = lines.map(|it| ProgressLine {
-            rollout: rollout.clone(),
-            ..it
+        let lines = lines.map(|mut line| {
+            line.rollout.clone_from(&rollout);
+            // As a node does before it sends the line.
+            line.collect_warnings();
+            line
         });
         let fake = Fake::default();
         fake.script

@@ -19,18 +19,22 @@ async fn registries_are_added_listed_and_removed() {
     let fake = Fake::default();
     let address = fake.serve().await;
     let run = |words| fleet(words, &[&address]).input(" two\nlines \r\n").run();
-    run("registry add a.test -u ann --password-stdin")
+    run("registry add a.test -u ann")
         .await
         .expect(Exit::Done, &[]);
     run("registries add b.test --mirror m1 --mirror m2 --insecure")
         .await
         .expect(Exit::Done, &[]);
-    let with_password_argument = run("registries add c.test cy s3cret").await;
-    with_password_argument.expect(Exit::Done, &["warning: a password on the command line"]);
-    assert!(!format!("{with_password_argument:?}").contains("s3cret"));
+    run("registries add c.test -u cy")
+        .await
+        .expect(Exit::Done, &[]);
     assert_eq!(
         logins(&fake),
-        ["a.test ann  two\nlines ", "b.test  ", "c.test cy s3cret"]
+        [
+            "a.test ann  two\nlines ",
+            "b.test  ",
+            "c.test cy  two\nlines "
+        ]
     );
     assert_eq!(fake.script.lock().unwrap().registries[0].insecure, None);
 

@@ -28,7 +28,6 @@ async fn output_and_errors() {
         "resources export main -f /absent/main.sql",
         "resources import main -f /absent/main.sql",
         "resources import cache",
-        "resources proxy main -t",
         "database connect qa",
         "database connect qa -e prod",
         "database reboot prod app",

@@ -197,7 +197,7 @@ async fn keys(cluster: &Cluster) -> Result<()> {
         .await?;
 
     cluster.cli.ok(&["env", "create", "staging"]).await?;
-    let options = ["--restrict-ssh", "--ssh-allow-environments", "staging"];
+    let options = ["--environments", "staging"];
     let bob = SshClient::add(cluster, "bob", &options).await?;
     let forward = format!("ssh -W {} prod.shop@node1", cluster.nodes[0].http());
     for script in [login, &forward] {

@@ -9,6 +9,8 @@ use fleet_model::{
     manifest::{Concurrency, MAX_TIMERS, Manifest, Parallelism, Run, Schedule, Timer},
 };
 
+use crate::text::decode_for_search;
+
 /// The command with which crontabs for Anchor Fleet, fleet's predecessor, check that their release
 /// is active. It is replaced by `true`, because only the timers of the active release run.
 const ACTIVE_CHECKS: [&str; 2] = [
@@ -33,9 +35,8 @@ pub fn add_crontab(manifest: &mut Manifest, file: &str, bytes: &[u8]) -> Vec<Str
         entries: 0,
         variables: BTreeMap::new(),
     };
-    // Comments may be in any encoding.
-    let text = String::from_utf8_lossy(bytes);
-    for (line, text) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
+    // Comments may be in any encoding. Any other line with an invalid byte gets a warning.
+    for (line, text) in (1..).zip(decode_for_search(bytes).lines()) {
         let Err(problem) = reader.line(text.trim()) else {
             continue;
         };

@@ -50,7 +50,7 @@ impl File {
         let text = text.replace("\r\n", "\n").replace('\r', "\n");
         let (mut file, mut rest, mut number, mut previous) = (Self::default(), &*text, 1, "");
         while !rest.is_empty() {
-            // Concatenated files have a byte order mark each.
+            // Concatenated files have a byte order mark each, and decoding removes only the first.
             rest = rest.trim_start_matches('\u{feff}');
             let (line, mut after) = split_line(rest);
             if is_base64_end(line) && ends_with_base64(previous) {

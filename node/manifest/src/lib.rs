@@ -32,6 +32,7 @@ mod reference;
 mod schema;
 pub mod size;
 mod templates;
+pub mod text;
 mod values;
 mod warnings;
 

@@ -89,7 +89,7 @@ impl Listing {
     fn manifest(&self, manifest_paths: &[&str]) -> Result<Option<Manifest>, Error> {
         let found = manifest_paths.iter().find_map(|name| {
             let bytes = self.manifests.get(Path::new(name))?;
-            Some(Manifest::new(name, bytes.clone()))
+            Some(Manifest::decode(name, bytes))
         });
         found.transpose()
     }

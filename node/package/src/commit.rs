@@ -15,7 +15,7 @@ use super::report::{Report, join_paths};
 use super::selection::{ListSelected, Selection};
 use super::tree::{Content, Entries, Entry, Tree, check_text_size};
 use super::{
-    scratch::ScratchDirectory,
+    scratch::scratch_directory,
     tree::{MAX_TEXT_BYTES, is_placeholder, normalize},
 };
 use crate::error::Error;
@@ -162,7 +162,7 @@ impl Tree for CommitTree<'_> {
 
     /// Links are left out, because they could lead to files of the machine.
     fn on_disk<T>(&self, read: impl FnOnce(&Path) -> Result<T, Error>) -> Result<T, Error> {
-        let (directory, (_archive, entries)) = (ScratchDirectory::create()?, self.entries(None)?);
+        let (directory, (_archive, entries)) = (scratch_directory()?, self.entries(None)?);
         for (path, entry) in &entries {
             let (Entry::File(content), Some(path)) = (entry, normalize(path)) else {
                 continue;

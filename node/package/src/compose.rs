@@ -122,12 +122,8 @@ impl Files {
 }
 
 fn read(tree: &impl Tree, path: &str) -> Result<Option<String>, Error> {
-    let text = |bytes| {
-        decode(bytes).ok_or_else(|| {
-            Error::invalid(format!("{path} is not UTF-8 text")).hint("save it as UTF-8")
-        })
-    };
-    tree.read(Path::new(path))?.map(text).transpose()
+    let bytes = tree.read(Path::new(path))?;
+    bytes.map(|bytes| decode(path, &bytes)).transpose()
 }
 
 struct Source<'a, T>(&'a T);

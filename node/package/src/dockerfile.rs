@@ -6,9 +6,9 @@ use crate::tree::normalize;
 
 /// Returns the source paths of the COPY and ADD instructions. Parses only instructions on one line,
 /// which is enough because the result only serves for warnings and to propose a build context.
-pub(super) fn copy_sources(context: &Path, dockerfile: &[u8]) -> Vec<PathBuf> {
+pub(super) fn copy_sources(context: &Path, dockerfile: &str) -> Vec<PathBuf> {
     let mut paths = Vec::new();
-    for line in String::from_utf8_lossy(dockerfile).lines() {
+    for line in dockerfile.lines() {
         let words: Vec<&str> = line.split_whitespace().collect();
         if let [instruction, sources @ .., _] = words.as_slice()
             && matches!(instruction.to_uppercase().as_str(), "COPY" | "ADD")
@@ -23,13 +23,12 @@ pub(super) fn copy_sources(context: &Path, dockerfile: &[u8]) -> Vec<PathBuf> {
 
 /// Returns patterns in the syntax of `.dockerignore` for all that a Dockerfile reads from its
 /// context. Returns `None` if it may read everything, which is also the answer in case of doubt.
-pub(super) fn read_patterns(dockerfile: &[u8]) -> Option<String> {
-    let text = String::from_utf8_lossy(dockerfile);
-    let lowercase = text.to_ascii_lowercase();
+pub(super) fn read_patterns(dockerfile: &str) -> Option<String> {
+    let lowercase = dockerfile.to_ascii_lowercase();
     if lowercase.contains("escape=") || lowercase.contains("onbuild") {
         return None;
     }
-    let lines = text.lines().map(str::trim_end);
+    let lines = dockerfile.lines().map(str::trim_end);
     let lines = lines.filter(|it| !it.is_empty() && !it.trim_start().starts_with('#'));
     let joined = Vec::from_iter(lines).join("\n").replace("\\\n", "");
     let mut patterns = String::new();

@@ -28,17 +28,16 @@ struct Pattern {
 
 impl DockerIgnore {
     /// Parses the content of `file`, whose patterns are relative to `context`.
-    pub fn parse(context: &Path, file: &Path, bytes: &[u8]) -> Result<Self, Error> {
+    pub fn parse(context: &Path, file: &Path, text: &str) -> Result<Self, Error> {
         let file = file.display();
-        // UTF-16, which PowerShell writes, would silently match nothing.
-        if bytes.contains(&0) {
+        // UTF-16 without a byte order mark would silently match nothing.
+        if text.contains('\0') {
             return Err(
                 Error::invalid(format!("{file} is not UTF-8 text")).hint("save it as UTF-8")
             );
         }
-        let text = String::from_utf8_lossy(bytes);
         let mut patterns = Vec::new();
-        for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
+        for (number, line) in (1..).zip(text.lines()) {
             if line.starts_with('#') || line.trim().is_empty() {
                 continue;
             }
@@ -141,18 +140,14 @@ mod tests {
     use super::*;
 
     fn parse(text: &str) -> Result<DockerIgnore, Error> {
-        DockerIgnore::parse(Path::new(""), Path::new("f"), text.as_bytes())
+        DockerIgnore::parse(Path::new(""), Path::new("f"), text)
     }
 
     #[test]
     fn patterns_match_as_in_docker() {
         // Patterns, excluded paths, included paths.
         let table = [
-            (
-                "\u{feff}.env\r\n*.log\r\n",
-                ".env a.log",
-                "a/.env a/a.log xenv",
-            ),
+            (".env\r\n*.log\r\n", ".env a.log", "a/.env a/a.log xenv"),
             ("#a\n #b", "#b", "#a"),
             ("tmp/", "tmp tmp/a/b", "tmpx a/tmp"),
             ("/a\n./b\nc//d/\nx/../e\n/../f", "a b c/d e f", "c x"),

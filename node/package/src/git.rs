@@ -406,11 +406,11 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use crate::ScratchDirectory;
+    use crate::scratch_directory;
 
     #[test]
     fn an_ambiguous_hash_is_refused_with_its_candidates() {
-        let scratch = ScratchDirectory::create().unwrap();
+        let scratch = scratch_directory().unwrap();
         let directory = scratch.path();
         stdout(&mut in_work_tree(
             directory,

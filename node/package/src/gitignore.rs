@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 
-use super::git;
+use super::{git, text, tree::MAX_TEXT_BYTES};
 
 /// The rules for the entries of one directory. All paths are canonical.
 #[derive(Clone)]
@@ -77,11 +77,10 @@ impl GitRules {
         if let Self::Files(files) = &mut self
             && path.is_file()
         {
-            let bytes = std::fs::read(&path)
+            let text = text::read(&path, MAX_TEXT_BYTES)
                 .map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
-            let text = String::from_utf8_lossy(&bytes);
             let mut builder = GitignoreBuilder::new(directory);
-            for line in text.trim_start_matches('\u{feff}').lines() {
+            for line in text.lines() {
                 if exempt.is_some_and(|exempt| ignores_all(directory, line, exempt)) {
                     continue;
                 }

@@ -45,11 +45,11 @@ pub use manifest::{GENERATED_HEADER, Inputs, is_generated};
 pub use monorepo::{directory_in, locate};
 pub use options::Options;
 pub use report::Report;
-pub use scratch::{Scratch, ScratchDirectory};
+pub use scratch::{Scratch, scratch_directory};
 pub use selection::CRONTABS;
 pub use source::Source;
 pub use subprocess::output_with_input;
-pub use text::{decode, is_shell_safe};
+pub use text::is_shell_safe;
 
 use commit::CommitTree;
 use directory::DirectoryTree;

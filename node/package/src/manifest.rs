@@ -70,11 +70,12 @@ pub(super) fn candidates(explicit_path: Option<&str>) -> Vec<&str> {
 }
 
 impl Manifest {
-    pub(super) fn new(path: &str, bytes: Vec<u8>) -> Result<Self, Error> {
-        let text = String::from_utf8(bytes).map_err(|_| {
-            Error::invalid(format!("{path} is not UTF-8 text")).hint("save it as UTF-8")
-        })?;
-        Ok(Self {
+    pub(super) fn decode(path: &str, bytes: &[u8]) -> Result<Self, Error> {
+        Ok(Self::new(path, crate::text::decode(path, bytes)?))
+    }
+
+    pub(super) fn new(path: &str, text: String) -> Self {
+        Self {
             path: path.to_owned(),
             packed_as: DEFAULT_NAMES
                 .into_iter()
@@ -83,7 +84,7 @@ impl Manifest {
             text,
             generated: BTreeMap::new(),
             replaced: BTreeMap::new(),
-        })
+        }
     }
 
     pub(super) fn path(&self) -> &str {
@@ -117,12 +118,12 @@ impl Manifest {
             report
                 .problems
                 .extend(translation.errors.into_iter().map(Error::invalid));
-            return Self::new(files.path(), translation.manifest.into_bytes());
+            return Ok(Self::new(files.path(), translation.manifest));
         }
         if let Choice::Manifest(path) = choice
             && let Some(bytes) = tree.read(Path::new(&path))?
         {
-            return Self::new(&path, bytes);
+            return Self::decode(&path, &bytes);
         }
         let hint = nearby_manifest_hint(tree);
         let has_procfile = tree.kind(Path::new("Procfile")) == PathKind::File;
@@ -150,7 +151,7 @@ impl Manifest {
         };
         Ok(Self {
             generated,
-            ..Self::new(path, text)?.with_header(header)
+            ..Self::decode(path, &text)?.with_header(header)
         })
     }
 

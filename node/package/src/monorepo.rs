@@ -122,7 +122,7 @@ impl<T: ListSelected> Subdirectory<T> {
             ))
             .hint("write build and files without YAML anchors")
         })?;
-        let mut manifest = Manifest::new(&path, text.into_bytes())?;
+        let mut manifest = Manifest::new(&path, text);
         manifest.generated = generated
             .map(|(name, it)| (self.path.join(name), it))
             .collect();
@@ -192,5 +192,5 @@ fn leaves_source(tree: &impl Tree, options: &Options) -> bool {
         Ok((Choice::Compose(files), _)) => Some(files.translate(tree, options).manifest.into()),
         _ => None,
     };
-    bytes.is_some_and(|it| Manifest::new("", it).is_ok_and(|it| it.leaves_source()))
+    bytes.is_some_and(|it| Manifest::decode("", &it).is_ok_and(|it| it.leaves_source()))
 }

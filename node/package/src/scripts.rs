@@ -4,10 +4,9 @@
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
-use crate::{
-    text::decode_lossily,
-    tree::{MAX_TEXT_BYTES, check_text_size},
-};
+use fleet_manifest::text::decode_for_search;
+
+use crate::tree::{MAX_TEXT_BYTES, check_text_size};
 use serde_json::Value;
 
 use super::manifest::Manifest;
@@ -35,7 +34,7 @@ pub(super) fn check(manifest: &Manifest, entries: &Entries, report: &mut Report)
                 .open()
                 .map(|it| it.take(MAX_TEXT_BYTES).read_to_end(&mut bytes));
         }
-        let text = decode_lossily(&bytes);
+        let text = decode_for_search(&bytes);
         commands.extend(dockerfile_commands(&text));
         recipes += &text;
     }

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use fleet_manifest::text::decode_for_search;
+
 use super::dockerfile::{copy_sources, read_patterns};
 use super::dockerignore::DockerIgnore;
 use super::manifest::Build;
@@ -96,11 +98,12 @@ impl Selection {
                 .read(tree, path.with_added_extension("dockerignore"), report)
                 .or_else(|| self.read(tree, directory.join(IGNORE_FILE), report));
             rules = parse(&directory, ignore_file.as_ref(), report);
-            read = read_patterns(&bytes)
-                .and_then(|it| DockerIgnore::parse(&directory, &path, it.as_bytes()).ok());
+            let text = decode_for_search(&bytes);
+            read = read_patterns(&text)
+                .and_then(|it| DockerIgnore::parse(&directory, &path, &it).ok());
             has_dockerfile = true;
             self.copy_source_paths
-                .extend(copy_sources(&directory, &bytes));
+                .extend(copy_sources(&directory, &text));
             self.required_files.insert(path, bytes);
             self.required_files.extend(ignore_file);
         }
@@ -230,5 +233,7 @@ fn parse(
     file: Option<&(PathBuf, Vec<u8>)>,
     report: &mut Report,
 ) -> Option<DockerIgnore> {
-    file.and_then(|(path, bytes)| report.record(DockerIgnore::parse(context, path, bytes)))
+    let (path, bytes) = file?;
+    let text = report.record(crate::text::decode(path, bytes))?;
+    report.record(DockerIgnore::parse(context, path, &text))
 }

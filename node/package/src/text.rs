@@ -6,6 +6,10 @@ use std::{
     path::Path,
 };
 
+use fleet_manifest::text;
+
+use crate::error::Error;
+
 /// Reads a text file of a user. Only the error kind `NotFound` means that the file is absent.
 pub fn read(path: &Path, limit: u64) -> io::Result<String> {
     let bytes = read_limited(path, limit)?;
@@ -15,7 +19,7 @@ pub fn read(path: &Path, limit: u64) -> io::Result<String> {
             indicatif::HumanBytes(limit)
         )));
     }
-    decode(bytes).ok_or_else(|| io::Error::other("it is not text; save it as UTF-8"))
+    text::decode(&bytes).ok_or_else(|| io::Error::other("it is not text; save it as UTF-8"))
 }
 
 /// Reads at most one byte more than `limit`, so that the caller can detect a larger file.
@@ -25,27 +29,12 @@ pub fn read_limited(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Like [`decode`], but replaces invalid bytes. That suffices to find ASCII in any usual encoding.
-#[must_use]
-pub fn decode_lossily(bytes: &[u8]) -> String {
-    decode(bytes.to_vec()).unwrap_or_else(|| String::from_utf8_lossy(bytes).into_owned())
-}
-
-/// Decodes UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes. Removes the mark.
-#[must_use]
-pub fn decode(bytes: Vec<u8>) -> Option<String> {
-    let (unit, pairs): (fn([u8; 2]) -> u16, _) = match bytes.as_chunks::<2>() {
-        ([[0xff, 0xfe], pairs @ ..], []) => (u16::from_le_bytes, pairs),
-        ([[0xfe, 0xff], pairs @ ..], []) => (u16::from_be_bytes, pairs),
-        _ => {
-            return str::from_utf8(&bytes)
-                .ok()
-                .map(|it| it.trim_start_matches('\u{feff}').to_owned());
-        }
-    };
-    char::decode_utf16(pairs.iter().copied().map(unit))
-        .map(Result::ok)
-        .collect()
+/// Decodes the content of the file `path`.
+pub(crate) fn decode(path: impl AsRef<Path>, bytes: &[u8]) -> Result<String, Error> {
+    text::decode(bytes).ok_or_else(|| {
+        let path = path.as_ref().display();
+        Error::invalid(format!("{path} is not UTF-8 text")).hint("save it as UTF-8")
+    })
 }
 
 /// Returns whether a name can be written into a command or a Dockerfile without quotes.

@@ -38,7 +38,7 @@ impl PublicKey {
         if text.len() > MAX_TEXT_BYTES {
             return Err(KeyError::TooLong);
         }
-        let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+        let lines = text.lines().map(str::trim);
         let lines: Vec<_> = lines
             .filter(|line| !line.is_empty() && !line.starts_with('#'))
             .collect();
@@ -100,11 +100,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bom_comment_lines_and_extra_whitespace_are_ignored() {
+    fn comment_lines_and_extra_whitespace_are_ignored() {
         let pair = KeyPair::from_seed(&[1; 32]);
         let line = format!("{} Zoë's laptop", pair.public_openssh());
         for text in [
-            format!("\u{feff}{line}\r\n"),
+            format!("{line}\r\n"),
             format!("# comment\n\n  {line}  \n\n"),
             line.replace(' ', "\t "),
         ] {

@@ -23,7 +23,7 @@ pub(super) enum Truncated {
 impl Bundle {
     /// Skips text between sections, such as `Bag Attributes`, and sections such as `EC PARAMETERS`.
     pub(super) fn from_pem(text: &str) -> Result<Self, Truncated> {
-        // Remove byte order marks, of which concatenated files can have several, and the Ctrl-D
+        // Remove the byte order marks between concatenated files, and the Ctrl-D
         // characters that a script sends between the certificate, the chain and the key.
         let text = text.replace(['\u{feff}', '\u{4}'], "");
         let text = separate_pem_sections(&text.replace("\r\n", "\n").replace('\r', "\n"));

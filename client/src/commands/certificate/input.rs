@@ -4,14 +4,14 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use der::{Any, Decode as _, Tag, Tagged as _};
-use fleet_package::text::decode_lossily;
+use fleet_manifest::text::decode_for_search;
 use pkcs12::pfx::Pfx;
 
 use super::bundle::Bundle;
 use super::pfx;
 use crate::failure::{Failure, Result};
 use crate::grammar::quoted;
-use crate::local_file::read_limited;
+use crate::local_file::{read_limited, read_text};
 use crate::session::Session;
 
 /// The size limit of an input file: four times the largest chain that the cluster accepts.
@@ -98,7 +98,7 @@ pub(super) fn parse(
         [Tag::ObjectIdentifier, ..] => return Err(pkcs7_error("der")),
         _ => {
             // Text between PEM sections can have any encoding.
-            let text = decode_lossily(&bytes);
+            let text = decode_for_search(&bytes);
             if !text.contains("-----") && !text.trim().is_empty() {
                 return Err(error("it is not PEM, DER or PKCS #12").hint(format!(
                     "check that it is the right file, and complete; for a .pfx file, {convert_hint}"
@@ -119,7 +119,7 @@ pub(super) fn parse(
 fn password(session: &mut Session, file: Option<&Path>) -> Result<Option<String>> {
     let text = match file {
         Some(path) if path == Path::new("-") => session.console.read_all()?,
-        Some(path) => decode_lossily(&read(session, path)?),
+        Some(path) => read_text(&session.invocation.directory.join(path), MAX_BYTES)?,
         None if session.console.stdin_is_terminal => session.console.read_password()?,
         None => return Ok(None),
     };

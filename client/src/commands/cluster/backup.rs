@@ -157,8 +157,7 @@ impl Download {
     }
 
     fn end(&mut self, tail: BackupTail) -> Result<Next<(BackupHead, BackupTail)>> {
-        let hash = self.hash.finalize_reset();
-        let hash: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hash = format!("{:x}", self.hash.finalize_reset());
         let head = self.head.take();
         let (Some(head), true) = (head, tail.bytes == self.bytes && tail.sha256 == hash) else {
             return Err(Failure::failed(

@@ -7,13 +7,14 @@ use fleet_proto::v1::cluster_client::ClusterClient;
 use fleet_proto::v1::next_upgrade_step_response::Step;
 use fleet_proto::v1::upgrades_client::UpgradesClient;
 use fleet_proto::v1::{
-    ClusterStatusRequest, NextUpgradeStepRequest, NodeUpgrade, RestartNodeRequest,
-    UpgradeClusterRequest,
+    ClusterStatusRequest, ClusterStatusResponse, NextUpgradeStepRequest, NodeUpgrade,
+    RestartNodeRequest, UpgradeClusterRequest,
 };
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::commands::node::list_nodes;
+use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::hosts::{Hosts, Packages};
 use crate::output::escape;
@@ -28,7 +29,10 @@ const RECHECK: Duration = Duration::from_millis(500);
 /// After the operator has removed its cause, an agent reports a refusal until it has checked again.
 const RECHECK_TIME: Duration = Duration::from_secs(15);
 
-/// Raises the format level, and makes the network private.
+/// The lowest format level at which a cluster can run this version.
+const MIN_FORMAT_LEVEL: u32 = 5;
+
+/// Raises the format level. A cluster that runs 0.5.0 also makes its network private.
 pub(super) async fn finish(session: &mut Session) -> Result {
     let response = session.write(ClusterClient::upgrade, UpgradeClusterRequest {});
     let response = response.await?;
@@ -38,9 +42,47 @@ pub(super) async fn finish(session: &mut Session) -> Result {
     session.console.print_field("format_level", level, &text)
 }
 
-/// Installs the packages on hosts, which must all be nodes of the cluster.
-pub(super) async fn install(
+pub(super) async fn run(
     session: &mut Session,
+    hosts: &[String],
+    packages: Option<&Path>,
+) -> Result {
+    let status = session.read(ClusterClient::status, ClusterStatusRequest {});
+    let status = status.await?;
+    check_upgradable(&status)?;
+    if !hosts.is_empty() {
+        Box::pin(install(session, &status.cluster_id, hosts, packages)).await?;
+    }
+    restart(session).await
+}
+
+/// Refuses a cluster in which nodes of this version could not work beside the running ones.
+fn check_upgradable(status: &ClusterStatusResponse) -> Result {
+    const FINISH: &str =
+        "upgrade all nodes to 0.5.0 first, and run there: fleet cluster upgrade --finish";
+    let refuse = |reason: &str, hint: &str| {
+        let message = format!("this version cannot upgrade the cluster: {reason}");
+        Err(Failure::new(Exit::Refused, "FAILED_PRECONDITION", message).hint(hint))
+    };
+    if status.format_level < MIN_FORMAT_LEVEL {
+        let reason = format!("its format level is below {MIN_FORMAT_LEVEL}");
+        return refuse(&reason, FINISH);
+    }
+    match status.network.as_str() {
+        "open" => refuse("its network is still open", FINISH),
+        "closing" => refuse(
+            "plain processes or jobs still reach a resource over the open network",
+            "restart those services, and wait for those jobs, until the network is private: \
+             fleet cluster status",
+        ),
+        _ => Ok(()),
+    }
+}
+
+/// Installs the packages on hosts, which must all be nodes of the cluster.
+async fn install(
+    session: &mut Session,
+    cluster: &str,
     destinations: &[String],
     directory: Option<&Path>,
 ) -> Result {
@@ -49,8 +91,6 @@ pub(super) async fn install(
     session
         .read(UpgradesClient::next_step, NextUpgradeStepRequest::default())
         .await?;
-    let status = session.read(ClusterClient::status, ClusterStatusRequest {});
-    let cluster = status.await?.cluster_id;
     let mut others = list_nodes(session).await?;
     let mut hosts = Hosts::connect(session, destinations, &[]).await?;
     for host in &hosts.facts {
@@ -69,7 +109,7 @@ pub(super) async fn install(
     hosts.install_upgrade(&mut session.console, &packages).await
 }
 
-pub(super) async fn run(session: &mut Session) -> Result {
+async fn restart(session: &mut Session) -> Result {
     let mut nodes = Vec::new();
     if let Err(failure) = restart_nodes(session, &mut nodes).await {
         return Err(match nodes.is_empty() {
@@ -86,7 +126,7 @@ pub(super) async fn run(session: &mut Session) -> Result {
     let view = json!({"format_level": level, "upgraded": Vec::from_iter(upgraded)});
     session.console.print(&view, |_| {
         let mut text = "Every node runs its installed version of fleetd.\n".to_owned();
-        if level < status.supported_format_level || status.network == "open" {
+        if level < status.supported_format_level {
             text += "When you no longer need to go back: fleet cluster upgrade --finish\n";
         }
         text

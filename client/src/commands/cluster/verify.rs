@@ -84,7 +84,7 @@ async fn verify(session: &Session, source: &BackupSource) -> Result<BackupSummar
     let last = errors.lines().next().unwrap_or("it was killed");
     Err(
         Failure::failed(format!("fleetd ended without a result: {last}"))
-            .hint("it must have version 0.3.0 or later"),
+            .hint("it must have the version of this program"),
     )
 }
 

@@ -9,13 +9,9 @@ use crate::args::CreateArgs;
 use crate::commands::receipt;
 use crate::connection::request_id;
 use crate::failure::{Failure, Result};
-use crate::grammar::refuse_unsupported;
 use crate::session::Session;
 
 pub(super) async fn run(session: &mut Session, options: CreateArgs) -> Result {
-    if let Some(option) = options.unsupported() {
-        refuse_unsupported(&["env", "create", option])?;
-    }
     let clone = options.clone;
     if !clone.has_source() && !clone.sql_scripts.is_empty() {
         return Err(Failure::usage("SQL scripts run only in a clone")

@@ -36,13 +36,8 @@ pub(super) async fn remembered(
         app: session.app().await?,
         environment: build.environment.clone().unwrap_or_default(),
     };
-    match session
-        .read(BuildsClient::get_manifest_files, request)
-        .await
-    {
-        Err(failure) if failure.reason == "UNIMPLEMENTED" => Ok(None),
-        response => Ok(Some(response?).filter(|it| !it.files.is_empty())),
-    }
+    let response = session.read(BuildsClient::get_manifest_files, request);
+    Ok(Some(response.await?).filter(|response| !response.files.is_empty()))
 }
 
 /// Returns the app of the packed source. Files that were `remembered` for one app do not deploy

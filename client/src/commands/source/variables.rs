@@ -26,12 +26,11 @@ pub(super) struct Import {
     pub(super) variables: BTreeMap<String, String>,
     /// The note for a user who was not asked.
     summary: Option<String>,
-    is_applied: bool,
 }
 
 impl Import {
     pub(super) async fn apply(&mut self, session: &mut Session, report: &mut Report) -> Result {
-        if self.variables.is_empty() || self.is_applied {
+        if self.variables.is_empty() {
             return Ok(());
         }
         let request = SetVariablesRequest {
@@ -44,7 +43,6 @@ impl Import {
         // The receipt is about the previous manifest. The new build reports the values that have
         // no effect.
         session.write(VariablesClient::set, request).await?;
-        self.is_applied = true;
         report.notes.extend(self.summary.take());
         Ok(())
     }
@@ -121,7 +119,6 @@ pub(super) async fn prepare(
     let import = Import {
         variables,
         summary: choice.map(|_| summary),
-        is_applied: false,
     };
     Ok((import, all))
 }

@@ -4,12 +4,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use fleet_manifest::text::decode;
 use reqwest::Url;
 use reqwest::header::CONTENT_TYPE;
 
 use crate::failure::{Failure, Result};
 use crate::local_file::read_limited;
-use crate::output::decode;
 use crate::session::Session;
 
 /// The cluster's limit for a script. The client checks only [`MAX_INPUT_BYTES`].
@@ -45,7 +45,7 @@ pub(super) async fn read(session: &mut Session, source: Option<&str>) -> Result<
         let message = format!("a script has at most {} KiB", MAX_SCRIPT_BYTES >> 10);
         return Err(Failure::invalid(message).hint("load large data with fleet resources import"));
     }
-    let text = decode(bytes).ok_or_else(|| {
+    let text = decode(&bytes).ok_or_else(|| {
         Failure::invalid("the script is not valid text").hint("save the file as UTF-8")
     })?;
     Ok(text.replace("\r\n", "\n"))

@@ -1,17 +1,24 @@
 //! `env edit`: opens the variables in the user's editor and sends the changes.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use fleet_package::ScratchDirectory;
+use fleet_package::scratch_directory;
 use fleet_proto::v1::{ChangeVariablesResponse, SetVariablesRequest};
 
 use super::{fetch, finish, send, text};
 use crate::args::ChangeOptions;
 use crate::failure::{Failure, Result};
+use crate::local_file::read_text;
 use crate::session::Session;
 use fleet_manifest::dotenv;
+
+/// More than the variables of any environment, also in UTF-16.
+const MAX_BYTES: u64 = 128 << 20;
 
 pub(super) async fn run(session: &mut Session, change: ChangeOptions) -> Result {
     let editor = session.invocation.variable("EDITOR");
@@ -20,14 +27,19 @@ pub(super) async fn run(session: &mut Session, change: ChangeOptions) -> Result 
         .await?
         .variables;
     let (text, multi_line) = editable_text(&before);
-    let directory = ScratchDirectory::create()?;
+    // A directory, so that the swap files of the editor are private and removed too.
+    let directory = scratch_directory()?;
     let file = directory.path().join("variables.env");
-    ScratchDirectory::write(&file, &text)?;
+    let mut options = File::options();
+    let created = options.write(true).create_new(true).mode(0o600).open(&file);
+    created
+        .and_then(|mut created| created.write_all(text.as_bytes()))
+        .map_err(|error| Failure::unwritable(&file, &error))?;
     edit(&editor, &file)?;
     let response = match send_changes(session, &before, multi_line, &file, &change).await {
         Ok(response) => response,
         Err(failure) => {
-            directory.keep();
+            drop(directory.keep());
             return Err(with_path_hint(&file, failure));
         }
     };
@@ -52,8 +64,7 @@ async fn send_changes(
     file: &Path,
     change: &ChangeOptions,
 ) -> Result<Option<ChangeVariablesResponse>> {
-    let edited = std::fs::read(file)
-        .map_err(|error| Failure::failed(format!("cannot read the edited file: {error}")))?;
+    let edited = read_text(file, MAX_BYTES)?;
     let mut after = text::parse_dotenv(&mut session.console, &edited)?;
     for (name, value) in multi_line {
         after.entry(name).or_insert(value);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::failure::{Failure, Result};
 use crate::grammar::is_environment_name;
-use crate::output::{Console, decode};
+use crate::output::Console;
 use fleet_manifest::dotenv;
 
 /// Parses arguments. If a name is repeated, the last value is used.
@@ -16,31 +16,13 @@ pub(super) fn parse_pairs(words: &[String]) -> Result<BTreeMap<String, String>> 
 }
 
 /// Reads a `.env` file and prints its warnings.
-pub(super) fn parse_dotenv(
-    console: &mut Console,
-    bytes: &[u8],
-) -> Result<BTreeMap<String, String>> {
-    let file = read_dotenv(bytes)?;
+pub(super) fn parse_dotenv(console: &mut Console, text: &str) -> Result<BTreeMap<String, String>> {
+    let file = dotenv::File::parse(text)
+        .map_err(|error| Failure::usage(error.to_string()).hint(dotenv::HINT))?;
     for warning in file.warnings() {
         console.warn(warning);
     }
     Ok(file.variables)
-}
-
-fn read_dotenv(bytes: &[u8]) -> Result<dotenv::File> {
-    let decoded = decode(bytes.to_vec());
-    // Comments may have any encoding.
-    let is_lossy = decoded.is_none();
-    let text = decoded.unwrap_or_else(|| String::from_utf8_lossy(bytes).into_owned());
-    let file = dotenv::File::parse(&text);
-    let has_lost_text = |file: &dotenv::File| {
-        let mut values = file.variables.values();
-        values.any(|value| value.contains(char::REPLACEMENT_CHARACTER))
-    };
-    if is_lossy && file.as_ref().ok().is_none_or(has_lost_text) {
-        return Err(Failure::failed("the input is not valid text").hint("save the file as UTF-8"));
-    }
-    file.map_err(|error| Failure::usage(error.to_string()).hint(dotenv::HINT))
 }
 
 fn parse_pair(text: &str) -> Option<(String, String)> {
@@ -69,13 +51,6 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-
-    #[test]
-    fn only_comments_may_be_in_latin_1() {
-        assert_eq!(read_dotenv(b"# caf\xe9\nA=1").unwrap().variables["A"], "1");
-        let error = read_dotenv(b"A=caf\xe9").unwrap_err();
-        assert_eq!(error.hint.unwrap(), "save the file as UTF-8");
-    }
 
     #[test]
     fn an_invalid_pair_is_reported_only_by_position() {

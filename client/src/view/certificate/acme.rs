@@ -56,10 +56,6 @@ impl AcmeView {
 
     /// Returns the state and the last error as one line.
     pub(super) fn line(&self) -> String {
-        match self.summary.as_str() {
-            // From a node before version 0.3.0.
-            "" => format!("{} {}", self.state, escape(&self.last_error)),
-            summary => escape(summary).to_string(),
-        }
+        escape(&self.summary)
     }
 }

@@ -90,6 +90,9 @@ fn describe_shows_which_data_is_on_a_lost_node() {
             None => "it has no snapshot, so all its data is missing",
         };
         summary.notes.push(note.to_owned());
+        if summary.last.is_some() {
+            summary.recovery_command = "snapshot restore --lost".to_owned();
+        }
     }
     assert_snapshot!("describe_lost", sections(&description));
     description.resources.remove(0);

@@ -4,7 +4,7 @@
 use fleet_proto::v1::GetLogSettingsResponse;
 use serde::Serialize;
 
-use crate::output::Block;
+use crate::output::{Block, duration};
 
 #[derive(Debug, Serialize)]
 pub(crate) struct LogSettingsView {
@@ -47,10 +47,9 @@ impl From<GetLogSettingsResponse> for LogSettingsView {
 
 impl LogSettingsView {
     pub(crate) fn text(&self) -> String {
-        let times = [(86_400, "d"), (3_600, "h"), (60, "m"), (1, "s")];
         let sizes = [(1 << 30, "G"), (1 << 20, "M"), (1 << 10, "K")];
         let mut block = Block::default();
-        block.row("keep", with_unit(self.keep_seconds, &times));
+        block.row("keep", duration(self.keep_seconds));
         block.row("size per node", with_unit(self.size_bytes, &sizes));
         for (protocol, collector) in [("syslog", &self.syslog), ("otlp", &self.otlp)] {
             let Some(c) = collector else {

@@ -46,7 +46,8 @@ impl cluster_server::Cluster for Fake {
     }
 
     async fn status(&self, _: Request<ClusterStatusRequest>) -> RpcResult<ClusterStatusResponse> {
-        Err(Status::unimplemented("not in the fake"))
+        let status = self.script.lock().unwrap().cluster_status.clone();
+        Ok(Response::new(status))
     }
 
     async fn get_protection(
@@ -146,8 +147,11 @@ impl cluster_server::Cluster for Fake {
         &self,
         _: Request<UpgradeClusterRequest>,
     ) -> RpcResult<UpgradeClusterResponse> {
+        let status = &mut self.script.lock().unwrap().cluster_status;
+        status.format_level = 5;
+        status.network = "private".to_owned();
         Ok(Response::new(UpgradeClusterResponse {
-            format_level: 2,
+            format_level: status.format_level,
             notes: Vec::new(),
         }))
     }

@@ -129,14 +129,13 @@ impl builds_server::Builds for Fake {
         &self,
         _: Request<GetManifestFilesRequest>,
     ) -> RpcResult<GetManifestFilesResponse> {
-        Err(Status::unimplemented("as in version 0.3.0"))
+        Ok(Response::new(GetManifestFilesResponse::default()))
     }
 
     async fn check(&self, request: Request<CheckBuildRequest>) -> RpcResult<CheckBuildResponse> {
         let mut script = self.script.lock().unwrap();
         script.check_requests.push(request.into_inner());
-        let response = script.check_response.clone().map(Response::new);
-        response.ok_or_else(|| Status::unimplemented(""))
+        Ok(Response::new(script.check_response.clone()))
     }
 
     async fn list(&self, _: Request<ListBuildsRequest>) -> RpcResult<ListBuildsResponse> {

@@ -18,6 +18,7 @@ fn release(id: &str, active: bool, age_s: u64, description: &str) -> Release {
         environment: "prod".to_owned(),
         build_id: "BABCDEFGHI".to_owned(),
         build: "0a1b2c3".to_owned(),
+        name: "0a1b2c3".to_owned(),
         created: Some(Instant {
             unix_ms: NOW - age_s * 1_000,
         }),

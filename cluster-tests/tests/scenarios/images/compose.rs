@@ -80,10 +80,7 @@ fn redeploying_the_web_service_restarts_no_database_and_fails_no_request() -> Re
             expect(&renamed, "/", "one after 2").await?;
             expect_no_failures(load).await?;
             ensure!(running(cluster, "memos", &DATABASES).await? == databases);
-            let log = renamed
-                .cli
-                .line("logs notes-db --no-follow --since 1h")
-                .await?;
+            let log = renamed.cli.line("logs notes-db --since 1h").await?;
             ensure!(log.contains("ready to accept connections"), "{log}");
             check_data(cluster, &renamed).await
         },

@@ -80,7 +80,7 @@ fn resources_keep_their_data_across_deploys_and_restarts() -> Result<()> {
             Ok(())
         })
         .await?;
-        let logs = cli.ok(&["logs", "resource-main", "--no-follow"]).await?;
+        let logs = cli.ok(&["logs", "resource-main"]).await?;
         ensure!(
             logs.stdout.contains("ready to accept connections"),
             "{logs}"

@@ -49,15 +49,15 @@ pub fn inspect(reader: impl Read, limits: &Limits) -> Result<Inspection, Error> 
         });
     };
     let name = name.to_owned();
-    match String::from_utf8(text) {
-        Ok(manifest) => Ok(Inspection {
+    match fleet_manifest::text::decode(&text) {
+        Some(manifest) => Ok(Inspection {
             totals,
             manifest_name: name,
             manifest,
             crontabs: inspector.files,
             listing: inspector.listing,
         }),
-        Err(_) => Err(Error::ManifestNotText { name }),
+        None => Err(Error::ManifestNotText { name }),
     }
 }
 

@@ -39,7 +39,7 @@ pub(super) fn filtered(spec: &Dockerfile, scratch: PathBuf) -> Result<PathBuf, E
 
 /// Parses patterns that are relative to `directory`. `origin` names them in an error.
 pub(super) fn rules(directory: &Path, origin: &str, patterns: &str) -> Result<DockerIgnore, Error> {
-    DockerIgnore::parse(directory, Path::new(origin), patterns.as_bytes()).map_err(|error| {
+    DockerIgnore::parse(directory, Path::new(origin), patterns).map_err(|error| {
         Error::InvalidInput(format!(
             "{error}; {}",
             error.hint.as_deref().unwrap_or_default()

@@ -108,11 +108,10 @@ pub(super) fn read_text(spec: &Dockerfile, path: &Path) -> Result<String, Error>
         return Err(invalid("is larger than 1 MiB; shorten it"));
     }
     let bytes = fs::read(path).with_path(path)?;
-    if bytes.contains(&0) {
-        return Err(invalid("is binary or UTF-16; save it as UTF-8"));
-    }
-    let text = String::from_utf8_lossy(&bytes);
-    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n"))
+    // UTF-16 without a byte order mark is valid UTF-8, with a NUL after each letter.
+    let text = fleet_manifest::text::decode(&bytes).filter(|text| !text.contains('\0'));
+    let text = text.ok_or_else(|| invalid("is not UTF-8 text; save it as UTF-8"))?;
+    Ok(text.replace("\r\n", "\n"))
 }
 
 /// The path and the content of the ignore file that applies.

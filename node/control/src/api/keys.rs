@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use fleet_manifest::text::without_mark;
 use fleet_model::{Command, cluster::ssh::SshKey, command::KeyChange, rules::permission::Need};
 use fleet_proto::v1::{self, keys_server::Keys};
 use fleet_ssh::PublicKey;
@@ -17,7 +18,7 @@ use crate::{
 impl Keys for Api {
     async fn add(&self, call: Request<v1::AddKeyRequest>) -> Reply<v1::AddKeyResponse> {
         let request = message(call);
-        let public = PublicKey::parse(&request.public_key).map_err(|error| {
+        let public = PublicKey::parse(&without_mark(&request.public_key)).map_err(|error| {
             invalid_field(
                 "public_key",
                 error.to_string(),

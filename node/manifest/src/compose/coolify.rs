@@ -105,7 +105,6 @@ fn has_header(reader: &Reader<'_>) -> bool {
 /// Returns the value of a comment such as `# port: 80` at the top of the file.
 fn header<'t>(text: &'t str, name: &str) -> Option<&'t str> {
     let mut comments = text
-        .trim_start_matches('\u{feff}')
         .lines()
         .filter(|it| !it.trim().is_empty())
         .map_while(|it| it.strip_prefix('#'));

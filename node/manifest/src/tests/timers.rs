@@ -66,6 +66,15 @@ fn reads_a_crontab_with_bom_crlf_and_latin_1_comments() {
 }
 
 #[test]
+fn reads_a_crontab_in_utf_16() {
+    let units = "\u{feff}@daily echo é\r\n".encode_utf16();
+    let bytes = Vec::from_iter(units.flat_map(u16::to_le_bytes));
+    let argv = ["/bin/sh", "-c", "echo é"].map(String::from);
+    let timer = only_timer(crontab(&bytes).unwrap());
+    assert_eq!(timer.command, Run::Argv(argv.into()));
+}
+
+#[test]
 fn crontab_commands_behave_as_under_cron() {
     // Crontabs for Anchor Fleet, fleet's predecessor, use `is-fleet-node-active`, which is replaced
     // by `true`, and `/home/deploy/app/public`, which is replaced by the working directory (`/usr`

@@ -6,6 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use fleet_manifest::text::decode_for_search;
 use serde_json::Value;
 
 use super::patterns::{has_word, parse_version, regex};
@@ -93,7 +94,7 @@ impl Directory {
                 .set(Some(Error::unreadable(name.as_ref(), &error)));
             None
         });
-        let text = text::decode_lossily(&bytes.unwrap_or_default());
+        let text = decode_for_search(bytes.as_deref().unwrap_or_default());
         match name
             .ends_with(".json")
             .then(|| serde_json::from_str::<Value>(&text))
@@ -170,8 +171,8 @@ impl Directory {
     /// Does not run Git, which would obey settings among the files of a pushed commit.
     fn walk(&self) -> Vec<String> {
         let rules = self.text(".dockerignore");
-        let rules = DockerIgnore::parse("".as_ref(), ".dockerignore".as_ref(), rules.as_bytes())
-            .unwrap_or_default();
+        let rules =
+            DockerIgnore::parse("".as_ref(), ".dockerignore".as_ref(), &rules).unwrap_or_default();
         let entries = ignore::WalkBuilder::new(&self.path)
             .standard_filters(false)
             .hidden(true)

@@ -50,7 +50,7 @@ pub(super) fn build(root: &Directory, path: &str) -> Result<String> {
         .read(&format!("{path}/Dockerfile"))?
         .unwrap_or_default();
     let found = |context: &str| {
-        copy_sources(Path::new(context), text.as_bytes())
+        copy_sources(Path::new(context), &text)
             .iter()
             .filter(|it| root.path().join(it).exists())
             .count()

@@ -2,7 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use fleet_manifest::compose::{OVERLAY_HEADING, fleet_name};
+use fleet_manifest::{
+    compose::{OVERLAY_HEADING, fleet_name},
+    text::mark,
+};
 use serde_json::Value;
 
 use super::{Links, Resource, add_to_text, check, child, default_services, not_editable};
@@ -11,9 +14,10 @@ use crate::{
     compose::Files,
     directory::DirectoryTree,
     error::{Error, Result},
-    manifest::{Manifest, missing, nearby_manifest_hint},
+    manifest::{missing, nearby_manifest_hint},
     monorepo::Subdirectory,
     options::Options,
+    text::decode,
     tree::Tree,
     yaml,
 };
@@ -79,11 +83,12 @@ fn add(tree: &DirectoryTree, options: &Options, request: &Request) -> Result<Edi
         let names = Vec::from_iter(own.flat_map(|it| it.1.variables()).map(|it| it.0));
         (!names.is_empty()).then(|| (service.to_string(), names))
     });
+    let original = tree.read(Path::new(&file))?.unwrap_or_default();
     Ok(EditedFile {
         services: services.collect(),
         resource,
         path: file.into(),
-        text,
+        text: text.map(|text| mark(&original).to_owned() + &text),
         warnings,
     })
 }
@@ -102,7 +107,7 @@ fn read(tree: &DirectoryTree, options: &Options) -> Result<(String, String, Opti
         Choice::Manifest(path) => {
             let absent = || missing(&tree.name(), options, nearby_manifest_hint(tree));
             let bytes = tree.read(Path::new(&path))?.ok_or_else(absent)?;
-            let text = Manifest::new(&path, bytes)?.into_text();
+            let text = decode(&path, &bytes)?;
             match fleet_manifest::report(&path, &text).errors.first() {
                 Some(error) => Err(invalid(format!("{path}: {error}"))),
                 None => Ok((path, text, None)),
@@ -175,9 +180,8 @@ fn add_to_overlay(
     links: &Links,
 ) -> Result<(String, String)> {
     let path = files.overlay_path().unwrap_or_default();
-    // Unlike the text in `files`, this has the byte order mark.
     let text = match tree.read(Path::new(&path))? {
-        Some(bytes) => Manifest::new(&path, bytes)?.into_text(),
+        Some(bytes) => decode(&path, &bytes)?,
         None => format!("{OVERLAY_HEADING}\n"),
     };
     let mut wanted = yaml::parse(&text);

@@ -1,4 +1,4 @@
-//! Changes a YAML text and keeps its comments, layout, line ends and byte order mark.
+//! Changes a YAML text and keeps its comments, layout and line ends.
 
 use std::ops::Range;
 
@@ -13,8 +13,7 @@ const DEFAULT_INDENT: usize = 2;
 /// Returns `text` with the content `wanted`, which may add entries and items and replace scalars.
 /// Returns `None` if the result would have any other content, for example through an anchor.
 pub(crate) fn edit(text: &str, wanted: &Value) -> Option<String> {
-    let body = text.trim_start_matches('\u{feff}');
-    let mut result = body.to_owned();
+    let mut result = text.to_owned();
     // A change of an anchor also reaches its aliases, so these are changed only afterwards.
     for overrides in [false, true] {
         let current = parse(&result);
@@ -22,7 +21,7 @@ pub(crate) fn edit(text: &str, wanted: &Value) -> Option<String> {
             result = Editor::new(&result, overrides).run(&current, wanted)?;
         }
     }
-    (parse(&result) == *wanted).then(|| text[..text.len() - body.len()].to_owned() + &result)
+    (parse(&result) == *wanted).then_some(result)
 }
 
 struct Node {

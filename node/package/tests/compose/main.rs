@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod coolify;
+mod encodings;
 mod heroku;
 mod monorepo;
 mod oracle;

@@ -135,6 +135,10 @@ fn inspect_prefers_fleet_yml_at_the_root_and_reports_totals() {
         .file("convox.yml", "c")
         .file("a/fleet.yml", "f");
     assert_eq!(manifest_of(convox), ("convox.yml".into(), "c".into()));
+    for marked in [&b"\xef\xbb\xbff"[..], b"\xff\xfef\0"] {
+        let tar = Tar::empty().entry(b'0', "fleet.yml", "", marked);
+        assert_eq!(manifest_of(tar).1, "f");
+    }
     let totals = inspect(&Tar::new().end()[..], &Limits::default())
         .unwrap()
         .totals;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use fleet_manifest::{Paths, Report};
+use fleet_manifest::{Paths, Report, text::without_mark};
 use fleet_model::{
     Rejection, State,
     app::environment::Environment,
@@ -35,7 +35,8 @@ pub(super) fn check(
         directories: &request.directories,
     };
     let added = added::select(state, environment, &[], &[])?;
-    let (text, _) = added::apply(&request.manifest_path, &request.manifest, &added)?;
+    let text = without_mark(&request.manifest);
+    let (text, _) = added::apply(&request.manifest_path, &text, &added)?;
     let report = fleet_manifest::report(&request.manifest_path, &text);
     let problems_in = |state: &State| {
         let mut problems = report.problems(&request.manifest_path);

@@ -1,6 +1,7 @@
 //! Reads the DNS provider of a certificate or of the cluster.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use fleet_manifest::text::without_mark;
 use fleet_model::traffic::certificate::acme::dns::{Api, Provider};
 use fleet_proto::v1;
 use tonic::Status;
@@ -14,10 +15,8 @@ pub(in crate::api) fn parse(
     options: &v1::DnsProvider,
     seal: impl Fn(&[u8]) -> Vec<u8>,
 ) -> Result<Provider, Status> {
-    let (server, secret) = (
-        &options.server,
-        options.secret.trim_start_matches('\u{feff}').trim(),
-    );
+    let secret = without_mark(&options.secret);
+    let (server, secret) = (&options.server, secret.trim());
     if server.len() + secret.len() + options.resolver.len() > MAX_BYTES {
         return Err(invalid(
             format!("the DNS options have more than {MAX_BYTES} bytes"),

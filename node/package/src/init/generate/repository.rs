@@ -53,7 +53,7 @@ pub(in crate::init) fn of_subdirectory(
 /// Whether the Dockerfile of `directory` is written for the context `root`.
 fn copies_from(root: &Path, directory: &Directory) -> bool {
     let text = directory.text("Dockerfile");
-    let sources = copy_sources(Path::new(""), text.as_bytes());
+    let sources = copy_sources(Path::new(""), &text);
     let found = |context: &Path| {
         let existing = sources.iter().filter(|it| context.join(it).exists());
         existing.count()

@@ -30,6 +30,7 @@ mod moves;
 mod node;
 mod notifications;
 mod overview;
+mod pending;
 mod previews;
 mod problems;
 mod processes;

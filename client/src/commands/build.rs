@@ -7,6 +7,7 @@ use fleet_package::{Revision, Source};
 use fleet_proto::v1::CreateBuildRequest;
 
 use super::first_deploy;
+use super::pending::{self, Base, Change};
 use super::promotion;
 use super::receipt::print_notices;
 use super::source::{self, BuildSource, Purpose, UploadedSource};
@@ -42,6 +43,12 @@ pub(super) async fn deploy(session: &mut Session, options: DeployArgs) -> Result
         StepOutput::Task
     };
     trial::require_support(session, &checks).await?;
+    // A trial creates no release.
+    let base = if checks.dry_run || checks.rehearse {
+        None
+    } else {
+        pending::before(session, Change::Build).await?
+    };
     let mut uploaded = upload(session, source.clone(), Some(&checks), steps).await;
     if trial::asks(session, &checks)
         && let Err(refusal) = uploaded
@@ -53,7 +60,7 @@ pub(super) async fn deploy(session: &mut Session, options: DeployArgs) -> Result
     }
     let uploaded = promotion::with_live_release_hint(session, uploaded).await?;
     let imported = uploaded.imported.clone();
-    let result = create_and_promote(session, uploaded, promote, checks, steps).await;
+    let result = create_and_promote(session, uploaded, base, promote, checks, steps).await;
     result.map_err(|it| with_import_hint(it, imported))
 }
 
@@ -70,6 +77,7 @@ fn with_import_hint(failure: Failure, imported: Option<String>) -> Failure {
 async fn create_and_promote(
     session: &mut Session,
     uploaded: UploadedSource,
+    base: Option<Base>,
     options: PromoteOptions,
     checks: CheckOptions,
     steps: StepOutput,
@@ -91,7 +99,7 @@ async fn create_and_promote(
         options,
         checks,
     };
-    let Some(promotion) = trial::run(session, args, true, verbose).await? else {
+    let Some(promotion) = trial::run(session, args, base, verbose).await? else {
         return Ok(());
     };
     if rehearse {

@@ -42,7 +42,7 @@ pub(super) async fn app(session: &mut Session, options: AppImport) -> Result {
     if response.hold.is_empty() && !options.no_promote {
         session.globals.app = Some(receipt.app.clone());
         session.globals.env = Some(receipt.environment.clone());
-        let promoted = promotion::promote_new(session, &receipt.release_id, false).await;
+        let promoted = promotion::promote_new(session, &receipt.release_id, None, false).await;
         started = Some(promoted.map_err(|mut failure| {
             let hint = failure.hint.take().map(|it| it + "; ").unwrap_or_default();
             failure.hint(format!("{hint}the app is imported; to start it: {promote}"))

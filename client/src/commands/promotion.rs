@@ -2,30 +2,33 @@
 //! `deploy` and `env set --promote`.
 
 use fleet_proto::v1::releases_client::ReleasesClient;
-use fleet_proto::v1::{Environment, PromoteRequest, Receipt, WaitGoal, WaitTarget};
+use fleet_proto::v1::{
+    Environment, PromoteRequest, PromoteResponse, Receipt, WaitGoal, WaitTarget,
+};
 
 use super::environment::description;
+use super::pending::{self, Base};
 use super::receipt::print_notices;
 use super::rename::{self, Answer};
 use crate::args::PromoteOptions;
 use crate::connection::request_id;
 use crate::exit::Exit;
-use crate::failure::{Result, target_flags};
+use crate::failure::Result;
 use crate::progress;
 use crate::session::Session;
 use crate::view::{PromotionView, release_label};
 
 /// Promotes a release and, unless `--no-wait` applies, waits for the result. An empty `release`
-/// means the active release with the pending changes. `is_new` is set if the command has created the
-/// release. `verbose` prints every step.
+/// means the active release with the pending changes. `base` is set if the command has created the
+/// release, which a refusal then withdraws. `verbose` prints every step.
 pub(super) async fn promote(
     session: &mut Session,
-    (release, is_new): (String, bool),
+    (release, base): (String, Option<Base>),
     options: PromoteOptions,
     canary: Option<fleet_proto::v1::CanarySteps>,
     verbose: bool,
 ) -> Result<PromotionView> {
-    let mut request = PromoteRequest {
+    let request = PromoteRequest {
         request_id: request_id(),
         app: session.app().await?,
         environment: session.environment(),
@@ -34,23 +37,12 @@ pub(super) async fn promote(
         canary,
         start_empty: options.start_empty,
     };
-    let mut result = session
-        .write(ReleasesClient::promote, request.clone())
-        .await;
-    if let Some(answer) = rename::offer(session, &request.environment, &result).await? {
-        (request.request_id, request.start_empty) = (request_id(), answer == Answer::StartEmpty);
-        result = session
-            .write(ReleasesClient::promote, request.clone())
-            .await;
-    }
-    let response = result.map_err(|mut failure| {
-        if let (Some(hint), true) = (&mut failure.hint, is_new)
-            && failure.reason == "ROLLOUT_IN_PROGRESS"
-        {
-            *hint += &format!("; afterwards: {}", promote_pending(&request));
+    let response = match (start(session, request).await, base) {
+        (Err(failure), Some(base)) => {
+            return Err(pending::withdraw(session, &base, &release, failure).await);
         }
-        failure
-    })?;
+        (result, _) => result?,
+    };
     let receipt = response.receipt.unwrap_or_default();
     if verbose || !should_wait(session) {
         let line = format!("Promoting {}...", receipt.release_id);
@@ -61,19 +53,15 @@ pub(super) async fn promote(
     follow(session, receipt, view, verbose).await
 }
 
-/// Returns the command that promotes the changes of a release that had to wait. It does not name the
-/// release, which also has the changes of the current rollout, and those may yet be rolled back.
-fn promote_pending(request: &PromoteRequest) -> String {
-    let canary = match request.canary.as_ref().map(|it| &it.percent) {
-        None => String::new(),
-        Some(steps) if steps.is_empty() => " --no-canary".to_owned(),
-        Some(steps) => {
-            let steps = Vec::from_iter(steps.iter().map(u32::to_string));
-            format!(" --canary {}", steps.join(","))
-        }
+async fn start(session: &mut Session, mut request: PromoteRequest) -> Result<PromoteResponse> {
+    let result = session
+        .write(ReleasesClient::promote, request.clone())
+        .await;
+    let Some(answer) = rename::offer(session, &request.environment, &result).await? else {
+        return result;
     };
-    let target = target_flags(&request.environment, &request.app);
-    format!("fleet promote{canary}{target}")
+    (request.request_id, request.start_empty) = (request_id(), answer == Answer::StartEmpty);
+    session.write(ReleasesClient::promote, request).await
 }
 
 /// Asks whether to continue, unless `removals`, a sentence from the cluster, is empty.
@@ -172,11 +160,12 @@ pub(super) async fn follow(
 pub(super) async fn promote_new(
     session: &mut Session,
     id: &str,
+    base: Option<Base>,
     verbose: bool,
 ) -> Result<PromotionView> {
     promote(
         session,
-        (id.to_owned(), true),
+        (id.to_owned(), base),
         PromoteOptions::default(),
         None,
         verbose,

@@ -6,6 +6,7 @@ use fleet_proto::v1::{
     RollbackRequest,
 };
 
+use super::pending;
 use super::promotion;
 use super::receipt::always_print_notices;
 use super::rename::{self, Answer};
@@ -131,6 +132,7 @@ async fn rollback(session: &mut Session, release: String, options: PromoteOption
 /// Creates a release from the build of one release and the variables of another. Both default to
 /// the active release.
 async fn create_from(session: &mut Session, options: CreateFrom) -> Result {
+    let base = pending::before_variables(session, options.promote).await?;
     let active = || "active".to_owned();
     let request = CreateFromRequest {
         request_id: request_id(),
@@ -149,7 +151,7 @@ async fn create_from(session: &mut Session, options: CreateFrom) -> Result {
     }
     always_print_notices(session, &receipt);
     if options.promote {
-        let promoted = promotion::promote_new(session, &view.release_id, options.verbose);
+        let promoted = promotion::promote_new(session, &view.release_id, base, options.verbose);
         view.promotion = Some(promoted.await?);
     }
     session.console.print_json(&view)

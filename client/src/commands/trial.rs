@@ -6,7 +6,7 @@ use fleet_proto::v1::{
     rollouts_client::RolloutsClient,
 };
 
-use super::promotion;
+use super::{pending::Base, promotion};
 use crate::{
     args::{CheckOptions, PromoteArgs, PromoteOptions, PromoteSource},
     connection::request_id,
@@ -29,7 +29,7 @@ pub(super) async fn promote(session: &mut Session, args: PromoteArgs, verbose: b
             promotion::confirm_removals(session, &plan.removals)?;
         }
     }
-    run(session, args, false, verbose)
+    run(session, args, None, verbose)
         .await?
         .map_or(Ok(()), |view| session.console.print_json(&view))
 }
@@ -46,7 +46,7 @@ pub(super) async fn plan(session: &mut Session, source: PromoteSource) -> Result
             options: PromoteOptions::default(),
             checks,
         },
-        false,
+        None,
         false,
     )
     .await
@@ -92,11 +92,11 @@ pub(super) async fn require_support(session: &mut Session, checks: &CheckOptions
 }
 
 /// Returns `None` after a dry run, and if there is nothing to promote. The result is printed then.
-/// `is_new` is set if the command has created the release.
+/// `base` is set if the command has created the release.
 pub(super) async fn run(
     session: &mut Session,
     args: PromoteArgs,
-    is_new: bool,
+    base: Option<Base>,
     verbose: bool,
 ) -> Result<Option<PromotionView>> {
     let request = plan_request(session, &args).await?;
@@ -107,7 +107,7 @@ pub(super) async fn run(
     } = args;
     let release = source.release.unwrap_or_default();
     if source.from.is_none() && !checks.dry_run && !checks.rehearse {
-        return promotion::promote(session, (release, is_new), options, checks.steps(), verbose)
+        return promotion::promote(session, (release, base), options, checks.steps(), verbose)
             .await
             .map(Some);
     }
@@ -140,7 +140,7 @@ pub(super) async fn run(
         return session.console.print_json(&plan).map(|()| None);
     }
     let mut view =
-        promotion::promote(session, (release, false), options, checks.steps(), verbose).await?;
+        promotion::promote(session, (release, None), options, checks.steps(), verbose).await?;
     view.plan = Some(plan);
     Ok(Some(view))
 }

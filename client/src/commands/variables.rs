@@ -14,6 +14,7 @@ use fleet_proto::v1::{
     UnsetVariablesRequest, WhoAmIRequest, users_client::UsersClient,
 };
 
+use super::pending::{self, Base};
 use super::promotion;
 use super::receipt::print_notices;
 use crate::args::{ChangeOptions, SetArgs, VariableVerb};
@@ -186,11 +187,13 @@ async fn set(session: &mut Session, options: SetArgs) -> Result {
         write_only: secret,
         ..SetVariablesRequest::default()
     };
+    let base = pending::before_variables(session, change.promote).await?;
     let response = send(session, request, &change).await?;
-    finish(session, response, change).await
+    finish(session, response, base, change).await
 }
 
 async fn unset(session: &mut Session, names: Vec<String>, change: ChangeOptions) -> Result {
+    let base = pending::before_variables(session, change.promote).await?;
     let step = format!("Unsetting {}... ", names.join(", "));
     session.console.id_only = change.id;
     let request = UnsetVariablesRequest {
@@ -202,7 +205,7 @@ async fn unset(session: &mut Session, names: Vec<String>, change: ChangeOptions)
     };
     let step = session.write_step(&step, VariablesClient::unset, request);
     let response = step.await?;
-    finish(session, response, change).await
+    finish(session, response, base, change).await
 }
 
 async fn send(
@@ -238,6 +241,7 @@ async fn send(
 async fn finish(
     session: &mut Session,
     mut response: ChangeVariablesResponse,
+    base: Option<Base>,
     change: ChangeOptions,
 ) -> Result {
     if response.needs_promotion && !change.promote {
@@ -253,7 +257,7 @@ async fn finish(
             .console
             .eprintln("note: no variable was set, so no release was created or promoted");
     } else if change.promote {
-        let promoted = promotion::promote_new(session, &view.release_id, change.verbose);
+        let promoted = promotion::promote_new(session, &view.release_id, base, change.verbose);
         view.promotion = Some(promoted.await?);
     }
     session.console.print_json(&view)

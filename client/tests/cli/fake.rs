@@ -109,7 +109,10 @@ pub(crate) struct Script {
     /// The received Certificates.Add requests.
     pub(crate) certificates: Vec<fleet_proto::v1::AddCertificateRequest>,
     pub(crate) limit_requests: Vec<fleet_proto::v1::SetRequestLimitsRequest>,
-    /// Whether Promote reports that the rollout is already running.
+    /// The responses to Releases.List, in place of the fixed one.
+    pub(crate) release_lists: VecDeque<Vec<fleet_proto::v1::Release>>,
+    pub(crate) promote_error: Option<Status>,
+    /// Whether Promote and Describe report that a rollout is already running.
     pub(crate) rollout_running: bool,
     /// The commit name of the active release of every environment.
     pub(crate) active_release: String,

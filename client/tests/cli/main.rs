@@ -23,6 +23,7 @@ mod images;
 mod logs;
 mod manual;
 mod packing;
+mod pending;
 mod project;
 mod promotions;
 mod reference;

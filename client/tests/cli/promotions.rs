@@ -252,7 +252,9 @@ async fn create_from_and_rollback_each_create_a_release() {
         "{}",
         outcome.errors
     );
-    assert_eq!(fake.calls()[0].argument, "RBCDEFGHIJ+active");
+    let mut calls = fake.calls().into_iter();
+    let created = calls.find(|call| call.method == "create_from").unwrap();
+    assert_eq!(created.argument, "RBCDEFGHIJ+active");
     let plain = fleet("releases rollback --no-wait -a myapp", &[&address])
         .run()
         .await;

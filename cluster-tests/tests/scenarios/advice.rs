@@ -3,7 +3,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::{
-    cli::{Cli, Output},
+    cli::{Cli, Output, REFUSED},
     cluster::Cluster,
     repository::Repository,
 };
@@ -85,6 +85,9 @@ async fn no_hint_promotes_code_that_was_rolled_back() -> Result<()> {
     let refused = cli
         .run(&["env", "set", "NOTE=1", "--promote", "-e", "qa"])
         .await?;
+    ensure!(refused.code == REFUSED, "{refused}");
+    ensure!(!cli.line("env -e qa").await?.contains("NOTE"));
+    let pending = cli.ok(&["env", "set", "NOTE=1", "-e", "qa"]).await?;
     let cancelled = follow(&cli, &refused.stderr, "to roll it back now").await?;
     ensure!(cancelled.code == 0, "{cancelled}");
     let followed = follow(&cli, &detached, "to follow it").await?;
@@ -94,7 +97,7 @@ async fn no_hint_promotes_code_that_was_rolled_back() -> Result<()> {
     );
     ensure!(active().await?["id"] == good["id"]);
     cli.line("env guard qa 0").await?;
-    let promoted = follow(&cli, &refused.stderr, "afterwards").await?;
+    let promoted = follow(&cli, &pending.stderr, "to apply it").await?;
     ensure!(promoted.code == 0, "{promoted}");
     let now = active().await?;
     ensure!(

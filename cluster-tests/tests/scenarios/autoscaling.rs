@@ -18,6 +18,11 @@ use fleet_cluster_tests::wait;
 const LOW_RATE: u32 = 20;
 const HIGH_RATE: u32 = 400;
 
+/// The share of the requests of the spike that the ingress may shed. The `MIN` frontends serve 320
+/// of the 400 requests per second, so 20 % are too many even before the count grows. This is twice
+/// that, for a busy machine.
+const MAX_SHED_PERCENT: usize = 40;
+
 /// The autoscaler considers at most one minute of load before it scales down, and waits ten seconds
 /// between changes.
 const SCALE_DOWN_DEADLINE: Duration = Duration::from_secs(180);
@@ -155,5 +160,13 @@ fn expect_only_shedding(history: &History, spike: &Range<Instant>) -> Result<()>
         let is_shed = |why: String| why.contains("status 503") && spike.contains(&it.sent);
         ensure!(it.failure().is_none_or(is_shed), "{history}");
     }
+    let exchanges = history.exchanges.iter();
+    let sent = exchanges
+        .filter(|exchange| spike.contains(&exchange.sent))
+        .count();
+    ensure!(
+        history.failed() * 100 <= sent * MAX_SHED_PERCENT,
+        "over {MAX_SHED_PERCENT} % of the {sent} requests of the spike were shed: {history}"
+    );
     Ok(())
 }

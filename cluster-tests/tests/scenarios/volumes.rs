@@ -104,6 +104,16 @@ async fn a_renamed_service_gets_its_files_only_after_the_user_has_decided() -> R
     let ways = ["fleet volumes rename web:/data app:/data", "--start-empty"];
     cli.expect_failure(REFUSED, &ways, &["deploy", "--wait"])
         .await?;
+    // The refused build is not pending, so a change of variables keeps the service `web`.
+    let active = cli.json(&["releases", "info", "active"]).await?;
+    let changed = cli.ok(&["env", "set", "NOTE=1", "--id"]).await?;
+    let next = cli
+        .json(&["releases", "info", changed.stdout.trim()])
+        .await?;
+    ensure!(
+        next["build"].is_string() && next["build"] == active["build"],
+        "{next}"
+    );
     let mut terminal = Terminal::spawn(cli.command(&["deploy", "--wait"])?, 30, 200)?;
     terminal.expect("this release removes service web").await?;
     terminal.expect("to continue: ").await?;

@@ -64,10 +64,7 @@ pub(super) fn begin(
             "a canary is not possible: resource {} gets a password that the old release lacks",
             resource.key.name
         );
-        let hint = format!(
-            "deploy without it: fleet promote --no-canary {}",
-            key.flags()
-        );
+        let hint = "to deploy without it, add --no-canary";
         return Err(Rejection::new(Code::Unsupported, message).hint(hint));
     }
     let services = canary::services(new, old, &update.targets).map_err(|why| {

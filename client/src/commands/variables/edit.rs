@@ -9,6 +9,7 @@ use fleet_proto::v1::{ChangeVariablesResponse, SetVariablesRequest};
 
 use super::{fetch, finish, send, text};
 use crate::args::ChangeOptions;
+use crate::commands::pending::{self, Base};
 use crate::failure::{Failure, Result};
 use crate::session::Session;
 use fleet_manifest::dotenv;
@@ -34,7 +35,7 @@ pub(super) async fn run(session: &mut Session, change: ChangeOptions) -> Result 
     // Remove the file with the secrets before `finish`, which may deploy the change and take long.
     drop(directory);
     match response {
-        Some(response) => finish(session, response, change).await,
+        Some((response, base)) => finish(session, response, base, change).await,
         None => {
             session.console.line("Nothing was changed")?;
             session
@@ -51,17 +52,18 @@ async fn send_changes(
     multi_line: BTreeMap<String, String>,
     file: &Path,
     change: &ChangeOptions,
-) -> Result<Option<ChangeVariablesResponse>> {
+) -> Result<Option<(ChangeVariablesResponse, Option<Base>)>> {
     let edited = std::fs::read(file)
         .map_err(|error| Failure::failed(format!("cannot read the edited file: {error}")))?;
     let mut after = text::parse_dotenv(&mut session.console, &edited)?;
     for (name, value) in multi_line {
         after.entry(name).or_insert(value);
     }
-    match difference(before, after) {
-        Some(request) => send(session, request, change).await.map(Some),
-        None => Ok(None),
-    }
+    let Some(request) = difference(before, after) else {
+        return Ok(None);
+    };
+    let base = pending::before_variables(session, change.promote).await?;
+    Ok(Some((send(session, request, change).await?, base)))
 }
 
 fn with_path_hint(file: &Path, mut failure: Failure) -> Failure {

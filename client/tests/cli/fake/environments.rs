@@ -164,6 +164,7 @@ fn describe(
     };
     let description = EnvironmentDescription {
         environment: Some(environment),
+        rollout: (fake.script.lock().unwrap().rollout_running).then(Rollout::default),
         ..Default::default()
     };
     Ok(DescribeEnvironmentResponse {

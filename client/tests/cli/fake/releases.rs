@@ -42,6 +42,12 @@ impl releases_server::Releases for Fake {
             &request,
             new_call("list_releases", "", &message.app, &message.environment),
         )?;
+        if let Some(releases) = self.script.lock().unwrap().release_lists.pop_front() {
+            return Ok(Response::new(ListReleasesResponse {
+                releases,
+                next_page_token: String::new(),
+            }));
+        }
         // Always two pages, regardless of the page size.
         let (row, next_page_token) = match message.page_token.as_str() {
             "" => (release("RCDEFGHIJK", false, 61, "env add:FOO"), "more"),
@@ -84,6 +90,9 @@ impl releases_server::Releases for Fake {
         );
         call.argument.clone_from(&message.release);
         self.record(&request, call.clone())?;
+        if let Some(error) = self.script.lock().unwrap().promote_error.take() {
+            return Err(error);
+        }
         let release_id = Some(message.release.clone()).filter(|release_id| !release_id.is_empty());
         let receipt = self.rollout_receipt(&call, release_id.as_deref().unwrap_or("RCDEFGHIJK"));
         Ok(Response::new(PromoteResponse {

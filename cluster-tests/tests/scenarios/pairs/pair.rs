@@ -8,7 +8,7 @@ use fleet_cluster_tests::cli::Output;
 use fleet_cluster_tests::ledger::{Entry, Outcome};
 
 use super::checker::{Comparison, Evidence, Pause, Window};
-use super::step::{State, Step};
+use super::step::Step;
 use super::table::{CONDITIONS, Condition, OPERATIONS, Operation};
 use super::world::{Form, World};
 
@@ -24,21 +24,11 @@ const FAULTS: [&str; 3] = ["dead_node", "hang_frontend", "kill_leader"];
 /// Orders that fail for so long must have a problem.
 const LASTING: Duration = Duration::from_secs(60);
 
-const DROP_PENDING: &str =
-    "releases create-from --use-active-release-build --use-active-release-env";
-
 #[derive(Clone, Copy)]
 pub(super) struct Pair {
     pub form: Form,
     pub condition: &'static Condition,
     pub operation: &'static Operation,
-}
-
-/// The evidence of a pair that has run to its end.
-pub(super) struct Ended {
-    pub evidence: Evidence,
-    /// Whether the load ran during the operation.
-    pub had_load: bool,
 }
 
 impl Pair {
@@ -61,7 +51,7 @@ impl Pair {
     }
 
     /// Fails if a step fails or does not end.
-    pub(super) async fn run(self, world: &mut World) -> Result<Ended> {
+    pub(super) async fn run(self, world: &mut World) -> Result<Evidence> {
         let (condition, operation) = (self.condition, self.operation);
         world.serial += 1;
         world.saved = None;
@@ -78,7 +68,6 @@ impl Pair {
         entered.context("entering the condition")?;
         end_pause(world, entering, condition.pause, None).await?;
 
-        let had_load = world.ledger.is_running();
         let refusal = match self.refusal() {
             Some(code) => self.expect_refusal(world, code).await?,
             None => self.operate(world).await.map(|()| Comparison::default())?,
@@ -108,7 +97,7 @@ impl Pair {
             before: clone_before,
             after: world.clone_state().await?,
         };
-        Ok(Ended { evidence, had_load })
+        Ok(evidence)
     }
 
     async fn expect_refusal(self, world: &mut World, code: i32) -> Result<Comparison> {
@@ -117,14 +106,6 @@ impl Pair {
         expect_code(output, code)?;
         let after = world.state("prod").await?;
         self.leave(world).await?;
-        if before != after {
-            // The next pair would promote what this one has left pending.
-            perform(
-                world,
-                &[Step::Until(State::Settled), Step::Fleet(DROP_PENDING)],
-            )
-            .await?;
-        }
         Ok(Comparison { before, after })
     }
 

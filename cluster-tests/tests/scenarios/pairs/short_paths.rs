@@ -17,7 +17,7 @@ fn the_worker_has_short_paths_after_a_sleep_a_restore_and_in_a_clone() -> Result
             ("clone", "flush_cache", "qa"),
         ] {
             let pair = Pair::named(world.form, condition, operation)?;
-            let findings = checker::check(&Box::pin(pair.run(&mut world)).await?.evidence);
+            let findings = checker::check(&Box::pin(pair.run(&mut world)).await?);
             ensure!(findings.is_empty(), "{condition}: {findings:?}");
             let check = async || {
                 world

@@ -1,10 +1,10 @@
-//! The operations, the conditions during which they run, and the known failures.
+//! The operations, and the conditions during which they run.
 //!
 //! A row states only what the manual permits. A new feature adds a row, and so meets all others.
 
 use fleet_cluster_tests::cli::REFUSED;
 
-use super::checker::{Fault, Pause};
+use super::checker::Pause;
 use super::step::State::{
     Asleep, Awake, CanaryRuns, InSync, JobRuns, LayerKept, MoveRuns, NodesReady, RolloutHeld,
     Settled, SnapshotVerified, VictimLost,
@@ -38,20 +38,6 @@ pub(super) struct Condition {
     pub refuses: &'static [(&'static str, i32)],
     /// The operations that may wait for the end of the condition.
     pub delays: &'static [&'static str],
-}
-
-/// A fault of fleet that is not fixed yet. All other findings of its pairs still count.
-pub(super) struct KnownFailure {
-    pub case: &'static str,
-    pub fault: Fault,
-    /// Part of the finding's detail.
-    pub symptom: &'static str,
-    /// The operations and conditions in whose pairs it is tolerated.
-    pub rows: &'static [&'static str],
-    /// Whether these operations have it when they are refused, instead of when they run.
-    pub when_refused: bool,
-    /// The rows that provoke it. A run with three such pairs fails if it does not occur.
-    pub provoked_by: &'static [&'static str],
 }
 
 const OPERATION: Operation = Operation {
@@ -354,17 +340,5 @@ pub(super) const CONDITIONS: &[Condition] = &[
         enter: &[Step::Protect],
         leave: &[Step::Protect, Fleet("cluster protect --off --yes")],
         ..CONDITION
-    },
-];
-
-pub(super) const KNOWN_FAILURES: &[KnownFailure] = &[
-    // The release is created before its promotion is refused, and goes live with the next one.
-    KnownFailure {
-        case: "refused-deploy-stays-pending",
-        fault: Fault::RefusalChangedState,
-        symptom: "newest release",
-        rows: &["deploy", "failing_deploy", "change_variables"],
-        when_refused: true,
-        provoked_by: &["deploy", "failing_deploy", "change_variables"],
     },
 ];

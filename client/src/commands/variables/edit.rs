@@ -12,6 +12,7 @@ use fleet_proto::v1::{ChangeVariablesResponse, SetVariablesRequest};
 
 use super::{fetch, finish, send, text};
 use crate::args::ChangeOptions;
+use crate::commands::pending::{self, Base};
 use crate::failure::{Failure, Result};
 use crate::local_file::read_text;
 use crate::session::Session;
@@ -46,7 +47,7 @@ pub(super) async fn run(session: &mut Session, change: ChangeOptions) -> Result 
     // Remove the file with the secrets before `finish`, which may deploy the change and take long.
     drop(directory);
     match response {
-        Some(response) => finish(session, response, change).await,
+        Some((response, base)) => finish(session, response, base, change).await,
         None => {
             session.console.line("Nothing was changed")?;
             session
@@ -63,16 +64,17 @@ async fn send_changes(
     multi_line: BTreeMap<String, String>,
     file: &Path,
     change: &ChangeOptions,
-) -> Result<Option<ChangeVariablesResponse>> {
+) -> Result<Option<(ChangeVariablesResponse, Option<Base>)>> {
     let edited = read_text(file, MAX_BYTES)?;
     let mut after = text::parse_dotenv(&mut session.console, &edited)?;
     for (name, value) in multi_line {
         after.entry(name).or_insert(value);
     }
-    match difference(before, after) {
-        Some(request) => send(session, request, change).await.map(Some),
-        None => Ok(None),
-    }
+    let Some(request) = difference(before, after) else {
+        return Ok(None);
+    };
+    let base = pending::before_variables(session, change.promote).await?;
+    Ok(Some((send(session, request, change).await?, base)))
 }
 
 fn with_path_hint(file: &Path, mut failure: Failure) -> Failure {

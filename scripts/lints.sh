@@ -7,28 +7,43 @@ lint() {
 }
 
 quick_lints() {
+    local scripts modules
+    mapfile -t scripts < <(tracked_files '(ba|da)?sh' '*.sh' '*.bash')
+    # The templates of `fleet init` are not Python until they are filled in.
+    mapfile -t modules < <(tracked_files 'python3?' '*.py' ':!node/package/src/init/templates')
+    [[ ${#scripts[@]} -gt 0 && ${#modules[@]} -gt 0 ]] || die "the linters take their files from Git, which lists none"
     step "format" cargo fmt --all -- --check || true
-    step_with "shellcheck" shellcheck --external-sources dev scripts/*.sh scripts/*-rocksdb scripts/package \
-        scripts/rustc-for-* contrib/*.sh contrib/debian/fleetd.p* .ci/run cluster-tests/base-images cluster-tests/*/*.sh \
-        cluster-tests/compat/v*/*.sh cluster-tests/frameworks/*/*.sh examples/api/*.sh model/src/data/resource/engine/*.sh \
-        client/src/hosts/remote.sh node/builder/src/build/buildah/runtime.sh node/dashboard/tools/*.sh
+    step_with "shellcheck" shellcheck --external-sources "${scripts[@]}"
     step_with "pages: types, lints, format" npm --prefix node/dashboard run --silent --no-update-notifier check
-    local typed=(scripts/*.py cluster-tests/compat/*.py cluster-tests/compat/v3/*.py cluster-tests/src/data_bench/app.py
-        cluster-tests/tests/scenarios/moves/ledger.py cluster-tests/apps/visit.py cluster-tests/frameworks/visitors.py
-        cluster-tests/fixtures/{api/openapi,busy/busy,cloudflare_api,diary/diary,diary/load,mail_server,pages/pages,peer,routes/server,versions/versions}.py)
-    local orders=(examples/orders/*.py cluster-tests/tests/scenarios/pairs/*.py) # apart, because both have an api.py
-    local format_4=(cluster-tests/compat/{fixture,v4/stored}.py) # and format 3 has a stored.py
-    local month=(cluster-tests/month/*.py cluster-tests/month/apps/cms/*.py)
     if has_python_module pyflakes mypy; then
-        step "pyflakes" /usr/bin/python3 -m pyflakes cluster-tests/{fixtures/compose,frameworks/django} \
-            "${typed[@]}" "${orders[@]}" "${format_4[@]}" "${month[@]}" || true
-        step "mypy" /usr/bin/python3 -m mypy --cache-dir=/dev/null "${typed[@]}" || true
-        step "mypy: orders" /usr/bin/python3 -m mypy --cache-dir=/dev/null "${orders[@]}" || true
-        step "mypy: format 4" /usr/bin/python3 -m mypy --cache-dir=/dev/null "${format_4[@]}" || true
-        step "mypy: month" /usr/bin/python3 -m mypy --cache-dir=/dev/null --strict "${month[@]}" || true
+        step "pyflakes" /usr/bin/python3 -m pyflakes "${modules[@]}" || true
+        step "mypy" check_types "${modules[@]}" || true
     else
         skip "pyflakes and mypy" "they are not installed"
     fi
+}
+
+# tracked_files INTERPRETER PATHSPEC...: lists the files that match a pathspec, or whose first line names the interpreter.
+tracked_files() {
+    local file
+    {
+        git ls-files -- "${@:2}"
+        git grep -I --line-number --extended-regexp "^#!.*[/ ]$1( |$)" | awk -F : '$2 == 1 { print $1 }'
+    } | sort --unique | while IFS= read -r file; do
+        [ ! -e "$file" ] || echo "$file" # Git lists a deleted file until its removal is staged
+    done
+}
+
+# check_types FILE...: runs mypy for each directory, because several have a module of the same name.
+check_types() {
+    local directory file arguments status=0
+    while IFS= read -r directory; do
+        arguments=(--config-file .config/mypy.ini --cache-dir "$LOG_DIR/mypy")
+        [[ $directory != cluster-tests/month* ]] || arguments+=(--strict)
+        for file; do [ "${file%/*}" != "$directory" ] || arguments+=("$file"); done
+        /usr/bin/python3 -m mypy "${arguments[@]}" || status=1
+    done < <(dirname -- "$@" | sort --unique)
+    return "$status"
 }
 
 slow_lints() {
@@ -51,8 +66,8 @@ deny() {
     fi
     step "cargo deny: licences, bans, sources" cargo deny --log-level error check licenses bans sources || true
     if timeout 120 cargo deny --log-level off fetch db >"$LOG_DIR/fetch" 2>&1; then
-        step "cargo deny: advisories" cargo deny --log-level error check advisories || true
+        step "$ADVISORIES" cargo deny --log-level error check advisories || true
     else
-        skip "cargo deny: advisories" "the advisory database is unreachable"
+        skip "$ADVISORIES" "the advisory database is unreachable"
     fi
 }

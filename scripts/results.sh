@@ -1,6 +1,8 @@
 # shellcheck shell=bash
 # The steps of `./dev check`, `test` and `lint`, and the summary of their results.
 
+readonly ADVISORIES="cargo deny: advisories" # the only step that CI may skip, because it needs the internet
+
 # Jobs add results too, so they are kept in a file: lines of "count PASSED FAILED [LONG]", "skipped: NAME: REASON"
 # and "failed: NAME".
 record() { echo "$*" >>"$RESULTS"; }
@@ -37,8 +39,11 @@ skip() {
     say "skip  $1: $2"
 }
 
-# Ends the script if a test has failed.
+# Ends the script if a test has failed. With FLEET_NO_SKIPS, a skipped test or linter counts as a failure.
 summary() {
+    if [ -n "${FLEET_NO_SKIPS:-}" ] && grep -qP "^skipped: (?!$ADVISORIES: )" "$RESULTS"; then
+        fail "nothing may be skipped" "FLEET_NO_SKIPS is set"
+    fi
     echo
     [ ! -s "$LOG_DIR/failures" ] || cat "$LOG_DIR/failures"
     sed -n 's/^skipped: /dev: &/p' "$RESULTS"

@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # `./dev test`. Compiling overlaps with the downloads of a new machine.
 
+# .github/workflows/long.yml lists them too.
 readonly LONG_PARTS=(unit macos processes containers apps pairs upgrades packages month costs benchmarks)
 readonly ALL_TESTS=(--workspace --lib --bins --test '*') # `--tests` would omit the scenarios
 readonly SCENARIOS='binary(scenarios)' UPGRADES='test(/^(images::)?upgrade::/)'

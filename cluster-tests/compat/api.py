@@ -1,9 +1,9 @@
-"""Compares the API and the command line with those of an earlier release.
+"""Compares the API and the command line with those of the last release.
 
   api.py reflect HOST:PORT AUTHORITIES TOKEN-FILE   prints the descriptors that a server's reflection gives
-  api.py dump-help BIN                              prints the help of every command of fleet and fleetd in BIN
+  api.py list-options BIN                           prints what the help shows of every command of fleet and fleetd in BIN
   api.py proto OLD NEW                              lists removed or changed services, methods, messages, fields, values
-  api.py help OLD NEW                               lists removed commands, flags, values, and new required arguments
+  api.py options OLD NEW                            lists removed commands, flags, values, and new required arguments
 
 The last two exit 1 if they list anything. Needs the module google.protobuf, and curl for `reflect`.
 """
@@ -11,16 +11,6 @@ import os, re, subprocess, sys, tempfile
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet  # type: ignore
 
 HOST = "control.fleet.internal"  # what every control node is called in its certificate (docs/reference/security.md)
-# Aliases, flags and values that people and scripts type, and that no help lists. With `--help`, an unknown one prints nothing.
-UNLISTED = [["fleet", *words.split()] for words in """
-    envs, vars, racks, switch, env healthcheck, env healthcheck prod ON, env cache prod ON, env prod load,
-    contexts, domain, nodes, notify, previews, registry, robots, snapshots, tokens, users, volume,
-    deploy-debug, rack, rack params, services update, ssl, key show, user add,
-    env create qa --ha --no-ha --size small, env destroy qa --delete-logs, exec -i, exec --interactive,
-    key add --restrict-fleet --restrict-ssh --ssh-allow-environments qa, logs --no-follow --allow-previous,
-    registries add --password-stdin, registries add server user password, report usage --output_mode console,
-    resources proxy -t, resources proxy --tls, run --use-service-volume, scale web=1 worker=2,
-    snapshot create --force --type volume, test -t 5""".split(",")]
 BY_NAME, BY_SYMBOL, LIST = 3, 4, 7  # questions of reflection
 
 
@@ -132,58 +122,62 @@ def proto(old, new):
     print(f"{len(before)} names in {old}, {len(now)} now")
 
 
-def dump_help(directory):
-    """The help of every command, found by what the help of the one above lists."""
-    def section(words):
-        done = subprocess.run([os.path.join(directory, words[0]), *words[1:], "--help"], capture_output=True, text=True)
-        print(f"=== {' '.join(words)}\n{done.stdout.strip()}\n")
-        for name in listed(done.stdout):
+def list_options(directory):
+    """Prints a line for each command: its words, how many arguments it requires, and its flags and values."""
+    def describe(words):
+        question = ["help", "--all"] if words == ["fleet"] else [*words[1:], "--help"]
+        text = subprocess.run([os.path.join(directory, words[0]), *question], stdout=subprocess.PIPE, text=True, check=True).stdout
+        print(*words, "|", required(text), "|", *sorted(accepted(text)))
+        for name in subcommands(text):
             if name != "help":
-                section([*words, name])
+                describe([*words, name])
 
-    for words in (["fleet"], ["fleetd"], *UNLISTED):
-        section(words)
+    describe(["fleet"])
+    describe(["fleetd"])
 
 
-def listed(text):
+def subcommands(text):
     commands = re.search(r"^Commands:\n((?: .*\n|$)+)", text, re.M)
     return re.findall(r"^  ([a-z][a-z-]*)", commands[1], re.M) if commands else []
 
 
-def commands(path):
-    """What each command takes, and how much of that must be given."""
+def required(text):
+    usage = re.search(r"^Usage: (.*)", text, re.M)
+    return len(re.findall(r" <[A-Z][A-Z_|]*>(?=\s|\.\.\.|$)", usage[1])) if usage else 0
+
+
+def accepted(text):
+    """A flag that takes a value ends in `=`."""
+    flags = text.partition("\nOptions:\n")[2]
+    words = {flag.replace(" <", "=") for flag in re.findall(r"^ +(?:-\w, )?(--[a-z][a-z0-9-]*(?: <)?)", flags, re.M)}
+    words |= set(re.findall(r"^ +(-\w)\b", flags, re.M))
+    for values in re.findall(r"\[(?:possible\s+values|alias|aliases):\s+([^]]*)\]", text):
+        words |= set(re.split(r",\s+", values))
+    return words | set(re.findall(r"^ +- ([\w-]+)(?::|$)", text, re.M))  # values with descriptions
+
+
+def read_options(path):
     with open(path, encoding="utf-8") as file:
-        sections = re.split(r"^=== (.*)\n", file.read(), flags=re.M)[1:]
-    for name, text in zip(sections[::2], sections[1::2]):
-        if not text.strip():
-            continue
-        options = text.partition("\nOptions:\n")[2]
-        takes = set(re.findall(r"^ +(?:-\w, )?(--[a-z][a-z0-9-]*(?: <)?)", options, re.M)) | set(re.findall(r"^ +(-\w)\b", options, re.M))
-        for values in re.findall(r"\[(?:possible\s+values|alias|aliases):\s+([^]]*)\]", text):
-            takes |= set(re.split(r",\s+", values))
-        takes |= set(re.findall(r"^ +- ([\w-]+)(?::|$)", text, re.M))  # values with descriptions
-        usage = re.search(r"^Usage: (.*(?:\n {7}.*)*)", text, re.M)
-        yield name, takes, len(re.findall(r" <[A-Z][A-Z_|]*>(?=\s|\.\.\.|$)", usage[1].splitlines()[0])) if usage else 0
+        lines = [line.split("|", 2) for line in file]
+    return {name.strip(): (int(needed), set(words.split())) for name, needed, words in lines}
 
 
-def help_(old, new):
-    now = {name: (takes, needed) for name, takes, needed in commands(new)}
-    count = 0
-    for name, takes, needed in commands(old):
-        count += 1
+def options(old, new):
+    before, now = read_options(old), read_options(new)
+    for name, (needed, words) in before.items():
         if name not in now:
             yield f"gone: {name}"
             continue
-        yield from (f"gone: {name} {flag.replace(' <', ' VALUE')}" for flag in sorted(takes - now[name][0]))
-        if now[name][1] > needed:
-            yield f"changed: {name} needs {now[name][1]} arguments, not {needed}"
-    print(f"{count} commands in {old}, {len(now)} now")
+        yield from (f"gone: {name} {word}" for word in sorted(words - now[name][1]))
+        if now[name][0] > needed:
+            yield f"changed: {name} needs {now[name][0]} arguments, not {needed}"
+    print(f"{len(before)} commands in {old}, {len(now)} now")
 
 
 def main(verb, *arguments):
-    if verb in ("reflect", "dump-help"):
-        return {"reflect": reflect, "dump-help": dump_help}[verb](*arguments)
-    broken = list({"proto": proto, "help": help_}[verb](*arguments))
+    if verb in ("reflect", "list-options"):
+        return {"reflect": reflect, "list-options": list_options}[verb](*arguments)
+    broken = list({"proto": proto, "options": options}[verb](*arguments))
     print(*broken, sep="\n", end="\n" if broken else "")
     sys.exit(bool(broken))
 

@@ -1,7 +1,7 @@
 #!/bin/sh
-# api.sh BIN: checks that fleet and fleetd in the directory BIN keep the API and the command line of every release.
+# api.sh BIN [record]: checks that fleet and fleetd in the directory BIN keep the API and the options of the last release.
 #
-# Compares the server's reflection with v*/fleet-v1.pb, and the help of every command with v*/help.txt.
+# Compares the server's reflection and the help of every command with the files in interface/. `record` replaces them.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 # shellcheck source=cluster-tests/compat/common.sh
@@ -10,12 +10,11 @@ api() { /usr/bin/python3 "$here/api.py" "$@"; }
 
 start_node data --dev
 retry 60 fleet cluster status
-api reflect 127.0.0.1:7420 data/trust/authorities.pem data/trust/operator-token >now.pb
-api dump-help "$(dirname "$(command -v fleet)")" >help.txt
+api reflect 127.0.0.1:7420 data/trust/authorities.pem data/trust/operator-token >fleet-v1.pb
+api list-options "$(dirname "$(command -v fleet)")" >options.txt
+[ "${2-}" != record ] || cp fleet-v1.pb options.txt "$here/interface/"
 failed=0
-for release in "$here"/v*/; do
-    api proto "${release}fleet-v1.pb" now.pb || failed=1
-    api help "${release}help.txt" help.txt || failed=1
-done
+api proto "$here/interface/fleet-v1.pb" fleet-v1.pb || failed=1
+api options "$here/interface/options.txt" options.txt || failed=1
 if [ "$failed" = 0 ]; then echo "API and command line: compatible"; else echo "API and command line: NOT compatible"; fi
 exit "$failed"

@@ -1,5 +1,7 @@
 //! The commands and manifests in the code blocks of the manual parse.
 
+mod released;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 

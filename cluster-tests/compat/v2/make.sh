@@ -9,7 +9,6 @@ fixtures=${2:?usage: $0 BIN DIR}
 . "$here/../common.sh"
 # shellcheck source=cluster-tests/compat/v2/node.sh
 . "$here/node.sh"
-api() { /usr/bin/python3 "$here/../api.py" "$@"; }
 
 cp -r "$here/app" app
 gcc -static -Os -s -w -o app/server app/server.c
@@ -50,9 +49,7 @@ is_settled() {
 touch expected.json
 retry 120 is_settled
 fleet cluster backup backup --with-artefacts
-api reflect 127.0.0.1:7420 data/trust/authorities.pem data/trust/operator-token >fleet-v1.pb
-api dump-help "$(dirname "$(command -v fleet)")" >help.txt
 stop_node
 tar --numeric-owner --xattrs --exclude=data/run --exclude=data/builder -Sc data | zstd -19 -q -o data-dir.tar.zst
 mkdir -p "$fixtures"
-cp backup data-dir.tar.zst expected.json fleet-v1.pb help.txt "$fixtures"
+cp backup data-dir.tar.zst expected.json "$fixtures"

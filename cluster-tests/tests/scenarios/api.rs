@@ -18,8 +18,8 @@ const OPENAPI_TOOLS: Environment = Environment {
     modules: "openapi_python_client, openapi_spec_validator",
 };
 
-/// A protoc flag that selects the API of the released version 0.1.0 instead of the current one.
-const RELEASED_API: &str = "--descriptor_set_in=compat/v1/fleet-v1.pb";
+/// A protoc flag that selects the API of the released version 0.5.0 instead of the current one.
+const RELEASED_API: &str = "--descriptor_set_in=compat/interface/fleet-v1.pb";
 
 const EXAMPLE_OUTPUT: &str = "created blog
 error UNKNOWN_APP: did you mean \"blog\"?

@@ -1,26 +1,16 @@
 # shellcheck shell=bash
-# Builds the programs of earlier releases, for the tests that upgrade a running cluster (docs/formats.md).
+# Builds the programs of the last release, for the tests that upgrade a running cluster (docs/formats.md).
 
-declare -rA RELEASES=(
-    [0.2.0]=eb8a6d2c1d21087edcfd1caec86b022a2282e082
-    [0.3.0]=8d1adc7047f10b04878039924b8f04eb675ae834
-    [0.4.0]=5fdf9e510509f3e654bb5116932e156261c8cb9c
-)
+readonly LAST_RELEASE=0.5.0 LAST_RELEASE_COMMIT=c3c09269ba5f231e8bf49c6202fb13d65038070a
 
-ensure_releases() {
-    local version
-    for version in "${!RELEASES[@]}"; do ensure_release "$version" fleetd || true; done
-}
-
-# ensure_release NAME PROGRAM...: builds into $CACHE/released/NAME. NAME is a version, or VERSION-release for a release build.
+# ensure_release NAME PROGRAM...: builds into $CACHE/released/NAME. NAME is the version, or VERSION-release for a release build.
 ensure_release() {
-    local commit=${RELEASES[${1%-release}]}
     ! (cd "$CACHE/released/$1" && ls "${@:2}") >/dev/null 2>&1 || return 0
-    if ! git cat-file -e "$commit" 2>/dev/null; then
-        skip "build of fleet $1" "this clone does not have commit $commit"
+    if ! git cat-file -e "$LAST_RELEASE_COMMIT" 2>/dev/null; then
+        skip "build of fleet $1" "this clone does not have commit $LAST_RELEASE_COMMIT"
         return 1
     fi
-    step "build of fleet $1 (once)" compile_release_of "$commit" "$@"
+    step "build of fleet $1 (once)" compile_release_of "$LAST_RELEASE_COMMIT" "$@"
 }
 
 # Uses today's profiles and, except for a release build, a copy of the compiled dependencies, which saves most of the

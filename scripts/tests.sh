@@ -165,7 +165,7 @@ long_apps() {
 long_pairs() { scenarios "pairs" "test(/^pairs::/)"; }
 
 long_upgrades() {
-    ensure_releases
+    ensure_release "$LAST_RELEASE" fleetd || true
     compatibility
     scenarios "upgrades" "$UPGRADES"
 }
@@ -204,8 +204,8 @@ long_month() {
     fi
     first=$programs
     if [[ ${FLEET_MONTH_EVENTS:-upgrade} == *upgrade* ]]; then
-        first=$CACHE/released/0.4.0-release
-        ensure_release 0.4.0-release fleet fleetd || return 0
+        first=$CACHE/released/$LAST_RELEASE-release
+        ensure_release "$LAST_RELEASE-release" fleet fleetd || return 0
     fi
     for seed in "${seeds[@]}"; do
         # Without `exec` in a subshell, Ctrl-C would not reach a command in the background.

@@ -131,7 +131,6 @@ def dead_server(team: Team, random: Random) -> None:
 def upgrade(team: Team, _: Random) -> None:
     laptop("rm -r dist && mv new dist && apt-get install -y ./dist/fleet_*.deb")
     laptop(f"fleet cluster upgrade {team.ssh_addresses()}")
-    laptop("fleet cluster upgrade --finish")
 
 
 def causes(words: str) -> frozenset[str]:

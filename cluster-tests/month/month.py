@@ -80,7 +80,7 @@ def live(team: Team, groups: list[list[Event]]) -> None:
                 time.sleep(PAUSE)
                 delays = (0, random.uniform(0, 20))
                 with taking_turns(group):
-                    # 0.4.0 sheds no load, so visitors would pile up while another month's upgrade has the CPU.
+                    # Visitors come only now, so that none fails while another month's upgrade has the CPU.
                     if group is groups[0]:
                         background.extend(pool.submit(it.come, stop) for it in team.visitors.values())
                         time.sleep(PAUSE)

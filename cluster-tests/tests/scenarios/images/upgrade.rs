@@ -1,24 +1,20 @@
-//! Three nodes of the last release are upgraded while an app in containers reads from and writes to
-//! its database. No request fails, and no container restarts.
+//! Three nodes of the last release are upgraded and downgraded while an app in containers reads from
+//! and writes to its database. No request fails, and no container restarts.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::binaries::{binaries, source_root};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::images::{Framework, Project};
-use fleet_cluster_tests::netns::{Capture, Lan};
-use fleet_cluster_tests::peers::{self, Peer, container, plain};
 use fleet_cluster_tests::process::{self, Process};
 use fleet_cluster_tests::workload::{Load, RunningLoad};
 use fleet_cluster_tests::{process_tracker, wait};
 
-use super::{expect_no_failures, isolated_with_databases};
-use crate::upgrade::installed::{
-    InstalledDaemon, LAST_RELEASE, LEVEL_OF_LAST_RELEASE, RELEASE_AT_LEVEL_2, released,
-};
-use crate::upgrade::{expect_format_level, expect_network};
+use super::isolated_with_databases;
+use crate::upgrade::installed::{InstalledDaemon, released};
 
 const APP: Framework = Framework::DJANGO;
 const NODES: usize = 3;
@@ -29,7 +25,7 @@ const CONTAINERS: usize = NODES + 2;
 #[test]
 #[ignore = "long"]
 fn containers_and_a_database_keep_running_under_load() -> Result<()> {
-    let Some(released) = released(LAST_RELEASE)? else {
+    let Some(released) = released()? else {
         return Ok(());
     };
     isolated_with_databases(APP, async {
@@ -52,7 +48,10 @@ fn containers_and_a_database_keep_running_under_load() -> Result<()> {
 
         let is_done = Cell::new(false);
         let upgrade = async {
-            upgrade_and_deploy(&cluster, &installed, &app, &reads).await?;
+            install(&cluster, &installed, &binaries()?.fleetd, &reads).await?;
+            expect_current_tools(&app).await?;
+            deploy(&cluster, &app, &reads).await?;
+            install(&cluster, &installed, &released, &reads).await?;
             is_done.set(true);
             Ok(())
         };
@@ -66,88 +65,23 @@ fn containers_and_a_database_keep_running_under_load() -> Result<()> {
     })
 }
 
-/// Nodes on loopback close no ports, so these have network namespaces. Each runs a container and a
-/// plain process, which open a connection to the resource for every request.
-#[test]
-#[ignore = "long"]
-fn old_processes_reach_their_resource_while_the_ports_close() -> Result<()> {
-    const MARKER: &str = "secret-marker";
-    const KEYS: &str = "port: 3000, resources: [cache]";
-    let Some(released) = released(RELEASE_AT_LEVEL_2)? else {
-        return Ok(());
-    };
-    isolated_with_databases(APP, async {
-        let installed = InstalledDaemon::new(&released)?;
-        let cluster = Cluster::start_in(Lan::create(2)?, 2, &installed.path()).await?;
-        let (lan, registry) = (cluster.lan()?, APP.start_mirror(&cluster).await?);
-        let _forwarding = lan.forward(registry.address())?;
-        let services = [
-            container("a", 0, KEYS),
-            container("b", 1, KEYS),
-            plain("c", 0, KEYS),
-            plain("d", 1, KEYS),
-        ];
-        let head = "resources: {cache: {type: redis}}";
-        let app = peers::deploy(&cluster, "shop", head, &services).await?;
-        let peers = ["a", "b", "c", "d"].map(|name| Peer::new(&cluster, 0, &app, name));
-        let (action, mut instances) = (format!("/redis/{MARKER}"), Vec::new());
-        for peer in &peers {
-            peer.wait_for(&action, MARKER).await?;
-            instances.push(peer.ask("/instance").await?);
-        }
-        let loads = peers.each_ref().map(|peer| peer.load(&action));
-        let tester = lan.tester_address()?;
-        let check_private = async || {
-            for node in &cluster.nodes {
-                let open = node.open_ports(node.frontend_ports.clone())?;
-                ensure!(open.is_empty(), "{} accepts {open:?}", node.name);
-            }
-            let capture = Capture::start(lan)?;
-            loads[0].wait_for_requests(20).await?;
-            let mut packets = capture.take()?;
-            packets.retain(|it| it.from.ip() != tester && it.to.ip() != tester);
-            let readable = packets.iter().find(|it| it.text.contains(MARKER));
-            ensure!(readable.is_none(), "plain text between nodes: {readable:?}");
-            Ok(())
-        };
-        ensure!(check_private().await.is_err(), "the old release is private");
-
-        installed.replace(&binaries()?.fleetd)?;
-        installed.upgrade_cluster(&cluster).await?;
-        app.cli.ok(&["cluster", "upgrade", "--finish"]).await?;
-        expect_network(&cluster, "private").await?;
-        wait::until("closed ports and encrypted traffic", check_private).await?;
-        futures::future::try_join_all(loads.map(expect_no_failures)).await?;
-        for (container, instance) in peers[..2].iter().zip(&instances) {
-            container.expect("/instance", instance).await?;
-        }
-        for plain in &peers[2..] {
-            plain.expect("/variable/CACHE_HOST", "127.0.0.1").await?;
-        }
-        cluster.end()
-    })
-}
-
-async fn upgrade_and_deploy(
+/// Restarts the nodes one by one with `fleetd`. The processes of the app must stay.
+async fn install(
     cluster: &Cluster,
     installed: &InstalledDaemon,
-    app: &Project,
+    fleetd: &Path,
     reads: &RunningLoad,
 ) -> Result<()> {
     reads.wait_for_requests(30).await?;
     let before = app_processes(cluster).await?;
-    installed.replace(&binaries()?.fleetd)?;
+    installed.replace(fleetd)?;
     installed.upgrade_cluster(cluster).await?;
-    expect_format_level(cluster, LEVEL_OF_LAST_RELEASE).await?;
-    app.cli.ok(&["cluster", "upgrade", "--finish"]).await?;
-    let highest = cluster.api(0)?.status().await?.supported_format_level;
-    expect_format_level(cluster, highest).await?;
-    expect_network(cluster, "private").await?;
     cluster.wait_for_equal_states(NODES).await?;
     reads.wait_for_requests(30).await?;
-    process_tracker::ensure_unchanged(&before, &app_processes(cluster).await?)?;
-    expect_current_tools(app).await?;
+    process_tracker::ensure_unchanged(&before, &app_processes(cluster).await?)
+}
 
+async fn deploy(cluster: &Cluster, app: &Project, reads: &RunningLoad) -> Result<()> {
     let _registry = APP.start_mirror(cluster).await?;
     app.replace("notes/views.py", "} from django", "} after the upgrade")?;
     app.deploy().await?;

@@ -19,17 +19,16 @@ use tokio::process::Command;
 /// The processes that the agent replaces in an upgrade, and that the last release has too.
 pub(crate) const DAEMONS: [Role; 3] = [Role::Supervisor, Role::Control, Role::Ingress];
 
-/// The versions that `./dev test --long upgrades` builds.
-pub(crate) const LAST_RELEASE: &str = "0.4.0";
-pub(crate) const LEVEL_OF_LAST_RELEASE: u32 = 4;
-/// The last version without encryption and the private network.
-pub(crate) const RELEASE_AT_LEVEL_2: &str = "0.2.0";
+/// The version that `./dev test --long upgrades` builds.
+pub(crate) const LAST_RELEASE: &str = "0.5.0";
 
-/// Returns the `fleetd` of a release, or skips the test.
-pub(crate) fn released(version: &str) -> Result<Option<PathBuf>> {
-    let fleetd = cache_dir()?.join("released").join(version).join("fleetd");
+/// Returns the `fleetd` of the last release, or skips the test.
+pub(crate) fn released() -> Result<Option<PathBuf>> {
+    let fleetd = cache_dir()?.join(format!("released/{LAST_RELEASE}/fleetd"));
     if !fleetd.is_file() {
-        fleet_testing::skip(format!("./dev test --long upgrades builds fleet {version}"));
+        fleet_testing::skip(format!(
+            "./dev test --long upgrades builds fleet {LAST_RELEASE}"
+        ));
         return Ok(None);
     }
     Ok(Some(fleetd))

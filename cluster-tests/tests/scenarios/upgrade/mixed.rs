@@ -36,7 +36,7 @@ async fn no_write_is_lost_while_this_version_leads() -> Result<()> {
 }
 
 async fn survive_faults(leading: Version, other: Version) -> Result<()> {
-    let (Some(released), true) = (released(LAST_RELEASE)?, Lan::available()) else {
+    let (Some(released), true) = (released()?, Lan::available()) else {
         return Ok(());
     };
     let installed = InstalledDaemon::new(&released)?;
@@ -57,10 +57,6 @@ async fn survive_faults(leading: Version, other: Version) -> Result<()> {
         () = keep_writing(&mut concurrent, &cli) => {}
     }
 
-    // The versions differ in what the hash of a state covers.
-    for index in 0..3 {
-        mixed.install(index, Version::Current).await?;
-    }
     mixed.cluster.wait_for_equal_states(3).await?;
     mixed.writes.check(&mixed.cluster.cli).await?;
     concurrent.check(&mixed.cluster.cli).await?;

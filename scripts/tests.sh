@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # `./dev test`. Compiling overlaps with the downloads of a new machine.
 
+# .github/workflows/long.yml lists them too.
 readonly LONG_PARTS=(unit macos processes containers apps pairs upgrades packages month costs benchmarks)
 readonly ALL_TESTS=(--workspace --lib --bins --test '*') # `--tests` would omit the scenarios
 readonly SCENARIOS='binary(scenarios)' UPGRADES='test(/^(images::)?upgrade::/)'
@@ -164,7 +165,7 @@ long_apps() {
 long_pairs() { scenarios "pairs" "test(/^pairs::/)"; }
 
 long_upgrades() {
-    ensure_releases
+    ensure_release "$LAST_RELEASE" fleetd || true
     compatibility
     scenarios "upgrades" "$UPGRADES"
 }
@@ -203,8 +204,8 @@ long_month() {
     fi
     first=$programs
     if [[ ${FLEET_MONTH_EVENTS:-upgrade} == *upgrade* ]]; then
-        first=$CACHE/released/0.4.0-release
-        ensure_release 0.4.0-release fleet fleetd || return 0
+        first=$CACHE/released/$LAST_RELEASE-release
+        ensure_release "$LAST_RELEASE-release" fleet fleetd || return 0
     fi
     for seed in "${seeds[@]}"; do
         # Without `exec` in a subshell, Ctrl-C would not reach a command in the background.

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::path::Path;
 
-use fleet_proto::v1::ErrorDetail;
+use fleet_proto::v1::{ErrorAction, ErrorDetail};
 use prost::Message as _;
 use tonic::{Code, Status};
 
@@ -26,7 +26,7 @@ pub(crate) fn target_flags(environment: &str, app: &str) -> String {
 }
 
 /// An error with its message, hint and exit code.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {
     pub exit: Exit,
@@ -37,6 +37,8 @@ pub struct Failure {
     pub hint: Option<String>,
     /// Similar names, or the matches of an ambiguous reference.
     pub candidates: Vec<String>,
+    /// The calls that follow the hint. A cluster of version 0.5.0 sends none.
+    pub actions: Box<[ErrorAction]>,
 }
 
 impl Failure {
@@ -47,6 +49,7 @@ impl Failure {
             message: message.into(),
             hint: None,
             candidates: Vec::new(),
+            actions: Box::default(),
         }
     }
 
@@ -212,6 +215,7 @@ impl From<&Status> for Failure {
             message,
             hint,
             candidates: detail.candidates,
+            actions: detail.actions.into(),
         }
     }
 }

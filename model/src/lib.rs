@@ -45,6 +45,6 @@ use base::{outcome, rejection};
 pub use cause::{Cause, CauseKind};
 pub use command::{Command, Entry};
 pub use outcome::{Detail, Outcome};
-pub use rejection::Rejection;
+pub use rejection::{Rejection, Remedy};
 pub use state::State;
 pub use time::Time;

@@ -3,7 +3,7 @@
 
 use fleet_proto::v1::resources_client::ResourcesClient;
 use fleet_proto::v1::volumes_client::VolumesClient;
-use fleet_proto::v1::{Receipt, RenameResourceRequest, RenameVolumeRequest};
+use fleet_proto::v1::{ErrorAction, Receipt, RenameResourceRequest, RenameVolumeRequest};
 
 use super::receipt;
 use crate::args::RenameArgs;
@@ -87,11 +87,11 @@ pub(super) async fn offer<T>(
         Err(failure) if session.may_ask() && failure.reason == "EMPTY_START" => failure,
         _ => return Ok(None),
     };
-    let renames: Vec<_> = failure
-        .candidates
-        .iter()
-        .filter_map(|it| parse(it))
-        .collect();
+    let renames = Vec::from_iter(failure.actions.iter().filter_map(as_rename));
+    // Version 0.5.0 describes renames only in words. Do not offer to start empty as the only way.
+    if renames.len() < failure.candidates.len() {
+        return Ok(None);
+    }
     session.console.warn(&failure.message);
     session.console.eprint(match renames.is_empty() {
         true => "Type \"empty\" to start without the data: ",
@@ -116,17 +116,13 @@ pub(super) async fn offer<T>(
     Ok(Some(Answer::Renamed))
 }
 
-/// Parses `fleet volumes rename OLD NEW …`, or the same for `resources`.
-fn parse(command: &str) -> Option<(Subject, RenameArgs)> {
-    let words = shlex::split(command)?;
-    let [_, noun, _, old, new, ..] = words.as_slice() else {
-        return None;
-    };
-    let subject = match noun.as_str() {
-        "resources" => Subject::Resource,
-        "volumes" => Subject::Volume,
+fn as_rename(action: &ErrorAction) -> Option<(Subject, RenameArgs)> {
+    let subject = match action.method.as_str() {
+        "Resources/Rename" => Subject::Resource,
+        "Volumes/Rename" => Subject::Volume,
         _ => return None,
     };
-    let (old, new, replace) = (old.clone(), new.clone(), false);
+    let field = |name| action.request.get(name).cloned();
+    let (old, new, replace) = (field("name")?, field("new_name")?, false);
     Some((subject, RenameArgs { old, new, replace }))
 }

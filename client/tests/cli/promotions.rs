@@ -1,8 +1,9 @@
 //! Following a rollout: success, rollback, and reattaching to a running one.
 
 use fleet_client::Exit;
-use fleet_proto::v1::{ProgressLine, ProgressOutcome, RolloutProgress};
-use tonic::Code;
+use fleet_proto::v1::{ErrorAction, ErrorDetail, ProgressLine, ProgressOutcome, RolloutProgress};
+use prost::Message as _;
+use tonic::{Code, Status};
 
 use crate::fake::{Fake, status};
 use crate::repository::Repository;
@@ -300,4 +301,56 @@ async fn each_warning_that_applies_to_the_outcome_is_printed_once() {
         let printed = errors.lines().filter_map(|it| it.strip_prefix("warning: "));
         assert_eq!(Vec::from_iter(printed), list(expected));
     }
+}
+
+/// Refuses the next call as an empty start, whose texts name other resources than `actions`.
+fn refuse_empty_start(fake: &Fake, actions: Vec<ErrorAction>) {
+    let command = "fleet resources rename from text";
+    let detail = ErrorDetail {
+        reason: "EMPTY_START".into(),
+        hint: format!("run `{command}`"),
+        candidates: vec![command.into()],
+        actions,
+        ..ErrorDetail::default()
+    };
+    let details = detail.encode_to_vec().into();
+    fake.fail_next(Status::with_details(
+        Code::FailedPrecondition,
+        "no data",
+        details,
+    ));
+}
+
+#[tokio::test]
+async fn the_rename_for_an_empty_start_comes_from_the_action() {
+    let fake = Fake::default();
+    let rename = ErrorAction {
+        method: "Resources/Rename".into(),
+        request: [("name", "old"), ("new_name", "new")]
+            .map(|(field, value)| (field.into(), value.into()))
+            .into(),
+        ..ErrorAction::default()
+    };
+    refuse_empty_start(&fake, vec![rename]);
+    fake.script.lock().unwrap().progress_streams =
+        [vec![final_line(ProgressOutcome::Ok, "done")]].into();
+    let address = fake.serve().await;
+    let outcome = fleet(PROMOTE, &[&address]).answer("rename\n").run().await;
+    outcome.expect(Exit::Done, &["Renamed resource old to new"]);
+    let arguments = Vec::from_iter(fake.calls().into_iter().map(|call| call.argument));
+    assert_eq!(arguments[..3], ["RCDEFGHIJK", "old new", "RCDEFGHIJK"]);
+}
+
+#[tokio::test]
+async fn a_rename_that_is_only_text_is_shown_and_not_offered() {
+    let fake = Fake::default();
+    refuse_empty_start(&fake, Vec::new());
+    let address = fake.serve().await;
+    let outcome = fleet(PROMOTE, &[&address]).answer("rename\n").run().await;
+    assert_eq!(outcome.exit, Exit::Refused);
+    assert_eq!(
+        outcome.errors,
+        "error: no data\nhint: run `fleet resources rename from text`\n"
+    );
+    assert_eq!(fake.calls().len(), 1);
 }

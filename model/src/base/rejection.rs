@@ -1,11 +1,13 @@
 //! Rejections: why a command had no effect.
 
+mod remedy;
 mod suggest;
 
 use std::fmt;
 
 use fleet_wire::Wire;
 
+pub use self::remedy::Remedy;
 use self::suggest::nearest;
 
 /// The reason why a command had no effect.
@@ -23,6 +25,9 @@ pub struct Rejection {
     /// Similar names, or all matches of an ambiguous reference.
     #[wire(4, unhashed)]
     pub candidates: Vec<String>,
+    /// The commands in the hint that a program can offer. No program reads the hint.
+    #[wire(5, unhashed)]
+    pub remedies: Vec<Remedy>,
 }
 
 impl Rejection {
@@ -33,12 +38,23 @@ impl Rejection {
             message: message.into(),
             hint: None,
             candidates: Vec::new(),
+            remedies: Vec::new(),
         }
     }
 
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
+        self.remedies.clear();
+        self
+    }
+
+    /// Sets the hint to `advice`, which may be empty, followed by the command of the remedy.
+    #[must_use]
+    pub fn remedy(mut self, advice: &str, remedy: Remedy) -> Self {
+        let separator = if advice.is_empty() { "" } else { ": " };
+        self.hint = Some(format!("{advice}{separator}{remedy}"));
+        self.remedies = vec![remedy];
         self
     }
 

@@ -13,7 +13,7 @@ use super::{
     settings, system_actor,
 };
 use crate::{
-    State,
+    Remedy, State,
     app::App,
     builtin::DEFAULT_ENVIRONMENT,
     cluster::event,
@@ -68,14 +68,14 @@ pub(super) fn delete(
             Code::Locked,
             format!("app {name} is locked and cannot be deleted"),
         )
-        .hint(format!("fleet apps unlock {name}")));
+        .remedy("", Remedy::UnlockApp(name.clone())));
     }
     for environment in state.environments_of(name) {
         let key = &environment.key;
         if environment.settings.protected {
             return Err(
                 Rejection::new(Code::Protected, format!("environment {key} is protected"))
-                    .hint(format!("fleet env protected {} off -a {name}", key.name)),
+                    .remedy("", Remedy::Unprotect(key.clone())),
             );
         }
         if state.has_format_level_2() {

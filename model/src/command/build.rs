@@ -10,7 +10,7 @@ use super::{
     release, system_actor,
 };
 use crate::{
-    Cause, CauseKind, State, Time,
+    Cause, CauseKind, Remedy, State, Time,
     app::environment::{LoadedStatus, MAX_FRONTENDS},
     build::{Blob, Build, BuildStatus, BuildStep, git::CommitId, image::BuildImage},
     cluster::event::{self, Description},
@@ -350,24 +350,23 @@ fn refuse_if_loaded(state: &State, build: &Build) -> Result<(), Rejection> {
         return Ok(());
     };
     let (app, name) = (&build.app, &key.environment.name);
-    let (what, hint) = match loaded.status {
-        LoadedStatus::Active => (
-            "active",
-            format!("deploy or activate another release first: fleet deploy -e {name} -a {app}"),
-        ),
-        LoadedStatus::Unloading => (
-            "being unloaded",
-            "try again when its frontends have stopped".to_owned(),
-        ),
-        _ => {
-            let release = &loaded.release;
-            let unload = format!("fleet env {name} unload {release} -a {app}");
-            ("loaded", format!("unload it first: {unload}"))
-        }
-    };
     let label = state.release_label(&key.release);
-    let message = format!("release {label} is {what} in environment {name}");
-    Err(Rejection::new(Code::InUse, message).hint(hint))
+    let in_use = |what| {
+        let message = format!("release {label} is {what} in environment {name}");
+        Rejection::new(Code::InUse, message)
+    };
+    Err(match loaded.status {
+        LoadedStatus::Active => in_use("active").hint(format!(
+            "deploy or activate another release first: fleet deploy -e {name} -a {app}"
+        )),
+        LoadedStatus::Unloading => {
+            in_use("being unloaded").hint("try again when its frontends have stopped")
+        }
+        _ => {
+            let unload = Remedy::Unload(key.environment.clone(), loaded.release.to_string());
+            in_use("loaded").remedy("unload it first", unload)
+        }
+    })
 }
 
 /// Checks that the number of frontends of each service is within its bounds, and that the maximum

@@ -2,7 +2,7 @@
 
 use super::{Code, Rejection};
 use crate::{
-    State,
+    Remedy, State,
     app::{App, environment::Environment, rollout::Phase},
     cluster::node::Node,
     ids::{AppName, EnvironmentKey, NodeId},
@@ -20,10 +20,7 @@ pub(super) fn refuse_if_protected(environment: &Environment, what: &str) -> Resu
         Code::Protected,
         format!("environment {} is protected and cannot {what}", key.name),
     )
-    .hint(format!(
-        "fleet env protected {} off -a {}",
-        key.name, key.app
-    )))
+    .remedy("", Remedy::Unprotect(key.clone())))
 }
 
 /// Returns an environment unless it is unknown or being destroyed.
@@ -52,8 +49,10 @@ pub(super) fn refuse_if_paused(state: &State) -> Result<(), Rejection> {
         return Ok(());
     }
     let message = "the cluster is paused, because it was restored from a bucket";
-    Err(Rejection::new(Code::NotReady, message)
-        .hint("unless this is a rehearsal, start the apps: fleet cluster resume"))
+    Err(Rejection::new(Code::NotReady, message).remedy(
+        "unless this is a rehearsal, start the apps",
+        Remedy::ResumeCluster,
+    ))
 }
 
 /// Until a clone has its data, it can neither run a release nor be the source of another clone.
@@ -93,27 +92,23 @@ pub(super) fn refuse_if_rolling(state: &State, key: &EnvironmentKey) -> Result<(
         None => "the deactivation".to_owned(),
     };
     let (app, name) = (&key.app, &key.name);
-    let cancel = format!("fleet apps cancel -e {name} -a {app}");
-    let describe = format!("fleet env describe {name} -a {app}");
-    let (progress, hint) = match rollout.phase {
-        Phase::Guarding { until, .. } if until > state.now => (
-            "being checked",
-            format!(
-                "it ends in {}; to roll it back now: {cancel}",
-                until.since(state.now)
-            ),
-        ),
-        Phase::Warming | Phase::Rolling => (
-            "in progress",
-            format!("try again when it has ended, or stop it: {cancel}"),
-        ),
-        _ => (
-            "finishing",
-            format!("it ends by itself; to see what it waits for: {describe}"),
-        ),
+    let cancel = Remedy::CancelRollout(key.clone());
+    let rejection = |progress| {
+        let message = format!("{what} in environment {name} is {progress}");
+        Rejection::new(Code::RolloutInProgress, message)
     };
-    let message = format!("{what} in environment {name} is {progress}");
-    Err(Rejection::new(Code::RolloutInProgress, message).hint(hint))
+    Err(match rollout.phase {
+        Phase::Guarding { until, .. } if until > state.now => {
+            let advice = format!("it ends in {}; to roll it back now", until.since(state.now));
+            rejection("being checked").remedy(&advice, cancel)
+        }
+        Phase::Warming | Phase::Rolling => {
+            rejection("in progress").remedy("try again when it has ended, or stop it", cancel)
+        }
+        _ => rejection("finishing").hint(format!(
+            "it ends by itself; to see what it waits for: fleet env describe {name} -a {app}"
+        )),
+    })
 }
 
 pub(super) fn refuse_if_deleting(state: &State, app: &AppName) -> Result<(), Rejection> {
@@ -139,8 +134,8 @@ pub(super) fn refuse_if_used_by_jobs<'a>(
     };
     let (name, key) = (job.name(), &job.spec.environment);
     let message = format!("job {name} in {key} is using this {what}");
-    let hint = format!("wait, or stop it: fleet ps stop {name} -a {}", key.app);
-    Err(Rejection::new(Code::InUse, message).hint(hint))
+    let stop = Remedy::StopJob(key.app.clone(), name);
+    Err(Rejection::new(Code::InUse, message).remedy("wait, or stop it", stop))
 }
 
 pub(super) fn find_node(state: &State, id: NodeId) -> Result<&Node, Rejection> {

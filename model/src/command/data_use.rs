@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Code, Rejection};
 use crate::{
-    State,
+    Remedy, State,
     app::environment::Loaded,
     cluster::format::FormatLevel,
     data::snapshot::SourceName,
@@ -34,10 +34,9 @@ pub(super) fn begin(
     let is_running = running.is_some_and(|it| it.status.wants_frontends());
     if state.running_conversion(key).is_some() {
         let message = format!("a service of {} is being converted to a resource", key.name);
-        return Err(Rejection::new(Code::InUse, message).hint(format!(
-            "wait for that, or cancel it: fleet snapshot restore --cancel {}",
-            key.flags()
-        )));
+        let cancel = Remedy::CancelRestore(key.clone());
+        let advice = "wait for that, or cancel it";
+        return Err(Rejection::new(Code::InUse, message).remedy(advice, cancel));
     }
     if state.format_level() >= FormatLevel::V3 && !is_running {
         free_former_names(state, key, &loaded.manifest.data_names(&loaded.variables))?;

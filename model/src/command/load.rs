@@ -16,7 +16,7 @@ use super::{
     status::{change_status, set_status, touch},
 };
 use crate::{
-    State,
+    Remedy, State,
     app::environment::{Loaded, LoadedStatus, Previous},
     app::release::Outcome,
     cluster::event,
@@ -102,10 +102,10 @@ fn reload(state: &State, loaded: &Loaded, key: &EnvironmentKey) -> Result<Loaded
         )
         .hint("load it when it is gone: fleet env describe shows it")),
         LoadedStatus::Active => Err(already_loaded),
-        _ => Err(already_loaded.hint(format!(
-            "activate it: fleet env {} activate {} -a {}",
-            key.name, loaded.release, key.app
-        ))),
+        _ => Err(already_loaded.remedy(
+            "activate it",
+            Remedy::Activate(key.clone(), loaded.release.to_string()),
+        )),
     }
 }
 

@@ -12,7 +12,7 @@ use super::{
     status::{change_status, set_phase, set_status, touch},
 };
 use crate::{
-    State,
+    Remedy, State,
     app::environment::{Loaded, LoadedStatus, Previous},
     app::release::Outcome,
     app::rollout::{DEADLINE, Phase, Rollout, Strategy},
@@ -179,10 +179,7 @@ fn refuse_unless_ready(
     key: &EnvironmentKey,
 ) -> Result<(), Rejection> {
     let name = state.release_label(&loaded.release);
-    let load = format!(
-        "fleet env {} load {} -a {}",
-        key.name, loaded.release, key.app
-    );
+    let load = Remedy::Load(key.clone(), loaded.release.to_string());
     let describe = format!("fleet env describe {} -a {}", key.name, key.app);
     match &loaded.status {
         LoadedStatus::Running | LoadedStatus::Deactivating => Ok(()),
@@ -200,12 +197,12 @@ fn refuse_unless_ready(
             Code::NotReady,
             format!("release {name} FAILED to load into {}: {reason}", key.name),
         )
-        .hint(format!("try again: {load}"))),
+        .remedy("try again", load)),
         LoadedStatus::Unloading => Err(Rejection::new(
             Code::NotLoaded,
             format!("release {name} is being unloaded from {}", key.name),
         )
-        .hint(format!("load it again: {load}"))),
+        .remedy("load it again", load)),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Code, Rejection};
 use crate::{
-    State,
+    Remedy, State,
     app::environment::Loaded,
     ids::{LoadedKey, ReleaseId, ServiceName},
     manifest::{RuntimeOptions, Service},
@@ -34,20 +34,17 @@ pub(super) fn refuse_side_by_side(
             .environments
             .get(&key.environment)
             .and_then(|it| it.active.as_ref());
-        let hint = match active == Some(&other.release) {
-            true => format!(
-                "replace it instead: fleet promote {} -a {app} -e {name}",
-                loaded.build
-            ),
-            false => format!(
-                "unload it first: fleet env {name} unload {} -a {app}",
-                other.release
-            ),
-        };
         let label = state.release_label(&other.release);
         let message =
             format!("service {service} is stateful, so this release cannot run beside {label}");
-        return Err(Rejection::new(Code::InUse, message).hint(hint));
+        let rejection = Rejection::new(Code::InUse, message);
+        if active == Some(&other.release) {
+            let build = &loaded.build;
+            let hint = format!("replace it instead: fleet promote {build} -a {app} -e {name}");
+            return Err(rejection.hint(hint));
+        }
+        let unload = Remedy::Unload(key.environment.clone(), other.release.to_string());
+        return Err(rejection.remedy("unload it first", unload));
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use fleet_wire::Wire;
 
 use super::{Code, Detail, Rejection, token};
 use crate::{
-    State,
+    Remedy, State,
     cluster::event,
     maps::retain,
     rules::{permission, reference},
@@ -155,9 +155,10 @@ fn add_user(
                 Code::PermissionDenied,
                 format!("{name} was removed from this cluster"),
             )
-            .hint(format!(
-                "an admin can allow the sign-in again: fleet user unblock {name}"
-            )));
+            .remedy(
+                "an admin can allow the sign-in again",
+                Remedy::UnblockUser(name.to_string()),
+            ));
         }
     } else {
         check_name("user", name)?;

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 
 use crate::{
-    Rejection, State,
+    Rejection, Remedy, State,
     app::environment::Loaded,
     app::release::Release,
     cluster::format::FormatLevel,
@@ -351,16 +351,15 @@ fn rejection(key: &EnvironmentKey, loaded: &Loaded, found: &[Replacement<'_>]) -
         "this release would start on {}, whose data would stay unused",
         list.join(", and on ")
     );
-    let flags = format!("-e {} -a {}", key.name, key.app);
-    let rename = |it: &Replacement<'_>| {
-        let (kind, old, new) = (it.kind.as_str(), quoted(it.old), quoted(it.new));
-        format!("fleet {kind}s rename {old} {new} {flags}")
+    let rename = |found: &Replacement<'_>| {
+        let remedy = match found.kind {
+            SourceKind::Resource => Remedy::RenameResource,
+            SourceKind::Volume => Remedy::RenameVolume,
+        };
+        remedy(key.clone(), found.old.to_owned(), found.new.to_owned())
     };
-    let renames: Vec<_> = found
-        .iter()
-        .filter(|it| it.can_rename)
-        .map(rename)
-        .collect();
+    let remedies = Vec::from_iter(found.iter().filter(|found| found.can_rename).map(rename));
+    let renames = Vec::from_iter(remedies.iter().map(Remedy::to_string));
     let mut ways = Vec::new();
     if !renames.is_empty() {
         let commands = renames.join(" && ");
@@ -380,9 +379,12 @@ fn rejection(key: &EnvironmentKey, loaded: &Loaded, found: &[Replacement<'_>]) -
         });
     }
     ways.push(how_to_accept(key, loaded));
-    Rejection::new(Code::EmptyStart, message)
-        .hint(ways.join("; "))
-        .candidates(renames)
+    Rejection {
+        hint: Some(ways.join("; ")),
+        candidates: renames,
+        remedies,
+        ..Rejection::new(Code::EmptyStart, message)
+    }
 }
 
 fn how_to_accept(key: &EnvironmentKey, loaded: &Loaded) -> String {
@@ -390,15 +392,4 @@ fn how_to_accept(key: &EnvironmentKey, loaded: &Loaded) -> String {
         "to start empty, add --start-empty, as in `fleet promote {} --start-empty -e {} -a {}`",
         loaded.build, key.name, key.app
     )
-}
-
-/// Returns a name as one word of a shell command.
-fn quoted(name: &str) -> String {
-    match name
-        .chars()
-        .all(|c| c.is_ascii_alphanumeric() || "-_./:".contains(c))
-    {
-        true => name.to_owned(),
-        false => format!("'{}'", name.replace('\'', r"'\''")),
-    }
 }

@@ -2,7 +2,7 @@
 
 use super::{reference, timers::active_release};
 use crate::{
-    Rejection, State,
+    Rejection, Remedy, State,
     ids::{BuildId, EnvironmentKey},
     manifest::variable_names_in,
     rejection::Code,
@@ -60,7 +60,10 @@ pub fn build_from<'a>(
     if names.is_empty() {
         return Ok(&build.id);
     }
-    let (id, names) = (&build.id, Vec::from_iter(names).join(", "));
-    Err(Rejection::new(Code::InUse, format!("build {} contains values that {name} sets differently: {names}", build.name))
-        .hint(format!("build its source again: fleet deploy -e {name} -a {app}; or run it as it is: fleet promote {id} -e {name} -a {app}")))
+    let (label, names) = (&build.name, Vec::from_iter(names).join(", "));
+    let message = format!("build {label} contains values that {name} sets differently: {names}");
+    let advice =
+        format!("build its source again: fleet deploy -e {name} -a {app}; or run it as it is");
+    let promote = Remedy::Promote(target.clone(), build.id.to_string());
+    Err(Rejection::new(Code::InUse, message).remedy(&advice, promote))
 }

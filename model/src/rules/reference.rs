@@ -10,7 +10,7 @@
 use std::cmp::Reverse;
 
 use crate::{
-    Rejection, State,
+    Rejection, Remedy, State,
     app::environment::{Environment, Loaded, LoadedStatus, Previous},
     app::release::Release,
     build::{Build, BuildStatus},
@@ -56,13 +56,14 @@ pub fn unknown_app(state: &State, name: &str) -> Rejection {
         )
         .hint(format!("use -a {0}, or app: {0} in fleet.yml", app.name));
     }
-    Rejection::unknown(
-        Code::UnknownApp,
-        "app",
-        name,
-        state.apps.keys().map(AppName::as_str),
-    )
-    .hint_if_none(format!("create it: fleet apps create {name}"))
+    let existing = state.apps.keys().map(AppName::as_str);
+    let unknown = Rejection::unknown(Code::UnknownApp, "app", name, existing);
+    match AppName::parse(name) {
+        Ok(app) if unknown.candidates.is_empty() => {
+            unknown.remedy("create it", Remedy::CreateApp(app))
+        }
+        _ => unknown.hint_if_none(format!("create it: fleet apps create {name}")),
+    }
 }
 
 /// Returns an SQL script of an app, or a rejection that suggests similar names.
@@ -189,12 +190,15 @@ pub fn loadable<'a>(
                     .environments
                     .get(other)
                     .is_some_and(|it| it.active.as_ref() == Some(&id));
-                let source = if is_active {
-                    format!("--from {from}")
-                } else {
-                    build.to_string()
-                };
-                Err(Rejection::new(Code::UnknownRelease, format!("release {id} belongs to {from}, and has its variables")).hint(format!("to run its build {build} with the variables of {name}: fleet promote {source} -e {name} -a {app}")))
+                let message = format!("release {id} belongs to {from}, and has its variables");
+                let unknown = Rejection::new(Code::UnknownRelease, message);
+                let advice = format!("to run its build {build} with the variables of {name}");
+                if is_active {
+                    let hint = format!("{advice}: fleet promote --from {from} -e {name} -a {app}");
+                    return Err(unknown.hint(hint));
+                }
+                let promote = Remedy::Promote(environment.key.clone(), build.to_string());
+                Err(unknown.remedy(&advice, promote))
             }
             _ => Err(Rejection::new(
                 Code::UnknownRelease,
@@ -323,11 +327,10 @@ fn only_release_of(
             Code::UnknownRelease,
             format!("{} was never released in {}", build.name, key.name),
         )
-        .hint(format!(
-            "promote it: fleet promote {} {}",
-            build.name,
-            key.flags()
-        ))),
+        .remedy(
+            "promote it",
+            Remedy::Promote(key.clone(), build.name.clone()),
+        )),
         [newest, others @ ..] if others.is_empty() || !state.has_format_level_2() => {
             Ok(newest.id.clone())
         }
@@ -434,10 +437,7 @@ fn not_loaded(state: &State, environment: &Environment, reference: &str) -> Reje
             Code::NotLoaded,
             format!("release {reference} is not loaded in {}", key.name),
         )
-        .hint(format!(
-            "load it first: fleet env {} load {reference} -a {}",
-            key.name, key.app
-        )),
+        .remedy("load it first", Remedy::Load(key.clone(), reference.into())),
         Err(rejection) => rejection,
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use fleet_wire::Wire;
 
 use crate::{
-    Rejection, State, Time,
+    Rejection, Remedy, State, Time,
     cluster::format::FormatLevel,
     data::{
         resource::archive::Moment,
@@ -83,10 +83,9 @@ pub fn replacing(
         if environment.settings.protected && exists && !lost.contains(&&item.source) {
             let source = &item.source;
             let message = format!("environment {name} is protected, and {source} is not lost");
-            let hint = format!(
-                "restore only what is lost with --lost, or first: fleet env protected {name} off -a {app}"
-            );
-            return Err(Rejection::new(Code::Protected, message).hint(hint));
+            let advice = "restore only what is lost with --lost, or first";
+            let unprotect = Remedy::Unprotect(key.clone());
+            return Err(Rejection::new(Code::Protected, message).remedy(advice, unprotect));
         }
         check_type(state, key, item)?;
     }

@@ -19,6 +19,16 @@ pub enum Scrambler {
 impl Scrambler {
     /// Scrambles what has changed since `before`.
     pub fn state(self, before: &State, state: &mut State) {
+        // Remedies are not text, and another version may store none.
+        changes(
+            &before.cached_responses,
+            &mut state.cached_responses,
+            |_, response| {
+                if let Err(rejection) = &mut Arc::make_mut(response).result {
+                    rejection.remedies.clear();
+                }
+            },
+        );
         macro_rules! records {
             ($($map:ident)*) => { $(changes(&before.$map, &mut state.$map, |_, it| self.record(it, &[]));)* };
         }

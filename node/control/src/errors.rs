@@ -1,5 +1,7 @@
 //! Errors of commands and reads, and their gRPC statuses with a [`v1::ErrorDetail`].
 
+mod actions;
+
 use fleet_model::{
     Rejection,
     command::{Class, Code},
@@ -52,6 +54,7 @@ pub(super) fn rejected(rejection: Rejection) -> Status {
         reason: rejection.code.as_str().to_owned(),
         hint: rejection.hint.unwrap_or_default(),
         candidates: rejection.candidates,
+        actions: rejection.remedies.iter().map(actions::of).collect(),
         field: match rejection.code {
             Code::RequestIdReused => "request_id".to_owned(),
             _ => String::new(),

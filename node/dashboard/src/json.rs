@@ -1,13 +1,11 @@
 //! Messages and errors as JSON.
 
-use fleet_proto::v1::ErrorDetail;
+use fleet_proto::v1::{ErrorAction, ErrorDetail};
 use http::StatusCode;
 use prost::Message as _;
 use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
 use serde_json::json;
 use tonic::{Code, Status};
-
-use crate::actions;
 
 /// As in the output of `fleet -o json`.
 const OPTIONS: SerializeOptions = SerializeOptions::new()
@@ -70,12 +68,18 @@ pub(crate) fn error(status: &Status) -> String {
         ErrorDetail::decode(status.details()).unwrap_or_default(),
         code(status).0,
     );
+    let action = |ErrorAction {
+                      label,
+                      command,
+                      method,
+                      request,
+                  }| json!({"label": label, "command": command, "method": method, "request": request});
     let error = json!({"error": {
         "code": code,
         "reason": if detail.reason.is_empty() { code } else { &detail.reason },
         "message": status.message(),
         "hint": detail.hint,
-        "actions": actions::of_hint(&detail.hint),
+        "actions": Vec::from_iter(detail.actions.into_iter().map(action)),
         "candidates": detail.candidates,
         "field": detail.field,
     }});
@@ -98,5 +102,40 @@ pub(crate) fn code(status: &Status) -> (&'static str, StatusCode) {
         Code::Unavailable => ("UNAVAILABLE", StatusCode::SERVICE_UNAVAILABLE),
         Code::DeadlineExceeded => ("DEADLINE_EXCEEDED", StatusCode::GATEWAY_TIMEOUT),
         _ => ("INTERNAL", StatusCode::INTERNAL_SERVER_ERROR),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+
+    #[test]
+    fn actions_come_from_the_detail_and_never_from_its_hint() {
+        let actions = |actions| {
+            let detail = ErrorDetail {
+                hint: "fleet apps unlock shop".into(),
+                actions,
+                ..ErrorDetail::default()
+            };
+            let status = Status::with_details(Code::Aborted, "no", detail.encode_to_vec().into());
+            let response: serde_json::Value = serde_json::from_str(&error(&status)).unwrap();
+            response["error"]["actions"].clone()
+        };
+        assert_eq!(actions(Vec::new()), json!([]));
+        let action = ErrorAction {
+            label: "Create".into(),
+            command: "fleet apps create blog".into(),
+            method: "Apps/Create".into(),
+            request: [("name".into(), "blog".into())].into(),
+        };
+        let expected = json!([{
+            "label": "Create",
+            "command": "fleet apps create blog",
+            "method": "Apps/Create",
+            "request": {"name": "blog"},
+        }]);
+        assert_eq!(actions(vec![action]), expected);
     }
 }

@@ -3,7 +3,6 @@
 //! This crate is a gRPC client. It has no state, no access of its own and no code per method. The
 //! scripts in `pages/` run in the browser, and call the JSON API with the user's token.
 
-mod actions;
 mod call;
 mod files;
 mod json;

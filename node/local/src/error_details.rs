@@ -25,8 +25,10 @@ const FORMAT_METADATA: &str = "fleet-error-format";
 /// and a `Status` repeats the message in base64.
 const MAX_MESSAGE_BYTES: usize = 1280;
 /// The size limit for the hint of an [`ErrorDetail`], and separately for all its candidates (names
-/// that the user may have meant) together.
+/// that the user may have meant) and actions together.
 const MAX_DETAIL_BYTES: usize = 512;
+/// The size limit for a value in the request of an action. The combined form could pad a longer one.
+const MAX_VALUE_BYTES: usize = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Format {
@@ -100,6 +102,11 @@ fn bounded_detail(status: &Status) -> ErrorDetail {
     detail.candidates.retain(|candidate| {
         bytes += candidate.len();
         bytes <= MAX_DETAIL_BYTES
+    });
+    detail.actions.retain(|action| {
+        bytes += action.encoded_len();
+        let mut values = action.request.values();
+        bytes <= MAX_DETAIL_BYTES && values.all(|value| value.len() <= MAX_VALUE_BYTES)
     });
     detail
 }

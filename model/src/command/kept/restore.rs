@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
-    Rejection, State,
+    Rejection, Remedy, State,
     cluster::{event, format::FormatLevel},
     command::checks::{
         invalid, refuse_if_cloning, refuse_if_deleting, refuse_if_protected, refuse_if_rolling,
@@ -193,11 +193,11 @@ fn prepare_environment(
     }
     refuse_if_cloning(writable_environment(state, key)?)?;
     if state.last_restore(key).is_some_and(|r| r.is_running()) {
-        let EnvironmentKey { app, name } = key;
-        let message = format!("a restore is in progress in environment {name}");
-        return Err(Rejection::new(Code::InUse, message).hint(format!(
-            "wait for it, or cancel it: fleet snapshot restore --cancel -e {name} -a {app}"
-        )));
+        let message = format!("a restore is in progress in environment {}", key.name);
+        let cancel = Remedy::CancelRestore(key.clone());
+        return Err(
+            Rejection::new(Code::InUse, message).remedy("wait for it, or cancel it", cancel)
+        );
     }
     Ok(())
 }
@@ -219,8 +219,8 @@ fn refuse_if_it_replaces_protected_data(
     }
     let what = format!("have the data of {} replaced", kept.source());
     refuse_if_protected(writable_environment(state, key)?, &what).map_err(|rejection| {
-        let unprotect = rejection.hint.clone().unwrap_or_default();
-        rejection.hint(format!("{}; or first: {unprotect}", elsewhere(kept)))
+        let advice = format!("{}; or first", elsewhere(kept));
+        rejection.remedy(&advice, Remedy::Unprotect(key.clone()))
     })
 }
 

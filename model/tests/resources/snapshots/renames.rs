@@ -305,7 +305,10 @@ fn several_volumes_are_paired_by_their_paths() {
         "fleet volumes rename web:/a app:/a -e prod -a shop",
         "fleet volumes rename 'web:/my b' 'app:/my b' -e prod -a shop",
     ];
-    assert_eq!(shop.ship(changed).unwrap_err().candidates, expected);
+    let refused = shop.ship(changed).unwrap_err();
+    assert_eq!(refused.candidates, expected);
+    let commands = Vec::from_iter(refused.remedies.iter().map(ToString::to_string));
+    assert_eq!(commands, expected);
 }
 
 #[test]

@@ -56,10 +56,16 @@ pub(super) fn status(code: Code, message: &str, detail: &ErrorDetail, combined: 
     let fleet_detail = candidates.fold(fleet_detail, |fleet_detail, candidate| {
         fleet_detail.string(3, candidate)
     });
-    details.push((
-        "fleet.v1.ErrorDetail",
-        fleet_detail.string(4, &detail.field),
-    ));
+    let mut fleet_detail = fleet_detail.string(4, &detail.field);
+    for action in &detail.actions {
+        let texts = new().string(1, &action.label).string(2, &action.command);
+        let mut encoded = texts.string(3, &action.method);
+        for (field, value) in &action.request {
+            encoded = encoded.message(4, new().string(1, field).string(2, value));
+        }
+        fleet_detail = fleet_detail.message(5, encoded);
+    }
+    details.push(("fleet.v1.ErrorDetail", fleet_detail));
 
     let mut status = Vec::new();
     if combined {

@@ -5,6 +5,7 @@
 use std::convert::Infallible;
 
 use bytes::Bytes;
+use fleet_proto::v1::ErrorAction;
 use http_body_util::Empty;
 use prost_types::Any;
 use tower::{Layer as _, ServiceExt as _};
@@ -40,6 +41,25 @@ fn standard(headers: &HeaderMap) -> RpcStatus {
     RpcStatus::decode(Status::from_header_map(headers).unwrap().details()).unwrap()
 }
 
+fn action(value_bytes: usize) -> ErrorAction {
+    ErrorAction {
+        label: "Rename".into(),
+        command: "fleet volumes rename".into(),
+        method: "Volumes/Rename".into(),
+        request: [("new_name".into(), "x".repeat(value_bytes))].into(),
+    }
+}
+
+#[test]
+fn an_action_is_sent_unchanged_or_not_at_all() {
+    let detail = ErrorDetail {
+        actions: vec![action(MAX_VALUE_BYTES), action(128)],
+        ..ErrorDetail::default()
+    };
+    let status = Status::with_details(Code::Aborted, "no", detail.encode_to_vec().into());
+    assert_eq!(bounded_detail(&status).actions, detail.actions[..1]);
+}
+
 #[test]
 fn field_3_of_the_combined_form_is_utf8_for_every_hint_length() {
     for length in 0..1_100 {
@@ -48,6 +68,7 @@ fn field_3_of_the_combined_form_is_utf8_for_every_hint_length() {
             hint: "é".repeat(length / 2) + &"x".repeat(length % 2),
             candidates: vec!["prod".into()],
             field: "name".into(),
+            actions: vec![action(length % MAX_VALUE_BYTES + 1)],
         };
         let bytes = encode::status(Code::InvalidArgument, &detail.hint, &detail, true);
         assert_eq!(Strings::decode(&*bytes).unwrap().candidates.len(), 3);
@@ -103,6 +124,7 @@ fn a_large_error_stays_below_the_metadata_limit() {
     let detail = ErrorDetail {
         hint: "try this ".repeat(1_000),
         candidates: vec!["8ef9d2f".into(); 1_000],
+        actions: vec![action(10); 1_000],
         ..ErrorDetail::default()
     };
     let mut headers = error(

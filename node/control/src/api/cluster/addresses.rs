@@ -1,9 +1,9 @@
 //! `fleet cluster dns`.
 
 use fleet_model::{
-    State,
+    Rejection, Remedy, State,
     cluster::node::Role,
-    command::ProtectionChange,
+    command::{self, ProtectionChange},
     plan::addresses::{Standing, Uptimes},
     status::domains::limits,
     traffic::certificate::acme::dns::Api as ProviderApi,
@@ -16,7 +16,7 @@ use super::super::{Api, certificates, request_id};
 use crate::{
     certificates::dns::{Client, SECRET_PURPOSE, addresses},
     context::Context,
-    errors::with_reason,
+    errors::{rejected, with_reason},
     leader::addresses::{owners, record},
 };
 
@@ -46,10 +46,9 @@ pub(super) async fn set(api: &Api, request: &v1::SetDnsRequest) -> Result<v1::Cl
         with_reason(Code::FailedPrecondition, "NOT_READY", message, hint)
     };
     if state.is_paused() {
-        return Err(refuse(
-            "a paused cluster changes nothing in DNS",
-            "fleet cluster resume",
-        ));
+        let message = "a paused cluster changes nothing in DNS";
+        let paused = Rejection::new(command::Code::NotReady, message);
+        return Err(rejected(paused.remedy("", Remedy::ResumeCluster)));
     }
     let (key, owners) = (context.cluster_key(), owners(context, &state));
     let provider = certificates::dns::parse(options, |secret| key.seal(SECRET_PURPOSE, secret))?;

@@ -25,7 +25,7 @@ mod volumes;
 use std::sync::Arc;
 
 use fleet_model::{
-    Command, Detail, Outcome, Rejection,
+    Command, Detail, Outcome, Rejection, Remedy,
     app::autoscaling::Limits,
     cluster::node::{Capability, Facts, Lease, Role},
     command::{
@@ -317,12 +317,17 @@ pub(super) fn command_result() -> impl Strategy<Value = Result<Outcome, Rejectio
         text(),
         option::of(text()),
         vec(text(), 0..3),
+        vec(
+            (key(), text()).prop_map(|(key, id)| Remedy::Load(key, id)),
+            0..3,
+        ),
     )
-        .prop_map(|(code, message, hint, candidates)| Rejection {
+        .prop_map(|(code, message, hint, candidates, remedies)| Rejection {
             code,
             message,
             hint,
             candidates,
+            remedies,
         });
     prop_oneof![outcome.prop_map(Ok), rejection.prop_map(Err)]
 }

@@ -12,7 +12,7 @@ use super::{
     status::{change_status, set_phase, set_status, touch},
 };
 use crate::{
-    State,
+    Remedy, State,
     app::environment::{Loaded, LoadedStatus, Previous},
     app::release::Outcome,
     app::rollout::{DEADLINE, Phase, Rollout, Strategy},
@@ -179,10 +179,7 @@ fn refuse_unless_ready(
     key: &EnvironmentKey,
 ) -> Result<(), Rejection> {
     let name = state.release_label(&loaded.release);
-    let load = format!(
-        "fleet env {} load {} -a {}",
-        key.name, loaded.release, key.app
-    );
+    let load = Remedy::Load(key.clone(), loaded.release.to_string());
     match &loaded.status {
         LoadedStatus::Loading if state.replays(Old::NO_OVERLAPPING_CHANGES) => {
             Err(Rejection::new(Code::NotReady, "it is still loading"))
@@ -197,12 +194,12 @@ fn refuse_unless_ready(
             Code::NotReady,
             format!("release {name} FAILED to load into {}: {reason}", key.name),
         )
-        .hint(format!("try again: {load}"))),
+        .remedy("try again", load)),
         LoadedStatus::Unloading => Err(Rejection::new(
             Code::NotLoaded,
             format!("release {name} is being unloaded from {}", key.name),
         )
-        .hint(format!("load it again: {load}"))),
+        .remedy("load it again", load)),
     }
 }
 

@@ -121,13 +121,6 @@ pub(crate) enum Verdict {
     Keep(Doubt),
 }
 
-/// Whether any of `findings` would be used again.
-#[must_use]
-pub fn can_attach(state: &State, node: NodeId, findings: &[Finding]) -> bool {
-    let is_kept = |finding| matches!(decide(state, node, finding), Verdict::Keep(_));
-    !findings.iter().all(is_kept)
-}
-
 pub(crate) fn decide(state: &State, node: NodeId, finding: &Finding) -> Verdict {
     let label = finding.label.as_ref();
     let listed = state.volumes.get(&finding.directory.id);

@@ -30,7 +30,7 @@ impl Cluster for Api {
     ) -> Reply<v1::UpgradeClusterResponse> {
         // The first leader has raised the level, so there is nothing left to do.
         reply(v1::UpgradeClusterResponse {
-            format_level: self.quorum_read().await?.format_level().0,
+            format_level: self.quorum_read().await?.format.0,
             notes: Vec::new(),
         })
     }
@@ -150,7 +150,7 @@ impl Cluster for Api {
             state_hash: hex(&hash),
             route_generation: state.route_version,
             members,
-            format_level: state.format_level().0,
+            format_level: state.format.0,
             problems: problems.iter().map(|p| p.message.clone()).collect(),
             problem_details: problems,
             notes: sections.notes,

@@ -153,7 +153,7 @@ async fn send(
         }
     }
     let header = ExportHeader {
-        format_level: state.format_level().0,
+        format_level: state.format.0,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         omitted: export.omitted,
         hold: export.hold.unwrap_or_default(),

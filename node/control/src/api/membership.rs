@@ -12,9 +12,9 @@ use std::{
 use bytes::Bytes;
 use fleet_local::trust::read_operator_token;
 use fleet_model::{
-    Command, Detail, State,
+    Command, Detail, Rejection, State,
     cluster::{format::FormatLevel, node::Role},
-    command::{PresentedToken, Registration, TrustChange, format},
+    command::{Code, PresentedToken, Registration, TrustChange},
     ids::{NodeId, RequestId},
     plan::membership::address_change,
     plan::shutdowns,
@@ -57,9 +57,10 @@ impl Membership for Service {
             digest: digest(&request.token_secret),
         };
         self.check_token(&id, &token).await?;
-        let check_level =
-            |state: &State| format::check_join(state, FormatLevel(request.format_level));
-        check_level(&self.context.local_state()).map_err(rejected)?;
+        if FormatLevel(request.format_level) < FormatLevel::LATEST {
+            let message = "this fleetd is older than 0.5.0: upgrade it, then join again";
+            return Err(rejected(Rejection::new(Code::Unsupported, message)));
+        }
         let command = Command::Trust(Box::new(TrustChange::Join {
             registration,
             token,
@@ -72,17 +73,7 @@ impl Membership for Service {
         let Detail::Node(node) = outcome.detail else {
             return Err(Status::internal("unexpected result of registering a node"));
         };
-        // Check again: the cluster's format level may have been raised between the first check and
-        // the registration.
-        check_level(
-            &context
-                .quorum_read()
-                .await
-                .unwrap_or_else(|_| context.local_state()),
-        )
-        .map_err(|rejection| {
-            rejected(rejection.hint(format!("first: fleet node remove {}", request.name)))
-        })?;
+
         self.register_response(node, &key).await
     }
 

@@ -9,7 +9,7 @@ use fleet_model::{
     manifest::{Concurrency, MAX_TIMERS, Manifest, Parallelism, Run, Schedule, Timer},
 };
 
-use crate::text::decode_for_search;
+use crate::text::decode_lossy;
 
 /// The command with which crontabs for Anchor Fleet, fleet's predecessor, check that their release
 /// is active. It is replaced by `true`, because only the timers of the active release run.
@@ -36,7 +36,7 @@ pub fn add_crontab(manifest: &mut Manifest, file: &str, bytes: &[u8]) -> Vec<Str
         variables: BTreeMap::new(),
     };
     // Comments may be in any encoding. Any other line with an invalid byte gets a warning.
-    for (line, text) in (1..).zip(decode_for_search(bytes).lines()) {
+    for (line, text) in (1..).zip(decode_lossy(bytes).lines()) {
         let Err(problem) = reader.line(text.trim()) else {
             continue;
         };

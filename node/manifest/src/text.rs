@@ -12,10 +12,10 @@ pub fn decode(bytes: &[u8]) -> Option<String> {
     (!is_malformed).then(|| text.into_owned())
 }
 
-/// Like [`decode`], but invalid bytes become U+FFFD. Only for a file that is searched, such as source
-/// code with Latin-1 comments. No text with a replacement may be stored or run.
+/// Like [`decode`], but invalid bytes become U+FFFD. Only for a file that is searched, and for
+/// a Dockerfile or an ignore file, in whose comments Docker and Git accept any bytes.
 #[must_use]
-pub fn decode_for_search(bytes: &[u8]) -> Cow<'_, str> {
+pub fn decode_lossy(bytes: &[u8]) -> Cow<'_, str> {
     UTF_8.decode(bytes).0
 }
 
@@ -44,7 +44,7 @@ mod tests {
             b"\xfe\xff\0A\0\xe9",
         ] {
             assert_eq!(decode(bytes).as_deref(), Some("Aé"), "{bytes:?}");
-            assert_eq!(decode_for_search(bytes), "Aé", "{bytes:?}");
+            assert_eq!(decode_lossy(bytes), "Aé", "{bytes:?}");
         }
         assert_eq!(["\u{feff}Aé", "Aé"].map(without_mark), ["Aé"; 2]);
     }

@@ -9,9 +9,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use fleet_manifest::text::decode_lossy;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 
-use super::{git, text, tree::MAX_TEXT_BYTES};
+use super::git;
 
 /// The rules for the entries of one directory. All paths are canonical.
 #[derive(Clone)]
@@ -77,10 +78,10 @@ impl GitRules {
         if let Self::Files(files) = &mut self
             && path.is_file()
         {
-            let text = text::read(&path, MAX_TEXT_BYTES)
+            let bytes = std::fs::read(&path)
                 .map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
             let mut builder = GitignoreBuilder::new(directory);
-            for line in text.lines() {
+            for line in decode_lossy(&bytes).lines() {
                 if exempt.is_some_and(|exempt| ignores_all(directory, line, exempt)) {
                     continue;
                 }

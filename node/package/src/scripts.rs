@@ -4,7 +4,7 @@
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
-use fleet_manifest::text::decode_for_search;
+use fleet_manifest::text::decode_lossy;
 
 use crate::tree::{MAX_TEXT_BYTES, check_text_size};
 use serde_json::Value;
@@ -34,7 +34,7 @@ pub(super) fn check(manifest: &Manifest, entries: &Entries, report: &mut Report)
                 .open()
                 .map(|it| it.take(MAX_TEXT_BYTES).read_to_end(&mut bytes));
         }
-        let text = decode_for_search(&bytes);
+        let text = decode_lossy(&bytes);
         commands.extend(dockerfile_commands(&text));
         recipes += &text;
     }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use fleet_manifest::text::decode_for_search;
+use fleet_manifest::text::decode_lossy;
 
 use super::dockerfile::{copy_sources, read_patterns};
 use super::dockerignore::DockerIgnore;
@@ -98,7 +98,7 @@ impl Selection {
                 .read(tree, path.with_added_extension("dockerignore"), report)
                 .or_else(|| self.read(tree, directory.join(IGNORE_FILE), report));
             rules = parse(&directory, ignore_file.as_ref(), report);
-            let text = decode_for_search(&bytes);
+            let text = decode_lossy(&bytes);
             read = read_patterns(&text)
                 .and_then(|it| DockerIgnore::parse(&directory, &path, &it).ok());
             has_dockerfile = true;
@@ -234,6 +234,5 @@ fn parse(
     report: &mut Report,
 ) -> Option<DockerIgnore> {
     let (path, bytes) = file?;
-    let text = report.record(crate::text::decode(path, bytes))?;
-    report.record(DockerIgnore::parse(context, path, &text))
+    report.record(DockerIgnore::parse(context, path, &decode_lossy(bytes)))
 }

@@ -88,6 +88,8 @@ mod tests {
             std::os::unix::process::parent_id()
         );
         assert_eq!(stat.starttime, start_ticks);
+        assert!(stat.rss > 0);
+        assert!(Stat::from_read(&b"7 (a) S 1"[..]).is_err());
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use der::{Any, Decode as _, Tag, Tagged as _};
-use fleet_manifest::text::decode_for_search;
+use fleet_manifest::text::decode_lossy;
 use pkcs12::pfx::Pfx;
 
 use super::bundle::Bundle;
@@ -98,7 +98,7 @@ pub(super) fn parse(
         [Tag::ObjectIdentifier, ..] => return Err(pkcs7_error("der")),
         _ => {
             // Text between PEM sections can have any encoding.
-            let text = decode_for_search(&bytes);
+            let text = decode_lossy(&bytes);
             if !text.contains("-----") && !text.trim().is_empty() {
                 return Err(error("it is not PEM, DER or PKCS #12").hint(format!(
                     "check that it is the right file, and complete; for a .pfx file, {convert_hint}"

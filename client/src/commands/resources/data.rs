@@ -29,7 +29,6 @@ pub(super) async fn console(
         target,
         tty: false,
         no_tty: false,
-        interactive: true,
         command,
     };
     exec::run(session, options).await

@@ -166,7 +166,7 @@ impl Selector<'_> {
 pub fn declared_arguments(dockerfile: &str) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     let mut instruction = String::new();
-    let lines = dockerfile.trim_start_matches('\u{feff}').lines();
+    let lines = dockerfile.lines();
     let is_code = |line: &&str| !line.trim().is_empty() && !line.trim_start().starts_with('#');
     // The empty line ends an instruction that is continued at the end of the file.
     for line in lines.filter(is_code).chain([""]) {
@@ -213,7 +213,7 @@ mod tests {
 
     #[test]
     fn only_the_names_of_arg_instructions_are_declared() {
-        let text = "\u{feff}ARG A\r\nFROM base\n  arg B=1 C=\"x NO\" \\\n# NO \\\n\n D=a\\ NO\n\
+        let text = "ARG A\r\nFROM base\n  arg B=1 C=\"x NO\" \\\n# NO \\\n\n D=a\\ NO\n\
             # ARG NO\nRUN echo \\\n ARG NO\nENV NO=1\nARG $NO E \\";
         assert_eq!(
             Vec::from_iter(declared_arguments(text)),

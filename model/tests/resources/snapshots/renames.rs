@@ -175,7 +175,7 @@ impl Shop {
             are_jobs: false,
         };
 
-        let links = group.connections(state, &[], &build, needs).links;
+        let links = group.connections(state, &[], &build, needs).destinations;
         format!("{variables:?} {links:?}")
     }
 

@@ -109,8 +109,10 @@ pub(super) fn read_text(spec: &Dockerfile, path: &Path) -> Result<String, Error>
     }
     let bytes = fs::read(path).with_path(path)?;
     // UTF-16 without a byte order mark is valid UTF-8, with a NUL after each letter.
-    let text = fleet_manifest::text::decode(&bytes).filter(|text| !text.contains('\0'));
-    let text = text.ok_or_else(|| invalid("is not UTF-8 text; save it as UTF-8"))?;
+    let text = fleet_manifest::text::decode_lossy(&bytes);
+    if text.contains('\0') {
+        return Err(invalid("is not UTF-8 text; save it as UTF-8"));
+    }
     Ok(text.replace("\r\n", "\n"))
 }
 

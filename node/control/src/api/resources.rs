@@ -187,7 +187,7 @@ impl Resources for Api {
         if let (Some(wait), Detail::Restore(restore)) = (&mut receipt.wait, &outcome.detail) {
             wait.restore = restore.0;
         }
-        super::kept::note_later(&mut receipt, &state);
+        super::kept::note_later(&mut receipt);
         reply(v1::UpgradeResourceResponse {
             receipt: Some(receipt),
             ..Default::default()

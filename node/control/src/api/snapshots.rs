@@ -179,7 +179,7 @@ impl Snapshots for Api {
             receipt::warn(&mut receipt, warning);
         }
         if replaces_data {
-            super::kept::note_later(&mut receipt, &state);
+            super::kept::note_later(&mut receipt);
         }
         receipt.wait = Some(v1::WaitTarget {
             restore: restore.0,

@@ -106,7 +106,7 @@ async fn read(
             run_command(context, frontend.id, &frontend.name(), argv).await?
         }
         MetricSource::Url(path) if path.starts_with('/') => {
-            get_from(context, &state, frontend?, path).await?
+            get_from(context, frontend?, path).await?
         }
         MetricSource::Url(url) => get(url).await?,
         MetricSource::Query { resource, query } => {
@@ -195,12 +195,7 @@ async fn get(url: &str) -> Result<Vec<u8>, String> {
 }
 
 /// Requests a path of a frontend through the private network.
-async fn get_from(
-    context: &Context,
-    state: &State,
-    frontend: &Frontend,
-    path: &str,
-) -> Result<Vec<u8>, String> {
+async fn get_from(context: &Context, frontend: &Frontend, path: &str) -> Result<Vec<u8>, String> {
     let (node, host) = (
         &context.node,
         frontend.observed.address.as_deref().unwrap_or_default(),

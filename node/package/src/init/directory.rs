@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use fleet_manifest::text::decode_for_search;
+use fleet_manifest::text::decode_lossy;
 use serde_json::Value;
 
 use super::patterns::{has_word, parse_version, regex};
@@ -94,7 +94,7 @@ impl Directory {
                 .set(Some(Error::unreadable(name.as_ref(), &error)));
             None
         });
-        let text = decode_for_search(bytes.as_deref().unwrap_or_default());
+        let text = decode_lossy(bytes.as_deref().unwrap_or_default());
         match name
             .ends_with(".json")
             .then(|| serde_json::from_str::<Value>(&text))

@@ -45,16 +45,21 @@ fn files_with_a_mark_are_read_in_its_encoding() {
 }
 
 #[test]
-fn a_file_with_invalid_bytes_is_named() {
-    for invalid in ["fleet.yml", ".dockerignore"] {
+fn a_comment_in_latin_1_is_accepted_except_in_the_manifest() {
+    for (file, is_accepted) in [("fleet.yml", false), (".dockerignore", true)] {
         let encode = |name: &str, text: &str| {
-            let end: &[u8] = if name == invalid { b"caf\xe9" } else { b"" };
+            let end: &[u8] = if name == file { b"\n# caf\xe9" } else { b"" };
             [text.as_bytes(), end].concat()
         };
         for packed in pack(encode) {
-            assert!(packed.package.is_none());
-            let message = &packed.report.problems[0].message;
-            assert_eq!(*message, format!("{invalid} is not UTF-8 text"));
+            assert_eq!(packed.package.is_some(), is_accepted, "{file}");
+            assert!(packed.files.iter().all(|(path, _)| path != "secret") || !is_accepted);
+            if !is_accepted {
+                assert_eq!(
+                    packed.report.problems[0].message,
+                    "fleet.yml is not UTF-8 text"
+                );
+            }
         }
     }
 }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use fleet_blobs::archive::{self, Listing};
-use fleet_manifest::{select_valid, text::decode_for_search};
+use fleet_manifest::{select_valid, text::decode_lossy};
 use fleet_model::{
     State,
     build::Build,
@@ -74,7 +74,7 @@ pub(super) fn declared_arguments(
     .map_err(|error| Status::internal(format!("cannot read the Dockerfiles: {error}")))?;
     let mut declared = BTreeMap::new();
     for (file, path) in paths {
-        let text = decode_for_search(texts.get(&path).map_or(&[], Vec::as_slice));
+        let text = decode_lossy(texts.get(&path).map_or(&[], Vec::as_slice));
         let names = rules::images::declared_arguments(&text);
         if names.len() > MAX_ARGUMENTS || names.iter().any(|name| name.len() > MAX_NAME_BYTES) {
             return Err(invalid(

@@ -33,7 +33,7 @@ pub(super) async fn run(
     let mut receipt = receipt::with_goal(&outcome, &key.environment, v1::WaitGoal::Restored);
     if let (Some(wait), Detail::Restore(restore)) = (&mut receipt.wait, &outcome.detail) {
         wait.restore = restore.0;
-        kept::note_later(&mut receipt, &state);
+        kept::note_later(&mut receipt);
         receipt.notices.push(NOT_COPIED.to_owned());
         if conversion::plan(&state, &key).is_ok_and(|it| !it.definition.durable) {
             receipt.notices.push("a standby needs PostgreSQL 13, the private network and a second worker; then run: fleet cluster protect".to_owned());

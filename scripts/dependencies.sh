@@ -44,6 +44,7 @@ ensure_all_test_tools() {
     ensure_conda_program docker-compose docker-compose ||
         skip "comparison with docker-compose" "micromamba could not install it"
     ensure_s3_servers
+    ensure_redis
     ensure_identity_provider
     ensure_browser
     ensure_api_client_tools
@@ -257,6 +258,13 @@ ensure_postgres() {
     fi
     compgen -G '/usr/lib/*/libnss_wrapper.so' >/dev/null || missing+=(libnss-wrapper)
     install_packages ${missing[@]+"${missing[@]}"} || say "the tests with PostgreSQL will fail without: ${missing[*]}"
+}
+
+# For the stored nodes in cluster-tests/compat. The package redis-server would start a server, and adds only this link.
+ensure_redis() {
+    is_root && [ ! -x /usr/bin/redis-server ] || return 0
+    install_packages redis-tools
+    [ ! -x /usr/bin/redis-check-rdb ] || ln -sf redis-check-rdb /usr/bin/redis-server
 }
 
 # Its service does not start without a configuration file.

@@ -12,6 +12,17 @@ VOLATILE = ["*/days_left", "node list/*/last_seen", "node list/*/version", "clus
 # of a build that failed is in no backup.
 RESTORED = [*VOLATILE, "node list", "cluster backup list/backups", "events */node_id", "ps */*/node_id",
             "cert/0/begins", "cert/0/expires", "cert/0/uploaded", "builds logs BMKXMNPOOJC *"]
+# Version 0.1.0 showed no status but `active`, based new releases on failed ones, and left services with a fixed count out
+# of the totals.
+STATUSES = {("blog", "prod", "RMKXMNPOOJC"): "failed", ("shop", "staging", "RGGILDVZLNN"): "failed", ("shop", "prod", "RHXYPLETVOE"): "pending"}
+TOTALS = {"prod -a blog/releases/0": 1, "prod -a shop/releases/0": 2, "prod -a shop/releases/1": 2, "staging -a shop/releases/0": 3}
+MIGRATED = {
+    **{f"releases --limit 100 -a {app} -e {env}/0/status": status for (app, env, _), status in STATUSES.items()},
+    **{f"releases info {release} -a {app} -e {env}/status": status for (app, env, release), status in STATUSES.items()},
+    "env --reveal -a blog -e prod/release_id": "RJEURLZMYQS",
+    "env --reveal -a shop -e staging/release_id": "RVZLYNWWNBM",
+    **{f"env describe {release}/{total}": count for release, count in TOTALS.items() for total in ("frontends", "frontends_desired")},
+}
 
 
 def commands():
@@ -68,4 +79,4 @@ def take_with_stored_backups():
 
 
 if __name__ == "__main__":
-    main(EXPECTED, take, {"reopened": Check(take_with_stored_backups, VOLATILE), "restored": Check(take, RESTORED)})
+    main(EXPECTED, take, {"reopened": Check(take_with_stored_backups, VOLATILE, MIGRATED), "restored": Check(take, RESTORED, MIGRATED)})

@@ -22,7 +22,7 @@ start new
 fleet cluster restore "$here/backup" >/dev/null
 for environment in prod qa; do
     # The command is refused until the stored node counts as lost.
-    retry 90 fleet snapshot restore --lost --no-confirm -e "$environment"
+    retry 90 fleet snapshot restore --lost --yes -e "$environment"
 done
 compare restored
 stop_node

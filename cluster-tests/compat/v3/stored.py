@@ -63,12 +63,12 @@ def check() -> None:
         compare("served", recorded["content"], content)
         compare("names", recorded["names"], names)
         sh("fleet notifications test http://127.0.0.1:7430/hook")
-        sh(f"fleet kept restore {recorded['state']['kept list -a notes'][0]['id']} --no-confirm -a notes")
+        sh(f"fleet kept restore {recorded['state']['kept list -a notes'][0]['id']} --yes -a notes")
         pages = {"web.idle.notes.apps.example/version": "one", "shop.example/notes/data/upload": "only in the kept volume"}
         compare("woken and brought back", pages, lambda: {url: request(url)["body"] for url in pages})
     with bucket(), node("from-bucket"):
         sh(f"fleet cluster backup verify {BUCKET} && fleet cluster restore {BUCKET}")
-        sh("fleet snapshot restore --at latest --no-confirm")
+        sh("fleet snapshot restore --at latest --yes")
         sh("fleet cluster backup bucket off && fleet cluster resume")  # off, so that no new base backup begins
         compare("restored from the bucket", recorded["content"], content)
     sh("mkdir from-file && mkdir -m 700 from-file/trust && cp -p data/trust/cluster-key from-file/trust")

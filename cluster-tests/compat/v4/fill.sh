@@ -1,15 +1,11 @@
-# shellcheck shell=sh disable=SC2016,SC2086
-# What `stored.py make` puts into three new nodes. It runs in a temporary directory; `client/` is stored with the data.
-set -eux
-here=$(dirname "$0")
-mkdir store client
-gcc -static -nostdlib -ffreestanding -fno-stack-protector -Os -s -w -o store/server "$here/server.c"
+# shellcheck shell=sh disable=SC2016
+# What `stored.py make` puts into three new nodes.
+# shellcheck source=cluster-tests/compat/fill.sh
+. "$(dirname "$0")/../fill.sh"
 printf 'FROM scratch\nCOPY server version /\nUSER 1000\nCMD ["/server"]\n' > store/Dockerfile
 printf one > store/version
-cp "$here/fleet.yml" store/prod.yml
-on() { export FLEET_SOCKET="$PWD/$1/run/agent.sock"; }
+cp "$(dirname "$0")/fleet.yml" store/prod.yml
 sql() { echo "$1" | fleet resources console main; }
-await() { for _ in $(seq 150); do fleet $1 -o json | grep "$2" && return; sleep 1; done; false; }
 
 # The app starts on the node three, which so has the primary and the source of the mirror
 on three
@@ -35,16 +31,13 @@ fleet apps export store --file app.export
 fleet builds export "$(fleet builds -o json | grep -o 'B[A-Z]\{10\}' | head -n 1)" --file build.export
 
 # A standby and a mirror
-for name in two one; do
-    token=$(fleet node token create | grep -o 'fj1\.[^ ]*' | head -n 1)
-    on $name
-    fleet node join 127.0.0.1:7620 --token "$token"
-done
+join two
+join one
 fleet cluster protect --no-confirm
 fleet cluster dns --dns rfc2136 --dns-server 127.0.0.1 --dns-resolver 127.0.0.1 --dns-secret-file dns/key
 
 # The bucket and a drill: the snapshot has row 1, and only the WAL has row 2
-fleet cluster backup bucket s3://backups/fleet --endpoint http://127.0.0.1:7431 -o json | grep -o 'AGE-SECRET-KEY-[0-9A-Z]*' > client/recovery-key
+add_bucket
 await 'resources info main' '"from"'
 fleet cluster backup now --no-snapshot
 fleet cluster backup drill
@@ -56,8 +49,7 @@ fleet cluster key rotate
 # An imported build, the heartbeat, and a problem that is open and muted
 fleet apps create idle
 fleet builds import -a idle --file build.export
-fleet robot add ci --role admin --scope '*'
-fleet token create valid --user ci --expires 365d | grep -o 'fleet_[0-9a-f]\{64\}' > client/token
+add_token
 fleet notifications heartbeat http://127.0.0.1:7430/heartbeat
 fleet problems mute agent-lost:three --for 7d
 fleet problems mute backup-file-failed --for 7d

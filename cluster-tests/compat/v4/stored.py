@@ -2,19 +2,20 @@
 """Stored format 4 (commit 5fdf9e51): what it adds to format 3. fill.sh and fleet.yml show what is stored.
 
   stored.py check BIN    opens three stored nodes, then only two; restores the bucket; imports both exports
-  stored.py make BIN     records them; it is the pattern for later formats
+  stored.py make BIN     records them
 
 As in ../v3, the nodes are opened with the clock of the recording, and the restore and the imports run at today's date.
 ONLY=reopen, failover, restore or imports checks one part. Needs what ../v3 needs, and knot.
 """
-import json, os, re, sys, time
+import re, sys
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-from fixture import BUCKET, HERE, TMP, VOLATILE, Answers, Hook, bucket, compare, fleet, main, names, node, past, request, rows, sh, spawn, stored
+from fixture import BUCKET, HERE, TMP, VOLATILE, Answers, Hook, bucket, compare, fleet, main, names, past, request, rows, sh, spawn
+from nodes import NODES, call, check, cluster, page, store
 
 # Fields that are worded for people, or follow the clock, a restart or a new placement. They must exist, with any value.
 VOLATILE += """text message remedy guide summary warnings reason updated used_bytes disk_bytes lag_bytes age_ms paused_ms process
@@ -26,7 +27,6 @@ COMMANDS = ["apps", "builds", "builds -a idle", "releases", "env --reveal", "env
 PROD = {"app": "store", "environment": "prod"}
 CALLS: list[tuple[str, Answers]] = [("Builds/GetManifestFiles", PROD), ("Offsite/GetDrills", {}), ("Exports/CheckApp", PROD)]
 WEB, FILES = "web.prod.store.apps.example", "files.prod.store.apps.example"
-NODES = ["one", "two", "three"]
 DNS_KEY = "c3RvcmVkIGZvcm1hdCA0"
 heartbeats = {"heartbeat": False}
 
@@ -36,26 +36,6 @@ class Monitor(Hook):
         heartbeats[self.path[1:]] = True
         self.send_response_only(204)
         self.end_headers()
-
-
-def flags(name: str) -> str:
-    """The node one has the ports of fleetd.toml."""
-    n = NODES.index(name)
-    port, ids = 7400 + 100 * n, 1577058304 + n * 2097152
-    listeners = {"api-listen": 20, "advertise": 20, "http-listen": 21, "https-listen": 22, "ssh-listen": 23, "metrics-listen": 80}
-    return "".join(f"--{flag} 127.0.0.1:{port + offset} " for flag, offset in listeners.items()) + (
-        f"--name {name} --gateway-port {port + 24} --public-addresses 192.0.2.{n + 1} --frontend-ports {25 + n}500-{25 + n}999"
-        f" --frontend-uids {790 + n}000-{790 + n}999 --container-ids {ids}-{ids + 2097151} --container-network 10.{213 + n}.0.0/16")
-
-
-@contextmanager
-def cluster(members: list[str]) -> Iterator[None]:
-    """Commands go to the node one. All stop at once, so that none takes over from another."""
-    with ExitStack() as nodes:
-        for name in reversed(members):
-            nodes.enter_context(node(name, flags(name)))
-        yield
-        sh("".join(f"fleetd stop --data-dir {TMP}/{name} & " for name in members) + "wait")
 
 
 @contextmanager
@@ -73,14 +53,6 @@ def name_server() -> Iterator[None]:
         yield
     finally:
         server.terminate()
-
-
-def call(method: str, body: Answers) -> Answers:
-    return request(f"dashboard.apps.example/api/v1/{method}", json.dumps(body), stored("token"))
-
-
-def page(url: str) -> str:
-    return request(f"{url}?{time.time()}")["body"]  # the query avoids the cache
 
 
 def content() -> Answers:
@@ -114,7 +86,7 @@ def take_over() -> Answers:
     """A mirror that is over a minute old becomes kept data, and does not take over by itself."""
     for kept in fleet("kept list"):
         if kept["nodes"] == ["two"] and kept["name"] == "files:/data":
-            sh(f"fleet kept restore {kept['id']} --no-confirm", check=False)
+            sh(f"fleet kept restore {kept['id']} --yes", check=False)
     return {it["name"]: it["node"] for it in [*fleet("volumes"), *fleet("resources")]} | {"muted": "agent-lost:three" in muted()}
 
 
@@ -122,9 +94,7 @@ def make() -> None:
     with bucket(), name_server(), cluster(NODES):
         sh(f"sh '{HERE}/fill.sh'")
         recorded = {"content": content(), "state": state(), "names": names(), "routes": routes()}
-    (HERE / "expected.json").write_text(json.dumps(recorded, indent=1, ensure_ascii=False, sort_keys=True) + "\n")
-    sh("date +%s > client/stopped && tar --numeric-owner --xattrs --no-wildcards-match-slash --anchored --exclude='*/run' --exclude='*/worker/builder'"
-       f" -Sc {' '.join(NODES)} bucket client store *.export | zstd -15 --long=30 -qf -o '{HERE}/stored.tar.zst'")
+    store(recorded, "bucket store *.export")
 
 
 def reopen(recorded: Answers) -> None:
@@ -147,7 +117,7 @@ def failover(recorded: Answers) -> None:
 def restore(recorded: Answers) -> None:
     with bucket(), cluster(["one"]):
         sh(f"fleet cluster backup verify {BUCKET} && fleet cluster restore {BUCKET}")
-        sh("fleet cluster backup bucket off && fleet cluster dns --off && fleet cluster resume")
+        sh("fleet cluster backup bucket off && fleet cluster dns off && fleet cluster resume")
         compare("restored from the bucket", recorded["content"] | {"late": ""}, content)
 
 
@@ -162,13 +132,5 @@ def imports(recorded: Answers) -> None:
         compare("imported build", build, lambda: fleet("builds -a other")[0])
 
 
-def check() -> None:
-    parts = {"reopen": (reopen, "one two three store"), "failover": (failover, "one two"), "restore": (restore, "bucket"),
-             "imports": (imports, "app.export build.export")}
-    for name in os.environ.get("ONLY", "").split() or parts:
-        part, paths = parts[name]
-        sh(f"rm -rf {' '.join(NODES)} && zstd -qdc --long=30 '{HERE}/stored.tar.zst' | tar --numeric-owner --xattrs -x client {paths}")
-        part(json.loads((HERE / "expected.json").read_text()))
-
-
-main(make, check, [HERE.parent / "v3/fleetd.toml", HERE / "fleetd.toml"], Monitor)
+PARTS = {reopen: "one two three store", failover: "one two", restore: "bucket", imports: "app.export build.export"}
+main(make, lambda: check(PARTS), [HERE.parent / "v3/fleetd.toml", HERE / "fleetd.toml"], Monitor)

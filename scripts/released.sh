@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # Builds the programs of the last release, for the tests that upgrade a running cluster (docs/formats.md).
 
+# shellcheck disable=SC2034 # tests.sh uses the version
 readonly LAST_RELEASE=0.5.0 LAST_RELEASE_COMMIT=c3c09269ba5f231e8bf49c6202fb13d65038070a
 
 # ensure_release NAME PROGRAM...: builds into $CACHE/released/NAME. NAME is the version, or VERSION-release for a release build.

@@ -16,7 +16,7 @@ RESTORED = [*VOLATILE, "node list", "cluster backup list/backups", "events */nod
 # of the totals.
 STATUSES = {("blog", "prod", "RMKXMNPOOJC"): "failed", ("shop", "staging", "RGGILDVZLNN"): "failed", ("shop", "prod", "RHXYPLETVOE"): "pending"}
 TOTALS = {"prod -a blog/releases/0": 1, "prod -a shop/releases/0": 2, "prod -a shop/releases/1": 2, "staging -a shop/releases/0": 3}
-MIGRATED = {
+MIGRATED: dict[str, object] = {
     **{f"releases --limit 100 -a {app} -e {env}/0/status": status for (app, env, _), status in STATUSES.items()},
     **{f"releases info {release} -a {app} -e {env}/status": status for (app, env, release), status in STATUSES.items()},
     "env --reveal -a blog -e prod/release_id": "RJEURLZMYQS",

@@ -6,6 +6,7 @@ from contextlib import ExitStack, contextmanager
 from fixture import ENV, HERE, TMP, Answers, node, request, sh, stored
 
 NODES = ["one", "two", "three"]
+Parts = dict[Callable[[Answers], None], str]  # the parts of a check, with the stored paths that each needs
 
 
 def flags(name: str) -> str:
@@ -55,8 +56,8 @@ def store(recorded: Answers, paths: str) -> None:
        f" -Sc {' '.join(NODES)} client {paths} | zstd -15 --long=30 -qf -o '{HERE}/stored.tar.zst'")
 
 
-def check(parts: dict[Callable[[Answers], None], str]) -> None:
-    """Runs each part, or those in $ONLY, on a new copy of the stored paths that it needs."""
+def check(parts: Parts) -> None:
+    """Runs each part, or those in $ONLY, on a new copy of its paths."""
     by_name = {part.__name__: part for part in parts}
     for name in os.environ.get("ONLY", "").split() or by_name:
         part = by_name[name]

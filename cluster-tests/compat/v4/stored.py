@@ -15,7 +15,7 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from fixture import BUCKET, HERE, TMP, VOLATILE, Answers, Hook, bucket, compare, fleet, main, names, past, request, rows, sh, spawn
-from nodes import NODES, call, check, cluster, page, store
+from nodes import NODES, Parts, call, check, cluster, page, store
 
 # Fields that are worded for people, or follow the clock, a restart or a new placement. They must exist, with any value.
 VOLATILE += """text message remedy guide summary warnings reason updated used_bytes disk_bytes lag_bytes age_ms paused_ms process
@@ -132,5 +132,5 @@ def imports(recorded: Answers) -> None:
         compare("imported build", build, lambda: fleet("builds -a other")[0])
 
 
-PARTS = {reopen: "one two three store", failover: "one two", restore: "bucket", imports: "app.export build.export"}
+PARTS: Parts = {reopen: "one two three store", failover: "one two", restore: "bucket", imports: "app.export build.export"}
 main(make, lambda: check(PARTS), [HERE.parent / "v3/fleetd.toml", HERE / "fleetd.toml"], Monitor)

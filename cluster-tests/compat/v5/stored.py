@@ -13,12 +13,16 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from fixture import BUCKET, ENV, HERE, VOLATILE, Answers, bucket, compare, fleet, main, names, past, rows, sh
-from nodes import NODES, call, check, cluster, page, store
+from nodes import NODES, Parts, call, check, cluster, page, store
 
 ENV["FLEETD_RESOURCE_PACKAGES"] = "postgres,redis"
 # Fields that are worded for people, or follow the clock, a restart or a new placement. They must exist, with any value.
 VOLATILE += """text message summary warnings reason updated used_bytes disk_bytes lag_bytes age_ms paused_ms process
     standby_process resources/*/address archive/failure periods/*/until""".split()
+# The nodes stopped during a handover of Redis, which continues when they start.
+VOLATILE += "copies/*/node resources/1/node mirror_node volumes/4/node volumes/4/id last_move".split()
+# The restart can count against the release in its guard period. Then fleet returns to the old one before the check asks it to.
+VOLATILE += "guarded/releases/*/status guarded/releases/*/deactivated guarded/versions".split()
 COMMANDS = ["apps", "builds", "releases", "env describe prod", "services", "resources", "resources url database", "resources url redis",
             "volumes", "cluster protect --dry-run", "snapshot list"]
 FILES = ["files/data/upload", "files/data/seed", "files/app.db", "files/data/late", "sized/data/upload", "sized/data/seed", "sized/data/late"]
@@ -44,6 +48,12 @@ def state() -> Answers:
         "kept": {str(kept["id"]): kept for kept in fleet("kept list -a store")},
         "builds of the API": call("Builds/List", {"app": "store"}),
         "events": {event["type"]: event for event in reversed(fleet("events --limit 1000", "FLEET_APP="))}}
+
+
+def in_order(answers: Answers) -> Answers:
+    """Replicas are listed by the ids of their volumes, which a handover changes."""
+    answers["cluster protect --dry-run"].get("copies", []).sort(key=lambda copy: (copy["environment"], copy["data"]))
+    return answers
 
 
 def rollouts() -> Answers:
@@ -76,12 +86,12 @@ def reopen(recorded: Answers) -> None:
     with past(), cluster(NODES):
         compare("rollouts", recorded["rollouts"], rollouts)
         compare("served", recorded["content"], content)
-        compare("reopened", recorded["state"], state)
+        compare("reopened", in_order(recorded["state"]), lambda: in_order(state()))
         compare("written files", recorded["written"], written)
         compare("names", recorded["names"], names)
 
         sh("fleet exec web -a rolling -e prod -- /server /gate/open yes && fleet apps wait -a rolling -e prod")
-        sh("fleet apps cancel -a rolling -e guarded")
+        sh("fleet apps cancel -a rolling -e guarded", check=False)
         expected = {"prod": ["two", "two"], "guarded": ["one", "one"]}
         compare("completed and cancelled", expected, lambda: {name: versions(name) for name in ENVIRONMENTS})
 
@@ -114,5 +124,5 @@ def imports(recorded: Answers) -> None:
         compare("imported", recorded["content"] | WITHOUT_LATE_WRITES | {"rows": ["in the snapshot"]}, content)
 
 
-PARTS = {reopen: "one two three store", failover: "one three", restore: "bucket", imports: "app.export"}
+PARTS: Parts = {reopen: "one two three store", failover: "one three", restore: "bucket", imports: "app.export"}
 main(make, lambda: check(PARTS), [HERE.parent / "v3/fleetd.toml", HERE.parent / "v4/fleetd.toml"])

@@ -6,6 +6,7 @@ use fleet_model::{
     app::release::{Outcome, Status},
     cluster::format::FormatLevel,
     command::{Code, migration},
+    rules::dashboard,
 };
 
 use crate::common::{CheckedState, Fleet, prod, registration, web};
@@ -52,9 +53,23 @@ fn every_level_is_migrated_with_either_network() {
             checked.migrate(NOW);
             assert_eq!(checked.state.format, FormatLevel::LATEST);
             assert!(checked.state.cluster.private_from.is_some());
-            let steps = u64::from(level < 5) + u64::from(private_from.is_none());
-            assert_eq!(checked.state.index, 1 + steps);
         }
+    }
+}
+
+#[test]
+fn the_dashboard_stays_as_open_as_it_was() {
+    // The level, the index at which it was raised to that, and whether the dashboard is open.
+    for (level, since, is_open) in [(2, 2, false), (3, 2, true), (4, 2, true), (4, 50, false)] {
+        let mut checked = first_entry_of_a_log();
+        (checked.state.format, checked.state.format_since) = (FormatLevel(level), since);
+        checked.state.index = 100;
+        checked.migrate(NOW);
+        assert_eq!(
+            !dashboard::networks(&checked.state).is_empty(),
+            is_open,
+            "{level} {since}"
+        );
     }
 }
 

@@ -7,7 +7,7 @@ use fleet_package::{Revision, Source};
 use fleet_proto::v1::CreateBuildRequest;
 
 use super::first_deploy;
-use super::pending::{self, Base, Change};
+
 use super::promotion;
 use super::receipt::print_notices;
 use super::source::{self, BuildSource, Purpose, UploadedSource};
@@ -43,13 +43,6 @@ pub(super) async fn deploy(session: &mut Session, options: DeployArgs) -> Result
         StepOutput::Task
     };
 
-    // A trial creates no release.
-    let base = if checks.dry_run || checks.rehearse {
-        None
-    } else {
-        pending::before(session, Change::Build).await?
-    };
-
     let mut uploaded = upload(session, source.clone(), Some(&checks), steps).await;
     if trial::asks(session, &checks)
         && let Err(refusal) = uploaded
@@ -61,7 +54,7 @@ pub(super) async fn deploy(session: &mut Session, options: DeployArgs) -> Result
     }
     let uploaded = promotion::with_live_release_hint(session, uploaded).await?;
     let imported = uploaded.imported.clone();
-    let result = create_and_promote(session, uploaded, base, promote, checks, steps).await;
+    let result = create_and_promote(session, uploaded, promote, checks, steps).await;
     result.map_err(|it| with_import_hint(it, imported))
 }
 
@@ -77,14 +70,14 @@ fn with_import_hint(failure: Failure, imported: Option<String>) -> Failure {
 
 async fn create_and_promote(
     session: &mut Session,
-    uploaded: UploadedSource,
-    base: Option<Base>,
+    mut uploaded: UploadedSource,
     options: PromoteOptions,
     checks: CheckOptions,
     steps: StepOutput,
 ) -> Result {
     let (dry_run, rehearse, verbose) =
         (checks.dry_run, checks.rehearse, steps == StepOutput::Stdout);
+    let base = uploaded.base.take();
     let view = create(session, uploaded, steps).await;
     let mut view = promotion::with_live_release_hint(session, view).await?;
     let release = if dry_run || rehearse {

@@ -103,6 +103,10 @@ pub(super) async fn withdraw(
     {
         return failure;
     }
+    // These commands have no `--start-empty`, so the hint names a promotion of the pending changes.
+    if base.change == Change::Variables && failure.reason == "EMPTY_START" {
+        return failure;
+    }
     let note = match restore(session, base, release).await {
         Ok(true) => format!("release {release} was withdrawn, so repeat your command to deploy it"),
         Ok(false) | Err(_) => format!("the changes of release {release} stay pending"),

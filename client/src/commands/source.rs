@@ -15,6 +15,7 @@ use fleet_proto::v1::{
 };
 
 use self::variables::Import;
+use super::pending::{self, Base, Change};
 use super::upload::{self, StepOutput, blocking};
 use super::{promotion, same_project};
 use crate::args::ImageOptions;
@@ -62,6 +63,8 @@ pub(super) struct UploadedSource {
     pub(super) request: CreateBuildRequest,
     /// With `-o json`, the warnings and notes for the result. Otherwise they are printed already.
     pub(super) notices: Vec<String>,
+    /// The pending changes before a deploy.
+    pub(super) base: Option<Base>,
     /// The names of the variables that were imported, as text.
     pub(super) imported: Option<String>,
     /// The text of the manifest. For a Compose file, that is its translation.
@@ -94,6 +97,7 @@ pub(super) async fn upload(
 ) -> Result<UploadedSource> {
     let mut report = Report::default();
     let mut choices = choose(session, &build, &mut report).await?;
+    let is_deploy = matches!(build.purpose, Purpose::Deploy { .. });
     let asks = build.purpose == Purpose::Deploy { asks: true };
     let begin_task = |session: &mut Session| {
         if steps == StepOutput::Task {
@@ -106,6 +110,12 @@ pub(super) async fn upload(
     steps.end(session, &checked, "")?;
     let mut notices = print_report(session, std::mem::take(&mut report));
     let checked = checked?;
+    // Only now is the app known, because the manifest can name it.
+    let base = if is_deploy {
+        pending::before(session, Change::Build).await?
+    } else {
+        None
+    };
     if asks && !checked.response.removals.is_empty() {
         promotion::confirm_removals(session, &checked.response.removals)?;
         begin_task(session);
@@ -120,6 +130,7 @@ pub(super) async fn upload(
     Ok(UploadedSource {
         request: checked.request,
         notices,
+        base,
         imported: choices.import.names(),
         manifest: checked.manifest,
     })

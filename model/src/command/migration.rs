@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{Code, Detail, Rejection, system_actor};
+use super::{Code, Detail, Rejection, TeamChange, system_actor};
 use crate::{
     Command, State,
     build::Build,
@@ -13,7 +13,9 @@ use crate::{
     ids::{FrontendId, NodeId},
     manifest::Variables,
     route::certificates,
+    rules::dashboard,
     state::{dependencies::Dependencies, replay::Old},
+    team::DashboardSettings,
     time::Millis,
 };
 
@@ -24,6 +26,15 @@ pub fn next_step(state: &State) -> Option<Command> {
     // Every log begins with `InitCluster`.
     if state.cluster.id.is_empty() {
         return None;
+    }
+    // The dashboard is open by default only while the cluster has never been upgraded.
+    if state.format < FormatLevel::LATEST
+        && state.team.dashboard.is_none()
+        && !state.replays(Old::NO_DASHBOARD)
+        && !state.was_upgraded()
+    {
+        let networks = dashboard::networks(state);
+        return Some(TeamChange::SetDashboard(DashboardSettings { networks }).into());
     }
     if state.format < FormatLevel::LATEST {
         return Some(Command::RaiseFormatLevel {

@@ -8,7 +8,7 @@ use crate::{
     manifest::{RuntimeOptions, Service},
     process::frontend::Frontend,
     route::link,
-    state::dependencies::Dependencies,
+    state::{dependencies::Dependencies, replay::Old},
 };
 
 /// Rejects a release that would run beside another one, if either has a stateful service.
@@ -164,12 +164,17 @@ fn definition<'a>(
         manifest,
         variables,
     };
+    let variables_of = if state.replays(Old::NO_DERIVED_VARIABLES) {
+        link::direct_variables
+    } else {
+        link::variables
+    };
     Some((
         process_settings(service),
         loaded.bounds(name, settings),
         (code, build.init_image_of(name).map(|it| &it.layers)),
         (program.command, program.entrypoint, program.health_command),
-        link::variables(state, build, release, name),
+        variables_of(state, build, release, name),
         Vec::from_iter(service.configs().map(|id| manifest.configs.get(id))),
     ))
 }

@@ -19,6 +19,7 @@ pub(super) struct VolumeNeeds<'a> {
     has_mounts: bool,
     has_host_path: bool,
     is_agent: bool,
+    keeps_files: bool,
 
     /// The node with the files that the new volumes start with.
     first_files: Option<&'a Node>,
@@ -43,6 +44,7 @@ impl<'a> VolumeNeeds<'a> {
             has_mounts: service.is_some_and(|service| !service.runtime.mounts.is_empty()),
             has_host_path: service.and_then(Service::host_path).is_some(),
             is_agent: service.is_some_and(|service| service.agent),
+            keeps_files: service.is_some_and(Service::keeps_files),
 
             first_files: None,
             required: Vec::new(),
@@ -119,6 +121,8 @@ impl<'a> VolumeNeeds<'a> {
         let has_nfs = || node.supports(NFS_CLIENT_CAPABILITY) && nfs_server(self.state).is_some();
         let why = if !node.supports(VOLUMES_CAPABILITY) {
             "cannot store volumes"
+        } else if self.keeps_files && node.predates_kept_files() {
+            "need a newer fleetd for keepFiles"
         } else if self.has_host_path && !node.supports(PRIVILEGED_CAPABILITY) {
             "do not allow its host paths"
         } else if self.needs_nfs && !has_nfs() {

@@ -338,6 +338,18 @@ pub fn variables(
     release: Dependencies<'_>,
     service: &ServiceName,
 ) -> ProcessVariables {
+    let mut all = direct_variables(state, build, release, service);
+    derived::fill_in(build, service, release, &mut all);
+    all
+}
+
+/// [`variables`], before the references to those of resources and links are filled in.
+pub(crate) fn direct_variables(
+    state: &State,
+    build: &Build,
+    release: Dependencies<'_>,
+    service: &ServiceName,
+) -> ProcessVariables {
     let (services, by_name) = (&release.manifest.services, build.has_own_network(service));
     let mut all = ProcessVariables {
         text: release.manifest.variables_of(service, release.variables),
@@ -370,7 +382,6 @@ pub fn variables(
         }
     }
     release.set_variables(state, service, by_name, &mut all);
-    derived::fill_in(build, service, release, &mut all);
     all
 }
 

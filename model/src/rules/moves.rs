@@ -74,6 +74,14 @@ pub fn obstacle(state: &State, it: &Move, now: Time) -> Option<String> {
         return Some(format!("the deploy to end, for at most {MAX_DELAY}"));
     }
 
+    if it.resource.is_some()
+        && let Some(frontend) = state.frontend_of_open_network(&it.environment)
+    {
+        let name = frontend.name();
+        return Some(format!(
+            "{name} to restart in the private network, for at most {MAX_DELAY}"
+        ));
+    }
     let job = it.jobs(state).next()?;
     Some(format!(
         "job {} to end, for at most {MAX_DELAY}",

@@ -125,6 +125,9 @@ impl<'a> Dependencies<'a> {
                 if by_name {
                     return Some(resource.credentials_as(name));
                 }
+                if state.replays_open_network() {
+                    return resource.credentials_by_address();
+                }
                 Some(resource.credentials_on_loopback(PORT_MARK))
             };
             let Some(credentials) = external.map(Credentials::from_url).or_else(built_in) else {

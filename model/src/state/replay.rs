@@ -8,7 +8,13 @@
 //! The [migration](crate::command::migration) follows the replay, so no new command, plan, route or
 //! view meets a state for which [`State::replays`] holds.
 
-use crate::{State, cluster::format::FormatLevel, process::frontend::Frontend};
+use super::dependencies::Dependencies;
+use crate::{
+    State,
+    cluster::{format::FormatLevel, node::Node},
+    ids::EnvironmentKey,
+    process::frontend::Frontend,
+};
 
 /// A rule of `apply` that no longer holds, with the format level that has ended it.
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +51,7 @@ impl Old {
     pub(crate) const NO_KEPT_DATA: Self = UNTIL_3;
     /// A release can start with empty data under a new name.
     pub(crate) const UNCHECKED_EMPTY_STARTS: Self = UNTIL_3;
+    pub(crate) const NO_DASHBOARD: Self = UNTIL_3;
     pub(crate) const NO_VOLUME_SIZES: Self = UNTIL_3;
     pub(crate) const NO_INITIAL_SNAPSHOTS: Self = UNTIL_3;
     /// The minimum 0 is refused, and the count 0 passes to the next release.
@@ -91,6 +98,8 @@ impl Old {
     pub(crate) const NO_OFFSITE_ARCHIVES: Self = UNTIL_4;
     /// A resource does not record the version and the C library of its image.
     pub(crate) const UNEXAMINED_IMAGES: Self = UNTIL_4;
+    /// A variable cannot refer to those of a resource or link.
+    pub(crate) const NO_DERIVED_VARIABLES: Self = UNTIL_4;
     /// A drained node takes no frontend, even if it has the volume of the service.
     pub(crate) const DRAINS_STRAND_VOLUMES: Self = UNTIL_4;
     /// The services that mount a shared volume keep running when its node is removed.
@@ -160,5 +169,34 @@ impl State {
             return frontend.routable().then_some(true);
         }
         frontend.routing()
+    }
+
+    /// Returns a frontend from before the private network that has the node address of a resource in its
+    /// variables. The migration replaces it.
+    pub(crate) fn frontend_of_open_network<'a>(
+        &'a self,
+        key: &'a EnvironmentKey,
+    ) -> Option<&'a Frontend> {
+        let first_private = self.cluster.private_from?;
+        self.loaded_in(key).find_map(|(key, loaded)| {
+            let resources = Dependencies::of_loaded(key, loaded);
+            let mut older = self
+                .frontends_of(key)
+                .take_while(|frontend| frontend.id < first_private);
+            older.find(|frontend| {
+                frontend.is_live()
+                    && resources.binds_any(&frontend.service)
+                    && !self.has_own_network(key, &frontend.service)
+            })
+        })
+    }
+}
+
+impl Node {
+    /// Whether it has last reported fleet 0.4.0, whose workers could stay in a cluster at level 5.
+    pub(crate) fn predates_kept_files(&self) -> bool {
+        self.facts
+            .as_ref()
+            .is_some_and(|facts| facts.version.starts_with("0.4."))
     }
 }

@@ -117,8 +117,7 @@ impl World {
             let node = registration(number, (number == 1).then_some(1));
             world.commit(Command::RegisterNode(node));
         }
-        // A quarter of the cases keep the stored format, and so the behaviour, of fleet 0.1.0.
-        if !seed.is_multiple_of(4) {}
+
         world.commit(Command::CreateApp {
             name: "shop".to_owned(),
         });

@@ -84,7 +84,8 @@ pub(crate) async fn check_running_node(paths: &Paths) -> anyhow::Result<bool> {
     let version = supervisor.version;
     ensure!(
         !compat::is_too_old(&version),
-        "the supervisor of this node runs fleet {version}. {REMEDY}"
+        "the supervisor of this node runs fleet {version}. If the cluster already runs 0.5.0 at format level 5, \
+         run `fleetd stop` on this node, and start it again. {REMEDY}"
     );
     check_network(paths)?;
     Ok(true)

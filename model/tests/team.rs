@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use fleet_model::{
     Command, Entry, State, Time,
-    cluster::backup::Schedule,
     cluster::event,
-    command::{BackupResult, ChannelChange, Code, Provenance, TeamChange, TokenChange},
-    ids::{Digest, NodeId},
+    command::{ChannelChange, Code, Provenance, TeamChange, TokenChange},
+    ids::Digest,
     rules::notifications,
     rules::permission::{Need, Principal},
     team::audit::{self, Record, Segment},
@@ -218,6 +217,7 @@ fn segments_stay_for_400_days_unless_the_log_is_full() {
 
 #[test]
 fn repeats_are_merged_and_dropped_events_are_reported() {
+    const FAILED: &str = "The audit log is full, and its oldest records were deleted";
     let mut state = cluster().state;
 
     let channel = Channel {
@@ -238,35 +238,21 @@ fn repeats_are_merged_and_dropped_events_are_reported() {
             ChannelChange::Add("id".into(), channel.clone()).into(),
         ))
         .unwrap();
-    let schedule = Some(Schedule {
-        every: Millis(DAY),
-        keep: 1,
-        directory: None,
-    });
-    state
-        .apply(entry(
-            &state,
-            Time(0),
-            Command::SetBackupSchedule { schedule },
-        ))
-        .unwrap();
     let fail = |state: &mut State, times| {
         for _ in 0..times {
-            let at = state.now.plus(Millis(1));
-            let result = BackupResult::Failed {
-                reason: "a password".to_owned(),
+            let event = event::Event {
+                sequence: state.next_event,
+                at: state.now,
+                type_name: "audit.truncated".to_owned(),
+                environment: None,
+                app: None,
+                ..state.events.get_max().unwrap().1.as_ref().clone()
             };
-            state
-                .apply(entry(
-                    state,
-                    at,
-                    Command::RecordBackup {
-                        node: NodeId(1),
-                        at,
-                        result,
-                    },
-                ))
-                .unwrap();
+            state.events.insert(event.sequence, event.into());
+            state.next_event += 1;
+        }
+        while state.events.len() > event::KEPT {
+            state.events = state.events.without_min().1;
         }
     };
     let mut progress = state.team.channels["id"].progress.clone();
@@ -277,11 +263,11 @@ fn repeats_are_merged_and_dropped_events_are_reported() {
         )
     };
     fail(&mut state, 4);
-    assert_eq!(titles(&state, state.now), ["A scheduled backup failed"]);
+    assert_eq!(titles(&state, state.now), [FAILED]);
     let later = state.now.plus(MERGE_WINDOW);
     assert_eq!(
         titles(&state, later),
-        ["A scheduled backup failed (3 failures since the last notification)"]
+        [format!("{FAILED} (3 failures since the last notification)")]
     );
     assert!(titles(&state, later.plus(MERGE_WINDOW)).is_empty());
 

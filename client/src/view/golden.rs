@@ -358,7 +358,7 @@ fn nodes() {
 fn cluster_status() {
     let status = ClusterStatusResponse {
         supported_format_level: 2,
-        network: "open".to_owned(),
+        network: "private".to_owned(),
         indirect_paths: vec!["from a to b by call-back".to_owned()],
         cluster_id: "c0ffee".to_owned(),
         node_id: 1,

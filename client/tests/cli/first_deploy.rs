@@ -133,9 +133,6 @@ async fn no_file_is_written_if_the_app_is_refused() {
     let laptop = Laptop::new(CODE).await;
     let code = tonic::Code::PermissionDenied;
     let refusal = status(code, "may not create apps", "PERMISSION_DENIED", "", &[]);
-    // The deploy first reads the pending changes.
-    let unknown = status(tonic::Code::NotFound, "no app", "UNKNOWN_APP", "", &[]);
-    laptop.fake.fail_next(unknown);
     laptop.fake.fail_next(refusal);
     let outcome = laptop.deploy("").answer("y\n").run().await;
     outcome.expect(Exit::Refused, &["may not create apps"]);

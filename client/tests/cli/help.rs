@@ -26,7 +26,13 @@ async fn every_page_has_own_flags_first_and_two_examples_of_its_command() {
             let path = format!("{path} {}", verb.get_name());
             pending.push((path.trim().to_owned(), verb.clone()));
         }
-        let page = fleet(&format!("{path} --help"), &[]).run().await.output;
+        // The first page of `fleet` itself has only the common commands.
+        let words = if path.is_empty() {
+            "help --all".to_owned()
+        } else {
+            format!("{path} --help")
+        };
+        let page = fleet(&words, &[]).run().await.output;
         let (_, flags) = page.split_once("\nOptions:\n").expect(&path);
         let (own, global) = flags.split_once("\nGlobal options:\n").expect(&path);
         // `--rack` serves as an example of a global flag.

@@ -76,7 +76,7 @@ async fn each_context_has_its_own_ignore_file() {
     for check in &project.script().check_requests {
         assert_eq!(
             (&*check.manifest_path, &*check.manifest),
-            ("convox.yml", manifest)
+            ("convox.yml", manifest.trim_start_matches('\u{feff}'))
         );
         assert_eq!(check.files, ["Dockerfile.api", "web/Dockerfile"]);
         assert_eq!(check.directories, ["api", "web"]);

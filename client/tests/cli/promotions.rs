@@ -340,7 +340,12 @@ async fn the_rename_for_an_empty_start_comes_from_the_action() {
         [vec![final_line(ProgressOutcome::Ok, "done")]].into();
     let address = fake.serve().await;
     let outcome = fleet(PROMOTE, &[&address]).answer("rename\n").run().await;
-    outcome.expect(Exit::Done, &["Renamed resource old to new"]);
+    outcome.expect(Exit::Done, &["Type \"rename\""]);
+    assert!(
+        outcome.output.contains("Renamed resource old to new"),
+        "{}",
+        outcome.output
+    );
     let arguments = Vec::from_iter(fake.calls().into_iter().map(|call| call.argument));
     assert_eq!(arguments[..3], ["RCDEFGHIJK", "old new", "RCDEFGHIJK"]);
 }
@@ -351,10 +356,7 @@ async fn a_rename_that_is_only_text_is_shown_and_not_offered() {
     refuse_empty_start(&fake, Vec::new());
     let address = fake.serve().await;
     let outcome = fleet(PROMOTE, &[&address]).answer("rename\n").run().await;
-    assert_eq!(outcome.exit, Exit::Refused);
-    assert_eq!(
-        outcome.errors,
-        "error: no data\nhint: run `fleet resources rename from text`\n"
-    );
+    outcome.expect(Exit::Refused, &["run `fleet resources rename from text`"]);
+    assert!(!outcome.errors.contains("Type "), "{}", outcome.errors);
     assert_eq!(fake.calls().len(), 1);
 }

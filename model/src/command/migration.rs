@@ -8,10 +8,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use super::{Code, Detail, Rejection, TeamChange, system_actor};
 use crate::{
     Command, State,
-    build::Build,
     cluster::{event, format::FormatLevel, node::Role},
     ids::{FrontendId, NodeId},
-    manifest::Variables,
     route::certificates,
     rules::dashboard,
     state::{dependencies::Dependencies, replay::Old},
@@ -162,24 +160,4 @@ fn restart_services_with_addresses(state: &mut State) {
             }
         }
     }
-}
-
-/// The open network has refused `links` outside containers, unless their variables were set.
-pub(super) fn replay_refused_links(
-    state: &State,
-    build: &Build,
-    variables: &Variables,
-) -> Result<(), Rejection> {
-    if !state.replays_open_network() {
-        return Ok(());
-    }
-    for (name, service) in &build.manifest.services {
-        let set = build.manifest.variables_of(name, variables);
-        let mut links = service.link_variables();
-        if !build.has_own_network(name) && links.any(|(_, link)| !set.contains_key(&link)) {
-            let message = format!("service {name} has links, but is not in a container");
-            return Err(Rejection::new(Code::Unsupported, message));
-        }
-    }
-    Ok(())
 }

@@ -154,7 +154,7 @@ fn manifest_of(
     if let Some(message) = build.manifest.unsupported() {
         return Err(Rejection::new(Code::Unsupported, message));
     }
-    super::migration::replay_refused_links(state, build, &release.variables)?;
+    state.replay_refused_links(build, &release.variables)?;
     let missing = build.manifest.missing_variables(&release.variables);
     if let Some(first) = missing.first() {
         let key = &release.environment;

@@ -10,10 +10,13 @@
 
 use super::dependencies::Dependencies;
 use crate::{
-    State,
+    Rejection, State,
+    build::Build,
     cluster::{format::FormatLevel, node::Node},
     ids::EnvironmentKey,
+    manifest::Variables,
     process::frontend::Frontend,
+    rejection::Code,
 };
 
 /// A rule of `apply` that no longer holds, with the format level that has ended it.
@@ -161,6 +164,26 @@ impl State {
     /// variables, and no links. A cluster could keep that network at every level.
     pub(crate) fn replays_open_network(&self) -> bool {
         self.cluster.private_from.is_none()
+    }
+
+    /// The open network has refused `links` outside containers, unless their variables were set.
+    pub(crate) fn replay_refused_links(
+        &self,
+        build: &Build,
+        variables: &Variables,
+    ) -> Result<(), Rejection> {
+        if !self.replays_open_network() {
+            return Ok(());
+        }
+        for (name, service) in &build.manifest.services {
+            let set = build.manifest.variables_of(name, variables);
+            let mut links = service.link_variables();
+            if !build.has_own_network(name) && links.any(|(_, link)| !set.contains_key(&link)) {
+                let message = format!("service {name} has links, but is not in a container");
+                return Err(Rejection::new(Code::Unsupported, message));
+            }
+        }
+        Ok(())
     }
 
     /// [`Frontend::routing`] for `apply`, where a change of it gives the routes a new version.

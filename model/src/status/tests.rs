@@ -44,7 +44,7 @@ impl Cluster {
                 followers: ids().map(|id| (id, follower)).collect(),
                 ingresses: ids().collect(),
                 failed_routes: BTreeMap::new(),
-                gateways: BTreeMap::new(),
+                gateways: ids().map(|id| (id, std::sync::Arc::default())).collect(),
             },
             reports: senders.map(|sender| (sender, report.clone())).collect(),
             monitor: Monitor::default(),

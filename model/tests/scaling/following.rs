@@ -60,8 +60,8 @@ fn saturated_frontends_are_scaled_up_in_quick_steps() {
         cluster.decision_lines()
     );
     cluster.advance(100);
-    // Each of the nine frontends uses 72 %, which is within the tolerance of the 70 % target.
-    assert_eq!(cluster.count(), 9, "{:#?}", cluster.decision_lines());
+    // Nine frontends would use 72 %, and the default target of 70 % has no upward tolerance.
+    assert_eq!(cluster.count(), 10, "{:#?}", cluster.decision_lines());
 }
 
 #[test]
@@ -332,7 +332,21 @@ fn unplaceable_frontends_are_reported_and_placed_once_there_is_capacity() {
     }
     cluster.target(25);
     cluster.demand = 1_950;
-    cluster.run_until(120, |cluster| cluster.count() >= 8);
+    cluster.advance(120);
+    assert_eq!((cluster.count(), cluster.healthy()), (6, 6));
+    let lines = cluster.decision_lines();
+    assert!(
+        lines
+            .last()
+            .unwrap()
+            .contains("the load needs 2 more frontends"),
+        "{lines:#?}"
+    );
+    // The minimum is a request of the user, which does not stop at what fits.
+    cluster.commit(fleet_model::Command::SetLimits {
+        environment: crate::common::prod(),
+        limits: fleet_model::app::autoscaling::Limits { min: 8, max: 20 },
+    });
     cluster.advance(20);
     assert_eq!(cluster.healthy(), 6);
     let wanted = cluster.count();

@@ -73,12 +73,12 @@ fn after_a_cancelled_promotion_the_old_release_keeps_the_raised_count() {
     cluster.run_until(120, |cluster| cluster.healthy() == 8);
 }
 
-/// The cluster is full, so the frontends that autoscaling adds fit only after old ones have
-/// stopped.
+/// The cluster is full, so new frontends fit only after old ones have stopped, and the autoscaler
+/// stops at what fits.
 #[test]
 fn a_full_cluster_does_not_block_a_promotion() {
     let cluster = promoted_with_capacity(3, web());
-    assert!(cluster.count() > 3, "{:#?}", cluster.decision_lines());
+    assert_eq!(cluster.count(), 3, "{:#?}", cluster.decision_lines());
     assert_eq!(cluster.healthy(), 3, "the capacity is used");
 }
 

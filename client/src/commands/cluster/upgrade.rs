@@ -125,11 +125,7 @@ async fn restart(session: &mut Session) -> Result {
     });
     let view = json!({"format_level": level, "upgraded": Vec::from_iter(upgraded)});
     session.console.print(&view, |_| {
-        let mut text = "Every node runs its installed version of fleetd.\n".to_owned();
-        if level < status.supported_format_level {
-            text += "When you no longer need to go back: fleet cluster upgrade --finish\n";
-        }
-        text
+        "Every node runs its installed version of fleetd.\n".to_owned()
     })
 }
 

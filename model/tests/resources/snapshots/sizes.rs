@@ -135,7 +135,7 @@ fn a_node_that_cannot_enforce_a_size_runs_the_resource_with_a_warning() {
     let mut shop = Shop::new(1);
     shop.deploy("first", storage(100));
     assert_eq!(shop.volume("main").size_to_enforce(), None);
-    let expected = "resource main is not limited to 100Gi: node n1 had an older fleetd";
+    let expected = "resource main is not limited to 100Gi: node n1 has not reported that it can";
     assert!(shop.size_warnings().contains(expected));
 }
 

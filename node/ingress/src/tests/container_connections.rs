@@ -81,7 +81,7 @@ async fn a_frontend_on_another_host_is_not_reached_without_its_node() {
     setup.node_host = "127.0.0.2";
     let ingress = setup.start();
     control.wait_until_applied(1).await;
-    assert_eq!(ingress.get(HOST, "/").await.0, 502);
+    assert_eq!(ingress.get(HOST, "/").await.0, 503);
 }
 
 async fn serve(listener: UnixListener, proxy: PortProxy, target: SocketAddr) {

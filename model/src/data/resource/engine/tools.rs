@@ -108,7 +108,14 @@ impl Engine {
         // The Alpine images of Redis and Memcached have no bash.
         let shell = if self.is_sql() { "bash" } else { "sh" };
 
-        let line = format!(r#"eval "$FLEET_SCRIPT"; do_{action} "$@""#);
+        // A server that fleet 0.2.0 has started can still be running. Its own tools have no adapter, and can
+        // delete data for an unusable input.
+        let guard = if action == "import" && self.is_sql() {
+            r#"set -u; : "$FLEET_ADAPTER"; "#
+        } else {
+            ""
+        };
+        let line = format!(r#"{guard}eval "$FLEET_SCRIPT"; do_{action} "$@""#);
         vec![shell.into(), "-c".into(), line, self.name().into()]
     }
 }

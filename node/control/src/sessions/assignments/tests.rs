@@ -90,7 +90,7 @@ pub(crate) fn state(service: &str) -> State {
         scaling: imbl::OrdMap::new(),
         revision: 1,
     };
-    let mut state = State::default();
+    let mut state = State::genesis();
     state.builds.insert(id, build);
     state.loaded.insert(key.clone(), loaded);
     state.put_frontend(Frontend {

@@ -102,7 +102,10 @@ fn a_view_does_not_see_what_is_applied_after_it() {
         .unwrap();
     let mut body = Vec::new();
     view.write(&mut body).unwrap();
-    assert_eq!(codec::read_state(&mut body.as_slice()).unwrap(), before);
+    assert_eq!(
+        sealed::read_state(&keys("1").borrow(), &mut body.as_slice()).unwrap(),
+        before
+    );
 }
 
 #[test]

@@ -13,7 +13,6 @@ use fleet_model::{
     team::channel::{Channel, Format, Progress, Topic},
     team::problem::MERGE_WINDOW,
     team::{Credential, Grant, Role, Scope, Token, TokenKind, UserKind},
-    time::Millis,
 };
 
 use crate::common::{CheckedState, app};

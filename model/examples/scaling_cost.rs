@@ -102,7 +102,6 @@ impl Cluster {
                 }),
             );
         }
-
         let mut cluster = Self {
             signals: Signals::new(state.now),
             nodes: state.nodes.keys().copied().collect(),

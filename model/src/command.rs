@@ -30,7 +30,6 @@ mod drill;
 mod entry;
 mod environment;
 mod fallback;
-
 mod found;
 mod frontend;
 mod git;

@@ -39,7 +39,6 @@ use crate::{
 struct Candidate<'a> {
     node: &'a Node,
     now: Time,
-
     service: Option<&'a Service>,
     images: &'a [&'a Image],
     /// Whether the node has the requested CPU, memory and GPUs.
@@ -218,7 +217,6 @@ fn admits_with(
         outlasts_drain: needs.outlasts_drain(node, state.now),
         has_its_data: needs.is_tied_to(node),
         now: state.now,
-
         service: spec,
         images: &images(state, loaded, service),
         fits: fits(&needs),

@@ -8,7 +8,6 @@ mod certificates;
 mod conversions;
 pub mod dependencies;
 mod domains;
-
 mod former_names;
 mod frontends;
 mod git;
@@ -20,7 +19,6 @@ mod mariadb;
 mod mirrors;
 mod moves;
 mod pause;
-
 mod releases;
 pub(crate) mod replay;
 pub mod resource_status;

@@ -292,7 +292,6 @@ fn a_full_commit_hash_names_a_build() {
     let hash = "bbbb222".to_owned() + &"0".repeat(33);
     let mut shop = Shop::new();
     shop.0.build("bbbb222", &[("web", web())]);
-
     let release = shop.start_promotion(Some(&hash));
     assert_eq!(shop.content(&release), "bbbb222");
 }

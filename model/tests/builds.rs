@@ -158,7 +158,6 @@ fn a_worker_with_enough_memory_builds_two_different_apps() {
         (2, [true, false, false, false]),
     ] {
         let mut shop = Shop::new();
-
         let facts = Facts {
             memory_bytes: gib << 30,
             ..Facts::default()

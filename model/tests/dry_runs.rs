@@ -49,7 +49,6 @@ fn cluster(random: &mut Random, nodes: u64) -> Fleet {
             node,
             facts: Facts {
                 memory_bytes: random.between(2, 9) << 30,
-
                 ..Default::default()
             },
         });

@@ -25,7 +25,6 @@ fn cluster(nodes: u64) -> Fleet {
     for node in fleet.nodes() {
         let facts = Facts {
             cpu_millicores: 1000,
-
             ..Facts::default()
         };
         fleet.commit(Command::RecordFacts { node, facts });

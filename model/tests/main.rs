@@ -27,7 +27,6 @@ mod disks;
 mod dry_runs;
 mod events;
 mod fallbacks;
-
 mod full_clusters;
 mod git;
 mod guards;

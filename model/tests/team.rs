@@ -218,7 +218,6 @@ fn segments_stay_for_400_days_unless_the_log_is_full() {
 fn repeats_are_merged_and_dropped_events_are_reported() {
     const FAILED: &str = "The audit log is full, and its oldest records were deleted";
     let mut state = cluster().state;
-
     let channel = Channel {
         format: Format::Slack,
         target: String::new(),

@@ -42,7 +42,6 @@ pub(super) async fn deploy(session: &mut Session, options: DeployArgs) -> Result
     } else {
         StepOutput::Task
     };
-
     let mut uploaded = upload(session, source.clone(), Some(&checks), steps).await;
     if trial::asks(session, &checks)
         && let Err(refusal) = uploaded

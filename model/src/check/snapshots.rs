@@ -81,7 +81,6 @@ pub(super) fn restores_are_consistent(state: &State, problems: &mut Vec<String>)
                 restore.id
             ));
         }
-
         for item in &restore.items {
             if restore.is_running() && item.snapshot().is_some() && state.part_of(item).is_none() {
                 problems.push(format!("restore {} lacks its snapshot", restore.id));

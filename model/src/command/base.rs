@@ -2,7 +2,6 @@
 //! were not promoted yet (docs/reference/deploying.md).
 //!
 //! This base is stored as `Environment::variables` and the build of `Environment::newest_release`.
-
 //!
 //! A release's `outcome` is set only if it failed or was reverted. Release and build ids have an
 //! `index` that increases with their creation time.

@@ -189,7 +189,6 @@ fn refuse_unless_ready(
             Code::AlreadyActive,
             format!("release {name} is already active in {}", key.name),
         )),
-
         LoadedStatus::Failed { reason } => Err(Rejection::new(
             Code::NotReady,
             format!("release {name} FAILED to load into {}: {reason}", key.name),

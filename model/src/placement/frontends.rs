@@ -147,7 +147,6 @@ impl<'a> Placer<'a> {
                 outlasts_drain: needs.outlasts_drain(node, self.now),
                 has_its_data: needs.is_tied_to(node),
                 now: self.now,
-
                 service: spec,
                 images: &images,
                 fits,

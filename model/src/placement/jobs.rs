@@ -52,7 +52,6 @@ impl<'a> Requirements<'a> {
         let candidate = Candidate {
             node,
             now,
-
             service: self.service.as_ref(),
             images: self.image.as_slice(),
             fits,

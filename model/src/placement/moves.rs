@@ -157,7 +157,6 @@ impl<'a> VolumeGroup<'a> {
             let candidate = Candidate {
                 node,
                 now: state.now,
-
                 service,
                 images,
                 fits,

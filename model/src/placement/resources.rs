@@ -95,7 +95,6 @@ fn software_refusal(
     let candidate = Candidate {
         node,
         now,
-
         service: None,
         images: image.as_slice(),
         fits: match resource.primary.node == Some(node.id) {

@@ -20,7 +20,6 @@ pub(super) struct VolumeNeeds<'a> {
     has_host_path: bool,
     is_agent: bool,
     keeps_files: bool,
-
     /// The node with the files that the new volumes start with.
     first_files: Option<&'a Node>,
     /// The volumes that the node must have, or mount from another node.
@@ -45,7 +44,6 @@ impl<'a> VolumeNeeds<'a> {
             has_host_path: service.and_then(Service::host_path).is_some(),
             is_agent: service.is_some_and(|service| service.agent),
             keeps_files: service.is_some_and(Service::keeps_files),
-
             first_files: None,
             required: Vec::new(),
             needs_nfs: false,

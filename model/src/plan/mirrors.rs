@@ -90,7 +90,6 @@ impl Rounds {
         let is_old = now.since(self.started) > MAX_AGE;
         // A silent node may have stopped writing when the mirror was still current.
         (it.source_node(state)?.lease == Lease::Ready).then_some(())?;
-
         let patience = Millis(BROKEN_AFTER.0 << (2 * it.former_nodes.len()));
         let reason = match (it.phase, &self.failure) {
             (Phase::Filling | Phase::Behind, None) if self.is_quick && !is_old => {

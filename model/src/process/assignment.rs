@@ -107,7 +107,6 @@ pub struct Assignment {
     /// The ports besides `manifest_port` that are reachable through a port of the node.
     #[wire(2201)]
     pub ports: BTreeSet<TransportPort>,
-
     /// The services and resources that it may connect to. Unlike the rest of an assignment, they
     /// may change while the frontend runs.
     #[wire(3300)]
@@ -229,7 +228,6 @@ impl Assignment {
             manifest_port: None,
             fixed_port: None,
             ports: BTreeSet::new(),
-
             destinations: Vec::new(),
             local_variables: BTreeMap::new(),
             aliases: Vec::new(),

@@ -40,7 +40,6 @@ const TIERS: [fn(&Frontend) -> bool; 3] = [
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Connections {
     pub destinations: Vec<Destination>,
-
     pub aliases: Vec<String>,
 }
 
@@ -98,7 +97,6 @@ impl LinkGroup {
         {
             add_former_hosts(state, hosts);
         }
-
         result
     }
 

@@ -149,7 +149,6 @@ impl Newest<'_> {
             Origin::Standby(_) => format!("resources switchover {name} --force"),
             Origin::Mirror => "status".to_owned(),
             Origin::Kept(kept) => format!("kept restore {}", kept.volume.id),
-
             Origin::Archive(..) | Origin::Snapshot(_) => "snapshot restore --lost".to_owned(),
         }
     }

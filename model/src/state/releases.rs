@@ -21,7 +21,6 @@ impl State {
         let next = self.next_release(environment).map(|next| &next.id) == id;
         match release.outcome {
             _ if environment.active.as_ref() == id => Status::Active,
-
             _ if incoming => Status::Pending,
             Some(outcome) => Status::Ended(outcome),
             None if next && release.activated.is_none() => Status::Pending,

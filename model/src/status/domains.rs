@@ -72,7 +72,6 @@ pub fn after_adding(
     warnings.extend(others.map(|(other, it, _)| {
         format!("{it} stays with {other}; to move it too, add it with --move")
     }));
-
     warnings
 }
 

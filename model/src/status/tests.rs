@@ -105,7 +105,6 @@ impl Cluster {
 fn a_pair_without_a_path_is_named_with_its_port() {
     use crate::cluster::network::{GatewayReport, Path, Probe};
     let mut cluster = Cluster::new(3);
-
     let report = |cluster: &mut Cluster, from_1_to_3| {
         for from in 1..=3 {
             let probe = |to| Probe {

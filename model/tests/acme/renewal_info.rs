@@ -14,7 +14,6 @@ use super::fixture::{DAY, Fixture};
 /// A certificate for 90 days, issued on day 1,000.
 fn issued() -> Fixture {
     let mut fixture = Fixture::new();
-
     fixture.request("shop", &["shop.test"]);
     fixture.settle();
     fixture.complete("shop", 90);

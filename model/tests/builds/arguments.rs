@@ -97,7 +97,6 @@ fn a_build_is_outdated_by_the_variables_in_its_arguments_and_secrets() {
         let images = select(shop, DOCKERFILE, "").images;
         Command::CreateBuild(NewBuild { images, ..new })
     };
-
     shop.commit(create(&shop));
     let outdated = |shop: &Shop| {
         let variables = &shop.checked.state.environments[&environment("shop/prod")].variables;

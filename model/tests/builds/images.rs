@@ -33,7 +33,6 @@ impl Shop {
     /// Returns a cluster at format level 2 in which nodes 1 to 3 have these capabilities.
     fn with_capabilities(capabilities: [&[&str]; 3]) -> Self {
         let mut shop = Self::new();
-
         for (node, names) in (1..).zip(capabilities) {
             shop.set_capabilities(node, names);
         }

@@ -117,7 +117,6 @@ impl World {
             let node = registration(number, (number == 1).then_some(1));
             world.commit(Command::RegisterNode(node));
         }
-
         world.commit(Command::CreateApp {
             name: "shop".to_owned(),
         });

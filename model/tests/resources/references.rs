@@ -12,7 +12,6 @@ use crate::common::{count, prod, service};
 
 fn shop() -> Shop {
     let mut shop = Shop::new(3);
-
     let api = count(1, |api| {
         api.resources = vec!["main".into()];
         api.environment.variables = vec![Variable {

@@ -209,7 +209,6 @@ impl Context {
             let reason = "this node's state has diverged".to_owned();
             return Err(ProposeError::Unavailable { reason }.into());
         }
-
         let credential = audit.as_ref().map(|record| &record.credential);
         let provenance = Provenance {
             fingerprint: request

@@ -156,7 +156,6 @@ async fn create_cluster(context: &Context) -> anyhow::Result<()> {
     if context.local_state().cluster.id.is_empty() {
         commit(context, &cluster).await?;
     }
-
     if !context.local_state().nodes.contains_key(&context.id()) {
         commit(context, &Command::RegisterNode(registration(&context.node))).await?;
     }
@@ -232,7 +231,6 @@ async fn start_new_epoch(
         first_node: registration(&context.node),
         artefacts: stored.by_ref().take(MAX_ARTEFACTS_PER_COMMAND).collect(),
         from_bucket,
-
         with_archives: with_archives
             && state
                 .resources

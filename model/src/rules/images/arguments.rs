@@ -73,7 +73,6 @@ impl Selector<'_> {
             let value = self.variable(name).unwrap_or_default();
             variables.insert(name.clone(), value.to_owned());
         }
-
         (args, variables)
     }
 

@@ -43,7 +43,6 @@ fn server(image: &str, volume: &str, line: &str) -> Vec<(&'static str, Service)>
 
 fn deployed(line: &str) -> Shop {
     let mut shop = Shop::new(1);
-
     shop.image_variables = &["PGDATA=/var/lib/postgresql/data/files"];
     shop.other_services = server("postgres:14", "rows", line);
     shop.deploy("first", None);

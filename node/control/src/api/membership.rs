@@ -73,7 +73,6 @@ impl Membership for Service {
         let Detail::Node(node) = outcome.detail else {
             return Err(Status::internal("unexpected result of registering a node"));
         };
-
         self.register_response(node, &key).await
     }
 

@@ -29,7 +29,6 @@ pub const PROTOCOL_VERSION: u64 = 5;
 pub(crate) struct CallMetadata {
     cluster: MetadataValue<Ascii>,
     cluster_id: Arc<str>,
-
     node_id: u64,
     /// A random id that distinguishes two processes with the same node id.
     instance: u64,
@@ -53,7 +52,6 @@ impl CallMetadata {
         Ok(Self {
             cluster,
             cluster_id: cluster_id.into(),
-
             node_id,
             instance: rand::random(),
         })
